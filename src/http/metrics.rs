@@ -94,6 +94,13 @@ fn registered<C: Collector + Clone + 'static>(
 /// Counts an open stream until it is dropped.
 pub(super) struct StreamGuard(prometheus::IntGauge);
 
+impl StreamGuard {
+    /// How many other streams of the same verb and resource are open.
+    pub(super) fn others(&self) -> u32 {
+        u32::try_from(self.0.get() - 1).unwrap_or_default()
+    }
+}
+
 impl Drop for StreamGuard {
     fn drop(&mut self) {
         self.0.dec();

@@ -47,6 +47,14 @@ const BOOKMARK_INTERVAL: Duration = Duration::from_secs(60);
 const END_GRACE: Duration = Duration::from_secs(5);
 /// The most changes that are sent together with the bookmark after them.
 const MARKED_EVENTS_MAX: usize = 16;
+/// A watch that has sent all changes pauses this long for each other watch of its resource, and then sends the new ones
+/// together. A write to a socket costs as much as some twenty changes in it, so without the pause a hundred watches of
+/// a busy resource would use a whole processor. The first change after a quiet time is sent at once.
+const PAUSE_PER_WATCH: Duration = Duration::from_micros(400);
+/// The longest such pause.
+const PAUSE_MAX: Duration = Duration::from_millis(20);
+/// A shorter pause is left out, because timers count whole milliseconds.
+const PAUSE_MIN: Duration = Duration::from_millis(2);
 
 /// Answers a watch request.
 pub(super) async fn watch(call: Call) -> Result<HttpResponse, Status> {
@@ -97,6 +105,7 @@ pub(super) async fn watch(call: Call) -> Result<HttpResponse, Status> {
         held: Some(waiting),
         sending: Pieces::default(),
         events: subscription.events,
+        paused_until: now,
         next_bookmark: now + BOOKMARK_INTERVAL,
         end: now + lasts,
         ended: false,
@@ -197,6 +206,7 @@ struct Watcher {
     events: Receiver<Arc<Vec<Event>>>,
     after: Revision,
     revision: Revision,
+    paused_until: Instant,
     next_bookmark: Instant,
     end: Instant,
     ended: bool,
@@ -360,11 +370,34 @@ impl Watcher {
             }
             () = sleep_until(self.next_bookmark), if self.bookmarks != Bookmarks::Unwanted => return self.mark(out).await,
             batch = self.events.recv() => match batch {
-                Some(batch) => self.take(batch),
+                Some(batch) => self.gather(batch).await,
                 None => self.ended = true,
             }
         }
         Ok(())
+    }
+
+    /// Takes this batch, and up to a chunk of those that have come when the pause is over.
+    async fn gather(&mut self, mut batch: Arc<Vec<Event>>) {
+        if Instant::now() < self.paused_until {
+            sleep_until(self.paused_until).await;
+        }
+        let mut bytes = 0;
+        loop {
+            bytes += batch.iter().map(value_bytes).sum::<usize>();
+            self.take(batch);
+            if bytes >= CHUNK_BYTES {
+                return; // a watch that is behind does not pause
+            }
+            let Ok(next) = self.events.try_recv() else {
+                break;
+            };
+            batch = next;
+        }
+        let pause = PAUSE_PER_WATCH.saturating_mul(self.guard.others());
+        if pause >= PAUSE_MIN {
+            self.paused_until = Instant::now() + pause.min(PAUSE_MAX);
+        }
     }
 
     fn take(&mut self, batch: Arc<Vec<Event>>) {
@@ -418,8 +451,7 @@ impl Watcher {
             && let Some(event) = self.waiting.pop()
         {
             if event.revision > self.after {
-                let records = event.previous.iter().chain(&event.current);
-                bytes += records.map(|record| record.value.len()).sum::<usize>();
+                bytes += value_bytes(&event);
                 events.push(event);
             }
         }
@@ -460,6 +492,12 @@ impl Watcher {
         self.lines.renderer.bookmark(out, revision, annotations);
         out.put(b"}\n");
     }
+}
+
+/// The length of a change's old and new value.
+fn value_bytes(event: &Event) -> usize {
+    let records = event.previous.iter().chain(&event.current);
+    records.map(|record| record.value.len()).sum()
 }
 
 fn open(out: &mut Text, what: &str) {
