@@ -60,9 +60,11 @@ pub trait Decode: Sized {
     fn decode(json: &Bytes) -> Result<Self, serde_json::Error>;
 }
 
-impl<T: DeserializeOwned> Decode for T {
+impl<T: DeserializeOwned + Clone> Decode for T {
     fn decode(json: &Bytes) -> Result<Self, serde_json::Error> {
-        serde_json::from_slice(json)
+        // A list that was read has room for four items at least, and one container takes more than 1 KB. The lists of
+        // a copy have no spare room, which halves a pod's memory.
+        serde_json::from_slice(json).map(|read: Self| read.clone())
     }
 }
 
