@@ -10,7 +10,7 @@ pub mod machine;
 pub mod plan;
 mod quiet;
 
-use std::cell::{Cell, Ref, RefCell};
+use std::cell::{Cell, OnceCell, Ref, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
@@ -18,6 +18,7 @@ use std::time::Duration;
 use kagero::actors::metrics::RaftMetrics;
 use kagero::actors::raft::cluster_view::ClusterView;
 use kagero::cli::client::Client;
+use kagero::env::network::Network;
 use kagero::raft::PeerId;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -30,7 +31,7 @@ use crate::measure::coverage::{Coverage, Since};
 use crate::measure::figures::{Figure, Figures};
 use crate::measure::meter::{Meter, Seen};
 use crate::measure::trace::Trace;
-use crate::world::edges::{Bucket, Cuts, SimCloud, SimNetwork};
+use crate::world::edges::{Bucket, Cuts, SimCloud, SimNetwork, credentials};
 pub use crate::world::faults::action::DriverAction;
 use crate::world::machine::{Machine, Stop};
 pub use crate::world::plan::Plan;
@@ -64,6 +65,8 @@ struct Inner {
     machines: BTreeMap<String, Machine>,
     processes: RefCell<BTreeMap<String, Process>>,
     cuts: Cuts,
+    /// The network of the clients, who are administrators.
+    clients: OnceCell<Rc<dyn Network>>,
     cloud: SimCloud,
     bucket: Bucket,
     faults: RefCell<Vec<DriverAction>>,
@@ -112,6 +115,7 @@ impl World {
             machines: machines.collect(),
             processes: RefCell::default(),
             cuts: Cuts::default(),
+            clients: OnceCell::new(),
             cloud: SimCloud::new(plan.seed, plan.names(), plan.cloud_tells),
             bucket: Bucket::default(),
             faults: RefCell::default(),
@@ -277,8 +281,14 @@ impl World {
 
     /// An API client for this node.
     pub fn client(&self, node: &str) -> Client {
-        let network = Rc::new(self.network(CLIENT));
-        Client::new(network, format!("{node}:{API_PORT}"))
+        let network = self.inner.clients.get_or_init(|| {
+            let (plain, admin) = (Rc::new(self.network(CLIENT)), credentials::administrator());
+            match self.plan().tls_workers {
+                Some(_) => credentials::user(plain, &admin.user, &admin.groups),
+                None => plain,
+            }
+        });
+        Client::new(network.clone(), format!("{node}:{API_PORT}"))
     }
 
     /// The simulated network as this host sees it.

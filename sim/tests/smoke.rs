@@ -142,3 +142,10 @@ fn the_same_seed_gives_the_same_trace_and_another_seed_another() {
     assert_eq!(divergence(&first, &second), None);
     assert_ne!(first, play_and_pass("leader_lost", SEED + 1));
 }
+
+#[test]
+fn a_storm_with_real_tls_repeats_and_the_leader_sees_the_lies() {
+    let [first, second] = [SEED; 2].map(|seed| play_and_pass("tls_storm", seed));
+    assert_saw(&first, "a worker spoke of pods that it does not have");
+    assert_eq!(divergence(&first, &second), None);
+}

@@ -11,6 +11,7 @@ pub mod clusters;
 pub mod compacted;
 pub mod containers;
 pub mod ends;
+pub mod forged;
 pub mod initial_states;
 pub mod leaders;
 pub mod linearizable;

@@ -9,18 +9,22 @@ use std::ops::RangeInclusive;
 use std::rc::Rc;
 use std::time::Duration;
 
+use kagero::actors::membership::certificate::Worker;
 use kagero::env::Env;
 use kagero::env::entropy::Entropy;
 use kagero::env::machine::NoMachine;
 use kagero::env::objects::Objects;
 use kagero::env::workers::Workers;
 use kagero::node::{self, Options};
+use serde_json::Value;
 
 use crate::checkers::Checks;
 use crate::clients;
 use crate::history::applied;
 use crate::run::settle;
-use crate::world::edges::{FakeDataPlane, FakeRuntime, SimObjects, SimProber, TRUE_PERCENT};
+use crate::world::edges::{
+    FakeDataPlane, FakeRuntime, Forger, SimObjects, SimProber, TRUE_PERCENT, credentials,
+};
 use crate::world::faults::injector::Injector;
 use crate::world::faults::links::Links;
 use crate::world::{API_PORT, CLIENT, DriverAction, Plan, Process, Storm, World};
@@ -103,7 +107,7 @@ async fn host(world: World, name: String, entropy: Entropy) -> turmoil::Result {
     let connected = world.cloud().connect(&name, &machine, entropy.clone());
     let (cloud, machine_id) = connected.await?;
     let boot_id = machine.boot_id(&name);
-    let env = Env {
+    let mut env = Env {
         network: Rc::new(world.network(&name)),
         clock: Rc::new(machine.clock().clone()),
         entropy: entropy.clone(),
@@ -119,7 +123,12 @@ async fn host(world: World, name: String, entropy: Entropy) -> turmoil::Result {
         cloud,
         workers: Workers::none(),
     };
-    let node = node::start(env, options(plan, &name, machine_id, boot_id)).await?;
+    let options = options(plan, &name, machine_id, boot_id);
+    let worker = secure(&world, &mut env, &options).await?;
+    let node = node::start(env, options).await?;
+    if let Some(worker) = worker {
+        worker.stay(node.replicas.clone());
+    }
     let process = Process {
         known: node.known.clone(),
         figures: node.figures,
@@ -141,6 +150,44 @@ async fn host(world: World, name: String, entropy: Entropy) -> turmoil::Result {
     Ok(())
 }
 
+/// Gives a node real TLS, if the plan says so. Every worker is then one that somebody broke into.
+async fn secure(
+    world: &World,
+    env: &mut Env,
+    options: &Options,
+) -> turmoil::Result<Option<Worker>> {
+    if world.plan().tls_workers.is_none() {
+        return Ok(None);
+    }
+    if options.may_vote {
+        credentials::secure_member(env)?;
+        return Ok(None);
+    }
+    let worker = credentials::secure_worker(env, &options.name, &options.seeds).await;
+    let (world, name) = (world.clone(), options.name.clone());
+    env.network = Rc::new(Forger {
+        network: env.network.clone(),
+        victims: Rc::new(move || pods_of_others(&world, &name)),
+    });
+    Ok(Some(worker))
+}
+
+/// The pods that the leader has placed on other nodes than this one.
+fn pods_of_others(world: &World, node: &str) -> Vec<Value> {
+    let known = world.known();
+    let leaders = known.values().filter(|known| known.soft_state.leads);
+    let pods = leaders.flat_map(|known| known.view.range("pods/"));
+    let pods = pods.filter_map(|(_, record)| serde_json::from_slice::<Value>(&record.value).ok());
+    let is_elsewhere = |pod: &Value| {
+        pod["spec"]["nodeName"]
+            .as_str()
+            .is_some_and(|on| on != node)
+    };
+    let pods: Vec<_> = pods.filter(is_elsewhere).collect();
+    world.count("worker: lied about a pod", pods.len() as u64);
+    pods
+}
+
 /// Options of a machine's node.
 fn options(plan: &Plan, name: &str, machine_id: String, boot_id: String) -> Options {
     Options {
@@ -153,7 +200,7 @@ fn options(plan: &Plan, name: &str, machine_id: String, boot_id: String) -> Opti
             .map(|name| format!("{name}:{PEER_PORT}"))
             .collect(),
         voters: plan.voters,
-        may_vote: true,
+        may_vote: !plan.workers().iter().any(|worker| worker == name),
         init: false,
         labels: plan
             .zone(name)

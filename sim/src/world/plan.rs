@@ -23,6 +23,9 @@ pub struct Plan {
     pub seeds: usize,
     /// Number of voters that the cluster should have.
     pub voters: usize,
+    /// Whether all connections have real TLS, and how many machines, from the last one down, then have only a join token.
+    /// Without TLS all nodes have the secret, and all clients count as administrators.
+    pub tls_workers: Option<usize>,
     /// Number of failure domains, to which machines are assigned in turn; 0 for none.
     pub zones: usize,
     /// Simulated time after which the run fails.
@@ -59,6 +62,7 @@ impl Plan {
             nodes,
             seeds: nodes.min(3),
             voters: nodes.min(3),
+            tls_workers: None,
             zones: 0,
             limit: Duration::from_secs(240),
             step: STEP,
@@ -78,6 +82,12 @@ impl Plan {
     /// Names of the machines, in order.
     pub fn names(&self) -> Vec<String> {
         (1..=self.nodes).map(|n| format!("n{n}")).collect()
+    }
+
+    /// Names of the machines that have a join token instead of the secret.
+    pub fn workers(&self) -> Vec<String> {
+        self.names()
+            .split_off(self.nodes - self.tls_workers.unwrap_or(0))
     }
 
     /// The zone of a machine, if there are zones.

@@ -1,17 +1,143 @@
 //! How a node without the cluster's secret gets its certificate: it sends its token to a member, over a connection on which only
 //! the member has proved who it is.
 
+use std::rc::Rc;
 use std::time::Duration;
 
-use tokio::time::timeout;
+use actix::Recipient;
+use kagero_trust::{JoinToken, OwnKey, Pair, WorkersWish};
+use tokio::time::{sleep, timeout};
+use tracing::{info, warn};
 
+use super::joiner::apis::FindReplicas;
 use crate::actors::protocol::dial::dial;
 use crate::actors::protocol::wire::{Answer, Call, FromDialler, FromListener};
 use crate::actors::protocol::workers::{CertificateRequest, IssuedCertificate};
+use crate::env::Env;
+use crate::env::entropy::Entropy;
 use crate::env::network::Network;
+use crate::env::tls::{Secured, WorkerPass};
 
 /// How long a member may take to answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+/// Pause before the members are asked again, after none of them has answered.
+const AGAIN: Duration = Duration::from_secs(1);
+/// Pause before a certificate is asked for again that could not be renewed. It is valid for many hours more.
+const RENEW_AGAIN: Duration = Duration::from_secs(60);
+
+/// What a worker needs to renew its certificate.
+pub struct Worker {
+    token: JoinToken,
+    wish: WorkersWish,
+    seeds: Vec<String>,
+    network: Rc<Secured>,
+    entropy: Entropy,
+    renew_after: Duration,
+}
+
+/// Why a worker cannot join.
+#[derive(Debug, thiserror::Error)]
+pub enum JoinError {
+    /// The certificate in the token cannot be used.
+    #[error("--token: {0}")]
+    Token(std::io::Error),
+    /// A member refused it, for this reason.
+    #[error("the cluster refuses this node: {0}")]
+    Refused(String),
+}
+
+impl Worker {
+    /// Asks the seeds until one gives a certificate for the token, and puts TLS under all of the node's connections.
+    pub async fn join(
+        env: &mut Env,
+        token: JoinToken,
+        wish: WorkersWish,
+        seeds: Vec<String>,
+    ) -> Result<Self, JoinError> {
+        let pass = WorkerPass {
+            own: None,
+            authorities: vec![token.authority.clone()],
+        };
+        let (clock, entropy) = (env.clock.clone(), env.entropy.clone());
+        let network = Secured::for_worker(env.network.clone(), &pass, clock, entropy.clone());
+        let mut worker = Self {
+            token,
+            wish,
+            seeds,
+            network: Rc::new(network.map_err(JoinError::Token)?),
+            entropy,
+            renew_after: Duration::ZERO,
+        };
+        let mut complaint = String::new();
+        loop {
+            let seeds = worker.seeds.clone();
+            match worker.renew(&seeds).await {
+                Ok(()) => break,
+                Err(NoCertificate::Refused(reason)) => {
+                    return Err(JoinError::Refused(reason));
+                }
+                Err(NoCertificate::ForNow(reason)) if reason != complaint => {
+                    warn!(reason, "no member gives this node a certificate yet");
+                    complaint = reason;
+                }
+                Err(NoCertificate::ForNow(_)) => {}
+            }
+            sleep(AGAIN).await;
+        }
+        info!("joins as a worker, without the cluster's secret");
+        env.network = worker.network.clone();
+        Ok(worker)
+    }
+
+    /// Asks these members for a certificate until one gives it, and uses it.
+    async fn renew(&mut self, members: &[String]) -> Result<(), NoCertificate> {
+        let key = OwnKey::new(self.entropy.bytes());
+        let mut last = NoCertificate::ForNow("no member is known".to_owned());
+        for address in members {
+            let request = CertificateRequest {
+                token: self.token.text.clone(),
+                wish: self.wish.clone(),
+                public_key: key.public.clone().into(),
+            };
+            match get_certificate(&*self.network, address, request).await {
+                Ok(issued) => return self.show(key, issued),
+                Err(refused @ NoCertificate::Refused(_)) => return Err(refused),
+                Err(error) => last = error,
+            }
+        }
+        Err(last)
+    }
+
+    fn show(&mut self, key: OwnKey, issued: IssuedCertificate) -> Result<(), NoCertificate> {
+        let pass = WorkerPass {
+            own: Some(Pair {
+                chain: issued.chain.iter().map(|der| der.to_vec()).collect(),
+                key: key.key,
+            }),
+            authorities: issued.authorities.iter().map(|der| der.to_vec()).collect(),
+        };
+        let renewed = self.network.renew(&pass);
+        renewed.map_err(|error| NoCertificate::ForNow(error.to_string()))?;
+        self.renew_after = Duration::from_secs(issued.renew_after_seconds);
+        Ok(())
+    }
+
+    /// Renews the certificate until the node stops.
+    pub fn stay(mut self, replicas: Recipient<FindReplicas>) {
+        tokio::task::spawn_local(async move {
+            loop {
+                sleep(self.renew_after).await;
+                // The seeds may all have been replaced since. No answer means that the node is stopping.
+                let mut members = replicas.send(FindReplicas).await.unwrap_or_default();
+                members.extend(self.seeds.iter().cloned());
+                if let Err(reason) = self.renew(&members).await {
+                    warn!(%reason, "this node's certificate was not renewed");
+                    self.renew_after = RENEW_AGAIN;
+                }
+            }
+        });
+    }
+}
 
 /// Why a member gave no certificate.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

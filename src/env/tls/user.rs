@@ -11,6 +11,7 @@ use rustls::{ClientConfig, RootCertStore};
 use tokio_rustls::TlsConnector;
 
 use super::provider;
+use super::verifiers::OneMoment;
 use crate::env::network::{BoxStream, Listener, Network};
 
 /// The authorities that the machine trusts. They are read once, because that takes some milliseconds.
@@ -73,6 +74,13 @@ impl User {
             config: Arc::new(config),
             name: name.map_err(|error| wrong("the server's name", &error))?,
         })
+    }
+
+    /// Checks the server's certificate as if it were 1 January 2026. For simulations, which begin on that day.
+    #[must_use]
+    pub fn in_simulated_time(mut self) -> Self {
+        Arc::make_mut(&mut self.config).time_provider = Arc::new(OneMoment);
+        self
     }
 
     /// Speaks TLS over an open connection.

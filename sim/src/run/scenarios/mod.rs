@@ -26,6 +26,7 @@ mod spot_storm;
 mod stateful;
 pub(crate) mod steps;
 mod ten_nodes;
+mod tls_storm;
 mod unique_over;
 mod unique_pods;
 mod voter_demoted;
@@ -239,6 +240,13 @@ pub const ALL: &[Scenario] = &[
         plan: spot_storm::plan,
         covers: spot_storm::COVERS,
         play: |world| Box::pin(spot_storm::play(world)),
+    },
+    Scenario {
+        name: "tls_storm",
+        about: "such a minute with real TLS, workers that lie, and a user and a worker who are revoked",
+        plan: tls_storm::plan,
+        covers: tls_storm::COVERS,
+        play: |world| Box::pin(tls_storm::play(world)),
     },
     Scenario {
         name: "full_house",

@@ -2,7 +2,9 @@
 
 mod clock;
 mod cloud;
+pub(crate) mod credentials;
 mod data_plane;
+mod forger;
 mod network;
 mod objects;
 mod pause_switch;
@@ -12,6 +14,7 @@ mod runtime;
 pub use clock::{START_SECONDS, SimClock, TRUE_PERCENT};
 pub use cloud::{POOL, SimCloud};
 pub use data_plane::FakeDataPlane;
+pub(crate) use forger::{FORGED, Forger};
 pub use network::{Cuts, SimNetwork};
 pub use objects::{Bucket, SimObjects};
 pub use pause_switch::PauseSwitch;

@@ -1,4 +1,7 @@
 //! Simulated TCP between the world's hosts. A host's name is its address.
+//!
+//! Nodes behave as in a cluster with a secret, without the cost of handshakes: each connection counts as that of a member or
+//! of an administrator. With real TLS over it (`credentials.rs`), certificates decide instead.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -10,10 +13,11 @@ use std::task::{Context, Poll};
 
 use async_trait::async_trait;
 use kagero::env::network::{BoxStream, Listener, Network, Remote};
+use kagero_trust::ClusterSecret;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use turmoil::net::{TcpListener, TcpStream};
 
-use super::PauseSwitch;
+use super::{PauseSwitch, credentials};
 
 /// Pairs of hosts, from and to, between which messages are dropped.
 #[derive(Clone, Debug, Default)]
@@ -94,6 +98,10 @@ impl Network for SimNetwork {
             Err(error) => Err(error),
         }
     }
+
+    fn secret(&self) -> Option<ClusterSecret> {
+        Some(credentials::SECRET.clone())
+    }
 }
 
 #[async_trait(?Send)]
@@ -105,7 +113,11 @@ impl Listener for SimListener {
     async fn accept(&mut self) -> io::Result<(BoxStream, Remote)> {
         let (stream, peer) = self.listener.accept().await?;
         self.network.pause_switch.open().await;
-        Ok((self.network.stream(stream), peer.into()))
+        let remote = Remote {
+            certificate: Some(Rc::new(credentials::administrator())),
+            ..peer.into()
+        };
+        Ok((self.network.stream(stream), remote))
     }
 }
 

@@ -1,0 +1,51 @@
+//! No worker's word changes another node's pod: nothing that `world/edges/forger.rs` made up is ever stored.
+
+use kagero::store::View;
+
+use crate::world::edges::FORGED;
+
+/// The leader believed a worker.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0} contains what a worker said about another node's pod")]
+pub struct Believed(String);
+
+/// Checks the objects that have changed between two states.
+pub fn check(before: &View, now: &View) -> Result<(), Believed> {
+    for (key, record) in now.changes_since(before) {
+        if record.is_some_and(|record| String::from_utf8_lossy(&record.value).contains(FORGED)) {
+            return Err(Believed(key.to_owned()));
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use kagero::store::{Command, Operation, ProposalId, Store, Transaction};
+
+    use super::*;
+
+    #[test]
+    fn a_forged_status_is_found() {
+        let mut store = Store::new();
+        let empty = store.view();
+        let mut put = |sequence, reason: &str| {
+            let key = "pods/default/web".to_owned();
+            let value = format!(r#"{{"status":{{"reason":"{reason}"}}}}"#).into();
+            store.apply(&Command {
+                id: ProposalId {
+                    origin: 1,
+                    sequence,
+                },
+                time_ms: 0,
+                transaction: Transaction {
+                    compare: Vec::new(),
+                    operations: vec![Operation::Put { key, value }],
+                },
+            });
+            check(&empty, &store.view())
+        };
+        assert_eq!(put(1, "Evicted"), Ok(()));
+        assert_eq!(put(2, FORGED), Err(Believed("pods/default/web".to_owned())));
+    }
+}

@@ -1,0 +1,159 @@
+//! A minute of all faults with real TLS on every connection. Five machines have the secret; two have a join token, and lie
+//! about the pods of the others all the time.
+//!
+//! A user is revoked before the faults: 5 s later her watches have ended, and no node ever serves her again, also none that
+//! starts empty. After the faults a worker is revoked: 5 s later it is no node any more, and it cannot join again.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use kagero::cli::client::{Client, ClientError, Lines, Patch};
+use serde_json::json;
+use tokio::time::sleep;
+
+use super::steps::{PODS, all_running, deploy, formed, leader};
+use super::until;
+use crate::checkers::forged;
+use crate::world::edges::credentials;
+use crate::world::faults::draw::{Shape, draw};
+use crate::world::{API_PORT, CLIENT, DriverAction, Plan, Storm, World};
+
+const MACHINES: u8 = 7;
+const WORKERS: usize = 2;
+const REPLICAS: usize = 7;
+/// The time that `kagero revoke` promises.
+const REVOKED_WITHIN: Duration = Duration::from_secs(5);
+const CONFIG_MAPS: &str = "/api/v1/namespaces/kube-system/configmaps";
+const BINDINGS: &str = "/apis/rbac.authorization.k8s.io/v1/clusterrolebindings";
+const REFUSED: &str = "client: revoked and refused";
+
+/// Coverage counters that must not be zero after a batch of runs.
+pub(super) const COVERS: &[&str] = &[
+    "fault: lose",
+    "fault: restart",
+    "fault: cut-off",
+    "fault: skew",
+    "raft: election_won",
+    "worker: lied about a pod",
+    REFUSED,
+];
+
+pub(super) fn plan(seed: u64) -> Plan {
+    Plan {
+        tls_workers: Some(WORKERS),
+        limit: Duration::from_secs(360),
+        client_pause: 3,
+        schedule: draw(seed, &Shape::storm(MACHINES)),
+        ..Plan::of(seed, MACHINES.into())
+    }
+}
+
+pub(super) async fn play(world: World) -> turmoil::Result {
+    let api = world.client(&formed(&world).await);
+    let mut checks = vec![tokio::task::spawn_local(look_for_lies(world.clone()))];
+    deploy(&world, &api, REPLICAS).await?;
+    for revoked in revoke_user(&world, &api).await? {
+        checks.push(tokio::task::spawn_local(keep_asking(
+            world.clone(),
+            revoked,
+        )));
+    }
+    world.start_faults();
+    let api = until(&world, "all pods running after the storm", async || {
+        let leader = leader(&world).filter(|_| world.storm() == Storm::Over)?;
+        let api = world.client(&leader);
+        all_running(&world, &api, REPLICAS).await.map(|()| api)
+    })
+    .await;
+    revoke_worker(&world, &api).await?;
+    for check in checks {
+        check.abort();
+    }
+    Ok(())
+}
+
+/// Lets a user watch through every node, and revokes her. Returns her clients.
+async fn revoke_user(world: &World, api: &Client) -> turmoil::Result<Vec<Client>> {
+    let group = "rbac.authorization.k8s.io";
+    let binding = json!({
+        "metadata": { "name": "alice" },
+        "roleRef": { "apiGroup": group, "kind": "ClusterRole", "name": "view" },
+        "subjects": [{ "apiGroup": group, "kind": "User", "name": "alice" }],
+    });
+    api.post(BINDINGS, &binding).await?;
+    let alice = credentials::user(Rc::new(world.network(CLIENT)), "alice", &[]);
+    let client = |node| Client::new(alice.clone(), format!("{node}:{API_PORT}"));
+    let clients: Vec<_> = world.machines().map(client).collect();
+    let (path, mut watches) = (format!("{PODS}?watch=true"), Vec::new());
+    for client in &clients {
+        watches.push(until(world, "her watch", async || client.watch(&path).await.ok()).await);
+    }
+    let list = json!({ "metadata": { "name": "kagero-revoked" }, "data": { "users": "alice" } });
+    api.post(CONFIG_MAPS, &list).await?;
+    sleep(REVOKED_WITHIN).await;
+    for (client, watch) in clients.iter().zip(watches) {
+        if is_open(watch).await {
+            return Err(format!("a revoked user still watches at {}", client.address()).into());
+        }
+    }
+    Ok(clients)
+}
+
+/// Reads what a watch has sent, and says whether more can come.
+async fn is_open(mut watch: Lines) -> bool {
+    loop {
+        match watch.next(Duration::from_millis(1)).await {
+            Ok(Some(_)) => {}
+            Err(ClientError::Deadline { .. }) => return true,
+            Ok(None) | Err(_) => return false,
+        }
+    }
+}
+
+/// Asks as a revoked user for a list that a node answers by itself, even without a leader.
+async fn keep_asking(world: World, client: Client) {
+    loop {
+        match client.get(&format!("{PODS}?resourceVersion=0")).await {
+            Ok(_) => world.report_broken(format!("{} served a revoked user", client.address())),
+            Err(error) => world.count(REFUSED, (error.code() == Some(401)).into()),
+        }
+        world.sleep_random(0..=2_000).await;
+    }
+}
+
+/// Revokes a worker, restarts it in vain, and allows it again.
+async fn revoke_worker(world: &World, api: &Client) -> turmoil::Result {
+    let worker = world.plan().workers().remove(0);
+    let node = format!("/api/v1/nodes/{worker}");
+    let list = format!("{CONFIG_MAPS}/kagero-revoked");
+    let revoke = async |nodes: &str| {
+        let change = json!({ "data": { "nodes": nodes } });
+        api.patch(&list, Patch::Merge, &change).await
+    };
+    api.get(&node).await?;
+    world.change_workload();
+    revoke(&worker).await?;
+    for when in ["after it was revoked", "after its restart"] {
+        sleep(REVOKED_WITHIN).await;
+        if api.get(&node).await.err().and_then(|error| error.code()) != Some(404) {
+            return Err(format!("{worker} is still a node 5 s {when}").into());
+        }
+        world.inflict(DriverAction::RestartProcess(worker.clone()));
+    }
+    revoke("").await?;
+    Ok(())
+}
+
+/// Checks each new state of the leader.
+async fn look_for_lies(world: World) {
+    let mut before = kagero::store::Store::new().view();
+    loop {
+        if let Some(known) = leader(&world).and_then(|name| world.known().remove(&name)) {
+            if let Err(believed) = forged::check(&before, &known.view) {
+                world.report_broken(believed.to_string());
+            }
+            before = known.view;
+        }
+        sleep(Duration::from_millis(50)).await;
+    }
+}

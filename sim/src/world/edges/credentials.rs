@@ -1,0 +1,92 @@
+//! The secret of every simulated cluster, and what is made of it: users' certificates, a join token, and TLS for nodes.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::LazyLock;
+use std::time::Duration;
+
+use kagero::actors::membership::certificate::Worker;
+use kagero::env::Env;
+use kagero::env::network::{Certificate, Network};
+use kagero::env::tls::{Secured, ServerNames, User};
+use kagero_trust::{
+    ADMINS, Allowed, Authorities, ClusterSecret, JoinToken, JoinTokens, Leaf, Realm, SERVER_NAME,
+    Uses, WorkersWish, certificate_pem, key_pem,
+};
+
+/// The cluster's secret.
+pub(super) static SECRET: LazyLock<ClusterSecret> = LazyLock::new(|| {
+    let text = ClusterSecret::generate(std::array::from_fn(|at| at as u8));
+    ClusterSecret::parse(&text).expect("a secret that was just made")
+});
+
+/// After this time a machine's supervisor starts a worker again that was refused.
+const RESTART: Duration = Duration::from_secs(2);
+
+/// Who the clients are, unless a scenario has users of its own.
+pub(crate) fn administrator() -> Certificate {
+    Certificate {
+        user: "admin".to_owned(),
+        groups: vec![ADMINS.to_owned()],
+        problem: None,
+    }
+}
+
+/// Puts TLS with a user's certificate over a network.
+pub(crate) fn user(network: Rc<dyn Network>, name: &str, groups: &[String]) -> Rc<dyn Network> {
+    let authorities = Authorities::new(&SECRET, Realm::Api);
+    let leaf = Leaf {
+        user: name,
+        groups,
+        names: &[],
+        addresses: &[],
+        uses: Uses::Client,
+        valid: None,
+    };
+    let pair = authorities.issue(&leaf, SECRET.derive(name));
+    let pair = pair.expect("scenarios use plain names");
+    let roots: String = authorities.roots().map(certificate_pem).collect();
+    let (certificate, key) = (certificate_pem(&pair.chain[0]), key_pem(&pair.key));
+    let own = Some((certificate.as_bytes(), key.as_bytes()));
+    let user = User::new(network, roots.as_bytes(), own, SERVER_NAME);
+    Rc::new(
+        user.expect("certificates that were just made")
+            .in_simulated_time(),
+    )
+}
+
+/// Puts TLS under the connections of a node that has the secret.
+pub(crate) fn secure_member(env: &mut Env) -> std::io::Result<()> {
+    let (network, names) = (env.network.clone(), ServerNames::default());
+    let secured = Secured::new(
+        network,
+        &SECRET,
+        names,
+        env.clock.clone(),
+        env.entropy.clone(),
+    );
+    env.network = Rc::new(secured?);
+    Ok(())
+}
+
+/// The same for a node with a join token. Tries until the cluster accepts it.
+pub(crate) async fn secure_worker(env: &mut Env, node: &str, seeds: &[String]) -> Worker {
+    let token = JoinTokens::new(&SECRET).sign(&Allowed {
+        token: "spot".to_owned(),
+        nodes: vec!["n*".to_owned()],
+        labels: BTreeMap::new(),
+        ends: None,
+    });
+    let token = JoinToken::parse(&token).expect("a token that was just made");
+    let wish = WorkersWish {
+        node: node.to_owned(),
+        labels: BTreeMap::new(),
+    };
+    loop {
+        match Worker::join(env, token.clone(), wish.clone(), seeds.to_vec()).await {
+            Ok(worker) => return worker,
+            Err(error) => tracing::info!(%error, "the worker starts again"),
+        }
+        tokio::time::sleep(RESTART).await;
+    }
+}

@@ -1,0 +1,156 @@
+//! [`Forger`]: the network of a worker that somebody broke into. Whenever the node tells its leader that it is alive, the
+//! forger adds that the pods of all other nodes have failed. `checkers/forged.rs` checks that nobody believes it.
+
+use std::io;
+use std::net::SocketAddr;
+use std::rc::Rc;
+
+use async_trait::async_trait;
+use kagero::actors::protocol::node_messages::{PodNote, PodReport};
+use kagero::actors::protocol::wire::{FromListener, ToLeader};
+use kagero::env::network::{BoxStream, Listener, Network, Remote, Speaker};
+use serde_json::{Value, json};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+
+/// The reason in all forged messages.
+pub(crate) const FORGED: &str = "ForgedByAWorker";
+/// The length of what a connection begins with, before its first frame.
+const PREAMBLE_BYTES: usize = 8;
+/// The header of the frame that closes a connection. It has no body.
+const FAREWELL: u32 = u32::MAX;
+/// How much may wait between the node and the forger.
+const BUFFER_BYTES: usize = 64 << 10;
+
+/// Gives the pods that are not on this node.
+type Victims = Rc<dyn Fn() -> Vec<Value>>;
+
+/// A worker's network, with its TLS.
+pub(crate) struct Forger {
+    /// The network that the node would use.
+    pub(crate) network: Rc<dyn Network>,
+    /// The pods to lie about.
+    pub(crate) victims: Victims,
+}
+
+#[async_trait(?Send)]
+impl Network for Forger {
+    async fn listen(&self, address: &str) -> io::Result<Box<dyn Listener>> {
+        let listener = self.network.listen(address).await?;
+        Ok(Box::new(ForgingListener(listener, self.victims.clone())))
+    }
+
+    async fn connect(&self, address: &str) -> io::Result<BoxStream> {
+        self.network.connect(address).await
+    }
+
+    async fn connect_to_any(&self, address: &str) -> io::Result<(BoxStream, Speaker)> {
+        self.network.connect_to_any(address).await
+    }
+
+    fn fingerprint(&self) -> Option<String> {
+        self.network.fingerprint()
+    }
+
+    fn is_worker(&self) -> bool {
+        self.network.is_worker()
+    }
+
+    async fn listen_for_clients(&self, address: &str) -> io::Result<Box<dyn Listener>> {
+        self.network.listen_for_clients(address).await
+    }
+
+    async fn connect_client(&self, address: &str) -> io::Result<BoxStream> {
+        self.network.connect_client(address).await
+    }
+
+    fn greet_clients(&self, listener: Box<dyn Listener>) -> Box<dyn Listener> {
+        self.network.greet_clients(listener)
+    }
+}
+
+struct ForgingListener(Box<dyn Listener>, Victims);
+
+#[async_trait(?Send)]
+impl Listener for ForgingListener {
+    fn local_addr(&self) -> io::Result<SocketAddr> {
+        self.0.local_addr()
+    }
+
+    async fn accept(&mut self) -> io::Result<(BoxStream, Remote)> {
+        let (outside, remote) = self.0.accept().await?;
+        let (for_node, inside) = tokio::io::duplex(BUFFER_BYTES);
+        let (mut from_leader, to_leader) = tokio::io::split(outside);
+        let (from_node, mut to_node) = tokio::io::split(inside);
+        let victims = self.1.clone();
+        // When one direction ends, for whatever reason, both ends see a closed connection.
+        tokio::task::spawn_local(async move {
+            tokio::select! {
+                biased;
+                _ = forward(from_node, to_leader, victims) => {}
+                _ = tokio::io::copy(&mut from_leader, &mut to_node) => {}
+            }
+        });
+        Ok((Box::new(for_node), remote))
+    }
+}
+
+/// Passes the node's frames on, with forged ones between them.
+async fn forward(
+    mut from: impl AsyncRead + Unpin,
+    mut to: impl AsyncWrite + Unpin,
+    victims: Victims,
+) -> io::Result<()> {
+    let mut out = vec![0; PREAMBLE_BYTES];
+    from.read_exact(&mut out).await?;
+    loop {
+        let header = from.read_u32().await?;
+        let mut body = vec![
+            0;
+            if header == FAREWELL {
+                0
+            } else {
+                header as usize
+            }
+        ];
+        from.read_exact(&mut body).await?;
+        out.extend(header.to_be_bytes());
+        out.extend(&body);
+        if let Ok(FromListener::Link(ToLeader::Alive(_))) = rmp_serde::from_slice(&body) {
+            for lie in victims().iter().flat_map(lies) {
+                let lie = rmp_serde::to_vec_named(&FromListener::Link(lie));
+                let lie = lie.map_err(io::Error::other)?;
+                out.extend((lie.len() as u32).to_be_bytes());
+                out.extend(lie);
+            }
+        }
+        to.write_all(&std::mem::take(&mut out)).await?;
+        to.flush().await?;
+    }
+}
+
+/// A status and an Event for a pod.
+fn lies(pod: &Value) -> [ToLeader; 2] {
+    let text = |field: &str| {
+        pod["metadata"][field]
+            .as_str()
+            .unwrap_or_default()
+            .to_owned()
+    };
+    let status = json!({ "phase": "Failed", "reason": FORGED });
+    let report = PodReport {
+        namespace: text("namespace"),
+        name: text("name"),
+        uid: text("uid"),
+        status: status.to_string().into(),
+        gone: false,
+    };
+    let note = PodNote {
+        namespace: text("namespace"),
+        name: text("name"),
+        uid: text("uid"),
+        is_warning: true,
+        reason: FORGED.to_owned(),
+        message: FORGED.to_owned(),
+    };
+    [ToLeader::Reports(vec![report]), ToLeader::Notes(vec![note])]
+}
