@@ -19,6 +19,8 @@ mod hooks;
 mod limits;
 #[path = "http_api/login.rs"]
 mod login;
+#[path = "http_api/owners.rs"]
+mod owners;
 #[path = "http_api/rights.rs"]
 mod rights;
 mod support;

@@ -37,7 +37,7 @@ class Server:
     """One of the two, by a connection that stays open."""
 
     def __init__(self, name, url, context, headers):
-        self.name, self.headers = name, headers
+        self.name, self.context, self.headers = name, context, headers
         self.connection = http.client.HTTPSConnection(urlsplit(url).netloc, context=context, timeout=60)
 
     def send(self, method, path, query=None, body=None, kind="application/json"):

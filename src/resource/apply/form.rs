@@ -4,6 +4,7 @@ use serde_json::{Map, Value, json};
 
 use crate::resource::custom::structure::{self, Schema};
 use crate::resource::kinds::registry::Row;
+use crate::resource::schema::json::without_zero_fraction;
 use crate::resource::schema::{self, Leaf, Ownership, Presence, Shape, Type};
 
 /// The type of a value, as far as server-side apply needs it.
@@ -82,6 +83,12 @@ impl<'a> Form<'a> {
         }
     }
 
+    /// The form of the member or item at a step of `FieldsV1`.
+    pub(super) fn below(self, step: &str) -> Self {
+        step.strip_prefix("f:")
+            .map_or_else(|| self.item(), |name| self.member(name))
+    }
+
     /// Whether the type names the member, rather than allowing any.
     pub(super) fn names(self, name: &str) -> bool {
         match self {
@@ -146,12 +153,12 @@ impl<'a> Form<'a> {
     pub(super) fn step(self, item: &Value) -> Option<String> {
         match self.list() {
             List::Atomic => None,
-            List::Set => Some(format!("v:{item}")),
+            List::Set => Some(format!("v:{}", without_zero_fraction(item))),
             List::Map(keys) => {
                 let key = |name: &str| {
                     let value = item
                         .get(name)
-                        .cloned()
+                        .map(without_zero_fraction)
                         .or_else(|| self.item().default(name));
                     Some((name.to_owned(), value?))
                 };

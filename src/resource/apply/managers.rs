@@ -141,6 +141,7 @@ impl Managers {
         writer: Writer<'_>,
         force: bool,
     ) -> Result<Value, Vec<Conflict>> {
+        self.fit(form);
         let before = complete(object, form);
         let wanted = fields_of(config, form);
         let mut last = Set::default();
@@ -183,6 +184,7 @@ impl Managers {
 
     /// Notes who changed an object by any other write.
     pub fn update(&mut self, before: &Value, object: &Value, form: Form<'_>, writer: Writer<'_>) {
+        self.fit(form);
         let changes = changed(before, object, form);
         let written = stripped(changes.written);
         for entry in &mut self.0 {
@@ -199,6 +201,15 @@ impl Managers {
         let mut fields = own.map(|entry| entry.fields.clone()).unwrap_or_default();
         fields.add(&written);
         self.note(writer, false, fields, true);
+    }
+
+    /// Follows the schema of a custom resource, which may have changed since the last write.
+    fn fit(&mut self, form: Form<'_>) {
+        if matches!(form, Form::Custom(_)) && !form.is_atomic() {
+            for entry in &mut self.0 {
+                entry.fields.fit(form);
+            }
+        }
     }
 
     /// Sets what a writer owns. Its time is that of its last write that changed the object.
@@ -250,6 +261,7 @@ impl Entry {
         self.manager == writer.manager
             && self.applied == applied
             && self.subresource == writer.subresource
+            && (applied || self.api_version == writer.api_version)
     }
 
     fn named(&self) -> String {

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::{Map, Value, json};
 
 use super::Form;
+use super::form::List;
 use crate::resource::limits::KEY_BYTES_MAX;
 
 /// A set of fields below one place of an object.
@@ -109,12 +110,23 @@ impl Set {
         };
         for (step, below) in &self.below {
             let name = step.strip_prefix("f:");
-            let mut below =
-                below.with_named(name.map_or_else(|| form.item(), |name| form.member(name)));
+            let mut below = below.with_named(form.below(step));
             below.whole |= name.is_some_and(|name| form.names(name));
             set.below.insert(step.clone(), below);
         }
         set
+    }
+
+    /// Who owns a part of a map or list that has since become atomic owns all of it. A definition may change so.
+    pub(super) fn fit(&mut self, form: Form<'_>) {
+        let has_items = || self.below.keys().any(|step| !step.starts_with("f:"));
+        if form.is_atomic() || matches!(form.list(), List::Atomic) && has_items() {
+            self.whole = true;
+            self.below.clear();
+        }
+        for (step, below) in &mut self.below {
+            below.fit(form.below(step));
+        }
     }
 
     /// The path of each field, as in Kubernetes' messages: `.spec.containers[name="web"].image`.

@@ -5,9 +5,10 @@ use std::fmt::Write as _;
 
 use serde_json::{Map, Value};
 
-use super::structure::Schema;
+use super::structure::{Schema, Type};
 use crate::resource::limits::{BODY_BYTES_MAX, VALUES_MAX};
 use crate::resource::plan::normalize_metadata;
+use crate::resource::schema::json::without_zero_fraction;
 use crate::resource::schema::strict::ProblemKind;
 
 /// Maximum number of unknown fields that are named, as in strict decoding. All are removed.
@@ -89,9 +90,13 @@ impl Pruning {
     }
 }
 
-/// Removes nulls where the schema neither allows them nor has a default instead.
+/// Removes nulls where the schema neither allows them nor has a default instead. Also writes an integer `2.0` as `2`, because
+/// typed clients could not read it otherwise.
 pub(super) fn drop_nulls(value: &mut Value, schema: &Schema) {
     match value {
+        Value::Number(_) if schema.ty == Some(Type::Integer) => {
+            *value = without_zero_fraction(value)
+        }
         Value::Object(members) => members.retain(|name, value| {
             let Some(schema) = schema.member(name) else {
                 return true;

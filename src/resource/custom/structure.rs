@@ -12,6 +12,7 @@ use super::expressions::Rule;
 use super::pattern::{Pattern, Patterns};
 use crate::resource::cel::CompileError;
 use crate::resource::schema::json::bytes_at_least;
+use crate::resource::schema::json::without_zero_fraction;
 use crate::resource::validate::Causes;
 
 /// Most fields that tell the items of a list apart. All of them are compared again and again.
@@ -236,7 +237,7 @@ impl Structure {
                     )));
                 }
                 "additionalProperties" => schema.additional = self.additional(value, &at(), place),
-                "default" => schema.default = Some(Box::new(value.clone())),
+                "default" => schema.default = Some(Box::new(without_zero_fraction(value))),
                 "x-kubernetes-validations" => schema.expressions = self.expressions(value, &at()),
                 "uniqueItems" if *value == json!(true) => {
                     let detail = "uniqueItems cannot be set to true since the runtime complexity becomes quadratic";

@@ -114,3 +114,11 @@ pub(crate) fn bytes_at_least(value: &Value) -> usize {
         _ => 1,
     }
 }
+
+/// `2.0` as `2`, as Kubernetes writes it. Other values stay as they are.
+pub(crate) fn without_zero_fraction(value: &Value) -> Value {
+    let is_whole =
+        |number: &f64| value.is_f64() && number.fract() == 0.0 && number.abs() < i64::MAX as f64;
+    let whole = value.as_f64().filter(is_whole);
+    whole.map_or_else(|| value.clone(), |number| (number as i64).into())
+}

@@ -1,0 +1,70 @@
+//! Who owns the fields of a custom resource in rare cases.
+
+use serde_json::{Value, json};
+
+use crate::support::client::{Answer, Api, patch, post, start};
+use crate::support::custom::{CRON_TABS, DEFINITIONS, cron_tab, definition, schema};
+
+const MERGE: &str = "application/merge-patch+json";
+
+async fn apply(api: &impl Api, manager: &str, extra: Value) -> Answer {
+    let uri = format!("{CRON_TABS}/a?fieldManager={manager}");
+    let object = cron_tab("a", &json!({"extra": extra}));
+    patch(api, &uri, "application/apply-patch+yaml", &object).await
+}
+
+#[actix::test]
+async fn the_owner_of_a_part_owns_all_of_a_map_that_becomes_atomic() {
+    let ((_backend, api), mut schema) = (start().await, schema());
+    post(&api, DEFINITIONS, &definition(&schema)).await;
+    assert_eq!(apply(&api, "one", json!({"a": 1})).await.code, 201);
+    schema["properties"]["spec"]["properties"]["extra"]["x-kubernetes-map-type"] = json!("atomic");
+    let uri = format!("{DEFINITIONS}/crontabs.stable.example.com");
+    assert_eq!(
+        patch(&api, &uri, MERGE, &definition(&schema)).await.code,
+        200
+    );
+    let status = apply(&api, "two", json!({"b": 1}))
+        .await
+        .fails(409, "Conflict");
+    assert_eq!(status["details"]["causes"][0]["field"], ".spec.extra");
+}
+
+#[actix::test]
+async fn updates_in_two_versions_have_an_entry_each() {
+    let ((_backend, api), mut both) = (start().await, definition(&schema()));
+    let second = json!({"name": "v2", "served": true, "storage": false, "schema": {"openAPIV3Schema": schema()}});
+    both["spec"]["versions"]
+        .as_array_mut()
+        .unwrap()
+        .push(second);
+    post(&api, DEFINITIONS, &both).await;
+    apply(&api, "one", json!({})).await;
+    for (version, entries) in [("v1", 2), ("v2", 3)] {
+        let uri = format!("{}/a?fieldManager=two", CRON_TABS.replace("v1", version));
+        let object = patch(&api, &uri, MERGE, &json!({"spec": {"extra": {version: 1}}}))
+            .await
+            .json();
+        assert_eq!(
+            object["metadata"]["managedFields"]
+                .as_array()
+                .unwrap()
+                .len(),
+            entries
+        );
+    }
+}
+
+#[actix::test]
+async fn a_number_is_the_same_with_and_without_a_zero_fraction() {
+    let ((_backend, api), mut schema) = (start().await, schema());
+    let fields = json!({"key": {"type": "number", "default": 2.0}, "count": {"type": "integer"}});
+    schema["properties"]["spec"]["properties"]["extra"] = json!({"type": "array", "x-kubernetes-list-type": "map",
+        "x-kubernetes-list-map-keys": ["key"], "items": {"type": "object", "properties": fields}});
+    post(&api, DEFINITIONS, &definition(&schema)).await;
+    let made = apply(&api, "one", json!([{"count": 1.0}])).await.json();
+    assert_eq!(made["spec"]["extra"], json!([{"key": 2, "count": 1}]));
+    apply(&api, "two", json!([{"key": 2.0, "count": 3}]))
+        .await
+        .fails(409, "Conflict");
+}
