@@ -2,8 +2,11 @@
 //!
 //! This is an interpreter for the part that rules for objects need: all operators and macros, and Kubernetes' functions
 //! for texts, lists, sets, quantities, addresses and URLs. Types are not checked before an expression runs, so a wrong
-//! type is an error of that run. Steps are counted and limited, because a stranger may send expressions: the crate
-//! `cel` has no such bound, and five nested `all` over ten items each keep it busy for a quarter of a second.
+//! type is an error of that run.
+//!
+//! Why this is our own code, and not the crate `cel`: a stranger may send expressions, so their steps must be counted and
+//! limited. That crate has no such bound: five nested `all` over ten items each keep it busy for a quarter of a second.
+//! A time limit would not help, because a thread cannot be stopped, and the simulation must repeat exactly.
 
 mod authorizer;
 mod eval;

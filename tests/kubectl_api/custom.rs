@@ -182,7 +182,7 @@ async fn kubectl_approves_certificates_and_explains_what_is_only_kept() {
             .says("alice approved");
         kubectl.run("get csr alice").await.says("Approved");
         kubectl
-            .run("explain flowschema")
+            .run("explain csidriver")
             .await
             .says("Kagero only keeps it");
     }

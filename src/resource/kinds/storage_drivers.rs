@@ -19,6 +19,7 @@ const ROW: Kind = Kind {
     group: GROUP,
     rules: Rules {
         returns_deleted: true,
+        idle: Some("Kagero only keeps it: nothing acts on it unless a storage driver does"),
         ..Rules::NONE
     },
     ..PLAIN
@@ -181,7 +182,6 @@ pub(super) const VOLUME_ATTRIBUTES_CLASS: Kind = Kind {
         vec![name(object), driver, age(object, now)]
     },
     rules: Rules {
-        idle: Some("Kagero only keeps it: storage drivers bring who acts on it"),
         validate: kept::required,
         validate_update: |new, current, causes| {
             kept::immutable(new, current, &["driverName", "parameters"], causes);
