@@ -17,7 +17,8 @@ use serde_json::Value;
 use dev::{Dev, ask, client, until, web_manifest};
 
 /// The metrics that nodes publish; the dashboard may use no others.
-const METRICS: [&str; 25] = [
+const METRICS: [&str; 26] = [
+    "apiserver_flowcontrol_rejected_requests_total",
     "apiserver_request_duration_seconds_bucket",
     "apiserver_request_total",
     "kagero_disk_written_bytes_total",

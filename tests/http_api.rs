@@ -13,6 +13,8 @@ mod audit;
 mod custom;
 #[path = "http_api/extensions.rs"]
 mod extensions;
+#[path = "http_api/flows.rs"]
+mod flows;
 #[path = "support/hooks.rs"]
 mod hooks;
 #[path = "http_api/limits.rs"]

@@ -6,12 +6,14 @@
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Namespace, ServiceAccount};
+use k8s_openapi::api::flowcontrol::v1::FlowSchema;
 use k8s_openapi::api::networking::v1::ServiceCIDR;
 use k8s_openapi::api::scheduling::v1::PriorityClass;
 use k8s_openapi::api::storage::v1::StorageClass;
 use rand::RngCore;
 use serde_json::json;
 
+use super::flow_schemas::{has_level, is_level};
 use super::volumes::local_path;
 use super::{Controller, Outcome, ReconcileError, RootCa};
 use crate::resource::cache::{Cached, Change, CustomObject};
@@ -59,10 +61,13 @@ impl Controller for Bootstrap {
         match change.prefix.as_str() {
             Namespace::PREFIX => vec![change.key.clone()],
             ServiceAccount::PREFIX => vec![ObjectKey::new("", &change.key.namespace)],
-            StorageClass::PREFIX | ServiceCIDR::PREFIX | PriorityClass::PREFIX => {
+            StorageClass::PREFIX
+            | ServiceCIDR::PREFIX
+            | PriorityClass::PREFIX
+            | FlowSchema::PREFIX => {
                 vec![ObjectKey::new("", DEFAULT)]
             }
-            CustomObject::PREFIX if change.ends && is_flow(&change.key) => {
+            CustomObject::PREFIX if change.ends && is_level(&change.key) => {
                 vec![ObjectKey::new("", DEFAULT)]
             }
             _ => Vec::new(),
@@ -147,17 +152,14 @@ impl Controller for Bootstrap {
     }
 }
 
-/// Whether it is a FlowSchema or a PriorityLevelConfiguration.
-fn is_flow(key: &ObjectKey) -> bool {
-    let (resource, _) = CustomObject::place(key);
-    resource.group == flow_control::GROUP
-}
-
 fn create_flow_objects(cache: &Cache, outcome: &mut Outcome) {
-    for (plural, object) in flow_control::mandatory() {
+    for (plural, object) in flow_control::standard() {
         let name = object["metadata"]["name"].as_str().unwrap_or_default();
-        let key = ObjectKey::new("", format!("{plural}.{}/{name}", flow_control::GROUP));
-        if cache.get::<CustomObject>(&key).is_none() {
+        let exists = match plural {
+            "flowschemas" => cache.get::<FlowSchema>(&ObjectKey::new("", name)).is_some(),
+            _ => has_level(cache, name),
+        };
+        if !exists {
             let resource = ResourceName::new(flow_control::GROUP, "v1", plural);
             outcome.write(WRITER.create(resource, "", object));
         }

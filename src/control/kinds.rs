@@ -56,6 +56,7 @@ macro_rules! each_kind {
         one!(crate::resource::cache::Partial<k8s_openapi::api::rbac::v1::ClusterRoleBinding>);
         one!(k8s_openapi::api::networking::v1::ServiceCIDR);
         one!(k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::APIService);
+        one!(k8s_openapi::api::flowcontrol::v1::FlowSchema);
         one!(crate::resource::cache::CustomDefinition);
         one!(crate::resource::cache::CustomObject);
     }};

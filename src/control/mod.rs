@@ -17,6 +17,7 @@ mod event_filter;
 mod event_ttl;
 mod events;
 mod extensions;
+mod flow_schemas;
 mod garbage;
 mod history;
 mod ingress;
@@ -60,6 +61,7 @@ pub use event_filter::EventFilter;
 pub use event_ttl::EventTtl;
 pub use events::{EventSource, Level, event};
 pub use extensions::Extensions;
+pub use flow_schemas::FlowSchemas;
 pub use garbage::GarbageCollector;
 pub use ingress::Ingresses;
 pub use job::Jobs;
@@ -114,6 +116,7 @@ pub fn controllers(bootstrap: Bootstrap) -> Vec<Box<dyn Controller>> {
         Box::new(ApiService),
         Box::new(LoadBalancers),
         Box::new(Extensions),
+        Box::new(FlowSchemas),
         Box::new(CustomResources),
     ];
     kinds::each_kind!(T => controllers.push(Box::new(GarbageCollector::<T>::default())));

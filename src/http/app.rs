@@ -15,7 +15,7 @@ use super::identity::Identity;
 use super::metrics::{Label, method_verb};
 use super::state::State;
 use super::{
-    answer, audit, discovery, eviction, health, openapi, recovery, resources, rights, tokens,
+    answer, audit, discovery, eviction, flow, health, openapi, recovery, resources, rights, tokens,
 };
 use crate::resource::Status;
 
@@ -137,6 +137,7 @@ async fn observe<B: MessageBody>(
     let code = response.status().as_u16();
     context.metrics.count(label, code, took);
     log(request, code, took);
+    flow::add_headers(&mut response);
     audit::record(&context, &mut response, label, took);
     Ok(response)
 }

@@ -9,6 +9,7 @@ use serde_json::Value;
 
 use super::connection::Limit;
 use super::context::Context;
+use super::flow::Flow;
 use super::identity::Identity;
 use super::metrics::{Label, method_verb};
 use super::query::Query;
@@ -17,6 +18,7 @@ use super::upgrade::Upgrade;
 use crate::actors::protocol::messages::Consistency;
 use crate::resource::plan::concern;
 use crate::resource::{self, Options, Request, Status};
+use crate::store::View;
 
 /// A request with its parsed path, without its body.
 pub(super) struct Call {
@@ -32,6 +34,8 @@ pub(super) struct Call {
     pub(super) from: IpAddr,
     /// The user.
     pub(super) identity: Identity,
+    /// Its seat.
+    pub(super) flow: Flow,
     /// Its labels in the metrics.
     pub(super) label: Label,
     /// How long the client may keep the answer from being sent.
@@ -44,6 +48,17 @@ impl Call {
     /// The text of a header; "" if it is absent or not ASCII.
     fn header(&self, name: HeaderName) -> &str {
         header(&self.headers, name)
+    }
+
+    /// A view that is as new as the client wants. A client may name a revision that never comes, so no seat waits for it.
+    pub(super) async fn view(&self, consistency: Consistency) -> Result<View, Status> {
+        let view = self.context.view(consistency);
+        match consistency {
+            Consistency::AtLeast(wanted) if wanted > self.context.rights.revision() => {
+                self.flow.without_seat(view).await?
+            }
+            _ => view.await,
+        }
     }
 
     /// Asks the webhooks whether the client may be connected to a program. `kind` is the kind of the options.

@@ -15,7 +15,8 @@ use super::discovery::Said;
 use super::documents::Documents;
 use super::extension::{Calls, Lists};
 use super::failure;
-use super::metrics::Metrics;
+use super::flow::{Flow, Flows, Seat};
+use super::metrics::{Metrics, refused_flows};
 use super::rights::Rights;
 use super::state::State;
 use crate::actors::protocol::messages::{Consistency, Read, Submit, Subscription, Watch};
@@ -66,6 +67,7 @@ impl Context {
     pub(super) fn new(state: State) -> Self {
         Self {
             metrics: Metrics::new(&state.registry),
+            rights: Rights::new(Flows::new(refused_flows(&state.registry))),
             state,
             views: Views::default(),
             bodies: Bodies::default(),
@@ -78,7 +80,6 @@ impl Context {
             said: Said::default(),
             calls: Calls::default(),
             lists: Lists::default(),
-            rights: Rights::default(),
         }
     }
 
@@ -110,9 +111,10 @@ impl Context {
         turn(&self.collection, why).await
     }
 
-    /// Waits for the turn of a write that is large, or that deletes a collection.
+    /// Waits for the seat of a write, and for its turn if it is large or deletes a collection.
     pub(super) async fn turns(&self, wait: &Waits) -> Result<Turns<'_>, Status> {
-        // Acquired first, so that a request that waits for it does not block large bodies.
+        let seat = wait.flow.take_seat().await?;
+        // Acquired before the other turn, so that a request that waits for it does not block large bodies.
         let collection = if wait.for_collection {
             Some(self.turn_of_collection().await?)
         } else {
@@ -124,6 +126,7 @@ impl Context {
             None
         };
         Ok(Turns {
+            _seat: seat,
             _collection: collection,
             _large: large,
         })
@@ -177,8 +180,9 @@ impl Context {
 }
 
 /// Which turns a write waits for.
-#[derive(Clone, Copy, Default)]
+#[derive(Default)]
 pub(super) struct Waits {
+    pub(super) flow: Flow,
     pub(super) for_collection: bool,
     pub(super) for_large: bool,
 }
@@ -186,6 +190,7 @@ pub(super) struct Waits {
 /// The turns that a write has.
 #[derive(Default)]
 pub(super) struct Turns<'a> {
+    _seat: Option<Seat>,
     _collection: Option<SemaphorePermit<'a>>,
     _large: Option<SemaphorePermit<'a>>,
 }

@@ -7,6 +7,7 @@ use rand::RngCore;
 use serde_json::Value;
 
 use super::context::Context;
+use super::flow::Flow;
 use crate::actors::protocol::messages::Consistency;
 use crate::resource::Status;
 use crate::resource::custom::Resource;
@@ -22,6 +23,7 @@ const BYTES_MAX: usize = 1 << 20;
 /// If the webhook does not do it.
 pub(super) async fn convert(
     context: &Context,
+    flow: &Flow,
     kind: &AnyKind,
     values: impl Iterator<Item = Bytes>,
 ) -> Result<(), Status> {
@@ -36,15 +38,16 @@ pub(super) async fn convert(
         bytes += value.len();
         some.push(value);
         if bytes >= BYTES_MAX || some.len() == OBJECTS_MAX {
-            ask(context, resource, std::mem::take(&mut some), bytes).await?;
+            ask(context, flow, resource, std::mem::take(&mut some), bytes).await?;
             bytes = 0;
         }
     }
-    ask(context, resource, some, bytes).await
+    ask(context, flow, resource, some, bytes).await
 }
 
 async fn ask(
     context: &Context,
+    flow: &Flow,
     resource: &Resource,
     values: Vec<Bytes>,
     bytes: usize,
@@ -67,7 +70,7 @@ async fn ask(
     };
     let view = context.view(Consistency::AtLeast(0)).await?;
     let answer = context.state.admission.webhooks().ask(&view, &question);
-    let (answer, own) = (answer.await, resource.clone());
+    let (answer, own) = (flow.without_seat(Box::pin(answer)).await?, resource.clone());
     let remember = move || own.remember(&objects, &uid, &answer);
     let remembered = workers.run(bytes, remember).await?;
     remembered.map_err(Status::internal)

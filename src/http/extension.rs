@@ -64,7 +64,10 @@ pub(super) async fn pass_on(
     let uri = request.uri();
     let query = Query::parse(uri.query().unwrap_or_default())?;
     let wanted = Wanted::of(request.method(), request.match_info().as_str(), &query)?;
-    context.check(&identity, &wanted.access()).await?;
+    context
+        .enter(&identity, request, &wanted.access())
+        .await?
+        .leave();
     let label = Label {
         verb: wanted.label(request.method()),
         resource: "extensions",

@@ -53,7 +53,7 @@ pub(super) async fn list(call: &Call) -> Result<HttpResponse, Status> {
     let limit = limit.map_or(usize::MAX, |limit| {
         usize::try_from(limit).unwrap_or(usize::MAX)
     });
-    let page = select(&call.context, &view, &selection, start, limit).await?;
+    let page = select(call, &view, &selection, start, limit).await?;
     if page.next.is_some() {
         call.context.views.keep(&view, call.context.now());
     }
@@ -82,7 +82,7 @@ async fn start(call: &Call, selection: &Selection) -> Result<Start, Status> {
     let exact = exact(call)?;
     let token = call.query.text("continue");
     if token.is_empty() {
-        let view = call.context.view(read::consistency(&call.query)?).await?;
+        let view = call.view(read::consistency(&call.query)?).await?;
         let view = match exact {
             Some(revision) if view.revision() != revision => older_view(&call.context, revision)?,
             _ => view,
@@ -170,19 +170,20 @@ impl Page {
 
 /// Selects up to `limit` records from `start` on, in steps.
 async fn select(
-    context: &Context,
+    call: &Call,
     view: &View,
     selection: &Arc<Selection>,
     mut start: String,
     limit: usize,
 ) -> Result<Page, Status> {
     let mut items = Vec::new();
+    let context = &call.context;
     let mut held = context.answers.hold(0)?;
     loop {
         let (records, bytes) = selection.step(view, &start, selection.decodes());
         let values = view.range_from(selection.range(), &start).take(records);
         let values = values.map(|(_, record)| record.value.clone());
-        convert(context, selection.kind(), values).await?;
+        convert(context, &call.flow, selection.kind(), values).await?;
         let (room, view_then) = (limit - items.len(), view.clone());
         let selection_then = selection.clone();
         let scan = move || scan(&view_then, &selection_then, &start, (records, room));

@@ -80,6 +80,19 @@ impl Metrics {
     }
 }
 
+/// Registers the counter of requests that got no seat.
+pub(super) fn refused_flows(registry: &Registry) -> IntCounterVec {
+    let name = "apiserver_flowcontrol_rejected_requests_total";
+    let options = Opts::new(
+        name,
+        "API requests that got no seat of their priority level.",
+    );
+    registered(
+        registry,
+        IntCounterVec::new(options, &["priority_level", "reason"]),
+    )
+}
+
 fn registered<C: Collector + Clone + 'static>(
     registry: &Registry,
     made: prometheus::Result<C>,

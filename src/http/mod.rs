@@ -3,7 +3,7 @@
 //! [`serve`] runs it over the streams that a [`Listener`] accepts, so the same application works over TCP and in the
 //! simulator. hyper reads and writes HTTP, one request of a connection at a time. Handlers decode a request, ask an
 //! actor, and encode the answer; what a write means is decided in `resource`. `identity` authenticates requests, and
-//! `rights` authorizes them. Protobuf answers and HTTP/2 are not supported.
+//! `rights` authorizes them; `flow` decides which go first. Protobuf answers and HTTP/2 are not supported.
 
 mod accept;
 mod adapter;
@@ -25,6 +25,7 @@ mod eviction;
 mod exec;
 mod extension;
 mod failure;
+mod flow;
 mod health;
 mod identity;
 mod list;

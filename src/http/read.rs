@@ -18,10 +18,10 @@ use crate::store::{Record, Revision, View};
 /// Answers a `GET` of one object.
 pub(super) async fn get(call: &Call) -> Result<HttpResponse, Status> {
     let form = accept::form(call.accept())?;
-    let view = call.context.view(consistency(&call.query)?).await?;
+    let view = call.view(consistency(&call.query)?).await?;
     let record = find(&view, &call.place)?;
     let value = std::iter::once(record.value.clone());
-    convert(&call.context, &call.place.kind, value).await?;
+    convert(&call.context, &call.flow, &call.place.kind, value).await?;
     if call.place.subresource.as_deref() == Some("scale") {
         let object = decode(call, record).await?;
         return Ok(answer::value(&scale_of(&call.place.kind.row(), &object)));

@@ -66,15 +66,11 @@ async fn dispatch(
     let mut place = match route::parse(path, view.as_ref())? {
         Route::ResourcePath(place) => place,
         Route::Group(group) => {
-            context
-                .check_path(&identity, request.method(), path)
-                .await?;
+            context.check_path(&identity, request, path).await?;
             return discovery::group(&context, request.method(), view, group, None).await;
         }
         Route::Version(group, version) => {
-            context
-                .check_path(&identity, request.method(), path)
-                .await?;
+            context.check_path(&identity, request, path).await?;
             let (method, version) = (request.method(), Some(version));
             return discovery::group(&context, method, view, group, version).await;
         }
@@ -99,7 +95,7 @@ async fn dispatch(
     request.extensions_mut().insert(label);
     verb.check(&place)?;
     let access = rights::access(verb, &place, query.text("fieldSelector"));
-    context.check(&identity, &access).await?;
+    let flow = context.enter(&identity, request, &access).await?;
     prepare(&context, &place.kind).await?;
     let call = Call {
         context,
@@ -110,6 +106,7 @@ async fn dispatch(
             .peer_addr()
             .map_or(Ipv4Addr::UNSPECIFIED.into(), |peer| peer.ip()),
         identity,
+        flow,
         label,
         limit: request.extensions().get().cloned().unwrap_or_default(),
         upgrade: request.extensions().get().cloned().unwrap_or_default(),
@@ -170,6 +167,10 @@ async fn serve(
     };
     if !lasts {
         return respond(call, verb, request, body).await;
+    }
+    if verb != Verb::Watch {
+        // It waits for a pod.
+        call.flow.leave();
     }
     let (loss, upgrade) = (rights::loss(&call, verb), call.upgrade.clone());
     let answer = respond(call, verb, request, body).await?;

@@ -15,24 +15,24 @@ use std::time::Duration;
 
 use actix_web::body::{BodySize, BoxBody, MessageBody};
 use actix_web::dev::{ServiceRequest, ServiceResponse};
-use actix_web::http::Method;
 use actix_web::http::header::{CONNECTION, HeaderValue};
 use actix_web::middleware::Next;
-use actix_web::{Error, HttpMessage, web};
+use actix_web::{Error, HttpMessage, HttpRequest, web};
 use bytes::Bytes;
 use futures::future::LocalBoxFuture;
 
 use super::answer;
 use super::call::{Call, Verb};
 use super::context::Context;
+use super::flow::{Flow, Flows};
 use super::identity::{self, Identity};
 use super::route::ResourcePath;
 use super::selection;
 use crate::actors::protocol::messages::Consistency;
 use crate::env::network::Certificate;
-use crate::resource::Status;
 use crate::resource::rbac::{Access, GROUP, Policy, REVOKED, Target};
-use crate::store::View;
+use crate::resource::{Status, flow};
+use crate::store::{Revision, View};
 
 /// Paths that need no authentication, so that load balancers can find a healthy node and clients the server's version.
 const PUBLIC: [&str; 4] = ["/healthz", "/livez", "/readyz", "/version"];
@@ -40,42 +40,57 @@ const PUBLIC: [&str; 4] = ["/healthz", "/livez", "/readyz", "/version"];
 /// How often it is checked whether the client of an open watch, log, command or port still has his rights.
 const LOOK: Duration = Duration::from_secs(4);
 
-/// The newest policy, and the state from which it is.
-#[derive(Default)]
-pub(super) struct Rights(RefCell<Option<(View, Rc<Policy>)>>);
+/// Who may do what, and who goes first.
+pub(super) struct Rights {
+    /// The newest policy, and the state from which it is.
+    known: RefCell<Option<(View, Rc<Policy>)>>,
+    /// Follows the same state, so that its changes are searched only once.
+    flows: Rc<Flows>,
+}
 
 impl Rights {
+    pub(super) fn new(flows: Rc<Flows>) -> Self {
+        let known = RefCell::default();
+        Self { known, flows }
+    }
+
+    /// The revision of the state that is kept, or 0.
+    pub(super) fn revision(&self) -> Revision {
+        self.known
+            .borrow()
+            .as_ref()
+            .map_or(0, |(view, _)| view.revision())
+    }
+
     /// Whether a state is kept. Then [`Self::at`] must be called from time to time, to let go of it.
     pub(super) fn is_known(&self) -> bool {
-        self.0.borrow().is_some()
+        self.known.borrow().is_some()
     }
 
     /// The policy of a state.
     pub(super) fn at(&self, view: View) -> Rc<Policy> {
-        let mut known = self.0.borrow_mut();
+        let mut known = self.known.borrow_mut();
+        let mut has_new_flows = known.is_none();
         let policy = match known.take() {
             None => Rc::new(Policy::of(&view)),
             Some((seen, policy)) if seen.revision() == view.revision() => policy,
             Some((seen, mut policy)) => {
-                let mut changes = view.changes_since(&seen).filter(|(key, _)| concerns(key));
-                if let Some(first) = changes.next() {
-                    let policy = Rc::make_mut(&mut policy);
-                    for (key, record) in std::iter::once(first).chain(changes) {
-                        policy.update(key, record.map(|record| &*record.value));
+                for (key, record) in view.changes_since(&seen) {
+                    let kind = key.split('/').next().unwrap_or_default();
+                    has_new_flows |= kind.ends_with(flow::GROUP);
+                    if kind.ends_with(GROUP) || key == REVOKED {
+                        Rc::make_mut(&mut policy).update(key, record.map(|record| &*record.value));
                     }
                 }
                 policy
             }
         };
+        if has_new_flows {
+            self.flows.read(&view);
+        }
         *known = Some((view, policy.clone()));
         policy
     }
-}
-
-/// Whether a changed object may change who may do what.
-fn concerns(key: &str) -> bool {
-    let kind = key.split('/').next().unwrap_or_default();
-    kind.ends_with(GROUP) || key == REVOKED
 }
 
 impl Context {
@@ -110,18 +125,32 @@ impl Context {
         !policy.is_revoked(sender) && (is_master || policy.allows(&identity.user, access))
     }
 
-    /// The same for a path that is not a resource.
+    /// Answers 403 unless the client may do this, and then waits for a seat. Dropping the result frees the seat.
+    pub(super) async fn enter(
+        &self,
+        identity: &Identity,
+        request: &HttpRequest,
+        access: &Access<'_>,
+    ) -> Result<Flow, Status> {
+        self.check(identity, access).await?;
+        self.rights
+            .flows
+            .enter(request, &identity.user, access)
+            .await
+    }
+
+    /// The same for a path that is not a resource. It frees its seat at once, because some wait for other API servers.
     pub(super) async fn check_path(
         &self,
         identity: &Identity,
-        method: &Method,
+        request: &HttpRequest,
         path: &str,
     ) -> Result<(), Status> {
         let access = Access {
-            verb: &method.as_str().to_ascii_lowercase(),
+            verb: &request.method().as_str().to_ascii_lowercase(),
             target: Target::Path(path),
         };
-        self.check(identity, &access).await
+        self.enter(identity, request, &access).await.map(drop)
     }
 }
 
@@ -172,8 +201,9 @@ async fn identify(context: &Context, request: &ServiceRequest) -> Result<Identit
         identity.sender = Some(sender.name);
     }
     if !path.starts_with("/api/") && !path.starts_with("/apis/") {
-        let method = request.method();
-        context.check_path(&identity, method, path).await?;
+        context
+            .check_path(&identity, request.request(), path)
+            .await?;
     }
     Ok(identity)
 }

@@ -93,7 +93,7 @@ pub(super) async fn get(
     request: &HttpRequest,
     asked: Measured,
 ) -> Result<HttpResponse, Status> {
-    context.check(identity, &asked.access()).await?;
+    let _flow = context.enter(identity, request, &asked.access()).await?;
     let query = Query::parse(request.query_string())?;
     if request.method() != Method::GET || query.flag("watch") {
         return Err(Status::method_not_allowed());

@@ -26,6 +26,7 @@ use super::call::Call;
 use super::connection::LimitGuard;
 use super::context::Context;
 use super::convert::convert;
+use super::flow::Flow;
 use super::metrics::StreamGuard;
 use super::read;
 use super::render::Renderer;
@@ -57,9 +58,10 @@ pub(super) async fn watch(call: Call) -> Result<HttpResponse, Status> {
     let lasts = duration(&call)?;
     let plan = Plan::of(&call)?;
     let view = match plan.read {
-        Some(consistency) => Some(call.context.view(consistency).await?),
+        Some(consistency) => Some(call.view(consistency).await?),
         None => None,
     };
+    call.flow.leave();
     let after = view.as_ref().map_or(plan.after, View::revision);
     let subscribed = call
         .context
@@ -438,7 +440,7 @@ impl Watcher {
             .flat_map(|event| event.previous.iter().chain(&event.current));
         let values = records.map(|record| record.value.clone());
         let kind = self.lines.selection.kind().clone();
-        convert(&self.context, &kind, values).await?;
+        convert(&self.context, &Flow::default(), &kind, values).await?;
         let mut lines = self.lines.clone();
         let (now, mut text) = (self.context.wall(), std::mem::take(out));
         let work = if lines.decode() { bytes } else { 0 };

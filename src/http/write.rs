@@ -20,7 +20,7 @@ use crate::resource::{self, Deletion, Options, Request, Status};
 
 /// Answers a write.
 pub(super) async fn write(
-    call: Call,
+    mut call: Call,
     verb: Verb,
     body: CompleteBody,
 ) -> Result<HttpResponse, Status> {
@@ -28,6 +28,7 @@ pub(super) async fn write(
     let mut options = call.query.write_options(call.user_agent())?;
     let context = call.context.clone();
     let wait = Waits {
+        flow: std::mem::take(&mut call.flow),
         for_collection: verb == Verb::DeleteCollection,
         for_large: body.len() >= LARGE_BODY_BYTES,
     };

@@ -35,6 +35,7 @@ use k8s_openapi::api::core::v1::{
     Pod, PodTemplateSpec, ReplicationController, ResourceQuota, Secret, Service, ServiceAccount,
 };
 use k8s_openapi::api::discovery::v1::EndpointSlice;
+use k8s_openapi::api::flowcontrol::v1::FlowSchema;
 use k8s_openapi::api::networking::v1::{Ingress, IngressClass, NetworkPolicy, ServiceCIDR};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::api::rbac::v1::{ClusterRole, ClusterRoleBinding, Role, RoleBinding};
@@ -258,6 +259,7 @@ tables! {
     cluster_role_bindings: Partial<ClusterRoleBinding> = "clusterrolebindings.rbac.authorization.k8s.io",
     service_ranges: ServiceCIDR = "servicecidrs.networking.k8s.io",
     api_services: APIService = "apiservices.apiregistration.k8s.io",
+    flow_schemas: FlowSchema = "flowschemas.flowcontrol.apiserver.k8s.io",
     custom_definitions: CustomDefinition = "customresourcedefinitions.apiextensions.k8s.io",
     custom_objects: CustomObject = "*",
 }
@@ -591,5 +593,5 @@ by_key_alone! {
     ReplicationController, PodDisruptionBudget, CronJob, Job, Lease, Service, Endpoints, EndpointSlice, Ingress,
     IngressClass, PersistentVolume, PersistentVolumeClaim, StorageClass, PriorityClass, Partial<NetworkPolicy>,
     HorizontalPodAutoscaler, Partial<LimitRange>, ResourceQuota, Partial<Role>, Partial<RoleBinding>, ClusterRole,
-    Partial<ClusterRoleBinding>, ServiceCIDR, APIService, CustomDefinition, CustomObject,
+    Partial<ClusterRoleBinding>, ServiceCIDR, APIService, FlowSchema, CustomDefinition, CustomObject,
 }

@@ -12,6 +12,7 @@ pub mod cron;
 pub mod custom;
 pub(crate) mod defaults;
 pub mod discovery;
+pub mod flow;
 pub(crate) mod fnv;
 pub mod image;
 pub mod indexes;

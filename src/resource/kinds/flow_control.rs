@@ -1,22 +1,21 @@
-//! The registry rows of FlowSchemas and PriorityLevelConfigurations, and those that every cluster has. Kagero shares its time
-//! among clients without them (`http/budget.rs`, `env/turns.rs`).
+//! The registry rows of FlowSchemas and PriorityLevelConfigurations, and those that every cluster has. What they do is in
+//! `resource/flow.rs`.
 
 use serde_json::{Value, json};
 
 use super::{AGE, NAME, PLAIN, count, status, text};
+use crate::resource::flow::EXEMPT;
 use crate::resource::kinds::registry::{Kind, Rules};
 use crate::resource::kinds::table::{age, name, or};
-use crate::resource::rbac::{AUTHENTICATED, MASTERS, UNAUTHENTICATED};
+use crate::resource::rbac::{ADMINS, AUTHENTICATED, MASTERS, UNAUTHENTICATED};
 use crate::resource::schema::json::{member, set_default};
-use crate::resource::validate::kept;
+use crate::resource::validate::flow_control;
 
 /// Their API group.
-pub(crate) const GROUP: &str = "flowcontrol.apiserver.k8s.io";
+pub const GROUP: &str = "flowcontrol.apiserver.k8s.io";
 
 const RULES: Rules<'static> = Rules {
     generation: true,
-    idle: Some("Kagero only keeps it: all clients' requests have their turn without it"),
-    validate: kept::required,
     ..Rules::NONE
 };
 
@@ -53,6 +52,7 @@ pub(super) const FLOW_SCHEMA: Kind = Kind {
     },
     rules: Rules {
         default: |object| set_default(member(object, "spec"), "matchingPrecedence", 1_000),
+        validate: flow_control::schema,
         ..RULES
     },
     ..PLAIN
@@ -93,6 +93,7 @@ pub(super) const PRIORITY_LEVEL: Kind = Kind {
     },
     rules: Rules {
         default: default_level,
+        validate: flow_control::level,
         ..RULES
     },
     ..PLAIN
@@ -119,31 +120,66 @@ fn default_level(object: &mut Value) {
     }
 }
 
-/// The objects that every cluster has, with the plural names of their kinds.
-pub(crate) fn mandatory() -> [(&'static str, Value); 4] {
-    let object = |kind: &str, name: &str, spec: Value| json!({"apiVersion": format!("{GROUP}/v1"), "kind": kind, "metadata": {"name": name}, "spec": spec});
-    let level = |name, spec| {
+/// The objects that every cluster has, with the plural names of their kinds. Names and shares are those of Kubernetes, so that
+/// published FlowSchemas find their levels. Its levels for nodes are absent: nodes and controllers do not use HTTP here.
+pub(crate) fn standard() -> impl Iterator<Item = (&'static str, Value)> {
+    let limited = |shares: u32, lendable: u32, response: &str| {
+        let limited = json!({"nominalConcurrencyShares": shares, "lendablePercent": lendable, "limitResponse": {"type": response}});
+        json!({"type": "Limited", "limited": limited})
+    };
+    let levels = [
+        (EXEMPT, json!({"type": "Exempt"})),
+        ("leader-election", limited(10, 0, "Queue")),
+        ("workload-high", limited(40, 50, "Queue")),
+        ("workload-low", limited(100, 90, "Queue")),
+        ("global-default", limited(20, 50, "Queue")),
+        ("catch-all", limited(5, 0, "Reject")),
+    ];
+    let system = ["system:serviceaccounts:kube-system"];
+    let mut leases = all_requests(&system, 200, "leader-election");
+    let rule = &mut leases["rules"][0];
+    rule["nonResourceRules"] = json!([]);
+    rule["resourceRules"] = json!([{"verbs": ["get", "create", "update"], "apiGroups": ["coordination.k8s.io"],
+        "resources": ["leases"], "namespaces": ["*"]}]);
+    let schemas = [
+        (EXEMPT, all_requests(&[MASTERS, ADMINS], 1, EXEMPT)),
+        ("workload-leader-election", leases),
         (
-            PRIORITY_LEVEL.plural,
-            object(PRIORITY_LEVEL.kind, name, spec),
-        )
+            "kube-system-service-accounts",
+            all_requests(&system, 900, "workload-high"),
+        ),
+        (
+            "service-accounts",
+            all_requests(&["system:serviceaccounts"], 9_000, "workload-low"),
+        ),
+        (
+            "global-default",
+            all_requests(&[AUTHENTICATED], 9_900, "global-default"),
+        ),
+        (
+            "catch-all",
+            all_requests(&[UNAUTHENTICATED, AUTHENTICATED], 10_000, "catch-all"),
+        ),
+    ];
+    let objects = |(row, specs): (Kind, [(&'static str, Value); 6])| {
+        specs.map(|(name, spec)| {
+            let object = json!({"apiVersion": row.api_version(), "kind": row.kind, "metadata": {"name": name}, "spec": spec});
+            (row.plural, object)
+        })
     };
-    let schema = |name: &str, precedence: i32, groups: &[&str]| {
-        let subject = |name: &&str| json!({"kind": "Group", "group": {"name": name}});
-        let rule = json!({
-            "subjects": groups.iter().map(subject).collect::<Value>(),
-            "resourceRules": [{"verbs": ["*"], "apiGroups": ["*"], "resources": ["*"], "namespaces": ["*"], "clusterScope": true}],
-            "nonResourceRules": [{"verbs": ["*"], "nonResourceURLs": ["*"]}],
-        });
-        let level = json!({"name": name});
-        let spec = json!({"matchingPrecedence": precedence, "priorityLevelConfiguration": level, "rules": [rule]});
-        (FLOW_SCHEMA.plural, object(FLOW_SCHEMA.kind, name, spec))
-    };
-    let rejects = json!({"nominalConcurrencyShares": 5, "limitResponse": {"type": "Reject"}});
-    [
-        level("exempt", json!({"type": "Exempt"})),
-        level("catch-all", json!({"type": "Limited", "limited": rejects})),
-        schema("exempt", 1, &[MASTERS]),
-        schema("catch-all", 10_000, &[UNAUTHENTICATED, AUTHENTICATED]),
-    ]
+    [(PRIORITY_LEVEL, levels), (FLOW_SCHEMA, schemas)]
+        .into_iter()
+        .flat_map(objects)
+}
+
+/// The spec of a FlowSchema for all requests of these groups, in which each user is a flow.
+fn all_requests(groups: &[&str], precedence: u32, level: &str) -> Value {
+    let subject = |name: &&str| json!({"kind": "Group", "group": {"name": name}});
+    let rule = json!({
+        "subjects": groups.iter().map(subject).collect::<Value>(),
+        "resourceRules": [{"verbs": ["*"], "apiGroups": ["*"], "resources": ["*"], "namespaces": ["*"], "clusterScope": true}],
+        "nonResourceRules": [{"verbs": ["*"], "nonResourceURLs": ["*"]}],
+    });
+    json!({"matchingPrecedence": precedence, "priorityLevelConfiguration": {"name": level}, "rules": [rule],
+        "distinguisherMethod": {"type": "ByUser"}})
 }

@@ -22,12 +22,17 @@ const NETWORK_POLICIES_MAX: usize = 2_000;
 /// The most that they may take, in bytes. Each node keeps them decoded, in eight times as much memory, and compares some
 /// ten thousand selectors with all pods whenever a pod comes. No new pod of any namespace has connections before that.
 const NETWORK_POLICIES_BYTES_MAX: usize = 1 << 20;
+/// Most FlowSchemas, and most priority levels. A request may be compared with all of them.
+const FLOWS_MAX: usize = 200;
+/// The most that they may take, in bytes. After each change of one, all are read again on the thread of Raft.
+const FLOWS_BYTES_MAX: usize = 256 << 10;
 
 /// The most objects of a kind, and the most bytes that they may take together.
 fn limits(job: &Job<'_>) -> Option<(usize, usize)> {
     match job.kind.kind {
         "CustomResourceDefinition" => Some((DEFINITIONS_MAX, usize::MAX)),
         "LimitRange" | "ResourceQuota" => Some((QUOTAS_MAX, QUOTAS_BYTES_MAX)),
+        "FlowSchema" | "PriorityLevelConfiguration" => Some((FLOWS_MAX, FLOWS_BYTES_MAX)),
         "NetworkPolicy" => Some((NETWORK_POLICIES_MAX, NETWORK_POLICIES_BYTES_MAX)),
         _ => (job.kind.group == GROUP).then_some((REMEMBERED_MAX, ADMISSION_BYTES_MAX)),
     }

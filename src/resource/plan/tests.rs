@@ -176,7 +176,10 @@ fn idle_object(plural: &str) -> Option<Value> {
             json!({"spec": {"resource": {"group": "a", "resource": "b"}}})
         }
         "flowschemas" => {
-            json!({"spec": {"priorityLevelConfiguration": {"name": "a"}, "rules": [{"subjects": [{"kind": "User"}]}]}})
+            json!({"spec": {"priorityLevelConfiguration": {"name": "a"}, "rules": [{
+                "subjects": [{"kind": "User", "user": {"name": "a"}}],
+                "nonResourceRules": [{"verbs": ["*"], "nonResourceURLs": ["*"]}],
+            }]}})
         }
         "prioritylevelconfigurations" => {
             json!({"spec": {"type": "Limited", "limited": {"limitResponse": {"type": "Queue"}}}})

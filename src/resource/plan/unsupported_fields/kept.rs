@@ -1,4 +1,4 @@
-//! The part of the table for certificates, and for kinds that Kagero keeps for others.
+//! The part of the table for certificates and flow control, and for kinds that Kagero keeps for others.
 
 use super::Use::Informs;
 use super::{Fields, Row, STATUS};
@@ -46,7 +46,27 @@ pub(super) static TYPES: &[Fields] = &[
         "apiVersion kind metadata",
         &[SPEC, STATUS],
     ),
-    ("FlowSchema", "apiVersion kind metadata", &[SPEC, STATUS]),
+    (
+        "ExemptPriorityLevelConfiguration",
+        "lendablePercent nominalConcurrencyShares",
+        &[],
+    ),
+    ("FlowDistinguisherMethod", "type", &[]),
+    ("FlowSchema", "apiVersion kind metadata spec", &[STATUS]),
+    (
+        "FlowSchemaSpec",
+        "distinguisherMethod matchingPrecedence priorityLevelConfiguration",
+        &[(
+            "rules",
+            Informs("all of it is served; but its type Subject has the short name of another"),
+        )],
+    ),
+    ("LimitResponse", "queuing type", &[]),
+    (
+        "LimitedPriorityLevelConfiguration",
+        "borrowingLimitPercent lendablePercent limitResponse nominalConcurrencyShares",
+        &[],
+    ),
     ("Overhead", "podFixed", &[]),
     (
         "PodCertificateRequest",
@@ -56,8 +76,15 @@ pub(super) static TYPES: &[Fields] = &[
     ("PodTemplate", "apiVersion kind metadata template", &[]),
     (
         "PriorityLevelConfiguration",
-        "apiVersion kind metadata",
-        &[SPEC, STATUS],
+        "apiVersion kind metadata spec",
+        &[STATUS],
+    ),
+    ("PriorityLevelConfigurationReference", "name", &[]),
+    ("PriorityLevelConfigurationSpec", "exempt limited type", &[]),
+    (
+        "QueuingConfiguration",
+        "handSize queueLengthLimit queues",
+        &[],
     ),
     ("ResourceClaim", "apiVersion kind metadata", &[SPEC, STATUS]),
     ("ResourceClaimTemplate", "apiVersion kind metadata", &[SPEC]),

@@ -1,0 +1,114 @@
+//! [`FlowSchemas`]: tells of each FlowSchema whether its priority level is missing. Nodes do not wait for that: they follow
+//! the objects themselves.
+
+use jiff::Timestamp;
+use k8s_openapi::api::flowcontrol::v1::FlowSchema;
+use rand::RngCore;
+use serde_json::json;
+
+use super::{Controller, Outcome, ReconcileError};
+use crate::resource::cache::{Cached, Change, CustomObject};
+use crate::resource::request::time;
+use crate::resource::{Cache, ObjectKey, Writer};
+
+const WRITER: Writer = Writer {
+    user: "system:kagero:flowschema-controller",
+};
+/// Starts the names of priority levels in the cache.
+const LEVELS: &str = "prioritylevelconfigurations.flowcontrol.apiserver.k8s.io/";
+
+/// The controller of FlowSchemas.
+#[derive(Debug, Default)]
+pub struct FlowSchemas;
+
+impl Controller for FlowSchemas {
+    fn name(&self) -> &'static str {
+        "flowschema-controller"
+    }
+
+    fn keys_for(&self, change: &Change, cache: &Cache) -> Vec<ObjectKey> {
+        match change.prefix.as_str() {
+            FlowSchema::PREFIX => vec![change.key.clone()],
+            CustomObject::PREFIX if is_level(&change.key) => cache
+                .list::<FlowSchema>()
+                .map(|(key, _)| key.clone())
+                .collect(),
+            _ => Vec::new(),
+        }
+    }
+
+    fn prefix(&self) -> &'static str {
+        FlowSchema::PREFIX
+    }
+
+    fn reconcile(
+        &self,
+        cache: &Cache,
+        key: &ObjectKey,
+        now: Timestamp,
+        _entropy: &mut dyn RngCore,
+    ) -> Result<Outcome, ReconcileError> {
+        let mut outcome = Outcome::default();
+        let Some(FlowSchema {
+            spec: Some(spec),
+            status,
+            ..
+        }) = cache.get::<FlowSchema>(key).map(|schema| &**schema)
+        else {
+            return Ok(outcome);
+        };
+        let (dangles, reason, message) =
+            if has_level(cache, &spec.priority_level_configuration.name) {
+                ("False", "Found", "its priority level exists")
+            } else {
+                (
+                    "True",
+                    "NotFound",
+                    "it has no effect: create the level that spec.priorityLevelConfiguration names",
+                )
+            };
+        let mut known = status
+            .iter()
+            .flat_map(|status| status.conditions.iter().flatten());
+        if !known.any(|one| {
+            one.type_.as_deref() == Some("Dangling") && one.status.as_deref() == Some(dangles)
+        }) {
+            let condition = json!({"type": "Dangling", "status": dangles, "reason": reason, "message": message,
+                "lastTransitionTime": time::text(now)});
+            outcome
+                .write(WRITER.merge_status::<FlowSchema>(key, json!({"conditions": [condition]})));
+        }
+        Ok(outcome)
+    }
+}
+
+/// Whether a key of [`CustomObject`]'s table is that of a priority level.
+pub(super) fn is_level(key: &ObjectKey) -> bool {
+    key.name.starts_with(LEVELS)
+}
+
+pub(super) fn has_level(cache: &Cache, name: &str) -> bool {
+    let key = ObjectKey::new("", format!("{LEVELS}{name}"));
+    cache.get::<CustomObject>(&key).is_some()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::control::Bootstrap;
+    use crate::control::world::World;
+
+    #[test]
+    fn a_schema_says_whether_its_level_is_missing() {
+        let mut world = World::new();
+        let dangles = |world: &World| {
+            let schema = world.get(&format!("{}//global-default", FlowSchema::PREFIX));
+            schema.unwrap()["status"]["conditions"][0]["status"].clone()
+        };
+        world.settle(&[&Bootstrap::default(), &FlowSchemas]);
+        assert_eq!(dangles(&world), "False");
+        world.remove(&format!("{LEVELS}/global-default"));
+        world.settle(&[&FlowSchemas]);
+        assert_eq!(dangles(&world), "True");
+    }
+}

@@ -1,0 +1,192 @@
+//! [`Flow`]: makes a request wait for a seat of its priority level, or refuses it with 429. The rules are in `resource/flow`.
+//!
+//! A request has a seat only while the cluster works for it: from when its body has arrived and its rights are checked, until
+//! its answer begins. It has none while it waits for something that a client can delay: a webhook, another API server, a
+//! pod, a future revision. Administrators never need one, whatever the objects say, so they can always correct them.
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use actix_web::dev::ServiceResponse;
+use actix_web::http::header::{HeaderName, HeaderValue};
+use actix_web::{HttpMessage, HttpRequest};
+use prometheus::IntCounterVec;
+use tokio::sync::oneshot::{self, Sender};
+
+use crate::resource::Status;
+use crate::resource::flow::{self, Place, Refusal, Schema, Schemas, Seats};
+use crate::resource::rbac::{Access, User};
+use crate::store::View;
+
+/// How long a request waits in a queue: a quarter of its time, as in Kubernetes.
+const QUEUE_PATIENCE: Duration = Duration::from_secs(15);
+
+static SCHEMA_UID: HeaderName = HeaderName::from_static("x-kubernetes-pf-flowschema-uid");
+static LEVEL_UID: HeaderName = HeaderName::from_static("x-kubernetes-pf-prioritylevel-uid");
+
+/// The FlowSchemas and seats of a node.
+pub(super) struct Flows {
+    schemas: RefCell<Schemas>,
+    seats: RefCell<Seats<Sender<()>>>,
+    refused: IntCounterVec,
+}
+
+/// One request's way to a seat, and the seat while it has one. The default needs none.
+#[derive(Default)]
+pub(super) struct Flow {
+    class: Option<Class>,
+    seat: Cell<Option<Seat>>,
+}
+
+#[derive(Clone)]
+struct Class {
+    flows: Rc<Flows>,
+    schema: Arc<Schema>,
+    flow: u64,
+}
+
+/// A seat, or a place in a queue, until this is dropped.
+pub(super) struct Seat(Class, Place);
+
+impl Flows {
+    /// Limits nothing until it has read a state.
+    pub(super) fn new(refused: IntCounterVec) -> Rc<Self> {
+        // So that a dashboard shows 0, and not "no data".
+        refused
+            .with_label_values(&["global-default", "queue-full"])
+            .reset();
+        Rc::new(Self {
+            schemas: RefCell::default(),
+            seats: RefCell::default(),
+            refused,
+        })
+    }
+
+    /// Follows the objects of this state from now on.
+    pub(super) fn read(&self, view: &View) {
+        let [schemas, levels] = flow::stored(view);
+        self.schemas.replace(Schemas::new(&schemas, &levels));
+        wake(self.seats.borrow_mut().configure(&levels));
+    }
+
+    /// Waits until a request has its seat.
+    pub(super) async fn enter(
+        self: &Rc<Self>,
+        request: &HttpRequest,
+        user: &User,
+        access: &Access<'_>,
+    ) -> Result<Flow, Status> {
+        let mut flow = Flow::default();
+        let Some(schema) = self.schemas.borrow().find(user, access).cloned() else {
+            return Ok(flow);
+        };
+        request.extensions_mut().insert(schema.clone());
+        if !user.is_master() {
+            flow.class = Some(Class {
+                flows: self.clone(),
+                flow: schema.flow(user, access),
+                schema,
+            });
+            flow.seat.set(flow.take_seat().await?);
+        }
+        Ok(flow)
+    }
+}
+
+impl Flow {
+    /// Hands over the seat that the request has, or waits for a new one.
+    pub(super) async fn take_seat(&self) -> Result<Option<Seat>, Status> {
+        match (self.seat.take(), &self.class) {
+            (None, Some(class)) => class.wait().await,
+            (seat, _) => Ok(seat),
+        }
+    }
+
+    /// Frees the seat.
+    pub(super) fn leave(&self) {
+        self.seat.set(None);
+    }
+
+    /// Waits for something without the seat, and then for a new seat.
+    pub(super) async fn without_seat<T>(&self, slow: impl Future<Output = T>) -> Result<T, Status> {
+        self.leave();
+        let result = slow.await;
+        self.seat.set(self.take_seat().await?);
+        Ok(result)
+    }
+}
+
+impl Class {
+    async fn wait(&self) -> Result<Option<Seat>, Status> {
+        let mut woken = None;
+        let waker = || {
+            let (sender, receiver) = oneshot::channel();
+            woken = Some(receiver);
+            sender
+        };
+        let place = self
+            .flows
+            .seats
+            .borrow_mut()
+            .enter(&self.schema.level, self.flow, waker);
+        let place = place.map_err(|refusal| match refusal {
+            Refusal::NoSeat => self.refuse("concurrency-limit"),
+            Refusal::QueueFull => self.refuse("queue-full"),
+        })?;
+        let seat = place.map(|place| Seat(self.clone(), place));
+        if let Some(woken) = woken
+            && tokio::time::timeout(QUEUE_PATIENCE, woken).await.is_err()
+        {
+            return Err(self.refuse("time-out"));
+        }
+        Ok(seat)
+    }
+
+    /// Counts a refusal, with Kubernetes' word for its reason.
+    fn refuse(&self, reason: &str) -> Status {
+        let Schema { name, level, .. } = &*self.schema;
+        self.flows
+            .refused
+            .with_label_values(&[level.as_str(), reason])
+            .inc();
+        let why = format!(
+            "too many requests in priority level {level:?} (FlowSchema {name:?}, {reason}): try again later, or raise \
+             spec.limited.nominalConcurrencyShares of that level"
+        );
+        Status::too_many_requests(why, 1)
+    }
+}
+
+impl Drop for Seat {
+    fn drop(&mut self) {
+        let Self(class, place) = self;
+        wake(
+            class
+                .flows
+                .seats
+                .borrow_mut()
+                .leave(&class.schema.level, *place),
+        );
+    }
+}
+
+fn wake(seated: Vec<Sender<()>>) {
+    for request in seated {
+        // A request that has stopped waiting drops its `Seat`, which frees it again.
+        let _ = request.send(());
+    }
+}
+
+/// Tells the client which FlowSchema and level its request had.
+pub(super) fn add_headers<B>(response: &mut ServiceResponse<B>) {
+    let Some(schema) = response.request().extensions_mut().remove::<Arc<Schema>>() else {
+        return;
+    };
+    for (name, uid) in [(&SCHEMA_UID, &schema.uid), (&LEVEL_UID, &schema.level_uid)] {
+        if let Ok(uid) = HeaderValue::from_maybe_shared(uid.clone()) {
+            response.headers_mut().insert(name.clone(), uid);
+        }
+    }
+}

@@ -1,0 +1,183 @@
+//! Which requests go first when a node has too many: FlowSchemas and PriorityLevelConfigurations.
+//! <https://kubernetes.io/docs/concepts/cluster-administration/flow-control/>
+//!
+//! [`Schemas`] gives a request its priority level and its flow. [`Seats`] decides whether it is served now, waits, or is
+//! refused. Waiting itself is in `http/flow.rs`.
+
+mod seats;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use serde::Deserialize;
+use serde_json::Value;
+
+pub use seats::{Place, Refusal, Seats};
+
+use super::fnv;
+pub use super::kinds::flow_control::GROUP;
+use super::rbac::{self, Access, SERVICE_ACCOUNT, Target, User};
+use crate::store::View;
+
+/// The name of the FlowSchema, and of the level, of administrators.
+pub(crate) const EXEMPT: &str = "exempt";
+
+/// A FlowSchema whose level exists.
+#[derive(Debug)]
+pub struct Schema {
+    /// Its name.
+    pub name: String,
+    /// Its UID.
+    pub uid: Bytes,
+    /// The name of its level.
+    pub level: String,
+    /// The UID of its level.
+    pub level_uid: Bytes,
+    precedence: u64,
+    /// `ByUser`, `ByNamespace`, or "" if all its requests are one flow.
+    distinguisher: String,
+    rules: Vec<Rule>,
+}
+
+/// All FlowSchemas, in the order in which they are tried.
+#[derive(Debug, Default)]
+pub struct Schemas(Vec<Arc<Schema>>);
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct Rule {
+    subjects: Vec<Subject>,
+    resource_rules: Vec<ResourceRule>,
+    non_resource_rules: Vec<rbac::Rule>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct Subject {
+    user: Option<Named>,
+    group: Option<Named>,
+    service_account: Option<Named>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct Named {
+    namespace: String,
+    name: String,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct ResourceRule {
+    #[serde(flatten)]
+    what: rbac::Rule,
+    cluster_scope: bool,
+    namespaces: Vec<String>,
+}
+
+/// The objects of one kind, by name.
+pub type Objects = BTreeMap<String, Value>;
+
+/// The FlowSchemas and the PriorityLevelConfigurations of a state. `plan/read_by_all.rs` bounds them.
+pub fn stored(view: &View) -> [Objects; 2] {
+    ["flowschemas", "prioritylevelconfigurations"].map(|plural| {
+        let prefix = format!("{plural}.{GROUP}/");
+        view.range(&prefix)
+            .filter_map(|(_, record)| serde_json::from_slice::<Value>(&record.value).ok())
+            .map(|object| (text(&object["metadata"]["name"]), object))
+            .collect()
+    })
+}
+
+fn text(value: &Value) -> String {
+    value.as_str().unwrap_or_default().to_owned()
+}
+
+impl Schemas {
+    /// Leaves out those without rules or without a level.
+    pub fn new(schemas: &Objects, levels: &Objects) -> Self {
+        let read = |(name, object): (&String, &Value)| {
+            let spec = &object["spec"];
+            let level = text(&spec["priorityLevelConfiguration"]["name"]);
+            Some(Arc::new(Schema {
+                name: name.clone(),
+                uid: text(&object["metadata"]["uid"]).into(),
+                level_uid: text(&levels.get(&level)?["metadata"]["uid"]).into(),
+                level,
+                precedence: spec["matchingPrecedence"].as_u64()?,
+                distinguisher: text(&spec["distinguisherMethod"]["type"]),
+                rules: Vec::deserialize(&spec["rules"]).ok()?,
+            }))
+        };
+        let mut all: Vec<_> = schemas.iter().filter_map(read).collect();
+        // Equal ones stay in the order of their names.
+        all.sort_by_key(|schema| schema.precedence);
+        Self(all)
+    }
+
+    /// The first that matches a request. For an administrator it is always `exempt`.
+    pub fn find(&self, user: &User, access: &Access<'_>) -> Option<&Arc<Schema>> {
+        if user.is_master() {
+            return self.0.iter().find(|schema| schema.name == EXEMPT);
+        }
+        let matches = |rule: &Rule| rule.matches(user, access);
+        self.0.iter().find(|one| one.rules.iter().any(matches))
+    }
+}
+
+impl Schema {
+    /// A number that is the same for all requests of one flow.
+    pub fn flow(&self, user: &User, access: &Access<'_>) -> u64 {
+        let apart = match (self.distinguisher.as_str(), access.target) {
+            ("ByUser", _) => user.name.as_str(),
+            ("ByNamespace", Target::Resource { namespace, .. }) => namespace,
+            _ => "",
+        };
+        let parts = [self.name.as_bytes(), b"/", apart.as_bytes()];
+        parts.into_iter().fold(fnv::OFFSET, fnv::hash)
+    }
+}
+
+fn means(written: &str, name: &str) -> bool {
+    written == "*" || written == name
+}
+
+impl Rule {
+    fn matches(&self, user: &User, access: &Access<'_>) -> bool {
+        if !self.subjects.iter().any(|subject| subject.is(user)) {
+            return false;
+        }
+        let Target::Resource { namespace, .. } = access.target else {
+            return self
+                .non_resource_rules
+                .iter()
+                .any(|rule| rule.allows(access));
+        };
+        self.resource_rules.iter().any(|rule| {
+            let is_there = match namespace {
+                "" => rule.cluster_scope,
+                _ => rule.namespaces.iter().any(|one| means(one, namespace)),
+            };
+            is_there && rule.what.allows(access)
+        })
+    }
+}
+
+impl Subject {
+    fn is(&self, user: &User) -> bool {
+        match (&self.user, &self.group, &self.service_account) {
+            (Some(one), ..) => means(&one.name, &user.name),
+            (_, Some(one), _) => user.groups.iter().any(|group| means(&one.name, group)),
+            (.., Some(one)) => {
+                let account = user.name.strip_prefix(SERVICE_ACCOUNT);
+                let account = account.and_then(|account| account.split_once(':'));
+                account
+                    .is_some_and(|(place, name)| place == one.namespace && means(&one.name, name))
+            }
+            _ => false,
+        }
+    }
+}

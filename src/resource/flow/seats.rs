@@ -1,0 +1,248 @@
+//! [`Seats`]: how many requests of each priority level a node serves at once, and the queues of those that wait.
+//!
+//! Simpler than Kubernetes in three ways: each request takes one seat, also a long list; queues take turns by requests, not
+//! by the time that these took; and free seats are lent at once, not every ten seconds.
+
+use std::collections::BTreeMap;
+
+use serde_json::Value;
+
+use super::Objects;
+
+/// The seats that all levels of a node share. A third of Kubernetes' number, because one thread serves them.
+const SEATS: u64 = 200;
+/// The most queues of one flow. Validation allows no more, but older versions stored objects without it.
+const HAND_MAX: u64 = 16;
+
+/// The seats and queues of all levels. A `W` wakes a request that waits.
+///
+/// Invariants: no queue is empty, and no request waits while its level has a seat for it.
+#[derive(Debug)]
+pub struct Seats<W> {
+    levels: BTreeMap<String, Level<W>>,
+    last_number: u64,
+}
+
+/// A request that has a seat, or waits for one. Give it back by [`Seats::leave`].
+#[derive(Clone, Copy, Debug)]
+pub struct Place {
+    number: u64,
+    /// The queue in which it began, if it had to wait.
+    queue: Option<u64>,
+}
+
+/// Why a request gets no seat.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Refusal {
+    /// All seats are taken, and the level has no queues.
+    NoSeat,
+    /// All queues of its flow are full.
+    QueueFull,
+}
+
+#[derive(Debug)]
+struct Level<W> {
+    limits: Limits,
+    taken: u64,
+    /// By the number of the queue, then by that of the request.
+    queues: BTreeMap<u64, BTreeMap<u64, W>>,
+    /// The queue whose turn is next.
+    next: u64,
+}
+
+/// The default is for a level that was deleted: it limits nothing.
+#[derive(Debug, Default)]
+struct Limits {
+    is_limited: bool,
+    own: u64,
+    lendable: u64,
+    borrowed_max: u64,
+    /// 0 if requests do not wait.
+    queues: u64,
+    hand: u64,
+    length_max: u64,
+}
+
+impl<W> Default for Seats<W> {
+    fn default() -> Self {
+        Self {
+            levels: BTreeMap::new(),
+            last_number: 0,
+        }
+    }
+}
+
+impl<W> Seats<W> {
+    /// Follows these PriorityLevelConfigurations from now on. Returns the requests that have a seat by that.
+    pub fn configure(&mut self, levels: &Objects) -> Vec<W> {
+        self.levels.retain(|_, level| {
+            level.limits = Limits::default();
+            level.taken > 0 || !level.queues.is_empty()
+        });
+        let all_shares = levels.values().map(shares).sum();
+        for (name, object) in levels {
+            let level = self.levels.entry(name.clone()).or_insert_with(|| Level {
+                limits: Limits::default(),
+                taken: 0,
+                queues: BTreeMap::new(),
+                next: 0,
+            });
+            level.limits = Limits::of(object, all_shares);
+        }
+        self.fill()
+    }
+
+    /// Gives a request a seat, or else calls `waker` and puts it into a queue. `None` if there is no such level.
+    pub fn enter(
+        &mut self,
+        name: &str,
+        flow: u64,
+        waker: impl FnOnce() -> W,
+    ) -> Result<Option<Place>, Refusal> {
+        let has_seat = self
+            .levels
+            .get(name)
+            .is_some_and(|level| level.has_seat(|| self.can_lend()));
+        let Some(level) = self.levels.get_mut(name) else {
+            return Ok(None);
+        };
+        self.last_number += 1;
+        let number = self.last_number;
+        let queue = if has_seat {
+            level.taken += 1;
+            None
+        } else {
+            let queue = level.shortest_queue(flow)?;
+            level
+                .queues
+                .entry(queue)
+                .or_default()
+                .insert(number, waker());
+            Some(queue)
+        };
+        Ok(Some(Place { number, queue }))
+    }
+
+    /// Frees a seat, or a place in a queue. Returns the requests that have a seat by that.
+    pub fn leave(&mut self, name: &str, place: Place) -> Vec<W> {
+        let level = self
+            .levels
+            .get_mut(name)
+            .expect("a level with requests is kept");
+        let waited = place
+            .queue
+            .and_then(|queue| level.remove(queue, place.number));
+        if waited.is_none() {
+            level.taken -= 1;
+        }
+        self.fill()
+    }
+
+    /// Whether more seats are offered than borrowed. A level always gets its own seats, also those that it has lent.
+    fn can_lend(&self) -> bool {
+        let (mut offered, mut borrowed) = (0, 0);
+        for Level { limits, taken, .. } in self.levels.values() {
+            offered += limits.own.saturating_sub(*taken).min(limits.lendable);
+            if limits.is_limited {
+                borrowed += taken.saturating_sub(limits.own);
+            }
+        }
+        offered > borrowed
+    }
+
+    /// Gives free seats to requests that wait; first to the level that has borrowed least.
+    fn fill(&mut self) -> Vec<W> {
+        let next = || {
+            let can_lend = self.can_lend();
+            self.levels
+                .values_mut()
+                .filter(|level| !level.queues.is_empty() && level.has_seat(|| can_lend))
+                .min_by_key(|level| level.taken as i64 - level.limits.own as i64)?
+                .seat_next()
+        };
+        std::iter::from_fn(next).collect()
+    }
+}
+
+impl<W> Level<W> {
+    fn has_seat(&self, can_lend: impl FnOnce() -> bool) -> bool {
+        let limits = &self.limits;
+        !limits.is_limited
+            || self.taken < limits.own
+            || self.taken - limits.own < limits.borrowed_max && can_lend()
+    }
+
+    /// Each flow has a few of the queues ("shuffle sharding"). So one that fills all its own rarely fills all of another.
+    fn shortest_queue(&self, mut flow: u64) -> Result<u64, Refusal> {
+        let limits = &self.limits;
+        let mut hand: Vec<u64> = Vec::new();
+        for left in (1..=limits.queues).rev().take(limits.hand as usize) {
+            // Counts only the queues that are not in the hand yet.
+            let skip = |queue, held: &u64| queue + u64::from(*held <= queue);
+            hand.push(hand.iter().fold(flow % left, skip));
+            hand.sort_unstable();
+            flow /= left;
+        }
+        let length = |queue| self.queues.get(&queue).map_or(0, BTreeMap::len) as u64;
+        match hand.into_iter().min_by_key(|queue| length(*queue)) {
+            None => Err(Refusal::NoSeat),
+            Some(queue) if length(queue) >= limits.length_max => Err(Refusal::QueueFull),
+            Some(queue) => Ok(queue),
+        }
+    }
+
+    /// Gives a seat to the oldest request of the next queue.
+    fn seat_next(&mut self) -> Option<W> {
+        let (&queue, waiting) = self.queues.range(self.next..).chain(&self.queues).next()?;
+        let number = *waiting.keys().next()?;
+        self.next = queue + 1;
+        self.taken += 1;
+        self.remove(queue, number)
+    }
+
+    fn remove(&mut self, queue: u64, number: u64) -> Option<W> {
+        let waiting = self.queues.get_mut(&queue)?;
+        let waker = waiting.remove(&number);
+        if waiting.is_empty() {
+            self.queues.remove(&queue);
+        }
+        waker
+    }
+}
+
+impl Limits {
+    fn of(level: &Value, all_shares: u64) -> Self {
+        let settings = settings(level);
+        let own = (SEATS * shares(level)).div_ceil(all_shares.max(1));
+        let part = |field: &str| {
+            settings[field]
+                .as_u64()
+                .map(|percent| (own * percent + 50) / 100)
+        };
+        let queuing = |field: &str| {
+            settings["limitResponse"]["queuing"][field]
+                .as_u64()
+                .unwrap_or(0)
+        };
+        Self {
+            is_limited: level["spec"]["type"] == "Limited",
+            own,
+            lendable: part("lendablePercent").unwrap_or(0),
+            borrowed_max: part("borrowingLimitPercent").unwrap_or(u64::MAX),
+            queues: queuing("queues"),
+            hand: queuing("handSize").min(HAND_MAX),
+            length_max: queuing("queueLengthLimit"),
+        }
+    }
+}
+
+fn settings(level: &Value) -> &Value {
+    let spec = &level["spec"];
+    spec.get("limited").unwrap_or(&spec["exempt"])
+}
+
+fn shares(level: &Value) -> u64 {
+    settings(level)["nominalConcurrencyShares"]
+        .as_u64()
+        .unwrap_or(0)
+}

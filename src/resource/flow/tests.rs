@@ -1,0 +1,143 @@
+//! Tests which FlowSchema matches, and who gets a seat.
+
+use serde_json::json;
+
+use super::*;
+use crate::resource::kinds::flow_control::standard;
+use crate::resource::rbac::{ADMINS, AUTHENTICATED, UNAUTHENTICATED};
+
+fn standard_objects() -> [Objects; 2] {
+    ["flowschemas", "prioritylevelconfigurations"].map(|wanted| {
+        let objects = standard().filter(|(plural, _)| *plural == wanted);
+        objects
+            .map(|(_, object)| (text(&object["metadata"]["name"]), object))
+            .collect()
+    })
+}
+
+#[test]
+fn the_system_has_other_levels_than_users() {
+    let [schemas, levels] = standard_objects();
+    let schemas = Schemas::new(&schemas, &levels);
+    let pods = Access::to("list", "", "pods", "");
+    let lease = Access::to("update", "coordination.k8s.io", "leases", "a");
+    for (user, access, level) in [
+        (User::new("a", &[ADMINS, AUTHENTICATED]), pods, "exempt"),
+        (
+            User::service_account("kube-system", "a"),
+            lease,
+            "leader-election",
+        ),
+        (
+            User::service_account("kube-system", "a"),
+            pods,
+            "workload-high",
+        ),
+        (User::service_account("shop", "a"), lease, "workload-low"),
+        (User::new("a", &[AUTHENTICATED]), pods, "global-default"),
+        (User::new("a", &[UNAUTHENTICATED]), pods, "catch-all"),
+    ] {
+        assert_eq!(schemas.find(&user, &access).unwrap().level, level);
+    }
+}
+
+#[test]
+fn a_schema_needs_its_subject_its_request_and_its_level() {
+    let rule = json!({
+        "subjects": [{"serviceAccount": {"namespace": "shop", "name": "*"}}],
+        "resourceRules": [{"verbs": ["get"], "apiGroups": [""], "resources": ["pods"], "namespaces": ["a", "b"]}],
+        "nonResourceRules": [{"verbs": ["get"], "nonResourceURLs": ["/openapi/*"]}],
+    });
+    let schema = |(name, level): (&str, &str)| {
+        let spec = json!({"matchingPrecedence": 5, "priorityLevelConfiguration": {"name": level}, "rules": [rule],
+            "distinguisherMethod": {"type": "ByNamespace"}});
+        (name.to_owned(), json!({"spec": spec}))
+    };
+    let schemas = [("a", "none"), ("b", "exempt"), ("c", "exempt")].map(schema);
+    let schemas = Schemas::new(&schemas.into(), &standard_objects()[1]);
+    let [ours, other] = ["shop", "other"].map(|namespace| User::service_account(namespace, "a"));
+    let pod = |namespace| Access::to("get", "", "pods", namespace);
+    let path = |path| Access {
+        verb: "get",
+        target: Target::Path(path),
+    };
+    let found = schemas.find(&ours, &pod("a")).unwrap();
+    assert_eq!(found.name, "b");
+    assert_eq!(found.flow(&ours, &pod("a")), found.flow(&other, &pod("a")));
+    assert_ne!(found.flow(&ours, &pod("a")), found.flow(&ours, &pod("b")));
+    assert!(schemas.find(&ours, &path("/openapi/v3")).is_some());
+    assert!(schemas.find(&other, &pod("a")).is_none());
+    let log = Access::to("get", "", "pods/log", "a");
+    for access in [pod(""), pod("c"), log, path("/metrics")] {
+        assert!(schemas.find(&ours, &access).is_none(), "{access:?}");
+    }
+}
+
+/// The level `small` with one seat and these settings, and `large` with 199, of which it lends some.
+fn seats(mut small: Value, lendable_percent: u64) -> Seats<u64> {
+    small["nominalConcurrencyShares"] = json!(1);
+    let large = json!({"nominalConcurrencyShares": 199, "lendablePercent": lendable_percent});
+    let level = |limited| json!({"spec": {"type": "Limited", "limited": limited}});
+    let levels = [
+        ("small".into(), level(small)),
+        ("large".into(), level(large)),
+    ];
+    let mut seats = Seats::default();
+    seats.configure(&levels.into());
+    seats
+}
+
+fn queues() -> Value {
+    json!({"limitResponse": {"queuing": {"queues": 8, "handSize": 2, "queueLengthLimit": 3}}})
+}
+
+/// Sends requests of one flow until one is refused. Each is woken by its index.
+fn flood(seats: &mut Seats<u64>, level: &str) -> Vec<Place> {
+    (0..1_000)
+        .map_while(|at| seats.enter(level, 0, || at).ok()?)
+        .collect()
+}
+
+#[test]
+fn a_quiet_flow_passes_one_that_has_filled_its_queues() {
+    let mut seats = seats(queues(), 0);
+    let loud = flood(&mut seats, "small");
+    assert_eq!(loud.len(), 1 + 2 * 3);
+    assert_eq!(
+        seats.enter("small", 0, || 0).err(),
+        Some(Refusal::QueueFull)
+    );
+    let quiet = seats.enter("small", 5, || 99).unwrap().unwrap();
+    for (ends, next) in [(loud[0], 1), (loud[1], 2), (loud[2], 99), (quiet, 3)] {
+        assert_eq!(seats.leave("small", ends), [next]);
+    }
+}
+
+#[test]
+fn who_stops_waiting_frees_no_seat_and_a_deleted_level_lets_all_go() {
+    let mut seats = seats(queues(), 0);
+    let places = flood(&mut seats, "small");
+    assert!(seats.leave("small", places[6]).is_empty());
+    assert_eq!(seats.configure(&Objects::new()), [1, 2, 3, 4, 5]);
+    for place in &places[..6] {
+        assert!(seats.leave("small", *place).is_empty());
+    }
+}
+
+#[test]
+fn a_level_borrows_only_what_is_offered_and_never_takes_seats_away() {
+    for (small, percent, expected) in [
+        (json!({}), 0, 1),
+        (json!({}), 10, 21),
+        (json!({"borrowingLimitPercent": 300}), 10, 4),
+    ] {
+        let mut seats = seats(small, percent);
+        let places = flood(&mut seats, "small");
+        assert_eq!(places.len(), expected);
+        assert_eq!(flood(&mut seats, "large").len(), 199);
+        for place in places {
+            seats.leave("small", place);
+        }
+        assert_eq!(flood(&mut seats, "small").len(), 1);
+    }
+}

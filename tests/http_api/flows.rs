@@ -1,0 +1,200 @@
+//! FlowSchemas and priority levels, as clients see them. All users but the administrator share one seat.
+
+use std::pin::pin;
+
+use actix::prelude::*;
+use actix_web::dev::{Payload, Service};
+use actix_web::test::{TestRequest, init_service};
+use futures::future::{Either, select};
+use futures::{StreamExt, poll, stream};
+use kagero::actors::protocol::messages::{Consistency, Read};
+use kagero::resource::Status;
+use kagero::store::View;
+use serde_json::{Value, json};
+
+use crate::hooks::{VALIDATING, configure, good, hooks, of_maps};
+use crate::support::client::{Api, CONFIG_MAPS, get, patch, post, send, start};
+use crate::support::custom::{CRON_TABS, DEFINITIONS, cron_tab, definition, schema};
+use crate::support::{Backend, state};
+
+const SCHEMAS: &str = "/apis/flowcontrol.apiserver.k8s.io/v1/flowschemas";
+const LEVELS: &str = "/apis/flowcontrol.apiserver.k8s.io/v1/prioritylevelconfigurations";
+const RBAC: &str = "/apis/rbac.authorization.k8s.io/v1";
+/// A revision that exists, so a read of it keeps its seat; and one that does not.
+const PAST: &str = "?resourceVersion=1";
+const FUTURE: &str = "?resourceVersion=1000000";
+
+/// Never answers a read that names a revision.
+struct Stuck(Addr<Backend>);
+
+impl Actor for Stuck {
+    type Context = Context<Self>;
+}
+
+impl Handler<Read> for Stuck {
+    type Result = ResponseFuture<Result<View, Status>>;
+
+    fn handle(&mut self, read: Read, _: &mut Self::Context) -> Self::Result {
+        if matches!(read.0, Consistency::AtLeast(1..)) {
+            return Box::pin(std::future::pending());
+        }
+        let view = self.0.send(read);
+        Box::pin(async { view.await.unwrap() })
+    }
+}
+
+fn level(shares: u32, response: Value) -> Value {
+    json!({"spec": {"type": "Limited", "limited": {"nominalConcurrencyShares": shares, "limitResponse": response}}})
+}
+
+/// The FlowSchema has the name of the administrators' own, as if somebody wanted to lock them out.
+async fn with_one_seat(response: Value) -> impl Api {
+    let (backend, _) = start().await;
+    let mut state = state(&backend);
+    state.read = Stuck(backend).start().recipient();
+    let api = init_service(kagero::http::app(state)).await;
+    let all = json!({"verbs": ["*"], "apiGroups": ["*"], "resources": ["*"], "namespaces": ["*"], "clusterScope": true});
+    let rule =
+        json!({"subjects": [{"kind": "User", "user": {"name": "*"}}], "resourceRules": [all]});
+    let schema =
+        json!({"spec": {"priorityLevelConfiguration": {"name": "small"}, "rules": [rule]}});
+    let binding = json!({"roleRef": {"kind": "ClusterRole", "name": "all"}, "subjects": [{"kind": "User", "name": "ann"}]});
+    for (uri, name, mut object) in [
+        (LEVELS, "small", level(1, response)),
+        (LEVELS, "large", level(999, json!({"type": "Reject"}))),
+        (SCHEMAS, "exempt", schema),
+        (
+            &format!("{RBAC}/clusterroles"),
+            "all",
+            json!({"rules": [all]}),
+        ),
+        (&format!("{RBAC}/clusterrolebindings"), "all", binding),
+    ] {
+        object["metadata"]["name"] = json!(name);
+        let made = post(&api, uri, &object).await;
+        assert_eq!(made.code, 201, "{}", made.text());
+    }
+    api
+}
+
+fn of_ann(request: TestRequest, uri: &str) -> TestRequest {
+    request.uri(uri).insert_header(("impersonate-user", "ann"))
+}
+
+fn list(query: &str) -> TestRequest {
+    of_ann(TestRequest::get(), &format!("{CONFIG_MAPS}{query}"))
+}
+
+/// Runs a request until it can only wait. Time must be paused: then it goes on only when no task has work.
+async fn waiting<F: Future>(request: F) -> impl Future<Output = F::Output> {
+    let idle = pin!(tokio::time::sleep(std::time::Duration::from_millis(10)));
+    match select(Box::pin(request), idle).await {
+        Either::Left(_) => panic!("it was answered"),
+        Either::Right(((), request)) => request,
+    }
+}
+
+#[actix::test]
+async fn a_full_level_refuses_users_but_never_administrators() {
+    let api = with_one_seat(json!({"type": "Reject"})).await;
+    tokio::time::pause();
+    let _seated = waiting(send(&api, list(PAST))).await;
+    let refused = send(&api, list("")).await;
+    refused.fails(429, "TooManyRequests");
+    assert_eq!(refused.header("retry-after"), "1");
+    let small = format!("{LEVELS}/small");
+    for (what, uri) in [
+        ("flowschema", &format!("{SCHEMAS}/exempt")),
+        ("prioritylevel", &small),
+    ] {
+        let uid = refused.header(&format!("x-kubernetes-pf-{what}-uid"));
+        assert_eq!(get(&api, uri).await.json()["metadata"]["uid"], uid);
+    }
+    let counted = r#"rejected_requests_total{priority_level="small",reason="concurrency-limit"} 1"#;
+    assert!(get(&api, "/metrics").await.text().contains(counted));
+    let exempt = json!({"spec": {"type": "Exempt", "limited": null}});
+    patch(&api, &small, "application/merge-patch+json", &exempt).await;
+    assert_eq!(send(&api, list("")).await.code, 200);
+}
+
+#[actix::test]
+async fn a_request_waits_in_its_queue_for_a_seat_but_not_for_ever() {
+    let queuing = json!({"queues": 1, "handSize": 1, "queueLengthLimit": 1});
+    let api = with_one_seat(json!({"type": "Queue", "queuing": queuing})).await;
+    tokio::time::pause();
+    let seated = waiting(send(&api, list(PAST))).await;
+    assert!(send(&api, list("")).await.text().contains("time-out"));
+    let queued = waiting(send(&api, list(""))).await;
+    assert!(send(&api, list("")).await.text().contains("queue-full"));
+    drop(seated);
+    assert_eq!(queued.await.code, 200);
+}
+
+#[actix::test]
+async fn watches_slow_bodies_and_future_revisions_hold_no_seat() {
+    let api = with_one_seat(json!({"type": "Reject"})).await;
+    tokio::time::pause();
+    let watch = api.call(list("?watch=true").to_request()).await.unwrap();
+    assert_eq!(watch.status(), 200);
+    let mut slow = of_ann(TestRequest::post(), CONFIG_MAPS).to_request();
+    *slow.payload() = Payload::Stream {
+        payload: stream::pending().boxed_local(),
+    };
+    let _slow = waiting(api.call(slow)).await;
+    let _future = waiting(send(&api, list(FUTURE))).await;
+    assert_eq!(send(&api, list("")).await.code, 200);
+}
+
+#[actix::test]
+async fn slow_webhooks_hold_no_seat() {
+    let (api, hooks) = (
+        with_one_seat(json!({"type": "Reject"})).await,
+        hooks().await,
+    );
+    configure(&api, VALIDATING, "a", json!([of_maps(hooks.at("/hang"))])).await;
+    let mut converted = definition(&schema());
+    let second = json!({"name": "v2", "served": true, "storage": false, "schema": {"openAPIV3Schema": schema()}});
+    converted["spec"]["versions"]
+        .as_array_mut()
+        .unwrap()
+        .push(second);
+    converted["spec"]["conversion"] = json!({"strategy": "Webhook",
+        "webhook": {"clientConfig": hooks.at("/hang"), "conversionReviewVersions": ["v1"]}});
+    assert_eq!(post(&api, DEFINITIONS, &converted).await.code, 201);
+    post(&api, CRON_TABS, &cron_tab("a", &json!({}))).await;
+    for request in [
+        of_ann(TestRequest::post(), CONFIG_MAPS).set_json(good("m")),
+        of_ann(TestRequest::get(), &CRON_TABS.replace("v1", "v2")),
+    ] {
+        let mut slow = pin!(send(&api, request));
+        while hooks.asked.take().is_empty() {
+            assert!(poll!(&mut slow).is_pending());
+            tokio::task::yield_now().await;
+        }
+        assert_eq!(send(&api, list("")).await.code, 200);
+    }
+}
+
+#[actix::test]
+async fn wrong_schemas_and_levels_are_refused_with_their_fields() {
+    let (_backend, api) = start().await;
+    let rule = json!({"subjects": [{"kind": "User", "group": {"name": "a"}}],
+        "resourceRules": [{"verbs": ["read"], "apiGroups": [""], "resources": ["pods"]}]});
+    let schema = json!({"spec": {"matchingPrecedence": 10_001, "priorityLevelConfiguration": {"name": "a"}, "rules": [rule]}});
+    let few_queues = json!({"type": "Queue", "queuing": {"queues": 2}});
+    for (uri, mut object, fields) in [
+        (
+            SCHEMAS,
+            schema,
+            "matchingPrecedence group user verbs[0] namespaces",
+        ),
+        (LEVELS, json!({"spec": {"type": "Limited"}}), "limited"),
+        (LEVELS, level(1, few_queues), "handSize"),
+    ] {
+        object["metadata"]["name"] = json!("a");
+        let status = post(&api, uri, &object).await.fails(422, "Invalid");
+        let causes = status["details"]["causes"].as_array().unwrap().iter();
+        let named = causes.filter_map(|cause| cause["field"].as_str()?.rsplit('.').next());
+        assert_eq!(named.collect::<Vec<_>>().join(" "), fields);
+    }
+}
