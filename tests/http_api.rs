@@ -21,6 +21,8 @@ mod hooks;
 mod limits;
 #[path = "http_api/login.rs"]
 mod login;
+#[path = "http_api/old_kinds.rs"]
+mod old_kinds;
 #[path = "http_api/owners.rs"]
 mod owners;
 #[path = "http_api/rights.rs"]
@@ -198,7 +200,7 @@ async fn unsupported_resources_are_named() {
         ("/nowhere", "/nowhere"),
         ("/apis/frogs.example.com", "frogs.example.com"),
         ("/apis/apps/v9", "apps/v9"),
-        ("/api/v1/componentstatuses", "componentstatuses"),
+        ("/api/v1/frogs", "frogs"),
         ("/api/v1/namespaces/default/pods/p/frogs", "pods/frogs"),
         ("/apis/apps/v1/frogs", "frogs.apps"),
         (
@@ -247,7 +249,12 @@ async fn tables_and_metadata_are_served_when_asked() {
         .json();
     assert!(bare["rows"][0]["object"].is_null());
     let partial = "application/json;as=PartialObjectMetadata;v=v1;g=meta.k8s.io";
+    let write = TestRequest::put()
+        .uri(&uri)
+        .insert_header(("accept", partial));
+    let written = send(&api, write.set_json(config_map("a", &json!({})))).await;
     let partial = get_as(&api, &uri, partial).await.json();
+    assert_eq!(written.json(), partial);
     assert_eq!(partial["kind"], "PartialObjectMetadata");
     assert!(partial.get("data").is_none());
 }

@@ -32,6 +32,7 @@ mod list;
 mod login;
 mod logs;
 mod metrics;
+mod old_kinds;
 mod openapi;
 mod port_forward;
 mod proxy;

@@ -84,7 +84,7 @@ impl Renderer {
                 out.put_json(&object);
             }
             (Form::Table, _) => out.put_json(&self.row(value, revision, now)),
-            (Form::Partial, _) => out.put_json(&partial(value, revision)),
+            (Form::Partial, _) => out.put_json(&partial(decode_stored(value, revision))),
         }
     }
 
@@ -179,8 +179,8 @@ fn decode_stored(value: &[u8], revision: Revision) -> Value {
     codec::decode(value, revision).expect("the write path stores nothing but JSON objects")
 }
 
-fn partial(value: &[u8], revision: Revision) -> Value {
-    let mut object = decode_stored(value, revision);
+/// Only the metadata of an object.
+pub(super) fn partial(mut object: Value) -> Value {
     json!({
         "kind": "PartialObjectMetadata",
         "apiVersion": "meta.k8s.io/v1",

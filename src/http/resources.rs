@@ -16,8 +16,8 @@ use super::query::Query;
 use super::rights::WhileAllowed;
 use super::route::{self, ResourcePath, Route};
 use super::{
-    answer, body, discovery, exec, extension, list, logs, port_forward, proxy, read, reviews,
-    rights, tokens, usage, watch, write,
+    answer, body, discovery, exec, extension, list, logs, old_kinds, port_forward, proxy, read,
+    reviews, rights, tokens, usage, watch, write,
 };
 use crate::env::workers::LONG_BYTES_MIN;
 use crate::resource::Status;
@@ -186,8 +186,12 @@ async fn respond(
     request: &HttpRequest,
     body: CompleteBody,
 ) -> Result<HttpResponse, Status> {
-    if matches!(&call.place.kind, AnyKind::BuiltIn(kind) if registry::is_review(kind)) {
-        return reviews::answer(&call, &body).await;
+    if matches!(&call.place.kind, AnyKind::BuiltIn(kind) if registry::is_unstored(kind)) {
+        return match call.place.kind.row().plural {
+            "bindings" => Box::pin(old_kinds::bind(call, body)).await,
+            "componentstatuses" => old_kinds::components(&call).await,
+            _ => reviews::answer(&call, &body).await,
+        };
     }
     match call.place.subresource.as_deref() {
         Some("exec" | "attach") => return exec::connect(call).await,

@@ -6,13 +6,14 @@ use actix_web::HttpResponse;
 use bytes::Bytes;
 use serde_json::Value;
 
-use super::accept;
+use super::accept::{self, Form};
 use super::answer;
 use super::audit::Created;
 use super::body;
 use super::budget::{CompleteBody, LARGE_BODY_BYTES};
 use super::call::{Call, Verb};
 use super::context::Waits;
+use super::render::partial;
 use super::route::ResourcePath;
 use crate::resource::schema::document::Document;
 use crate::resource::schema::{self, strict};
@@ -24,7 +25,7 @@ pub(super) async fn write(
     verb: Verb,
     body: CompleteBody,
 ) -> Result<HttpResponse, Status> {
-    accept::form(call.accept())?;
+    let form = accept::form(call.accept())?;
     let mut options = call.query.write_options(call.user_agent())?;
     let context = call.context.clone();
     let wait = Waits {
@@ -73,6 +74,10 @@ pub(super) async fn write(
         .submit(request(call, verb, options), turns, &wait)
         .await?;
     reply.body = translated(reply.body, translate);
+    if form == Form::Partial {
+        let (workers, whole) = (&context.state.workers, reply.body);
+        reply.body = workers.run(whole.len(), || metadata_only(whole)).await?;
+    }
     drop(held);
     let created = (is_audited && reply.code == 201)
         .then(|| Created::of(&reply.body))
@@ -111,6 +116,14 @@ fn translated(body: Bytes, translate: Option<fn(&mut Value)>) -> Bytes {
             translate(&mut object);
             object.to_string().into()
         }
+        _ => body,
+    }
+}
+
+/// An answer as `PartialObjectMetadata`. What has no name, as a `Status` or a list, stays as it is.
+fn metadata_only(body: Bytes) -> Bytes {
+    match serde_json::from_slice::<Value>(&body) {
+        Ok(object) if object["metadata"]["name"].is_string() => partial(object).to_string().into(),
         _ => body,
     }
 }

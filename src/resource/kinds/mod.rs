@@ -32,7 +32,6 @@ mod rbac;
 pub mod registry;
 mod replica_set;
 mod replication_controller;
-mod review;
 mod runtime_class;
 mod service;
 mod service_range;
@@ -40,6 +39,7 @@ mod stateful_set;
 mod storage;
 mod storage_drivers;
 pub mod table;
+mod unstored;
 mod webhook;
 mod workload;
 

@@ -6,7 +6,7 @@
 use jiff::Timestamp;
 use serde_json::Value;
 
-use super::review::REVIEWS;
+use super::unstored::UNSTORED;
 use crate::resource::custom;
 use crate::resource::kinds;
 use crate::resource::request::ResourceName;
@@ -198,22 +198,22 @@ pub fn kinds() -> &'static [Kind] {
     kinds::ALL
 }
 
-/// All resources, and after them the questions that clients may POST, which are answered and never stored.
+/// All resources, and after them those that are answered and never stored.
 pub fn served() -> impl Iterator<Item = &'static Kind> {
-    kinds().iter().chain(REVIEWS)
+    kinds().iter().chain(UNSTORED)
 }
 
-/// Whether it is a question, such as `SelfSubjectAccessReview`.
-pub fn is_review(kind: &Kind) -> bool {
-    REVIEWS.iter().any(|review| std::ptr::eq(review, kind))
+/// Whether it is never stored, such as `SelfSubjectAccessReview`.
+pub fn is_unstored(kind: &Kind) -> bool {
+    UNSTORED.iter().any(|row| std::ptr::eq(row, kind))
 }
 
 /// Finds a row of the registry by the parts of its URL.
 pub fn find(group: &str, version: &str, plural: &str) -> Option<&'static Kind> {
-    find_served(group, version, plural).filter(|kind| !is_review(kind))
+    find_served(group, version, plural).filter(|kind| !is_unstored(kind))
 }
 
-/// Like [`find`], also among the questions.
+/// Like [`find`], also among those that are never stored.
 pub fn find_served(group: &str, version: &str, plural: &str) -> Option<&'static Kind> {
     let is = |kind: &&Kind| kind.plural == plural && kind.group == group && kind.version == version;
     served().find(is)

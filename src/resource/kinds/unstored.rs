@@ -1,6 +1,8 @@
-//! The rows of reviews: questions about users and their rights, which are POSTed, answered and never stored.
+//! The rows of what is answered and never stored: reviews (questions about users and their rights), and two old resources.
 
 use super::registry::{Kind, Rules};
+use super::table::{name, or};
+use super::{NAME, text};
 
 const REVIEW: Kind = Kind {
     group: "authorization.k8s.io",
@@ -38,7 +40,38 @@ const fn authentication(kind: &'static str, plural: &'static str, singular: &'st
 }
 
 /// All of them.
-pub(super) static REVIEWS: &[Kind] = &[
+pub(super) static UNSTORED: &[Kind] = &[
+    Kind {
+        kind: "Binding",
+        plural: "bindings",
+        singular: "binding",
+        group: "",
+        namespaced: true,
+        ..REVIEW
+    },
+    Kind {
+        kind: "ComponentStatus",
+        plural: "componentstatuses",
+        singular: "componentstatus",
+        group: "",
+        short_names: &["cs"],
+        verbs: &["get", "list"],
+        columns: &[
+            NAME,
+            text("Status", "Whether it works"),
+            text("Message", "Why not"),
+        ],
+        cells: |object, _| {
+            let condition = &object["conditions"][0];
+            let status = if condition["status"] == "True" {
+                "Healthy"
+            } else {
+                "Unhealthy"
+            };
+            vec![name(object), status.into(), or(&condition["message"], "")]
+        },
+        ..REVIEW
+    },
     authentication(
         "SelfSubjectReview",
         "selfsubjectreviews",

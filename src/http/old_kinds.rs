@@ -1,0 +1,69 @@
+//! Two old resources that are never stored, and that clients still use: `bindings` and `componentstatuses`.
+
+use actix_web::HttpResponse;
+use serde_json::json;
+
+use super::budget::CompleteBody;
+use super::call::{Call, Verb};
+use super::render::Renderer;
+use super::text::Text;
+use super::{accept, answer, body, write};
+use crate::actors::protocol::messages::Consistency;
+use crate::resource::Status;
+use crate::resource::kinds::registry::{self, AnyKind};
+use crate::resource::plan::codec;
+use crate::resource::selector::Selector;
+
+/// Both run in the leader, so they are healthy if it answers.
+const COMPONENTS: [&str; 2] = ["controller-manager", "scheduler"];
+
+/// The same as a POST to the `binding` of the pod that the body names.
+pub(super) async fn bind(mut call: Call, body: CompleteBody) -> Result<HttpResponse, Status> {
+    let name = {
+        let binding = body::object(&call, &body, &mut None).await?.value;
+        binding["metadata"]["name"].as_str().map(str::to_owned)
+    };
+    let missing = || Status::bad_request("metadata.name: Required value: the name of the pod");
+    let pods = registry::find("", "v1", "pods").expect("the registry has pods");
+    call.place.name = Some(name.ok_or_else(missing)?);
+    call.place.kind = AnyKind::BuiltIn(pods);
+    call.place.subresource = Some("binding".to_owned());
+    write::write(call, Verb::Create, body).await
+}
+
+/// Answers `kubectl get componentstatuses`, for all or for one.
+pub(super) async fn components(call: &Call) -> Result<HttpResponse, Status> {
+    let (kind, query, now) = (call.place.kind.row(), &call.query, call.context.wall());
+    let renderer = Renderer::new(&call.place.kind, accept::form(call.accept())?, query)?;
+    let (status, message) = match call.view(Consistency::Linearizable).await {
+        Ok(_) => ("True", "ok"),
+        Err(_) => ("False", "the leader does not answer: see `kagero status`"),
+    };
+    let component = |name: &str| {
+        json!({"apiVersion": "v1", "kind": kind.kind, "metadata": {"name": name},
+            "conditions": [{"type": "Healthy", "status": status, "message": message}]})
+    };
+    let mut out = Text::default();
+    if let Some(name) = call.place.name.as_deref() {
+        if !COMPONENTS.contains(&name) {
+            return Err(Status::not_found(&kind, name));
+        }
+        renderer.alone(&mut out, &codec::encode(&component(name)), 0, now, true);
+    } else {
+        let selector = Selector::parse(
+            &kind,
+            query.text("labelSelector"),
+            query.text("fieldSelector"),
+        )?;
+        let selected = COMPONENTS
+            .into_iter()
+            .map(component)
+            .filter(|one| selector.matches(one));
+        let items: Vec<_> = selected.map(|one| (0, codec::encode(&one))).collect();
+        let (head, tail) = renderer.frame(&json!({}));
+        out.put(head.as_bytes());
+        out = renderer.items(out, &items, false, now);
+        out.put(tail.as_bytes());
+    }
+    Ok(answer::in_pieces(out.finish(&call.context.answers)?))
+}

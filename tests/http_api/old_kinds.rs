@@ -1,0 +1,40 @@
+//! The resources `bindings` and `componentstatuses`.
+
+use serde_json::json;
+
+use crate::PODS;
+use crate::support::client::{TABLE, get, get_as, names, post, start};
+
+#[actix::test]
+async fn a_binding_puts_the_pod_of_its_name_on_a_node() {
+    let (_backend, api) = start().await;
+    let pod =
+        json!({"metadata": {"name": "p"}, "spec": {"containers": [{"name": "c", "image": "i"}]}});
+    assert_eq!(post(&api, PODS, &pod).await.code, 201);
+    let uri = "/api/v1/namespaces/default/bindings";
+    let mut binding = json!({"target": {"kind": "Node", "name": "n1"}});
+    post(&api, uri, &binding).await.fails(400, "BadRequest");
+    binding["metadata"]["name"] = json!("p");
+    assert_eq!(post(&api, uri, &binding).await.code, 201);
+    let pod = get(&api, &format!("{PODS}/p")).await.json();
+    assert_eq!(pod["spec"]["nodeName"], "n1");
+}
+
+#[actix::test]
+async fn components_are_healthy_while_the_leader_answers() {
+    let ((_backend, api), uri) = (start().await, "/api/v1/componentstatuses");
+    assert_eq!(
+        names(&get(&api, uri).await.json()),
+        ["controller-manager", "scheduler"]
+    );
+    let table = get_as(&api, &format!("{uri}/scheduler"), TABLE)
+        .await
+        .json();
+    assert_eq!(
+        table["rows"][0]["cells"],
+        json!(["scheduler", "Healthy", "ok"])
+    );
+    get(&api, &format!("{uri}/etcd-0"))
+        .await
+        .fails(404, "NotFound");
+}
