@@ -7,7 +7,7 @@ import sys
 import tarfile
 
 IMAGES = {
-    "busybox": (["sh"], ["busybox:latest", "busybox:1.36"]),
+    "busybox": (["sh"], ["busybox:latest", "busybox:1.36", "busybox:stable"]),
     "python": (["python"], ["python:latest"]),
     "nginx": (["nginx"], ["nginx:latest", "nginx:1.15.4", "nginx:1.27"]),
 }
