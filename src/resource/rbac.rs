@@ -204,6 +204,7 @@ impl Rule {
                 let is_meant = |rule: &String| match rule.split_once('/') {
                     _ if rule == "*" => true,
                     None => subresource.is_empty() && rule == resource,
+                    Some((_, "")) => false,
                     Some((of, part)) => part == subresource && (of == "*" || of == resource),
                 };
                 has(&self.api_groups, group)

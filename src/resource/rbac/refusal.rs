@@ -69,7 +69,9 @@ impl Policy {
             "" => String::new(),
             place => format!(" -n {}", quoted(place)),
         };
-        if let Some(role) = common {
+        // Whoever may act in any name may act as an administrator. So only the one name is proposed.
+        let is_impersonation = access.verb == "impersonate";
+        if let Some(role) = common.filter(|_| !is_impersonation) {
             let name = quoted(&format!("{who}-{role}"));
             return match place {
                 "" => format!(
@@ -81,23 +83,30 @@ impl Policy {
             };
         }
         let verb = quoted(access.verb);
-        let (what, name) = match access.target {
+        let (what, about) = match access.target {
             Target::Path(path) => {
                 let what = format!("--non-resource-url={}", quoted(path));
-                (what, format!("{who}-{}", access.verb))
+                (what, path.trim_start_matches('/').to_owned())
             }
             Target::Resource {
                 group,
                 resource,
                 subresource,
+                name,
                 ..
             } => {
-                let what = qualified(resource, group, subresource);
-                let what = format!("--resource={}", quoted(&what));
-                (what, format!("{who}-{}-{resource}", access.verb))
+                let about = qualified(resource, group, subresource);
+                let what = format!("--resource={}", quoted(&about));
+                if is_impersonation {
+                    let only = format!("{what} --resource-name={}", quoted(name));
+                    (only, format!("{about}-{name}"))
+                } else {
+                    (what, about)
+                }
             }
         };
-        let name = quoted(&name);
+        // Each right has a name of its own, or the second command for the same user would fail.
+        let name = quoted(&format!("{who}-{}-{about}", access.verb).replace(['/', '%'], "-"));
         let scope = if place.is_empty() { "cluster" } else { "" };
         let mut cure = format!("kubectl create {scope}role {name}{within} --verb={verb} {what}");
         let _ = write!(

@@ -231,8 +231,8 @@ fn a_refusal_has_kubernetes_words_and_a_command() {
             &ci,
             Access::to("get", "", "pods/log", "shop").named("a"),
             "pods \"a\" is forbidden: User \"system:serviceaccount:shop:ci\" cannot get resource \"pods/log\" in API group \
-             \"\" in the namespace \"shop\". To allow it: kubectl create role shop:ci-get-pods -n shop --verb=get \
-             --resource=pods/log && kubectl create rolebinding shop:ci-get-pods -n shop --role=shop:ci-get-pods \
+             \"\" in the namespace \"shop\". To allow it: kubectl create role shop:ci-get-pods-log -n shop --verb=get \
+             --resource=pods/log && kubectl create rolebinding shop:ci-get-pods-log -n shop --role=shop:ci-get-pods-log \
              --serviceaccount=shop:ci",
         ),
         (
@@ -241,8 +241,8 @@ fn a_refusal_has_kubernetes_words_and_a_command() {
                 verb: "get",
                 target: Target::Path("/metrics"),
             },
-            "forbidden: User \"ann\" cannot get path \"/metrics\". To allow it: kubectl create clusterrole ann-get \
-             --verb=get --non-resource-url=/metrics && kubectl create clusterrolebinding ann-get --clusterrole=ann-get \
+            "forbidden: User \"ann\" cannot get path \"/metrics\". To allow it: kubectl create clusterrole ann-get-metrics \
+             --verb=get --non-resource-url=/metrics && kubectl create clusterrolebinding ann-get-metrics --clusterrole=ann-get-metrics \
              --user=ann",
         ),
     ];
@@ -250,6 +250,21 @@ fn a_refusal_has_kubernetes_words_and_a_command() {
         let status = policy.refusal(user, &access);
         assert_eq!((status.code, status.message.as_str()), (403, expected));
     }
+}
+
+#[test]
+fn a_command_lets_somebody_act_in_one_name_only() {
+    let access = Access::to("impersonate", "", "groups", "").named("dev");
+    let told = team().refusal(&User::new("eve", &[]), &access);
+    let expected = "--resource=groups --resource-name=dev &&";
+    assert!(told.message.contains(expected), "{told}");
+}
+
+#[test]
+fn a_rule_with_an_empty_subresource_allows_nothing() {
+    let [mut rule, _] = Rule::everything();
+    rule.resources = vec!["pods/".to_owned(), "*/".to_owned()];
+    assert!(!rule.allows(&Access::to("get", "", "pods", "shop")));
 }
 
 #[test]
