@@ -307,6 +307,8 @@ pub struct ClusterMetrics {
     pub(super) cpu: GaugeVec,
     /// Memory that a node's pods use, in bytes.
     pub(super) memory: IntGaugeVec,
+    /// Seconds by which a node's clock is ahead of the leader's.
+    pub(super) clocks: IntGaugeVec,
     /// What each node and each pod uses.
     pub(super) usage: Arc<watch::Sender<ClusterUsage>>,
 }
@@ -324,11 +326,16 @@ impl ClusterMetrics {
             "kagero_pods_memory_bytes",
             "Memory that a node's pods use; only on the leader",
         );
+        let clocks = Opts::new(
+            "kagero_clock_ahead_seconds",
+            "How far a node's clock is ahead of the leader's, negative if behind; only on the leader",
+        );
         Ok(Self {
             pods: registered(registry, IntGaugeVec::new(pods, &["phase"]))?,
             nodes: registered(registry, IntGaugeVec::new(nodes, &["ready"]))?,
             cpu: registered(registry, GaugeVec::new(cpu, &["node"]))?,
             memory: registered(registry, IntGaugeVec::new(memory, &["node"]))?,
+            clocks: registered(registry, IntGaugeVec::new(clocks, &["node"]))?,
             usage: Arc::default(),
         })
     }
@@ -344,6 +351,7 @@ impl ClusterMetrics {
         self.nodes.reset();
         self.cpu.reset();
         self.memory.reset();
+        self.clocks.reset();
         self.usage.send_replace(ClusterUsage::default());
     }
 }

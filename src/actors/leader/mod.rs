@@ -2,6 +2,7 @@
 //! node.
 
 mod adoption;
+mod clocks;
 pub mod controllers;
 pub mod dispatcher;
 mod effort;

@@ -6,6 +6,7 @@
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
+use super::clocks::ClockWatch;
 use crate::actors::metrics::ClusterMetrics;
 use crate::actors::protocol::node_messages::NodeDescription;
 use crate::agent::Resource;
@@ -21,7 +22,12 @@ pub(super) struct Machine {
 }
 
 /// The status, without conditions' times.
-pub(super) fn node_status(name: &str, machine: &Machine, description: &NodeDescription) -> Value {
+pub(super) fn node_status(
+    name: &str,
+    machine: &Machine,
+    description: &NodeDescription,
+    clock: &ClockWatch,
+) -> Value {
     let mut resources = json!({
         "cpu": format!("{}m", description.cpu_millis),
         "memory": description.memory_bytes.to_string(),
@@ -37,7 +43,7 @@ pub(super) fn node_status(name: &str, machine: &Machine, description: &NodeDescr
     let host_name = json!({ "type": "Hostname", "address": name });
     let pressures = Resource::ALL.map(|resource| pressure(resource, description));
     let conditions = [ready_condition(description)].into_iter().chain(pressures);
-    let conditions: Value = conditions.collect();
+    let conditions: Value = conditions.chain(clock.condition()).collect();
     json!({
         "capacity": resources,
         "allocatable": resources,
@@ -122,6 +128,7 @@ impl UsageMeter {
         // A node that was never observed has no metrics.
         let _ = metrics.cpu.remove_label_values(&[node]);
         let _ = metrics.memory.remove_label_values(&[node]);
+        let _ = metrics.clocks.remove_label_values(&[node]);
         metrics.usage.send_modify(|usage| drop(usage.remove(node)));
     }
 

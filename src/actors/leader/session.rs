@@ -15,16 +15,15 @@ use serde_json::{Value, json};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
+use super::clocks::ClockWatch;
 use super::dispatcher::{ReplyHeard, SessionReady};
-use super::node_status::{Machine, UsageMeter, date_conditions, node_status};
+use super::node_status::{Machine, UsageMeter};
 use super::usage::PodMeter;
 use crate::actors::membership::last_contact::NodeContact;
 use crate::actors::metrics::ClusterMetrics;
 use crate::actors::protocol::dial::{Connection, DialError, dial_node};
 use crate::actors::protocol::messages::{SUBMIT_REQUESTS_MAX, Submit};
-use crate::actors::protocol::node_messages::{
-    HeldPod, NodeDescription, PodReport, WireAssignment, WireMap,
-};
+use crate::actors::protocol::node_messages::{HeldPod, PodReport, WireAssignment, WireMap};
 use crate::actors::protocol::registration::{patch_status, remove_pod, report_pod};
 use crate::actors::protocol::wire::{FromListener, ToLeader, ToNode};
 use crate::control::EventFilter;
@@ -38,6 +37,7 @@ use frames::{in_parts, pass_on};
 use guard::Guard;
 use readiness::Readiness;
 
+mod describe;
 mod frames;
 mod guard;
 mod notes;
@@ -145,6 +145,7 @@ pub(super) struct NodeSession {
     ready: Readiness,
     /// The status that was last written from the node's own description.
     last_status: Option<Value>,
+    clock: ClockWatch,
     usage: UsageMeter,
     pods: PodMeter,
     /// The newest unwritten report of each pod, by UID.
@@ -198,6 +199,7 @@ impl NodeSession {
             complete: false,
             last_heard: Instant::now(),
             last_status: None,
+            clock: ClockWatch::default(),
             usage: UsageMeter::default(),
             pods: PodMeter::default(),
             reports: BTreeMap::new(),
@@ -283,23 +285,6 @@ impl NodeSession {
             tracing::warn!(node = self.target.name, %error, "cannot send to a node; reconnecting");
             self.outbox = None;
         }
-    }
-
-    /// Writes the node's description to the store, if it has changed.
-    fn describe(&mut self, description: &NodeDescription, ctx: &mut Context<Self>) {
-        let mut status = node_status(&self.target.name, &self.target.machine, description);
-        let ready = description.problem.is_none();
-        if self.ready.written == ready && self.last_status.as_ref() == Some(&status) {
-            return;
-        }
-        let before = self.last_status.replace(status.clone());
-        date_conditions(&mut status, before.as_ref(), &json!(self.now()));
-        if self.ready.written != ready {
-            status["conditions"][0]["lastTransitionTime"] = json!(self.now());
-        }
-        self.ready.written = ready;
-        self.status = Some(status);
-        self.write(ctx);
     }
 
     /// Marks the node as not ready if it has been silent for too long. Before that, tries another connection.

@@ -209,6 +209,9 @@ pub struct NodeDescription {
     /// Size of the disk on which containers write, bytes; 0 from versions that do not tell, and until it was measured.
     #[serde(default)]
     pub disk_bytes: u64,
+    /// What its clock shows, in milliseconds since 1970; `None` from versions that do not tell.
+    #[serde(default)]
+    pub wall_ms: Option<i64>,
 }
 
 /// Stream the log of a container on this node.

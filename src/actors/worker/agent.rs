@@ -384,7 +384,7 @@ impl Handler<DescribeNode> for NodeAgent {
             shortages: self.agent.shortages(self.clock.since_boot()),
             ..NodeDescription::default()
         };
-        let runtime = Rc::clone(&self.runtime);
+        let (runtime, clock) = (Rc::clone(&self.runtime), Rc::clone(&self.clock));
         Box::pin(async move {
             let addressed = runtime.use_pod_range(asked.pod_range.as_deref()).await;
             if let Err(error) = addressed {
@@ -394,6 +394,7 @@ impl Handler<DescribeNode> for NodeAgent {
             let version = tokio::time::timeout(DESCRIBE_DEADLINE, runtime.version());
             let usage = tokio::time::timeout(USAGE_DEADLINE, runtime.usage());
             let (version, usage) = futures::join!(version, usage);
+            description.wall_ms = Some(clock.wall().as_millisecond());
             // These are only metrics: an engine that does not report them still runs pods.
             let usage = usage.ok().and_then(Result::ok);
             description.usage_missing = usage.is_none();

@@ -7,6 +7,7 @@ use super::frames::{FRAMES_BETWEEN_POLLS, PART_BYTES};
 use super::*;
 use crate::actors::leader::controllers::ControllerHost;
 use crate::actors::protocol::dial::{Greeted, greet};
+use crate::actors::protocol::node_messages::NodeDescription;
 use crate::actors::protocol::wire::FromDialler;
 use crate::actors::test_leader::Handle;
 use crate::actors::testing::network::Wires;
@@ -356,4 +357,25 @@ async fn more_frames_than_words_may_wait_are_one_word_and_the_node_is_polled_amo
     }
     assert_eq!(maps, MESSAGES_MAX + 1);
     assert!(polls >= MESSAGES_MAX / FRAMES_BETWEEN_POLLS, "{polls}");
+}
+
+#[actix::test]
+async fn a_node_whose_clock_is_off_stays_ready_and_has_a_condition_until_it_is_set() {
+    let leader = Handle::start();
+    let made = json!({"metadata": {"name": "n1"}});
+    leader.create("nodes", made).await;
+    let (_session, mut listener) = session(&leader).await;
+    let node = accept(&mut listener).await;
+    for (ahead_ms, expected) in [(86_400_000, "True"), (0, "False"), (-86_400_000, "True")] {
+        let mut told = description(None);
+        told.wall_ms = Some(SystemClock::new().wall().as_millisecond() + ahead_ms);
+        say(&node, ToLeader::Alive(told.clone())).await;
+        say(&node, ToLeader::Alive(told)).await;
+        let is_told = move |node: &Value| {
+            let all = &node["status"]["conditions"];
+            (all[0]["type"] == "Ready" && all[0]["status"] == "True")
+                && (all[4]["type"] == "ClockSkew" && all[4]["status"] == expected)
+        };
+        leader.wait_for("nodes/", 1, is_told).await;
+    }
 }

@@ -1,0 +1,32 @@
+//! Keeps a Node's status equal to what the node says of itself. A description that changes nothing is not written.
+
+use actix::prelude::*;
+use serde_json::json;
+
+use super::NodeSession;
+use crate::actors::leader::node_status::{date_conditions, node_status};
+use crate::actors::protocol::node_messages::NodeDescription;
+
+impl NodeSession {
+    /// Writes the node's description to the store, if it has changed.
+    pub(super) fn describe(&mut self, description: &NodeDescription, ctx: &mut Context<Self>) {
+        let name = &self.target.name;
+        if let Some(told_ms) = description.wall_ms {
+            let now = self.around.clock.wall();
+            self.clock.compare(name, told_ms, now, &self.around.metrics);
+        }
+        let mut status = node_status(name, &self.target.machine, description, &self.clock);
+        let ready = description.problem.is_none();
+        if self.ready.written == ready && self.last_status.as_ref() == Some(&status) {
+            return;
+        }
+        let before = self.last_status.replace(status.clone());
+        date_conditions(&mut status, before.as_ref(), &json!(self.now()));
+        if self.ready.written != ready {
+            status["conditions"][0]["lastTransitionTime"] = json!(self.now());
+        }
+        self.ready.written = ready;
+        self.status = Some(status);
+        self.write(ctx);
+    }
+}
