@@ -11,6 +11,7 @@
 mod first_byte;
 mod greeter;
 mod keys;
+mod recheck;
 mod user;
 mod verifiers;
 
@@ -38,6 +39,7 @@ use super::entropy::Entropy;
 use super::network::{BoxStream, Listener, Network, Speaker};
 use greeter::{Greeter, Greeting};
 use keys::Keys;
+use recheck::Recheck;
 use verifiers::speaker;
 
 /// The name of every node in handshakes between nodes. Their certificates prove who they are, whatever the name.
@@ -127,7 +129,8 @@ impl Secured {
     }
 
     /// Uses this secret from now on, and renews the API's certificate if it is a day old or if the clock has jumped. To be
-    /// called often. Open connections go on. Returns whether the secret is another one than before.
+    /// called often. Open connections go on, except those of users whose certificates no longer count.
+    /// Returns whether the secret is another one than before.
     pub fn refresh(&self, secret: &ClusterSecret) -> io::Result<bool> {
         let now = SystemTime::from(self.clock.wall());
         let issued = self.issued.get();
@@ -226,7 +229,14 @@ impl Network for Secured {
                 (keys.api.clone(), keys.authorities.clone())
             };
             let now = SystemTime::from(clock.wall());
-            Box::pin(greeter::greet_client(stream, config, authorities, now))
+            let recheck = Recheck::new(&keys, clock.clone());
+            Box::pin(greeter::greet_client(
+                stream,
+                config,
+                authorities,
+                now,
+                recheck,
+            ))
         });
         Box::new(Greeter::new(listener, greeting))
     }

@@ -18,6 +18,7 @@ use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 
 use super::first_byte::FirstByte;
+use super::recheck::Recheck;
 use crate::env::network::{BoxStream, Certificate, Listener, Remote, Speaker};
 
 /// How long a handshake may take.
@@ -113,6 +114,7 @@ pub(super) async fn greet_client(
     config: Arc<ServerConfig>,
     authorities: Rc<Authorities>,
     now: SystemTime,
+    recheck: Recheck,
 ) -> Greeted {
     let first = stream.read_u8().await?;
     if first != HANDSHAKE {
@@ -125,7 +127,11 @@ pub(super) async fn greet_client(
     let certificates = stream.get_ref().1.peer_certificates();
     let certificate = certificates.and_then(<[_]>::first);
     let certificate = certificate.map(|der| Rc::new(authorities.judge(der, now)));
-    Ok((Box::new(stream), certificate, Speaker::Stranger))
+    let stream: BoxStream = match &certificate {
+        Some(shown) if shown.problem.is_none() => recheck.guard(stream),
+        _ => Box::new(stream),
+    };
+    Ok((stream, certificate, Speaker::Stranger))
 }
 
 /// Tells a client without TLS what to do, in the form that kubectl shows.

@@ -271,3 +271,24 @@ async fn plain_http_is_told_to_use_https_and_silence_keeps_nobody_waiting() {
         .await
         .unwrap();
 }
+
+async fn carries(from: &mut BoxStream, to: &mut BoxStream) -> bool {
+    from.write_u8(1).await.is_ok() && from.flush().await.is_ok() && to.read_u8().await.is_ok()
+}
+
+#[tokio::test]
+async fn a_users_open_connection_ends_with_the_secret_of_its_certificate() {
+    for has_certificate in [true, false] {
+        let (node, user) = (member(&["one"]), user("one", has_certificate));
+        let listener = node.listen_for_clients("127.0.0.1:0").await.unwrap();
+        let mut listener = node.greet_clients(listener);
+        let address = listener.local_addr().unwrap().to_string();
+        let (client, server) = tokio::join!(user.connect(&address), listener.accept());
+        let (mut client, mut server) = (client.unwrap(), server.unwrap().0);
+        for (secrets, stays) in [(&["two", "one"][..], true), (&["two"], !has_certificate)] {
+            node.refresh(&secret(secrets)).unwrap();
+            assert_eq!(carries(&mut client, &mut server).await, stays);
+            assert_eq!(carries(&mut server, &mut client).await, stays);
+        }
+    }
+}
