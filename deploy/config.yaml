@@ -19,6 +19,7 @@
 
 # File with the cluster's secret, the same on all nodes; `kagero secret` makes it. Whoever has it is a member of the cluster, and
 # may make himself its administrator: let only root read it. Without one, the addresses above must be loopback.
+# Or a cloud's vault, which is read with the machine's identity: azure://VAULT/NAME, aws://REGION/NAME, gcp://PROJECT/NAME.
 secret: /etc/kagero/secret
 
 # Instead of the secret, on a machine that only runs pods: file with a join token, from `kagero token`.

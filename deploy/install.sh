@@ -16,6 +16,8 @@ Usage: sh install.sh --seeds ADDRESS,… [options]
   --seeds ADDRESS,…    the first nodes of the cluster, the same on all machines (port 7443 if none is given)
   --address IP         this machine's address; default: the one among the seeds, otherwise its first one
   --secret FILE        the cluster's secret, from `kagero secret`; default: ./secret, or the one that is installed
+  --secret VAULT       or where the node reads it with this machine's identity, so that it is on no disk: azure://VAULT/NAME,
+                       aws://REGION/NAME or gcp://PROJECT/NAME. Later runs keep this
   --token FILE         instead of the secret: a join token, from `kagero token`; such a node only runs pods; default: the one
                        that is installed, if there is no secret
   --set 'KEY: VALUE'   one more line of config.yaml; may be repeated. Settings of earlier runs stay
@@ -95,6 +97,9 @@ put() { # mode, source, destination
 
 umask 077
 mkdir -p /etc/kagero
+if [ -z "$secret$token" ] && [ -f /etc/kagero/config.yaml ]; then
+  secret=$(sed -n "s|^secret: *[\"']*\([a-z]*://[^\"' ]*\).*|\1|p" /etc/kagero/config.yaml)
+fi
 if [ -z "$secret$token" ]; then
   if [ -f "$here/secret" ]; then
     secret=$here/secret
@@ -102,11 +107,16 @@ if [ -z "$secret$token" ]; then
     token=/etc/kagero/token
   fi
 fi
-identity='secret: /etc/kagero/secret'
+place=/etc/kagero/secret
+identity="secret: $place"
 if [ -n "$token" ]; then
   put 0600 "$token" /etc/kagero/token
   identity='token: /etc/kagero/token'
   [ ! -f /etc/kagero/secret ] || echo 'this machine still has the secret of the whole cluster: rm /etc/kagero/secret' >&2
+elif [ "${secret#*://}" != "$secret" ]; then
+  place=$secret
+  identity="secret: $place"
+  [ ! -f /etc/kagero/secret ] || echo 'the secret is still on this disk. When the node runs with the vault: rm /etc/kagero/secret' >&2
 elif [ -n "$secret" ]; then
   put 0600 "$secret" /etc/kagero/secret
 elif [ ! -f /etc/kagero/secret ]; then
@@ -160,9 +170,9 @@ fi
 
 # The node is ready when it has found or formed its cluster, for which the other seeds must run too.
 for second in $(seq 60); do
-  if kagero status --server "https://$address:6443" --secret /etc/kagero/secret >/dev/null 2>&1; then
+  if kagero status --server "https://$address:6443" --secret "$place" >/dev/null 2>&1; then
     echo "joined after $second s:"
-    exec kagero status --server "https://$address:6443" --secret /etc/kagero/secret
+    exec kagero status --server "https://$address:6443" --secret "$place"
   fi
   sleep 1
 done

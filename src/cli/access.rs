@@ -13,6 +13,7 @@ use kagero_trust::{
 };
 
 use super::client::Client;
+use super::secret_source::SecretSource;
 use super::{edges, kubeconfig};
 use crate::env::clock::{Clock, SystemClock};
 use crate::env::entropy::Entropy;
@@ -22,10 +23,10 @@ use crate::env::tls::User;
 /// The advice for a user without credentials.
 pub(super) const NO_CREDENTIALS: &str =
     "use --secret FILE, or a kubeconfig that `kagero kubeconfig` made";
-/// How far a new certificate's beginning lies in the past, for clocks that differ.
-const LEEWAY: Duration = Duration::from_secs(24 * 3_600);
-/// For how long a command's own certificate is valid. Nobody ever sees it.
-const OWN_VALIDITY: Duration = Duration::from_secs(24 * 3_600);
+/// How far a new certificate's beginning lies in the past, because a node's clock may be a day behind.
+const LEEWAY: Duration = Duration::from_secs(2 * 24 * 3_600);
+/// For how long a command's own certificate is valid: a node's clock may be a day ahead. Nobody ever sees it.
+const OWN_VALIDITY: Duration = Duration::from_secs(2 * 24 * 3_600);
 
 /// What a user shows to the API, and what the API must show, all in PEM.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -101,10 +102,10 @@ pub struct Access {
 impl Access {
     /// Finds the credentials for the API at `host:port`: by the secret, if one is given; otherwise those of the current
     /// context, if that is this API or if the address is not of this machine.
-    pub fn to(address: &str, secret: Option<&Path>) -> anyhow::Result<Self> {
+    pub async fn to(address: &str, secret: Option<&SecretSource>) -> anyhow::Result<Self> {
         let address = address.to_owned();
-        if let Some(path) = secret {
-            let credentials = Some(Credentials::administrator(&read_secret(path)?)?);
+        if let Some(source) = secret {
+            let credentials = Some(Credentials::administrator(&source.read().await?)?);
             return Ok(Self {
                 address,
                 credentials,

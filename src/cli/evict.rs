@@ -3,7 +3,6 @@
 //! It does not wait for the consequences: the node hands over leadership and its vote, and its pods are replaced.
 //! `kubectl get nodes,pods -w` shows that.
 
-use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::Context;
@@ -12,6 +11,7 @@ use jiff::SignedDuration;
 
 use super::access::Access;
 use super::client::ClientError;
+use super::secret_source::SecretSource;
 use super::status::Output;
 use crate::actors::protocol::messages::{EVICT_MS_MAX, Evict, Evicted};
 
@@ -41,9 +41,9 @@ pub struct EvictArgs {
     /// API of any node, HOST:PORT
     #[arg(long, env = "KAGERO_API", value_name = "HOST:PORT", default_value = "127.0.0.1:6443", value_parser = super::address)]
     pub api: String,
-    /// File with the cluster's secret, to ask as an administrator without a kubeconfig
+    /// File or vault with the cluster's secret, to ask as an administrator without a kubeconfig
     #[arg(long, env = "KAGERO_SECRET", value_name = "FILE")]
-    pub secret: Option<PathBuf>,
+    pub secret: Option<SecretSource>,
     /// Output format
     #[arg(short, long, value_enum, default_value = "table")]
     pub output: Output,
@@ -52,7 +52,9 @@ pub struct EvictArgs {
 impl EvictArgs {
     /// Sends the announcement.
     pub(super) async fn execute(self) -> anyhow::Result<()> {
-        let client = Access::to(&self.api, self.secret.as_deref())?.client()?;
+        let client = Access::to(&self.api, self.secret.as_ref())
+            .await?
+            .client()?;
         let request = serde_json::to_value(Evict {
             node: self.node.clone(),
             in_ms: u64::try_from(self.within.as_millis()).context("--in")?,

@@ -1,15 +1,15 @@
 //! `kagero secret`, `kagero kubeconfig` and `kagero token`: what an operator makes of random numbers and of the secret alone, on
 //! any machine, while no node runs.
 
-use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
 use clap::Args;
 use kagero_trust::{ADMINS, Allowed, ClusterSecret, JoinTokens};
 
-use super::access::{Credentials, read_secret};
+use super::access::Credentials;
 use super::kubeconfig;
 use super::run::label;
+use super::secret_source::SecretSource;
 use crate::env::clock::{Clock, SystemClock};
 use crate::env::entropy::Entropy;
 use crate::resource::request::names;
@@ -19,6 +19,9 @@ pub(super) const SECRET_EXAMPLES: &str = "Example:
 
 Whoever has the secret has the cluster, so keep it where your machines get their configuration, readable by root only.
 Everything else is computed from it, and works again after the loss of all machines.
+
+Or keep it in a cloud's vault, which machines read with their own identity: --secret azure://VAULT/NAME, aws://REGION/NAME or
+gcp://PROJECT/NAME.
 
 To replace it, while everything runs: kagero secret rotate";
 
@@ -51,15 +54,15 @@ pub struct TokenArgs {
     /// For how long nodes can join with it: 12h, 90d or 1y. Nodes that have joined stay [default: for ever]
     #[arg(long = "for", value_name = "TIME", value_parser = validity)]
     pub validity: Option<Duration>,
-    /// File with the cluster's secret
+    /// File or vault with the cluster's secret
     #[arg(long, env = "KAGERO_SECRET", value_name = "FILE")]
-    pub secret: PathBuf,
+    pub secret: SecretSource,
 }
 
 impl TokenArgs {
     /// Prints the token.
-    pub(super) fn execute(&self) -> anyhow::Result<()> {
-        let secret = read_secret(&self.secret)?;
+    pub(super) async fn execute(self) -> anyhow::Result<()> {
+        let secret = self.secret.read().await?;
         let now = SystemTime::from(SystemClock::new().wall());
         let ends = self.validity.map(|validity| now + validity);
         let ends = ends.and_then(|ends| ends.duration_since(SystemTime::UNIX_EPOCH).ok());
@@ -110,9 +113,9 @@ pub struct KubeconfigArgs {
     /// The user's name [default: admin, who may do everything]
     #[arg(value_name = "USER")]
     pub user: Option<String>,
-    /// File with the cluster's secret
+    /// File or vault with the cluster's secret
     #[arg(long, env = "KAGERO_SECRET", value_name = "FILE")]
-    pub secret: PathBuf,
+    pub secret: SecretSource,
     /// API of any node, or of a balancer before them
     #[arg(long, value_name = "HOST:PORT", value_parser = super::address)]
     pub server: String,
@@ -132,8 +135,8 @@ pub(super) fn secret() {
 
 impl KubeconfigArgs {
     /// Prints the kubeconfig.
-    pub(super) fn execute(&self) -> anyhow::Result<()> {
-        let secret = read_secret(&self.secret)?;
+    pub(super) async fn execute(self) -> anyhow::Result<()> {
+        let secret = self.secret.read().await?;
         let mut groups = self.groups.clone();
         if self.user.is_none() && groups.is_empty() {
             groups.push(ADMINS.to_owned());

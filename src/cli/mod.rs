@@ -26,6 +26,7 @@ mod revoke;
 mod roll;
 mod rotate;
 pub mod run;
+pub mod secret_source;
 mod settings;
 mod signals;
 mod status;
@@ -184,8 +185,8 @@ pub fn main(arguments: Vec<OsString>) -> ExitCode {
         Command::Secret {
             command: Some(SecretCommand::Rotate(arguments)),
         } => in_system(arguments.execute()),
-        Command::Kubeconfig(arguments) => ended(arguments.execute()),
-        Command::Token(arguments) => ended(arguments.execute()),
+        Command::Kubeconfig(arguments) => in_system(arguments.execute()),
+        Command::Token(arguments) => in_system(arguments.execute()),
         Command::Revoke(arguments) => in_system(arguments.execute()),
         Command::Status(arguments) => in_system(arguments.execute()),
         Command::Evict(arguments) => in_system(arguments.execute()),

@@ -5,7 +5,6 @@
 
 use std::collections::BTreeSet;
 use std::io::{IsTerminal, Write};
-use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -17,6 +16,7 @@ use tokio::time::{Instant, sleep};
 use super::USAGE;
 use super::access::Access;
 use super::client::Client;
+use super::secret_source::SecretSource;
 use super::status::{self, Output};
 use crate::actors::protocol::messages::{ClusterStatus, Recover, Recovery, RecoveryMember};
 
@@ -48,9 +48,9 @@ pub struct RecoverArgs {
     /// API of a node that survived
     #[arg(long, env = "KAGERO_API", value_name = "HOST:PORT", default_value = "127.0.0.1:6443", value_parser = super::address)]
     pub api: String,
-    /// File with the cluster's secret, to ask as an administrator without a kubeconfig
+    /// File or vault with the cluster's secret, to ask as an administrator without a kubeconfig
     #[arg(long, env = "KAGERO_SECRET", value_name = "FILE")]
-    pub secret: Option<PathBuf>,
+    pub secret: Option<SecretSource>,
     /// Nodes that are gone for good, as far as you know
     #[arg(long, value_name = "NAME,…", value_delimiter = ',')]
     pub dead: Vec<String>,
@@ -79,7 +79,7 @@ impl RecoverArgs {
     }
 
     async fn recover(self) -> anyhow::Result<()> {
-        let access = Access::to(&self.api, self.secret.as_deref())?;
+        let access = Access::to(&self.api, self.secret.as_ref()).await?;
         let client = access.client()?.with_deadline(DEADLINE);
         let dead: BTreeSet<String> = self.dead.iter().cloned().collect();
         let planned = ask(&client, &dead, None).await?;

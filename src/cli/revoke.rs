@@ -4,7 +4,6 @@
 //! pods are replaced elsewhere (`control/revoked_nodes.rs`). What the machines have seen they still know, so this names the Secrets.
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
 use std::str::FromStr;
 
 use anyhow::{Context, bail};
@@ -13,6 +12,7 @@ use serde_json::{Value, json};
 
 use super::access::Access;
 use super::client::{Client, ClientError, Patch};
+use super::secret_source::SecretSource;
 use super::status::items;
 use super::tell;
 use crate::actors::protocol::registration::registered;
@@ -68,15 +68,17 @@ pub struct RevokeArgs {
     /// API of any node, HOST:PORT
     #[arg(long, env = "KAGERO_API", value_name = "HOST:PORT", default_value = "127.0.0.1:6443", value_parser = super::address)]
     pub api: String,
-    /// File with the cluster's secret, to ask as an administrator without a kubeconfig
+    /// File or vault with the cluster's secret, to ask as an administrator without a kubeconfig
     #[arg(long, env = "KAGERO_SECRET", value_name = "FILE")]
-    pub secret: Option<PathBuf>,
+    pub secret: Option<SecretSource>,
 }
 
 impl RevokeArgs {
     /// Writes the name into the ConfigMap, and prints the consequences.
     pub(super) async fn execute(self) -> anyhow::Result<()> {
-        let client = Access::to(&self.api, self.secret.as_deref())?.client()?;
+        let client = Access::to(&self.api, self.secret.as_ref())
+            .await?
+            .client()?;
         let Whose { entry, name } = &self.whose;
         let nodes = client.get("/api/v1/nodes").await;
         let nodes = nodes.with_context(|| format!("asking {}", self.api))?;

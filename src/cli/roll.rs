@@ -2,7 +2,6 @@
 //!
 //! It only uses the public API, and can be repeated: what it waits for is visible in the cluster.
 
-use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
@@ -13,6 +12,7 @@ use tokio::time::{Instant, sleep};
 
 use super::access::Access;
 use super::client::{Client, Patch};
+use super::secret_source::SecretSource;
 use super::status::{condition, items};
 use super::{evict, status, tell};
 use crate::actors::protocol::messages::{ClusterStatus, MemberStatus};
@@ -57,9 +57,9 @@ pub struct RollArgs {
     /// API of the cluster, HOST:PORT; best a balancer's, because each node is away for a while
     #[arg(long, env = "KAGERO_API", value_name = "HOST:PORT", default_value = "127.0.0.1:6443", value_parser = super::address)]
     pub api: String,
-    /// File with the cluster's secret, to ask as an administrator without a kubeconfig
+    /// File or vault with the cluster's secret, to ask as an administrator without a kubeconfig
     #[arg(long, env = "KAGERO_SECRET", value_name = "FILE")]
-    pub secret: Option<PathBuf>,
+    pub secret: Option<SecretSource>,
 }
 
 /// A node, as the cluster shows it.
@@ -74,7 +74,7 @@ struct Seen {
 impl RollArgs {
     /// Does it for one node after the other.
     pub(super) async fn execute(self) -> anyhow::Result<()> {
-        let access = Access::to(&self.api, self.secret.as_deref())?;
+        let access = Access::to(&self.api, self.secret.as_ref()).await?;
         let mut apis = vec![access.client()?];
         let all = nodes(&apis).await?;
         for name in &self.nodes {

@@ -2,11 +2,9 @@
 //!
 //! Nodes read the secret from files that only their operator can write. So this changes the operator's own file, says where that
 //! belongs, and waits until every node follows. Nodes are not asked which secrets they accept: they are greeted with each secret
-//! alone, so what they do counts.
+//! alone, so what they do counts. If the secret is in a vault, this writes there, and nothing has to be copied.
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -17,8 +15,8 @@ use kagero_trust::ClusterSecret;
 use serde_json::Value;
 use tokio::time::{sleep, timeout};
 
-use super::access::{Access, Credentials, read_secret};
-use super::kubeconfig::write_private;
+use super::access::{Access, Credentials};
+use super::secret_source::{SecretSource, SecretStore};
 use super::status::items;
 use super::{edges, tell};
 use crate::actors::protocol::dial::dial_any;
@@ -38,6 +36,8 @@ The first command writes the new secret above the old one into the file, says to
 accept both. Then make new kubeconfigs and join tokens. The second command removes the old secret in the same way, and what it made
 is refused from then on. Both can be stopped, and run again. No node restarts, and no request fails.
 
+With a vault (--secret azure://VAULT/NAME) nothing has to be copied. Run it on a machine whose identity may write that secret.
+
 Exit codes: 0 done, 1 failed, 2 bad usage.";
 
 /// Pause before the nodes are asked again.
@@ -52,9 +52,9 @@ const SHOWN_MAX: usize = 8;
 /// Arguments of `kagero secret rotate`.
 #[derive(Args, Debug)]
 pub struct RotateArgs {
-    /// File with the cluster's secret, which this changes
+    /// File or vault with the cluster's secret, which this changes
     #[arg(long, env = "KAGERO_SECRET", value_name = "FILE")]
-    pub secret: PathBuf,
+    pub secret: SecretSource,
     /// API of any node, HOST:PORT
     #[arg(long, env = "KAGERO_API", value_name = "HOST:PORT", default_value = "127.0.0.1:6443", value_parser = super::address)]
     pub api: String,
@@ -88,17 +88,17 @@ struct Greeting {
 impl RotateArgs {
     /// Begins a rotation or goes on with it, or ends it.
     pub(super) async fn execute(self) -> anyhow::Result<()> {
-        let secret = read_secret(&self.secret)?;
-        let shown = self.secret.display();
+        let store = self.secret.open()?;
+        let (secret, text) = store.read_with_text().await?;
         let (fresh, secrets) = match (&secret.each()[..], self.finish) {
             ([new, old], _) => (None, Secrets::new(old, new)?),
-            ([_], true) => bail!("{shown} has only one secret, so there is none to remove"),
+            ([_], true) => bail!("{store} has only one secret, so there is none to remove"),
             ([old], false) => {
                 let text = ClusterSecret::generate(Entropy::from_system().bytes());
                 let new = ClusterSecret::parse(&text).context("making a secret")?;
                 (Some(text), Secrets::new(old, &new)?)
             }
-            _ => bail!("{shown} has no secret"),
+            _ => bail!("{store} has no secret"),
         };
         let nodes = self.nodes(&secrets).await?;
         if self.finish {
@@ -120,30 +120,23 @@ impl RotateArgs {
                     list(&waiting)
                 );
             }
-            let text = fs::read_to_string(&self.secret).with_context(|| shown.to_string())?;
-            self.write(&first_line(&text))?;
-            tell(format_args!("{shown} has only the new secret now."));
+            store.write(&first_line(&text)).await?;
+            tell(format_args!("{store} has only the new secret now."));
         } else if let Some(fresh) = fresh {
-            let old = fs::read_to_string(&self.secret).with_context(|| shown.to_string())?;
-            self.write(&format!("{fresh}\n{}\n", old.trim()))?;
+            store.write(&format!("{fresh}\n{}\n", text.trim())).await?;
             tell(format_args!(
-                "{shown} has a new secret now, above the old one."
+                "{store} has a new secret now, above the old one."
             ));
         }
-        self.tell_where(&nodes);
+        tell_where(&store, &nodes);
         let wanted = if self.finish {
             &[Accepts::New][..]
         } else {
             &[Accepts::Both, Accepts::New]
         };
         self.wait(&secrets, wanted).await?;
-        self.tell_rest();
+        self.tell_rest(&store);
         Ok(())
-    }
-
-    fn write(&self, text: &str) -> anyhow::Result<()> {
-        let written = write_private(&self.secret, text.as_bytes());
-        written.with_context(|| format!("writing {}", self.secret.display()))
     }
 
     /// The registered nodes by name.
@@ -185,19 +178,6 @@ impl RotateArgs {
             .collect())
     }
 
-    fn tell_where(&self, nodes: &BTreeMap<String, Contact>) {
-        tell(format_args!(
-            "Copy {} to each of these machines, in any order. It belongs where --secret points, usually /etc/kagero/secret:",
-            self.secret.display()
-        ));
-        for contact in nodes.values().filter(|contact| contact.token.is_none()) {
-            tell(format_args!("  {}  {}", contact.name, contact.address));
-        }
-        tell(
-            "Nodes read it within 10 seconds. Workers have no such file, and learn it from the others within 10 minutes.",
-        );
-    }
-
     /// Waits until all nodes accept what they shall.
     async fn wait(&self, secrets: &Secrets, wanted: &[Accepts]) -> anyhow::Result<()> {
         let mut told = String::new();
@@ -227,16 +207,18 @@ impl RotateArgs {
         }
     }
 
-    fn tell_rest(&self) {
+    fn tell_rest(&self, store: &SecretStore) {
         if self.finish {
             super::print("The old secret is not accepted any more, by any node.\n");
+            tell(
+                "If it was stolen, the thief may still have an open connection. End it by restarting one node after the other: kagero roll",
+            );
             return;
         }
         super::print("All nodes accept the new secret.\n");
         tell(format_args!(
-            "Now make new kubeconfigs (kagero kubeconfig) and join tokens (kagero token) with this file, because the old ones end with the \
-             old secret. Then remove it:\n  kagero secret rotate --secret {} --api {} --finish",
-            self.secret.display(),
+            "Now make new kubeconfigs (kagero kubeconfig) and join tokens (kagero token) with it, because the old ones end with the \
+             old secret. Then remove it:\n  kagero secret rotate --secret {store} --api {} --finish",
             self.api
         ));
     }
@@ -295,6 +277,26 @@ impl Greeting {
         let answer = timeout(ANSWER_TIMEOUT, asking).await;
         answer.is_ok_and(|answer| answer.is_some())
     }
+}
+
+/// Says how the changed secret gets to the nodes.
+fn tell_where(store: &SecretStore, nodes: &BTreeMap<String, Contact>) {
+    if matches!(store, SecretStore::Vault(_)) {
+        let minutes = store.interval().as_secs() / 60;
+        tell(format_args!(
+            "Nodes read the vault within {minutes} minutes. Workers learn it from them within 10 more."
+        ));
+        return;
+    }
+    tell(format_args!(
+        "Copy {store} to each of these machines, in any order. It belongs where --secret points, usually /etc/kagero/secret:"
+    ));
+    for contact in nodes.values().filter(|contact| contact.token.is_none()) {
+        tell(format_args!("  {}  {}", contact.name, contact.address));
+    }
+    tell(
+        "Nodes read it within 10 seconds. Workers have no such file, and learn it from the others within 10 minutes.",
+    );
 }
 
 /// The first line that has a secret.

@@ -275,7 +275,7 @@ impl RunArgs {
         let manifests = self.manifests.as_deref().map(manifests::read).transpose();
         Ok(BootstrapInput {
             objects: bucket.map(|bucket| Rc::new(bucket) as Rc<dyn Objects>),
-            secret: self.secret.read()?,
+            secret: self.secret.read_file()?,
             token: self
                 .secret
                 .token_file()
@@ -322,9 +322,7 @@ impl RunArgs {
         env.objects = input.objects;
         let own_id = self.machine_id.clone();
         let machine_id = self.cloud.connect(&mut env, own_id).await?;
-        if let Some(secret) = &input.secret {
-            self.secure(&mut env, secret)?;
-        }
+        self.secure(&mut env, input.secret).await?;
         let worker = match input.token {
             Some(token) => Some(self.join(&mut env, token, &name).await?),
             None => None,

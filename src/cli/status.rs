@@ -17,6 +17,7 @@ use serde_json::Value;
 
 use super::access::{Access, NO_CREDENTIALS};
 use super::client::{Client, ClientError};
+use super::secret_source::SecretSource;
 use super::{cost, edges, kubeconfig};
 use crate::actors::protocol::messages::{
     ClusterStatus, RecoveryRecord, RestoreRecord, SnapshotStatus, StateQuotaStatus,
@@ -44,9 +45,9 @@ pub struct StatusArgs {
     /// Kubeconfig with the cluster as its current context [default: kubectl's]
     #[arg(long, env = "KAGERO_KUBECONFIG", value_name = "FILE")]
     pub kubeconfig: Option<PathBuf>,
-    /// File with the cluster's secret, to ask as an administrator without a kubeconfig
+    /// File or vault with the cluster's secret, to ask as an administrator without a kubeconfig
     #[arg(long, env = "KAGERO_SECRET", value_name = "FILE")]
-    pub secret: Option<PathBuf>,
+    pub secret: Option<SecretSource>,
     /// Output format
     #[arg(short, long, value_enum, default_value = "table")]
     pub output: Output,
@@ -106,7 +107,7 @@ impl NodeLine {
 impl StatusArgs {
     /// Gets the status and prints it.
     pub(super) async fn execute(self) -> anyhow::Result<()> {
-        let client = self.access()?.client()?;
+        let client = self.access().await?.client()?;
         if self.cost {
             return cost::show(&client, self.output).await;
         }
@@ -157,8 +158,8 @@ impl StatusArgs {
         kubeconfig::host_and_port(server).map(drop).map_err(wrong)
     }
 
-    fn access(&self) -> anyhow::Result<Access> {
-        let secret = self.secret.as_deref();
+    async fn access(&self) -> anyhow::Result<Access> {
+        let secret = self.secret.as_ref();
         if let Some(server) = &self.server {
             let address = kubeconfig::host_and_port(server).context("--server")?;
             if server.starts_with("http://") {
@@ -167,7 +168,7 @@ impl StatusArgs {
                     credentials: None,
                 });
             }
-            let access = Access::to(&address, secret)?;
+            let access = Access::to(&address, secret).await?;
             if access.credentials.is_none() {
                 bail!("no credentials for {server}: {NO_CREDENTIALS}");
             }
@@ -178,7 +179,7 @@ impl StatusArgs {
         }
         match kubeconfig::default_path().filter(|path| path.exists()) {
             Some(path) if secret.is_none() => kubeconfig::access(&path),
-            _ => Access::to(SERVER_DEFAULT, secret),
+            _ => Access::to(SERVER_DEFAULT, secret).await,
         }
     }
 }

@@ -12,6 +12,7 @@ mod scale_set;
 pub mod shutdown;
 #[cfg(test)]
 mod tests;
+pub mod vault;
 mod web;
 
 use std::time::Duration;

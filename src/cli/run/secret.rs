@@ -5,16 +5,16 @@ mod login;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
-use std::time::Duration;
 
 use anyhow::Context;
 use clap::Args;
 use kagero_trust::ClusterSecret;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
 use super::{RunArgs, ip, is_loopback};
 use crate::cli::access::read_secret;
+use crate::cli::secret_source::{FILE_INTERVAL, SecretSource, SecretStore};
 use crate::env::Env;
 use crate::env::audit::{AuditLevel, AuditLog};
 use crate::env::objects::Objects;
@@ -23,8 +23,6 @@ use crate::env::tls::{Secured, ServerNames};
 use crate::resource::plan::first_service_address;
 use login::LoginArgs;
 
-/// How often the secret's file is read again, in case it has a new secret.
-const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 /// The name of the secret among systemd's credentials.
 const CREDENTIAL: &str = "kagero-secret";
 
@@ -63,10 +61,11 @@ impl AuditChoice {
 /// The cluster's secret, and what else keeps a cluster safe.
 #[derive(Args, Clone, Debug)]
 pub struct SecretArgs {
-    /// File with the cluster's secret, the same on all nodes; `kagero secret` makes it. Needed for addresses other than
+    /// File with the cluster's secret, the same on all nodes; `kagero secret` makes it. Or a cloud's vault, which is read with the
+    /// machine's identity: `azure://VAULT/NAME`, `aws://REGION/NAME`, `gcp://PROJECT/NAME`. Needed for addresses other than
     /// loopback [default: the systemd credential `kagero-secret`, if there is one]
     #[arg(long, env = "KAGERO_SECRET", value_name = "FILE")]
-    pub secret: Option<PathBuf>,
+    pub secret: Option<SecretSource>,
     /// File with a join token, which `kagero token` makes. Use it instead of the secret for a node that only runs pods: it
     /// never votes, and whoever breaks into it does not get the cluster's secret [default: the systemd credential `kagero-token`, if there is one]
     #[arg(long, env = "KAGERO_TOKEN", value_name = "FILE")]
@@ -106,7 +105,7 @@ impl SecretArgs {
         }
         let is_open = |(_, address): &&(&str, &str)| !is_loopback(address);
         match addresses.iter().find(is_open) {
-            Some((flag, address)) if self.file().or_else(|| self.token_file()).is_none() => {
+            Some((flag, address)) if self.source().is_none() && self.token_file().is_none() => {
                 Err(format!(
                     "{flag} {address} is not loopback, so others may connect, and only the cluster's secret keeps \
                  strangers out: make one with `kagero secret`, copy it to all nodes, and use --secret FILE"
@@ -116,32 +115,52 @@ impl SecretArgs {
         }
     }
 
-    /// The file with the secret.
-    fn file(&self) -> Option<PathBuf> {
-        self.secret.clone().or_else(|| credential(CREDENTIAL))
+    /// Where the secret is, unless this node shall use a token.
+    fn source(&self) -> Option<SecretSource> {
+        let credential = || credential(CREDENTIAL).map(SecretSource::File);
+        let source = self.secret.clone().or_else(credential);
+        source.filter(|_| self.token.is_none())
     }
 
     /// The file with the join token. A node that has the secret needs none.
     pub(super) fn token_file(&self) -> Option<PathBuf> {
-        let credential = || credential(TOKEN_CREDENTIAL).filter(|_| self.file().is_none());
+        let credential = || credential(TOKEN_CREDENTIAL).filter(|_| self.source().is_none());
         self.token.clone().or_else(credential)
     }
 
-    /// Reads the secret, if there is one.
-    pub(super) fn read(&self) -> Result<Option<ClusterSecret>, String> {
-        let file = self.file().filter(|_| self.token.is_none());
-        let secret = file.map(|file| read_secret(&file)).transpose();
+    /// Reads the secret, if it is in a file. A vault is asked later, because its failure is no bad usage.
+    pub(super) fn read_file(&self) -> Result<Option<ClusterSecret>, String> {
+        let Some(SecretSource::File(file)) = self.source() else {
+            return Ok(None);
+        };
+        let secret = read_secret(&file).map(Some);
         secret.map_err(|error| format!("{error:#}"))
     }
 }
 
 impl RunArgs {
-    /// Puts TLS under all of a node's connections.
-    pub(super) fn secure(&self, env: &mut Env, secret: &ClusterSecret) -> anyhow::Result<()> {
+    /// Puts TLS under all of a node's connections, if it has a secret. `known` is the one that was read already.
+    pub(super) async fn secure(
+        &self,
+        env: &mut Env,
+        known: Option<ClusterSecret>,
+    ) -> anyhow::Result<()> {
+        let Some(source) = self.secret.source() else {
+            anyhow::ensure!(
+                known.is_none(),
+                "the credential {CREDENTIAL} has disappeared"
+            );
+            return Ok(());
+        };
+        let store = source.open()?;
+        let secret = match known {
+            Some(secret) => secret,
+            None => store.read().await?,
+        };
         let (network, clock) = (env.network.clone(), env.clock.clone());
         let secured = Secured::new(
             network,
-            secret,
+            &secret,
             self.server_names(),
             clock,
             env.entropy.clone(),
@@ -151,9 +170,7 @@ impl RunArgs {
             secret = secret.fingerprint(),
             "all connections are encrypted"
         );
-        if let Some(file) = self.secret.file() {
-            tokio::task::spawn_local(refresh(secured.clone(), file));
-        }
+        tokio::task::spawn_local(refresh(secured.clone(), store, secret));
         env.network = secured;
         env.objects = env.objects.take().map(|objects| {
             let (network, entropy) = (env.network.clone(), env.entropy.clone());
@@ -188,27 +205,70 @@ impl RunArgs {
     }
 }
 
-/// Follows the file, so that a secret is replaced without restarts. If the file cannot be read, the last secret stays.
-async fn refresh(secured: Rc<Secured>, file: PathBuf) {
+/// Follows the file or the vault, so that a secret is replaced without restarts. If it cannot be read, the last secret stays.
+async fn refresh(secured: Rc<Secured>, store: SecretStore, mut secret: ClusterSecret) {
     let mut is_reported = false;
+    let mut read_at = Instant::now();
     loop {
-        sleep(REFRESH_INTERVAL).await;
-        let refreshed = read_secret(&file).and_then(|secret| {
-            let is_new = secured.refresh(&secret)?;
-            Ok(is_new.then(|| secret.fingerprint()))
-        });
-        match refreshed {
-            Ok(new) => {
-                is_reported = false;
-                if let Some(secret) = new {
-                    info!(secret, "uses another cluster secret from now on");
+        sleep(FILE_INTERVAL).await;
+        if read_at.elapsed() >= store.interval() {
+            read_at = Instant::now();
+            match store.read().await {
+                Ok(read) => (secret, is_reported) = (read, false),
+                Err(error) if !is_reported => {
+                    is_reported = true;
+                    warn!("keeps the last cluster secret: {error:#}");
                 }
+                Err(_) => {}
             }
-            Err(error) if !is_reported => {
-                is_reported = true;
-                warn!("keeps the last cluster secret: {error:#}");
-            }
-            Err(_) => {}
         }
+        // Also with the same secret: the API's certificate gets old, and the clock may jump.
+        match secured.refresh(&secret) {
+            Ok(true) => info!(
+                secret = secret.fingerprint(),
+                "uses another cluster secret from now on"
+            ),
+            Ok(false) => {}
+            Err(error) => warn!(%error, "keeps the last certificates"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use fake_clouds::vaults::{ADDRESSES, Rights};
+
+    use super::*;
+    use crate::actors::testing::network::Wires;
+    use crate::cli::secret_source::VAULT_INTERVAL;
+    use crate::env::cloud::vault::tests::fake;
+    use crate::env::network::Network;
+
+    #[actix::test]
+    async fn a_node_follows_its_vault_and_keeps_its_secret_while_that_fails() {
+        tokio::time::pause();
+        let [old, new] = ["0123456789abcdef", "fedcba9876543210"].map(|half| half.repeat(2));
+        let both = format!("{new}\n{old}");
+        let (vault, cloud) = fake(ADDRESSES[0], &old);
+        let (clock, entropy) = (vault.clock.clone(), vault.entropy.clone());
+        let store = SecretStore::Vault(vault);
+        let first = store.read().await.unwrap();
+        let (network, names) = (Wires::default().network(), ServerNames::default());
+        let secured = Rc::new(Secured::new(network, &first, names, clock, entropy).unwrap());
+        tokio::task::spawn_local(refresh(secured.clone(), store, first));
+        // The test looks halfway between two readings.
+        sleep(VAULT_INTERVAL / 2).await;
+        for (stored, rights, used) in [
+            (&*both, Rights::Read, &both),
+            ("too short", Rights::Read, &both),
+            (&*new, Rights::Nothing, &both),
+            (&*new, Rights::Read, &new),
+        ] {
+            cloud.borrow_mut().vault.versions.push(stored.to_owned());
+            cloud.borrow_mut().vault.rights = rights;
+            sleep(VAULT_INTERVAL).await;
+            assert_eq!(secured.secret(), ClusterSecret::parse(used).ok());
+        }
+        assert_eq!(cloud.borrow().vault.reads, 5, "each one costs money");
     }
 }

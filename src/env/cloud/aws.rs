@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use hyper::Uri;
+use hyper::header::HeaderValue;
 use jiff::Timestamp;
 use object_store::aws::{AwsAuthorizer, AwsCredential};
 use object_store::client::HttpRequest;
@@ -294,21 +295,33 @@ impl Aws {
         Ok(role)
     }
 
-    /// Sends an action to one of the APIs, signed by the role.
+    /// Sends an action to one of the Query APIs of this machine's region.
     async fn ask(
         &self,
         (service, version): (&str, &str),
         action: &str,
         query: &[(&str, &str)],
     ) -> Result<web::Answer, CloudError> {
-        let role = self.role().await?;
         let all = [("Action", action), ("Version", version)];
         let all = all.iter().chain(query).copied();
         let body = url::form_urlencoded::Serializer::new(String::new())
             .extend_pairs(all)
             .finish();
+        let form = "application/x-www-form-urlencoded; charset=utf-8";
+        let headers = [("content-type", form)];
+        self.post(service, &self.own.region, &headers, body).await
+    }
+
+    /// Sends a request to a service, signed by the role.
+    pub(super) async fn post(
+        &self,
+        service: &str,
+        region: &str,
+        headers: &[(&'static str, &'static str)],
+        body: String,
+    ) -> Result<web::Answer, CloudError> {
+        let role = self.role().await?;
         let invalid = |error: &dyn std::fmt::Display| CloudError(error.to_string());
-        let region = &self.own.region;
         let url = if self.api.is_empty() {
             let china = if region.starts_with("cn-") { ".cn" } else { "" };
             format!("https://{service}.{region}.amazonaws.com{china}/")
@@ -318,6 +331,10 @@ impl Aws {
         let mut signed = HttpRequest::new(body.clone().into());
         *signed.method_mut() = reqwest::Method::POST;
         *signed.uri_mut() = url.parse::<Uri>().map_err(|error| invalid(&error))?;
+        for &(name, value) in headers {
+            let value = HeaderValue::from_static(value);
+            signed.headers_mut().insert(name, value);
+        }
         let credential = AwsCredential {
             key_id: role.access_key_id.clone(),
             secret_key: role.secret_access_key.clone(),
@@ -326,11 +343,8 @@ impl Aws {
         AwsAuthorizer::new(&credential, service, region)
             .try_authorize(&mut signed, None)
             .map_err(|error| invalid(&error))?;
-        let form = "application/x-www-form-urlencoded; charset=utf-8";
         let request = self.web.post(&url).headers(signed.headers().clone());
-        self.web
-            .send(request.header("Content-Type", form).body(body), API)
-            .await
+        self.web.send(request.body(body), API).await
     }
 
     /// The instances that a question matches.

@@ -232,23 +232,39 @@ impl Azure {
         if let Some((token, _)) = known.filter(|(_, until)| now < *until) {
             return Ok(token);
         }
-        let Places { metadata: at, api } = &self.places;
-        let asked = metadata(self.web.get(&format!("{at}{TOKEN}&resource={api}/")));
-        let answer = self.web.send(asked, METADATA).await?;
-        let token: Token = answer
-            .accepted()
-            .map_err(|CloudError(why)| {
-                CloudError(format!(
-                    "this machine has no managed identity that may ask Azure: {why}"
-                ))
-            })?
-            .json()?;
+        let token = self.new_token(&format!("{}/", self.places.api)).await?;
         let ends = token.expires_on.parse().ok();
         let ends = ends.and_then(|seconds| Timestamp::from_second(seconds).ok());
         let until = ends.and_then(|ends| ends.checked_sub(TOKEN_SPARE).ok());
         let kept = (token.access_token.clone(), until.unwrap_or(now));
         *self.token.borrow_mut() = Some(kept);
         Ok(token.access_token)
+    }
+
+    /// A token for one of Azure's services. No other one accepts it.
+    async fn new_token(&self, service: &str) -> Result<Token, CloudError> {
+        let url = format!("{}{TOKEN}&resource={service}", self.places.metadata);
+        let answer = self
+            .web
+            .send(metadata(self.web.get(&url)), METADATA)
+            .await?;
+        let answer = answer.accepted().map_err(|CloudError(why)| {
+            CloudError(format!(
+                "this machine has no managed identity that may ask Azure: {why}"
+            ))
+        });
+        answer?.json()
+    }
+
+    /// The domain of the vaults in this machine's Azure cloud, and a token for them.
+    pub(super) async fn vault_access(&self) -> Result<(&'static str, String), CloudError> {
+        let domain = match self.own.az_environment.as_str() {
+            "AzureChinaCloud" => "vault.azure.cn",
+            "AzureUSGovernmentCloud" => "vault.usgovcloudapi.net",
+            _ => "vault.azure.net",
+        };
+        let token = self.new_token(&format!("https://{domain}")).await?;
+        Ok((domain, token.access_token))
     }
 
     /// Sends a request to the API, with the machine's identity.

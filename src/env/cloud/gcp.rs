@@ -197,7 +197,7 @@ impl Gcp {
     }
 
     /// Sends a request to the API, with the machine's identity.
-    async fn ask(&self, request: RequestBuilder) -> Result<web::Answer, CloudError> {
+    pub(super) async fn ask(&self, request: RequestBuilder) -> Result<web::Answer, CloudError> {
         let answer = self
             .web
             .send(request.bearer_auth(self.token().await?), API)

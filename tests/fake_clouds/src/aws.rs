@@ -74,13 +74,7 @@ pub(crate) fn api(state: &mut State, request: &Request<Bytes>) -> Answer {
     if !is_at(request, &[&format!("{service}.eu-west-1.amazonaws.com")]) {
         return refuse(404, "no such host");
     }
-    let signed = header(request, "authorization");
-    let is_signed = !state.is_closed
-        && signed.contains("Credential=me/")
-        && signed.contains(&format!("/eu-west-1/{service}/aws4_request"))
-        && header(request, "x-amz-security-token") == "session"
-        && header(request, "x-amz-content-sha256") == hash(request.body());
-    if !is_signed {
+    if !is_signed(state, request, "eu-west-1", service) {
         return no("AuthFailure");
     }
     if service == "autoscaling" {
@@ -104,6 +98,21 @@ pub(crate) fn api(state: &mut State, request: &Request<Bytes>) -> Answer {
         "DescribeInstances" => say(200, described(state, id)),
         _ => no("InvalidAction"),
     }
+}
+
+/// Whether the machine's role has signed this request for this service.
+pub(crate) fn is_signed(
+    state: &State,
+    request: &Request<Bytes>,
+    region: &str,
+    service: &str,
+) -> bool {
+    let signed = header(request, "authorization");
+    !state.is_closed
+        && signed.contains("Credential=me/")
+        && signed.contains(&format!("/{region}/{service}/aws4_request"))
+        && header(request, "x-amz-security-token") == "session"
+        && header(request, "x-amz-content-sha256") == hash(request.body())
 }
 
 /// SHA-256 of a body, in hexadecimal digits.

@@ -31,7 +31,9 @@ pub(crate) fn metadata(state: &mut State, asker: &str, request: &Request<Bytes>)
             if state.is_closed {
                 return refuse(400, "Identity not found");
             }
-            let token = format!("t{}", state.token);
+            let is_for_vaults = asks(request, "resource=https://vault.azure.net");
+            let audience = if is_for_vaults { "vault" } else { "t" };
+            let token = format!("{audience}{}", state.token);
             tell(json!({"access_token": token, "expires_on": "4000000000"}))
         }
         ("GET", "/metadata/scheduledevents") if is_version("2020-07-01") => {

@@ -9,6 +9,7 @@ mod aws;
 pub mod azure;
 mod gcp;
 pub mod server;
+pub mod vaults;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -68,6 +69,8 @@ pub struct State {
     pub started: BTreeSet<String>,
     /// Machines whose last start found no room, which Azure and Google tell only later.
     pub refused: BTreeSet<String>,
+    /// The cluster's secret.
+    pub vault: vaults::Vault,
 }
 
 /// Whether a request is for the metadata service, which is on the machine's own host.
@@ -87,6 +90,12 @@ impl State {
             if let Some(code) = self.failures.pop() {
                 return refuse(code, "try again");
             }
+        }
+        match origin(request).as_str() {
+            "https://safe.vault.azure.net" => return vaults::azure(self, request),
+            "https://secretsmanager.eu-north-1.amazonaws.com" => return vaults::aws(self, request),
+            "https://secretmanager.googleapis.com" => return vaults::gcp(self, request),
+            _ => {}
         }
         let path = request.uri().path();
         let local = "169.254.169.254";

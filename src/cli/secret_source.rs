@@ -1,0 +1,109 @@
+//! [`SecretSource`]: the value of `--secret`, which is a file or a cloud's vault. A secret from a vault is never written to a disk.
+
+use std::path::PathBuf;
+use std::rc::Rc;
+use std::str::FromStr;
+use std::time::Duration;
+use std::{fmt, fs};
+
+use anyhow::Context;
+use kagero_trust::ClusterSecret;
+
+use super::kubeconfig::write_private;
+use crate::env::clock::SystemClock;
+use crate::env::cloud::Web;
+use crate::env::cloud::vault::{Vault, VaultAddress};
+use crate::env::entropy::Entropy;
+
+/// How often a node reads a file again, in case it has a new secret.
+pub(super) const FILE_INTERVAL: Duration = Duration::from_secs(10);
+/// The same for a vault, where each request costs money.
+pub(super) const VAULT_INTERVAL: Duration = Duration::from_secs(300);
+
+/// Where the cluster's secret is.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum SecretSource {
+    /// In a file.
+    File(PathBuf),
+    /// In a cloud's vault.
+    Vault(VaultAddress),
+}
+
+/// A source that is ready to be read and written many times.
+pub(super) enum SecretStore {
+    File(PathBuf),
+    Vault(Vault),
+}
+
+impl FromStr for SecretSource {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        if text.is_empty() || text.contains("://") {
+            text.parse().map(Self::Vault)
+        } else {
+            Ok(Self::File(text.into()))
+        }
+    }
+}
+
+impl SecretSource {
+    /// Reads the secret once.
+    pub(super) async fn read(&self) -> anyhow::Result<ClusterSecret> {
+        self.open()?.read().await
+    }
+
+    /// Asks nobody yet.
+    pub(super) fn open(&self) -> anyhow::Result<SecretStore> {
+        Ok(match self {
+            Self::File(path) => SecretStore::File(path.clone()),
+            Self::Vault(address) => SecretStore::Vault(Vault {
+                address: address.clone(),
+                web: Web::new().with_context(|| format!("--secret {address}"))?,
+                clock: Rc::new(SystemClock::new()),
+                entropy: Entropy::from_system(),
+            }),
+        })
+    }
+}
+
+impl SecretStore {
+    pub(super) async fn read(&self) -> anyhow::Result<ClusterSecret> {
+        Ok(self.read_with_text().await?.0)
+    }
+
+    /// The secret, and the text that it was read from.
+    pub(super) async fn read_with_text(&self) -> anyhow::Result<(ClusterSecret, String)> {
+        let flag = || format!("--secret {self}");
+        let text = match self {
+            Self::File(path) => fs::read_to_string(path).with_context(flag)?,
+            Self::Vault(vault) => vault.read().await.with_context(flag)?,
+        };
+        Ok((ClusterSecret::parse(&text).with_context(flag)?, text))
+    }
+
+    pub(super) async fn write(&self, text: &str) -> anyhow::Result<()> {
+        let doing = || format!("writing {self}");
+        match self {
+            Self::File(path) => write_private(path, text.as_bytes()).with_context(doing),
+            Self::Vault(vault) => vault.write(text).await.with_context(doing),
+        }
+    }
+
+    /// How often a node reads it.
+    pub(super) fn interval(&self) -> Duration {
+        match self {
+            Self::File(_) => FILE_INTERVAL,
+            Self::Vault(_) => VAULT_INTERVAL,
+        }
+    }
+}
+
+impl fmt::Display for SecretStore {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::File(path) => write!(f, "{}", path.display()),
+            Self::Vault(vault) => write!(f, "{}", vault.address),
+        }
+    }
+}

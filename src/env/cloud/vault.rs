@@ -1,0 +1,290 @@
+//! [`Vault`]: one secret text in Azure Key Vault, AWS Secrets Manager or Google's Secret Manager, read and written with the
+//! machine's identity.
+//!
+//! It keeps no tokens, because it is asked only every few minutes. No error contains the text.
+//!
+//! Sources: learn.microsoft.com, "Get Secret", "Set Secret"; docs.aws.amazon.com, "GetSecretValue", "PutSecretValue";
+//! cloud.google.com, "Method: projects.secrets.versions.access", "Method: projects.secrets.addVersion".
+
+use std::fmt;
+use std::rc::Rc;
+use std::str::FromStr;
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+use reqwest::RequestBuilder;
+use serde_json::{Value, json};
+
+use super::aws::{self, Aws};
+use super::azure::{self, Azure};
+use super::detect::Provider;
+use super::gcp::{self, Gcp};
+use super::web::{API, Answer};
+use super::{CloudError, Web};
+use crate::env::clock::Clock;
+use crate::env::entropy::Entropy;
+
+/// Which secret of which vault: `azure://VAULT/NAME`, `aws://REGION/NAME` or `gcp://PROJECT/NAME`.
+///
+/// Invariant: its parts have no characters that could lead a request, and with it the machine's token, to another domain.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct VaultAddress {
+    provider: Provider,
+    /// The vault, the region or the project.
+    place: String,
+    name: String,
+}
+
+/// Why a vault was not read or written.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum VaultError {
+    /// The metadata service or the vault was not reached, or the machine has no identity.
+    #[error(
+        "cannot ask the vault: {}. Check its name. It works only on a machine of that cloud that has an identity; \
+         elsewhere use a file with the secret", (.0).0
+    )]
+    Unreachable(CloudError),
+    /// The vault said no.
+    #[error(
+        "the vault answers {answer}. Check that the secret exists, and that this machine's identity has {right}"
+    )]
+    Refused {
+        /// The cloud's words.
+        answer: String,
+        /// What the request needs.
+        right: &'static str,
+    },
+    /// The secret is binary.
+    #[error("the vault's answer has no text: store what `kagero secret` prints as plain text")]
+    NoText,
+}
+
+/// The client for one secret.
+pub struct Vault {
+    /// Which one.
+    pub address: VaultAddress,
+    /// Sends the requests.
+    pub web: Web,
+    /// Tells when credentials end.
+    pub clock: Rc<dyn Clock>,
+    /// AWS wants a new id for each version.
+    pub entropy: Entropy,
+}
+
+impl FromStr for VaultAddress {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        const EXPECTED: &str =
+            "expected a file, azure://VAULT/NAME, aws://REGION/NAME or gcp://PROJECT/NAME";
+        let (scheme, rest) = text.split_once("://").ok_or(EXPECTED)?;
+        let (place, name) = rest.split_once('/').ok_or(EXPECTED)?;
+        let (provider, signs) = match scheme {
+            "azure" => (Provider::Azure, "-"),
+            "aws" => (Provider::Aws, "-_/+=.@:"),
+            "gcp" => (Provider::Gcp, "-_"),
+            _ => return Err(EXPECTED.to_owned()),
+        };
+        for (part, signs) in [(place, "-"), (name, signs)] {
+            let fits = |c: char| c.is_ascii_alphanumeric() || signs.contains(c);
+            if part.is_empty() || !part.chars().all(fits) {
+                return Err(format!(
+                    "{part:?} must consist of letters, digits and {signs:?}; {EXPECTED}"
+                ));
+            }
+        }
+        Ok(Self {
+            provider,
+            place: place.to_owned(),
+            name: name.to_owned(),
+        })
+    }
+}
+
+impl fmt::Display for VaultAddress {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let scheme = match self.provider {
+            Provider::Azure => "azure",
+            Provider::Aws => "aws",
+            Provider::Gcp => "gcp",
+        };
+        write!(f, "{scheme}://{}/{}", self.place, self.name)
+    }
+}
+
+impl Vault {
+    /// The text of the newest version.
+    pub async fn read(&self) -> Result<String, VaultError> {
+        let (right, field) = match self.address.provider {
+            Provider::Azure => ("the role \"Key Vault Secrets User\"", "/value"),
+            Provider::Aws => ("the right secretsmanager:GetSecretValue", "/SecretString"),
+            Provider::Gcp => ("roles/secretmanager.secretAccessor", "/payload/data"),
+        };
+        let answer: Value = self.ask(None, right).await?.json().unwrap_or_default();
+        let text = answer.pointer(field).and_then(Value::as_str);
+        let text = text.ok_or(VaultError::NoText)?;
+        if self.address.provider != Provider::Gcp {
+            return Ok(text.to_owned());
+        }
+        let bytes = BASE64_STANDARD.decode(text).ok();
+        let text = bytes.and_then(|bytes| String::from_utf8(bytes).ok());
+        text.ok_or(VaultError::NoText)
+    }
+
+    /// Adds a version, which is the newest then.
+    pub async fn write(&self, text: &str) -> Result<(), VaultError> {
+        let right = match self.address.provider {
+            Provider::Azure => "the role \"Key Vault Secrets Officer\"",
+            Provider::Aws => "the right secretsmanager:PutSecretValue",
+            Provider::Gcp => "roles/secretmanager.secretVersionAdder",
+        };
+        self.ask(Some(text), right).await.map(drop)
+    }
+
+    /// Writes the new text, or reads if there is none.
+    async fn ask(&self, new: Option<&str>, right: &'static str) -> Result<Answer, VaultError> {
+        let answer = match self.address.provider {
+            Provider::Azure => self.ask_azure(new).await,
+            Provider::Aws => self.ask_aws(new).await,
+            Provider::Gcp => self.ask_gcp(new).await,
+        };
+        let answer = answer.map_err(VaultError::Unreachable)?.accepted();
+        answer.map_err(|CloudError(answer)| VaultError::Refused { answer, right })
+    }
+
+    async fn ask_azure(&self, new: Option<&str>) -> Result<Answer, CloudError> {
+        let VaultAddress { place, name, .. } = &self.address;
+        let places = azure::Places::default();
+        let azure = Azure::connect(self.web.clone(), places, self.clock.clone()).await?;
+        let (domain, token) = azure.vault_access().await?;
+        let url = format!("https://{place}.{domain}/secrets/{name}?api-version=7.4");
+        let request = match new {
+            None => self.web.get(&url),
+            Some(text) => with_json(self.web.put(&url), &json!({ "value": text })),
+        };
+        self.web.send(request.bearer_auth(token), API).await
+    }
+
+    async fn ask_aws(&self, new: Option<&str>) -> Result<Answer, CloudError> {
+        let VaultAddress { place, name, .. } = &self.address;
+        let places = aws::Places::default();
+        let aws = Aws::connect(self.web.clone(), places, self.clock.clone()).await?;
+        let (action, body) = match new {
+            None => ("secretsmanager.GetSecretValue", json!({ "SecretId": name })),
+            Some(text) => {
+                let id = uuid::Builder::from_random_bytes(self.entropy.bytes()).into_uuid();
+                let body =
+                    json!({"SecretId": name, "SecretString": text, "ClientRequestToken": id});
+                ("secretsmanager.PutSecretValue", body)
+            }
+        };
+        let headers = [
+            ("content-type", "application/x-amz-json-1.1"),
+            ("x-amz-target", action),
+        ];
+        aws.post("secretsmanager", place, &headers, body.to_string())
+            .await
+    }
+
+    async fn ask_gcp(&self, new: Option<&str>) -> Result<Answer, CloudError> {
+        let VaultAddress { place, name, .. } = &self.address;
+        let gcp = Gcp::connect(self.web.clone(), gcp::Places::default()).await?;
+        let url =
+            format!("https://secretmanager.googleapis.com/v1/projects/{place}/secrets/{name}");
+        let request = match new {
+            None => self.web.get(&format!("{url}/versions/latest:access")),
+            Some(text) => {
+                let body = json!({"payload": {"data": BASE64_STANDARD.encode(text)}});
+                with_json(self.web.post(&format!("{url}:addVersion")), &body)
+            }
+        };
+        gcp.ask(request).await
+    }
+}
+
+fn with_json(request: RequestBuilder, body: &Value) -> RequestBuilder {
+    let request = request.header("Content-Type", "application/json");
+    request.body(body.to_string())
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use std::cell::RefCell;
+
+    use fake_clouds::State;
+    use fake_clouds::vaults::{ADDRESSES, Rights};
+
+    use super::*;
+    use crate::env::clock::SystemClock;
+
+    /// A client of a fake vault that has this text.
+    pub(crate) fn fake(address: &str, text: &str) -> (Vault, Rc<RefCell<State>>) {
+        let state = Rc::new(RefCell::new(State::default()));
+        state.borrow_mut().vault.versions.push(text.to_owned());
+        let asked = state.clone();
+        let web = Web::without_network(Rc::new(move |request| {
+            Box::pin(std::future::ready(
+                asked.borrow_mut().answer("n1", &request),
+            ))
+        }));
+        let vault = Vault {
+            address: address.parse().unwrap(),
+            web: web.unwrap(),
+            clock: Rc::new(SystemClock::new()),
+            entropy: Entropy::from_seed(1),
+        };
+        (vault, state)
+    }
+
+    #[tokio::test]
+    async fn each_vault_gives_its_newest_version() {
+        for address in ADDRESSES {
+            let (vault, state) = fake(address, "old\n");
+            assert_eq!(vault.address.to_string(), address);
+            assert_eq!(vault.read().await.unwrap(), "old\n", "{address}");
+            state.borrow_mut().vault.rights = Rights::Write;
+            for text in ["new\nold\n", "new\n"] {
+                state.borrow_mut().token += 1;
+                vault.write(text).await.unwrap();
+                assert_eq!(vault.read().await.unwrap(), text, "{address}");
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn a_refusal_names_what_the_machine_needs() {
+        let rights = [
+            ("Secrets User", "Secrets Officer"),
+            ("GetSecretValue", "PutSecretValue"),
+            ("secretAccessor", "secretVersionAdder"),
+        ];
+        let says = |error: VaultError, text: &str| {
+            assert!(error.to_string().contains(text), "{text}: {error}");
+        };
+        for (address, (to_read, to_write)) in ADDRESSES.into_iter().zip(rights) {
+            let (vault, state) = fake(address, "old");
+            says(vault.write("new").await.unwrap_err(), to_write);
+            state.borrow_mut().vault.rights = Rights::Nothing;
+            says(vault.read().await.unwrap_err(), to_read);
+            state.borrow_mut().is_closed = true;
+            says(vault.read().await.unwrap_err(), "this machine has no");
+            let (other, _) = fake(&format!("{address}2"), "old");
+            says(other.read().await.unwrap_err(), "NotFound");
+        }
+    }
+
+    #[test]
+    fn an_address_cannot_lead_elsewhere() {
+        for wrong in [
+            "azure://example.com#/s",
+            "azure://v/../keys/k",
+            "aws://x@example.com/s",
+            "gcp://p/s?x",
+            "gcp://p/",
+            "gcp://p",
+            "https://v/s",
+        ] {
+            let error = wrong.parse::<VaultAddress>().unwrap_err();
+            assert!(error.contains("azure://VAULT/NAME"), "{wrong}: {error}");
+        }
+    }
+}

@@ -1,0 +1,133 @@
+//! Azure Key Vault, AWS Secrets Manager and Google's Secret Manager. All three have the same one secret.
+
+use std::collections::BTreeSet;
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+use bytes::Bytes;
+use hyper::Request;
+use serde_json::json;
+
+use crate::{Answer, State, asks, header, refuse, sent, tell};
+
+/// Where the secret is. Region and project are not the machine's own.
+pub const ADDRESSES: [&str; 3] = [
+    "azure://safe/kagero",
+    "aws://eu-north-1/shop/kagero",
+    "gcp://safe/kagero",
+];
+
+/// The secret.
+#[derive(Clone, Debug, Default)]
+pub struct Vault {
+    /// Its texts, the newest last.
+    pub versions: Vec<String>,
+    /// What the machines may do with it.
+    pub rights: Rights,
+    /// How often somebody wanted to read it.
+    pub reads: usize,
+    /// The ids of AWS' versions.
+    ids: BTreeSet<String>,
+}
+
+/// What a machine may do with the secret.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Rights {
+    /// Not even read it.
+    Nothing,
+    /// Read it.
+    #[default]
+    Read,
+    /// Also add versions.
+    Write,
+}
+
+impl Vault {
+    fn read(&mut self, answer: impl Fn(&str) -> Answer) -> Answer {
+        self.reads += 1;
+        match self.versions.last() {
+            _ if self.rights == Rights::Nothing => refuse(403, "AccessDenied"),
+            Some(text) => answer(text),
+            None => refuse(404, "NotFound"),
+        }
+    }
+
+    fn write(&mut self, text: Option<&str>) -> Answer {
+        match text {
+            _ if self.rights != Rights::Write => refuse(403, "AccessDenied"),
+            Some(text) => {
+                self.versions.push(text.to_owned());
+                tell(json!({}))
+            }
+            None => refuse(400, "BadParameter"),
+        }
+    }
+}
+
+fn is_json(request: &Request<Bytes>) -> bool {
+    header(request, "content-type") == "application/json"
+}
+
+pub(crate) fn azure(state: &mut State, request: &Request<Bytes>) -> Answer {
+    if header(request, "authorization") != format!("Bearer vault{}", state.token) {
+        return refuse(401, "AKV10022: Invalid audience");
+    }
+    if !asks(request, "api-version=7.4") {
+        return refuse(400, "BadParameter");
+    }
+    match (request.method().as_str(), request.uri().path()) {
+        ("GET", "/secrets/kagero") => state.vault.read(|text| tell(json!({ "value": text }))),
+        ("PUT", "/secrets/kagero") if is_json(request) => {
+            state.vault.write(sent(request)["value"].as_str())
+        }
+        _ => refuse(404, "SecretNotFound"),
+    }
+}
+
+pub(crate) fn aws(state: &mut State, request: &Request<Bytes>) -> Answer {
+    // Every header that begins with `x-amz-` must be signed.
+    if !crate::aws::is_signed(state, request, "eu-north-1", "secretsmanager")
+        || !header(request, "authorization").contains(";x-amz-target")
+    {
+        return refuse(400, "InvalidSignatureException");
+    }
+    if request.method() != "POST" || header(request, "content-type") != "application/x-amz-json-1.1"
+    {
+        return refuse(404, "UnknownOperationException");
+    }
+    let (body, vault) = (sent(request), &mut state.vault);
+    if body["SecretId"] != "shop/kagero" {
+        return refuse(400, "ResourceNotFoundException");
+    }
+    match header(request, "x-amz-target") {
+        "secretsmanager.GetSecretValue" => vault.read(|text| tell(json!({ "SecretString": text }))),
+        "secretsmanager.PutSecretValue" => {
+            let id = body["ClientRequestToken"].as_str().unwrap_or_default();
+            if !(32..=64).contains(&id.len()) || !vault.ids.insert(id.to_owned()) {
+                return refuse(400, "InvalidRequestException");
+            }
+            vault.write(body["SecretString"].as_str())
+        }
+        _ => refuse(400, "UnknownOperationException"),
+    }
+}
+
+pub(crate) fn gcp(state: &mut State, request: &Request<Bytes>) -> Answer {
+    if !state.is_allowed(request) {
+        return refuse(401, "UNAUTHENTICATED");
+    }
+    let path = request.uri().path();
+    let verb = path.strip_prefix("/v1/projects/safe/secrets/kagero");
+    match (request.method().as_str(), verb) {
+        ("GET", Some("/versions/latest:access")) => state
+            .vault
+            .read(|text| tell(json!({"payload": {"data": BASE64_STANDARD.encode(text)}}))),
+        ("POST", Some(":addVersion")) if is_json(request) => {
+            let body = sent(request);
+            let data = body["payload"]["data"].as_str();
+            let bytes = data.and_then(|data| BASE64_STANDARD.decode(data).ok());
+            let text = bytes.and_then(|bytes| String::from_utf8(bytes).ok());
+            state.vault.write(text.as_deref())
+        }
+        _ => refuse(404, "NotFound"),
+    }
+}
