@@ -330,6 +330,9 @@ fn one_secret_makes_a_cluster_whose_kubeconfigs_outlive_all_machines() {
         fs::write(&theirs, make_kubeconfig(&foreign)).unwrap();
         let refused = vms.operator(&theirs, "kubectl", &["get", "nodes"]);
         assert!(!refused.status.success(), "{refused:?}");
+        if life == 0 {
+            one_machine_comes_back_empty(&mut vms, &kubeconfig, &secret);
+        }
         a_worker_comes_and_is_revoked(&mut vms, &kubeconfig, &secret);
         if life == 1 {
             fs::write(&theirs, make_kubeconfig(&secret)).unwrap();
@@ -337,6 +340,19 @@ fn one_secret_makes_a_cluster_whose_kubeconfigs_outlive_all_machines() {
         }
         vms.lose_all();
     }
+}
+
+/// With nothing but the secret it serves what was written before.
+fn one_machine_comes_back_empty(vms: &mut Vms, kubeconfig: &Path, secret: &Path) {
+    let made = vms.operator(kubeconfig, "kubectl", &["create", "namespace", "before"]);
+    assert!(made.status.success(), "{made:?}");
+    vms.replace_last(secret);
+    let server = format!("--server=https://{}:6443", vms::address(vms::MACHINES));
+    until("the empty machine has the state", FORMED_WITHIN, || {
+        let read = vms.operator(kubeconfig, "kubectl", &["get", "namespace/before", &server]);
+        let is_there = read.status.success();
+        is_there.then_some(()).ok_or_else(|| format!("{read:?}"))
+    });
 }
 
 /// All nodes of this test read the operator's own file, so nobody has to copy it.

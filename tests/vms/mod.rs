@@ -124,9 +124,23 @@ impl Vms {
             node.wait().unwrap();
         }
         for machine in 1..=WORKER {
-            for kind in ["run", "data"] {
-                let _ = fs::remove_dir_all(self.file(&format!("n{machine}.{kind}")));
-            }
+            self.wipe(machine);
+        }
+    }
+
+    /// Takes the machine away that was started last, and starts it again without its files. No worker may have started yet.
+    pub fn replace_last(&mut self, secret: &Path) {
+        assert_eq!(self.nodes.len(), MACHINES);
+        let mut node = self.nodes.pop().unwrap();
+        signal(node.id(), Signal::KILL);
+        node.wait().unwrap();
+        self.wipe(MACHINES);
+        self.start(MACHINES, "--secret", secret);
+    }
+
+    fn wipe(&self, machine: usize) {
+        for kind in ["run", "data"] {
+            let _ = fs::remove_dir_all(self.file(&format!("n{machine}.{kind}")));
         }
     }
 
