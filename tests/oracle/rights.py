@@ -160,7 +160,8 @@ def proposed(server, method, path, headers):
     answer = server.connection.getresponse()
     message = json.load(answer)["message"] if answer.status == 403 else ""
     server.connection.close()  # a watch would go on
-    if answer.status in [401, 403] and CURE not in message:
+    # Some things are forbidden to everybody, such as to delete an address that is in use. Such a refusal names no user.
+    if answer.status == 401 or ("forbidden: User " in message and CURE not in message):
         print(f"{method} {path}: {answer.status} without a command: {message}")
         return "false"
     return message.partition(CURE)[2] or None
