@@ -77,7 +77,13 @@ fn start(dir: &Path) -> Node {
     let (sender, reports) = mpsc::unbounded_channel();
     let (teller, notes) = mpsc::unbounded_channel();
     let clock = Rc::new(SystemClock::new());
-    let runtime = ProcessRuntime::new(&dir.join("run"), &dir.join("data"), clock.clone()).unwrap();
+    let runtime = ProcessRuntime::with_program(
+        env!("CARGO_BIN_EXE_kagero").into(),
+        &dir.join("run"),
+        &dir.join("data"),
+        clock.clone(),
+    )
+    .unwrap();
     let info = NodeInfo {
         name: "n1".to_owned(),
         addresses: vec!["127.0.0.1".parse().unwrap()],

@@ -15,12 +15,14 @@ use kagero::agent::{File, Volume, VolumeContent};
 use kagero::env::clock::SystemClock;
 use kagero::env::process::ProcessRuntime;
 use kagero::env::runtime::{ContainerRuntime, LogQuery, StartError};
+use rustix::process::{Pid, Signal, kill_process};
 
 use common::Home;
 use pods::{PATIENCE, await_text, container, ended, log, mount, pod, sandbox};
 
 fn runtime(dir: &Path) -> ProcessRuntime {
-    ProcessRuntime::new(
+    ProcessRuntime::with_program(
+        env!("CARGO_BIN_EXE_kagero").into(),
         &dir.join("run"),
         &dir.join("data"),
         Rc::new(SystemClock::new()),
@@ -182,4 +184,29 @@ async fn a_termination_message_in_a_volume_is_read_but_no_file_of_the_host() {
         let exit = ended(&runtime, &id).await;
         assert_eq!((exit.code, exit.message.as_str()), (3, message), "{script}");
     }
+}
+
+#[actix_web::test]
+async fn a_process_survives_its_keeper_and_the_next_keeper_ends_with_its_last_process() {
+    let dir = Home::new();
+    let runtime = runtime(dir.path());
+    let start = async |uid: &str| {
+        let spec = container(uid, "any.0", "echo $PPID; exec sleep 3600");
+        let id = runtime.start_container(&spec).await.unwrap().id;
+        await_text(&runtime, &id, "\n").await;
+        let keeper = log(&runtime, &id, LogQuery::default()).await;
+        (id, keeper.trim().to_owned())
+    };
+    let (orphan, killed) = start("orphan").await;
+    let pid = Pid::from_raw(killed.parse().unwrap()).unwrap();
+    kill_process(pid, Signal::KILL).unwrap();
+    wait_until_gone(&killed).await;
+    let (kept, keeper) = start("kept").await;
+    assert_eq!(runtime.usage().await.unwrap().len(), 2);
+    for (id, reason) in [(orphan, Some("ContainerStatusUnknown")), (kept, None)] {
+        runtime.stop_container(&id, PATIENCE).await.unwrap();
+        assert_eq!(ended(&runtime, &id).await.reason.as_deref(), reason);
+        runtime.remove_container(&id).await.unwrap();
+    }
+    wait_until_gone(&keeper).await;
 }

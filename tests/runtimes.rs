@@ -17,8 +17,8 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use kagero::agent::{
-    ContainerSpec, ContainerState, EXIT_CODE_UNKNOWN, Exit, File, HostPathType, MountSource,
-    PortMapping, Volume, VolumeContent,
+    ContainerSpec, ContainerState, Exit, File, HostPathType, MountSource, PortMapping, Volume,
+    VolumeContent,
 };
 use kagero::env::runtime::{ContainerRuntime, LogError, LogQuery, SandboxError, StartError};
 use tokio::time::Instant;
@@ -500,13 +500,7 @@ async fn a_new_agent_finds_what_an_earlier_one_started(_: &dyn ContainerRuntime,
     let told = tokio::time::timeout(PATIENCE, changed.changed()).await;
     told.expect("the end is told").unwrap();
     let exit = ended(runtime, &running).await;
-    if node.kind == Kind::Process {
-        // Only a process's parent learns its exit code, and that was the earlier agent.
-        let unknown = Some("ContainerStatusUnknown".to_owned());
-        assert_eq!((exit.code, exit.reason), (EXIT_CODE_UNKNOWN, unknown));
-    } else {
-        assert_eq!((exit.code, exit.reason), (7, None));
-    }
+    assert_eq!((exit.code, exit.reason), (7, None));
 }
 
 async fn a_container_above_its_memory_limit_is_killed(runtime: &dyn ContainerRuntime, node: &Node) {

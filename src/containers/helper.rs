@@ -6,7 +6,7 @@ use std::io;
 use std::path::Path;
 use std::process::{Command, ExitCode, Stdio};
 
-use crate::{inside, keeper, pause, sandbox};
+use crate::{inside, keeper, pause, plain, sandbox};
 
 /// Starts the keeper and exits, so that the keeper becomes a child of init.
 pub(crate) const START_KEEPER: &str = "start-keeper";
@@ -17,6 +17,8 @@ pub(crate) const KEEPER_LOG: &str = "keeper.log";
 pub(crate) const CONTAINER: &str = "container";
 /// Prepares a container's root and becomes another OCI runtime.
 pub(crate) const RUNTIME: &str = "runtime";
+/// Becomes a plain process of the host.
+pub(crate) const PLAIN: &str = "plain";
 /// Runs a further command in a container.
 pub(crate) const EXEC: &str = "exec";
 /// Makes a sandbox's namespaces.
@@ -39,6 +41,7 @@ pub fn run_helper(words: impl Iterator<Item = OsString>) -> ExitCode {
         Some(KEEPER) => keeper::keep(directory, &third.to_string_lossy()),
         Some(CONTAINER) => Err(inside::become_container(directory)),
         Some(RUNTIME) => Err(inside::become_runtime(directory, &words[2..])),
+        Some(PLAIN) => plain::become_process(directory),
         Some(EXEC) => inside::enter(directory),
         Some(SANDBOX) => sandbox::hold_namespaces(&third.to_string_lossy()),
         Some(PAUSE) => pause::hold_processes(),

@@ -62,6 +62,8 @@ pub(crate) enum Request {
     },
     /// Get a message for every container that ends: its id and a newline. An empty line is sent at once.
     Watch,
+    /// Close the connection when the container in this directory has ended, or at once if it is not known.
+    Wait(PathBuf),
     /// Exit, if no container runs.
     End,
 }
@@ -123,12 +125,16 @@ struct Keeper {
     unwritten: BTreeMap<PathBuf, Ended>,
 }
 
-/// Keeps containers until the end of the machine. Standard input is the socket to listen on.
+/// Keeps containers until the end of the machine; without a cgroup plain processes, until the last one has ended. Standard
+/// input is the socket to listen on.
 pub(crate) fn keep(state: &Path, cgroup: &str) -> io::Result<()> {
-    kagero_system_calls::close_other_files_on_exec()?;
+    let is_plain = cgroup.is_empty();
     rustix::process::setsid()?;
-    cgroup::leave_service(cgroup)?;
-    crate::processes::set_oom_score(KEEPER_OOM_SCORE)?;
+    if !is_plain {
+        kagero_system_calls::close_other_files_on_exec()?;
+        cgroup::leave_service(cgroup)?;
+        crate::processes::set_oom_score(KEEPER_OOM_SCORE)?;
+    }
     let listener = rustix::io::fcntl_dupfd_cloexec(rustix::stdio::stdin(), 3)?;
     rustix::stdio::dup2_stdin(std::fs::File::open("/dev/null")?)?;
     let mut keeper = Keeper {
@@ -150,7 +156,9 @@ pub(crate) fn keep(state: &Path, cgroup: &str) -> io::Result<()> {
         EventData::new_u64(token),
         EventFlags::IN,
     )?;
-    keeper.adopt(&state.join(CONTAINERS))?;
+    if !is_plain {
+        keeper.adopt(&state.join(CONTAINERS))?;
+    }
     let mut events = [MaybeUninit::uninit(); 64];
     loop {
         keeper.write_ends();
@@ -165,6 +173,10 @@ pub(crate) fn keep(state: &Path, cgroup: &str) -> io::Result<()> {
             if let Some(source) = keeper.sources.get(&token).copied() {
                 keeper.on_event(token, source);
             }
+        }
+        let has_work = !keeper.children.is_empty() || !keeper.unwritten.is_empty();
+        if is_plain && !has_work && keeper.clients.is_empty() {
+            return Ok(());
         }
     }
 }
@@ -263,6 +275,14 @@ impl Keeper {
                 let watcher: OwnedFd = client.into();
                 if tell(&watcher, b"\n") {
                     self.watchers.push(watcher);
+                }
+            }
+            Ok(Some((Request::Wait(directory), _))) => {
+                let mut all = self.children.values_mut();
+                if let Some(child) = all.find(|child| child.directory == directory) {
+                    // Earlier agents have closed theirs.
+                    child.waiting.retain(is_open);
+                    child.waiting.push(client);
                 }
             }
             Ok(Some((Request::End, _))) => {
@@ -542,6 +562,12 @@ fn complain(what: std::fmt::Arguments<'_>) {
 fn tell(watcher: &OwnedFd, line: &[u8]) -> bool {
     let flags = rustix::net::SendFlags::DONTWAIT | rustix::net::SendFlags::NOSIGNAL;
     rustix::net::send(watcher, line, flags).is_ok()
+}
+
+/// Whether a client that sends nothing more is still connected.
+fn is_open(client: &Wire) -> bool {
+    let read = rustix::net::recv(client, &mut [0; 1], rustix::net::RecvFlags::DONTWAIT);
+    read == Err(Errno::AGAIN)
 }
 
 /// Removes a file from epoll; one that was never added is no error.

@@ -3,11 +3,12 @@
 use std::io::{self, IoSlice, IoSliceMut};
 use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::path::Path;
 
 use rustix::io::Errno;
 use rustix::net::{
     AddressFamily, RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer,
-    SendAncillaryMessage, SendFlags, SocketFlags, SocketType,
+    SendAncillaryMessage, SendFlags, SocketAddrUnix, SocketFlags, SocketType,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -16,6 +17,8 @@ use serde::de::DeserializeOwned;
 const MESSAGE_BYTES_MAX: usize = 64 << 10;
 /// Files that come with one message at most.
 const FILES_MAX: usize = 4;
+/// Connections that may wait for the keeper.
+const BACKLOG: i32 = 128;
 
 /// One end of a connection.
 #[derive(Debug)]
@@ -40,6 +43,13 @@ impl AsFd for Wire {
 }
 
 impl Wire {
+    /// Connects to a keeper.
+    pub(crate) fn connect(address: &SocketAddrUnix) -> io::Result<Self> {
+        let socket = seqpacket()?;
+        rustix::net::connect(&socket, address)?;
+        Ok(Self(socket))
+    }
+
     /// Both ends of a new connection.
     pub(crate) fn pair() -> io::Result<(Self, Self)> {
         let (one, other) = rustix::net::socketpair(
@@ -96,4 +106,25 @@ impl Wire {
         }
         Ok(Some((serde_json::from_slice(&bytes[..received])?, files)))
     }
+}
+
+/// Makes a keeper's socket, in place of the file that an earlier keeper has left at this address.
+pub(crate) fn listen(file: &Path, address: &SocketAddrUnix) -> io::Result<OwnedFd> {
+    match std::fs::remove_file(file) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+        _ => {}
+    }
+    let socket = seqpacket()?;
+    rustix::net::bind(&socket, address)?;
+    rustix::net::listen(&socket, BACKLOG)?;
+    Ok(socket)
+}
+
+fn seqpacket() -> Result<OwnedFd, Errno> {
+    rustix::net::socket_with(
+        AddressFamily::UNIX,
+        SocketType::SEQPACKET,
+        SocketFlags::CLOEXEC,
+        None,
+    )
 }

@@ -41,7 +41,7 @@ impl Drop for Home {
 
 fn kill(container: &Path) {
     let exited = container.join("exit.json").exists();
-    let Ok(text) = std::fs::read_to_string(container.join("state.json")) else {
+    let Ok(text) = std::fs::read_to_string(container.join("kept/process.json")) else {
         return;
     };
     let state: Value = serde_json::from_str(&text).unwrap_or_default();

@@ -118,7 +118,15 @@ impl Node {
         let (run_dir, data_dir) = (self.path("run"), self.path("data"));
         let clock = Rc::new(SystemClock::new());
         match self.kind {
-            Kind::Process => Box::new(ProcessRuntime::new(&run_dir, &data_dir, clock).unwrap()),
+            Kind::Process => Box::new(
+                ProcessRuntime::with_program(
+                    env!("CARGO_BIN_EXE_kagero").into(),
+                    &run_dir,
+                    &data_dir,
+                    clock,
+                )
+                .unwrap(),
+            ),
             Kind::Docker | Kind::DockerBridge => {
                 let options = DockerOptions {
                     scope: self.scope(),

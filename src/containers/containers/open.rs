@@ -11,19 +11,17 @@ use kagero_system_calls::{MountChange, change_mount};
 use rustix::fs::FlockOperation;
 use rustix::io::Errno;
 use rustix::mount::{UnmountFlags, unmount};
-use rustix::net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType};
+use rustix::net::SocketAddrUnix;
 
 use super::{Containers, PROGRAM, SANDBOXES, Settings, directories};
 use crate::bundle::{self, Ended};
 use crate::error::{Context, Error};
 use crate::keeper::{self, CONTAINERS, Request};
-use crate::wire::Wire;
+use crate::wire::{self, Wire};
 use crate::{helper, inside, sandbox};
 
 /// The boot id of the machine when the state was written.
 const BOOT: &str = "boot";
-/// Connections that may wait for the keeper.
-const BACKLOG: i32 = 128;
 
 impl Containers {
     /// Opens the node's containers; starts the keeper if there is none. Whatever ran goes on.
@@ -55,16 +53,16 @@ impl Containers {
     /// Connects to the keeper. Starts one if there is none, or none any more: it takes over all containers.
     pub(super) fn connect(&self) -> io::Result<Wire> {
         let address = SocketAddrUnix::new(self.settings.state.join(keeper::SOCKET))?;
-        if let Ok(keeper) = connect(&address) {
+        if let Ok(keeper) = Wire::connect(&address) {
             return Ok(keeper);
         }
         let lock = self.lock()?;
         // Another thread or agent may have started it meanwhile.
-        if connect(&address).is_err() {
+        if Wire::connect(&address).is_err() {
             self.start_keeper(&address)?;
         }
         drop(lock);
-        connect(&address)
+        Wire::connect(&address)
     }
 
     /// Held while the state directory is prepared and while a keeper is started.
@@ -76,13 +74,7 @@ impl Containers {
 
     fn start_keeper(&self, address: &SocketAddrUnix) -> io::Result<()> {
         let state = &self.settings.state;
-        match fs::remove_file(state.join(keeper::SOCKET)) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            _ => {}
-        }
-        let socket = seqpacket()?;
-        rustix::net::bind(&socket, address)?;
-        rustix::net::listen(&socket, BACKLOG)?;
+        let socket = wire::listen(&state.join(keeper::SOCKET), address)?;
         let status = self
             .helper(helper::START_KEEPER, state)
             .arg(&self.settings.cgroup)
@@ -90,7 +82,7 @@ impl Containers {
             .status()?;
         // The keeper answers once it has taken over the containers of an earlier one.
         let answers =
-            status.success() && connect(address).is_ok_and(|keeper| watch(keeper).is_ok());
+            status.success() && Wire::connect(address).is_ok_and(|keeper| watch(keeper).is_ok());
         if answers {
             return Ok(());
         }
@@ -175,12 +167,6 @@ pub(super) fn watch(keeper: Wire) -> io::Result<OwnedFd> {
     }
 }
 
-fn connect(address: &SocketAddrUnix) -> io::Result<Wire> {
-    let socket = seqpacket()?;
-    rustix::net::connect(&socket, address)?;
-    Ok(socket.into())
-}
-
 /// Unmounts everything that is mounted on a path.
 pub(super) fn unmount_all(path: &Path) -> io::Result<()> {
     loop {
@@ -190,13 +176,4 @@ pub(super) fn unmount_all(path: &Path) -> io::Result<()> {
             Err(error) => return Err(error.into()),
         }
     }
-}
-
-fn seqpacket() -> Result<OwnedFd, Errno> {
-    rustix::net::socket_with(
-        AddressFamily::UNIX,
-        SocketType::SEQPACKET,
-        SocketFlags::CLOEXEC,
-        None,
-    )
 }

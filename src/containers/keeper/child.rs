@@ -71,6 +71,8 @@ pub(super) struct Child {
     pub(super) reports: Option<Wire>,
     /// The client that waits for the start.
     pub(super) client: Option<Wire>,
+    /// Clients that wait for the end: their connections close with this record.
+    pub(super) waiting: Vec<Wire>,
     pub(super) failure: Option<Failure>,
     /// An earlier keeper started it.
     pub(super) is_adopted: bool,
@@ -147,6 +149,7 @@ impl Child {
             handle: pidfd_open(Pid::from_child(&child), PidfdFlags::empty())?,
             reports: Some(reports).filter(|_| !start.is_runtime),
             client: None,
+            waiting: Vec::new(),
             failure: None,
             is_adopted: false,
             is_runtime: start.is_runtime,
@@ -174,6 +177,7 @@ impl Child {
             handle,
             reports: None,
             client: None,
+            waiting: Vec::new(),
             failure: None,
             is_adopted: true,
             is_runtime: false,
@@ -329,7 +333,7 @@ fn spawn(
     match &start.processes {
         Processes::Own => kagero_system_calls::enter_new_namespaces(UnshareFlags::NEWPID)?,
         Processes::Of(path) => move_into_link_name_space(fs::File::open(path)?.as_fd(), None)?,
-        Processes::Host => {}
+        Processes::Host => return command.spawn(),
     }
     let child = command.spawn();
     move_into_link_name_space(own_pids.as_fd(), None)?;

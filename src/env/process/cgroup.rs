@@ -1,6 +1,6 @@
 //! cgroup limits for plain processes, v1 and v2. Without write access to cgroups there are no limits.
 //!
-//! A process enters its cgroup right after it was started, because running code between fork and exec needs `unsafe`.
+//! A command of `exec` enters its cgroup right after it was started, because running code between fork and exec needs `unsafe`.
 //! What it has started by then is in its process group, and enters with it. Only CPU and memory are limited.
 
 use std::collections::BTreeSet;
@@ -52,7 +52,8 @@ pub(super) fn detect() -> Cgroups {
 }
 
 impl Cgroups {
-    fn dirs(self, id: &str) -> Vec<PathBuf> {
+    /// The directories of a container's cgroup.
+    pub(super) fn dirs(self, id: &str) -> Vec<PathBuf> {
         let group = |controller: &str| Path::new(ROOT).join(controller).join(PARENT).join(id);
         match self {
             Self::V1 => ["cpu", "memory", "cpuacct"].map(group).to_vec(),

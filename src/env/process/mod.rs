@@ -8,6 +8,7 @@
 
 mod cgroup;
 mod exec;
+mod life;
 mod links;
 mod log;
 mod message;
@@ -20,29 +21,24 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io;
-use std::os::unix::fs::{OpenOptionsExt, PermissionsExt, chown};
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
 use std::rc::Rc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use jiff::Timestamp;
-use rustix::process::Signal;
-use tokio::process::{Child, Command};
+use kagero_containers::PlainProcesses;
 use tokio::sync::watch;
 
 use self::cgroup::Cgroups;
-use self::proc::{Process, STOP_POLL, exit_code};
-use self::refusals::{refuse_groups, refuse_unsupported};
+use self::proc::{Process, STOP_POLL};
+use self::refusals::refuse_unsupported;
 use self::state::{
-    ContainerDirectory, SavedContainer, SavedExit, SavedSandbox, entries, load, save,
+    ContainerDirectory, SavedContainer, SavedExit, SavedSandbox, Started, entries, load, save,
 };
-use self::user::parse_user;
 use super::clock::Clock;
 use super::exec::{AttachSpec, Exec, ExecError, ExecSpec};
-use super::image_user;
-use super::native::{dial, opened};
+use super::native::{HELPER, dial, opened};
 use super::runtime::{
     ContainerRuntime, ListError, LogError, LogPieces, LogQuery, PullError, RemoveError,
     ResizeError, RuntimeVersion, SandboxError, StartError, StartedContainer, StartedSandbox,
@@ -50,54 +46,54 @@ use super::runtime::{
 };
 use super::volumes::{CLOSED_MODE, PASSABLE_MODE, VolumeStore, aside, make_dirs};
 use crate::agent::{
-    ContainerRecord, ContainerSpec, ContainerState, EXIT_CODE_UNKNOWN, Exit, Inventory, Limits,
-    PodRef, PodUsage, SandboxRecord, SandboxSpec, Usage, Volume,
+    ContainerRecord, ContainerSpec, ContainerState, Exit, Inventory, Limits, PodRef, PodUsage,
+    SandboxRecord, SandboxSpec, Usage, Volume,
 };
 use crate::resource::image;
 
 /// The image (with any tag) that runs this program's own `web` command.
 pub const WEB_IMAGE: &str = "kagero.dev/web";
-/// How often an adopted process is checked. It is not a child of this process, so its end is not reported.
-const ADOPTED_POLL: Duration = Duration::from_millis(500);
 /// How long a removal waits for a killed process to end.
 const KILL_WAIT: Duration = Duration::from_secs(10);
 
 /// Runs pods as processes.
 ///
-/// Invariant: a container without an exit file either runs, or is in `children` and about to get its exit file, or gets
-/// the exit `ContainerStatusUnknown` at the next listing.
+/// Invariant: a container without an exit file is `supervised` from its start on, or from the first listing that finds it.
 pub struct ProcessRuntime {
     volumes: VolumeStore,
     pods: PathBuf,
     /// Mode of the directories above a container's own.
     mode: u32,
     executable: PathBuf,
+    keeper: PlainProcesses,
     cgroups: Cgroups,
     clock: Rc<dyn Clock>,
     shared: Rc<Shared>,
-    /// Held while a process is started: others have to wait, and everything else has its turn in between.
+    /// Held while a process is prepared: others have to wait, and everything else has its turn in between.
     starting: tokio::sync::Mutex<()>,
 }
 
 #[derive(Debug)]
 struct Shared {
-    /// Ids of the containers that this process started and that have not ended.
-    children: RefCell<BTreeSet<String>>,
-    /// Ids of the containers that an earlier process started and whose end is being waited for.
-    adopted: RefCell<BTreeSet<String>>,
+    /// Ids of the containers whose end is being waited for.
+    supervised: RefCell<BTreeSet<String>>,
     changed: watch::Sender<u64>,
-}
-
-impl Shared {
-    fn tell(&self) {
-        self.changed.send_modify(|count| *count += 1);
-    }
 }
 
 impl ProcessRuntime {
     /// Stores state and logs under `run_dir` (a tmpfs), and disk volumes under `data_dir`. Two runtimes must not share
     /// a directory.
     pub fn new(run_dir: &Path, data_dir: &Path, clock: Rc<dyn Clock>) -> io::Result<Self> {
+        Self::with_program(std::env::current_exe()?, run_dir, data_dir, clock)
+    }
+
+    /// The same for another program that links this crate, e.g. a test: `kagero` is the program that becomes the keeper.
+    pub fn with_program(
+        kagero: PathBuf,
+        run_dir: &Path,
+        data_dir: &Path,
+        clock: Rc<dyn Clock>,
+    ) -> io::Result<Self> {
         let pods = run_dir.join("pods");
         // Only root can run processes as other users, which must then be able to reach their files.
         let is_root = rustix::process::geteuid().is_root();
@@ -108,12 +104,15 @@ impl ProcessRuntime {
             volumes: VolumeStore::new(run_dir, data_dir).of_host(mode),
             mode,
             pods,
-            executable: std::env::current_exe()?,
+            keeper: PlainProcesses {
+                state: run_dir.join("keeper"),
+                helper: vec![kagero.clone().into(), HELPER.into()],
+            },
+            executable: kagero,
             cgroups: cgroup::detect(),
             clock,
             shared: Rc::new(Shared {
-                children: RefCell::default(),
-                adopted: RefCell::default(),
+                supervised: RefCell::default(),
                 changed: watch::Sender::new(0),
             }),
             starting: tokio::sync::Mutex::default(),
@@ -142,114 +141,26 @@ impl ProcessRuntime {
         Ok(line)
     }
 
-    fn prepare(&self, directory: &ContainerDirectory, spec: &ContainerSpec) -> io::Result<Command> {
-        let root = directory.root();
-        if let Some(location) = message::Location::of(&self.volumes, directory, spec) {
-            location.make(self.mode)?;
-        }
-        let line = self.command_line(spec).map_err(io::Error::other)?;
-        let log = fs::OpenOptions::new()
-            .create(true)
-            .append(true)
-            .mode(0o600)
-            .open(directory.log())?;
-        let mut command = Command::new(&line[0]);
-        command
-            .args(&line[1..])
-            .env_clear()
-            .env("PATH", std::env::var_os("PATH").unwrap_or_default())
-            .env("HOSTNAME", &spec.pod.name)
-            .env("CONTAINER_SANDBOX_MOUNT_POINT", &root)
-            .envs(spec.env.iter().map(|(name, value)| (name, value)))
-            .current_dir(spec.working_dir.as_deref().map_or(&*root, Path::new))
-            .stdin(Stdio::null())
-            .stdout(log.try_clone()?)
-            .stderr(log)
-            .process_group(0)
-            .kill_on_drop(false);
-        Ok(command)
-    }
-
-    /// Waits for a child and saves how it ended.
-    fn supervise(&self, directory: ContainerDirectory, process: Process, mut child: Child) {
-        let shared = Rc::clone(&self.shared);
-        let clock = Rc::clone(&self.clock);
-        let cgroups = self.cgroups;
-        shared.children.borrow_mut().insert(directory.id.clone());
-        actix_rt::spawn(async move {
-            let code = match log::keep_short(&directory, child.wait()).await {
-                Ok(status) => exit_code(status),
-                Err(_) => EXIT_CODE_UNKNOWN,
-            };
-            // A container ends with its first process, so kill what that has started.
-            process.signal(Signal::KILL);
-            cgroups.kill(&directory.id);
-            log::cut_last(&directory).await;
-            let starved = code != 0 && cgroups.was_out_of_memory(&directory.id);
-            let exit = SavedExit {
-                code,
-                finished_at: clock.wall(),
-                reason: starved.then(|| "OOMKilled".to_owned()),
-            };
-            // An error means that the directory was removed with its container, so nobody needs the exit.
-            let _ = save(&directory.exit(), &exit);
-            shared.children.borrow_mut().remove(&directory.id);
-            shared.tell();
-        });
-    }
-
-    /// Waits for the end of a process that an earlier agent started, so that it is noticed soon.
-    fn watch_adopted(&self, directory: &ContainerDirectory, process: Process) {
-        if !self
-            .shared
-            .adopted
-            .borrow_mut()
-            .insert(directory.id.clone())
-        {
-            return;
-        }
-        let shared = Rc::clone(&self.shared);
-        let directory = directory.clone();
-        actix_rt::spawn(async move {
-            log::keep_short(&directory, process.ended(ADOPTED_POLL)).await;
-            log::cut_last(&directory).await;
-            shared.adopted.borrow_mut().remove(&directory.id);
-            shared.tell();
-        });
-    }
-
     fn container(&self, directory: &ContainerDirectory) -> Option<ContainerRecord> {
         let saved: SavedContainer = load(&directory.state())?;
+        let Started {
+            process,
+            started_at,
+        } = directory.started()?;
         let exited = |exit: SavedExit| {
             ContainerState::Exited(Exit {
                 code: exit.code,
-                started_at: Some(saved.started_at),
+                started_at: Some(started_at),
                 finished_at: exit.finished_at,
                 reason: exit.reason,
                 message: message::read(directory, &saved, exit.code),
             })
         };
-        let running = ContainerState::Running {
-            started_at: saved.started_at,
-        };
         let state = if let Some(exit) = load(&directory.exit()) {
             exited(exit)
-        } else if self.shared.children.borrow().contains(&directory.id) {
-            running
-        } else if saved.process.is_alive() {
-            self.watch_adopted(directory, saved.process);
-            running
         } else {
-            saved.process.signal(Signal::KILL);
-            self.cgroups.kill(&directory.id);
-            let exit = SavedExit {
-                code: EXIT_CODE_UNKNOWN,
-                finished_at: self.clock.wall(),
-                reason: Some("ContainerStatusUnknown".to_owned()),
-            };
-            // Saved so that the next listing returns the same. If that fails, only `finished_at` changes.
-            let _ = save(&directory.exit(), &exit);
-            exited(exit)
+            self.supervise(directory, process);
+            ContainerState::Running { started_at }
         };
         Some(ContainerRecord {
             id: directory.id.clone(),
@@ -276,8 +187,8 @@ impl ProcessRuntime {
 /// A container's process, unless its exit was saved: then its process group was killed, and another process may have
 /// the pid.
 fn unended(directory: &ContainerDirectory) -> Option<Process> {
-    let saved: SavedContainer = load(&directory.state())?;
-    (!directory.exit().exists()).then_some(saved.process)
+    let started = directory.started()?;
+    (!directory.exit().exists()).then_some(started.process)
 }
 
 fn file_name(path: &Path) -> String {
@@ -323,6 +234,14 @@ impl ContainerRuntime for ProcessRuntime {
                 });
             }
             for directory in self.directories(&pod) {
+                // One that has ended while no agent ran must not be reported as running.
+                let is_new = !self.shared.supervised.borrow().contains(&directory.id);
+                if is_new
+                    && let Some(process) = unended(&directory)
+                    && !process.is_alive()
+                {
+                    self.await_exit(&directory, process).await;
+                }
                 inventory.containers.extend(self.container(&directory));
             }
         }
@@ -374,36 +293,19 @@ impl ContainerRuntime for ProcessRuntime {
     }
 
     async fn start_container(&self, spec: &ContainerSpec) -> Result<StartedContainer, StartError> {
-        let line = self.command_line(spec)?;
-        refuse_unsupported(spec)?;
         let directory = ContainerDirectory::of(&self.pods, spec);
+        let command = self.command(&directory, spec)?;
+        refuse_unsupported(spec)?;
         let config = |error: io::Error| StartError::Config(error.to_string());
         directory.remove().await.map_err(config)?;
         self.link_volumes(&directory, spec).await.map_err(config)?;
-        // Hundreds may be due at the same moment, and each takes milliseconds of the node's only thread.
+        // Hundreds may be due at the same moment, and each takes a millisecond of the node's only thread.
         let turn = self.starting.lock().await;
         tokio::task::yield_now().await;
-        let mut command = self.prepare(&directory, spec).map_err(config)?;
-        // There is no image: without a user of its own, the container has this process's.
-        let own = rustix::process::geteuid().to_string();
-        if let Some(user) = image_user::user(spec, &own)? {
-            let (uid, gid) = parse_user(&user)?;
-            refuse_groups(&spec.groups, gid)?;
-            command.uid(uid);
-            if let Some(gid) = gid {
-                command.gid(gid);
-            }
-            // The directory where it starts, and its log, must belong to its user.
-            for own in [directory.root(), directory.log()] {
-                chown(own, Some(uid), gid).map_err(config)?;
-            }
-        }
-        self.cgroups
-            .create(&directory.id, &spec.limits)
-            .map_err(config)?;
-        let child = command.spawn();
-        let started = child.and_then(|child| self.began(&directory, spec, child));
+        let log = self.prepare(&directory, spec, &command).map_err(config)?;
         drop(turn);
+        let program = command.line[0].clone();
+        let started = self.start(&directory, command, log).await;
         match started {
             Ok(started_at) => Ok(StartedContainer {
                 id: directory.id,
@@ -413,19 +315,18 @@ impl ContainerRuntime for ProcessRuntime {
                 self.end_group(&directory.id).await.map_err(config)?;
                 // If this fails, the next attempt or the pod's removal removes the rest.
                 let _ = directory.remove().await;
-                Err(StartError::Command(format!("exec {:?}: {error}", line[0])))
+                Err(StartError::Command(format!("exec {program:?}: {error}")))
             }
         }
     }
 
     async fn stop_container(&self, id: &str, grace: Duration) -> Result<(), StopError> {
-        if let Some(process) = self.directory(id).as_ref().and_then(unended) {
+        if let Some(directory) = self.directory(id)
+            && let Some(process) = unended(&directory)
+        {
             process.stop(grace).await;
-            self.cgroups.kill(id);
+            self.await_exit(&directory, process).await;
         }
-        // The exit code is known once the child was waited for.
-        let mut changed = self.shared.changed.subscribe();
-        while self.shared.children.borrow().contains(id) && changed.changed().await.is_ok() {}
         Ok(())
     }
 
@@ -444,6 +345,7 @@ impl ContainerRuntime for ProcessRuntime {
         if let Some(process) = unended(&directory) {
             let killed = tokio::time::timeout(KILL_WAIT, process.stop(Duration::ZERO)).await;
             killed.map_err(|_| failed(&"the process survived SIGKILL"))?;
+            self.await_exit(&directory, process).await;
         }
         self.end_group(id).await.map_err(|error| failed(&error))?;
         let removed = directory.remove().await;
@@ -463,9 +365,9 @@ impl ContainerRuntime for ProcessRuntime {
     async fn open_log(&self, id: &str, query: &LogQuery) -> Result<LogPieces, LogError> {
         let missing = || LogError::NotFound(id.to_owned());
         let directory = self.directory(id).ok_or_else(missing)?;
-        let saved: SavedContainer = load(&directory.state()).ok_or_else(missing)?;
+        let started = directory.started().ok_or_else(missing)?;
         let exit = directory.exit();
-        let alive = move || !exit.exists() && saved.process.is_alive();
+        let alive = move || !exit.exists() && started.process.is_alive();
         Ok(log::open(&directory, query.clone(), alive))
     }
 
@@ -495,7 +397,7 @@ impl ContainerRuntime for ProcessRuntime {
                 let Some(saved) = load::<SavedContainer>(&directory.state()) else {
                     continue;
                 };
-                let Some(own) = saved.process.usage() else {
+                let Some(own) = unended(&directory).and_then(Process::usage) else {
                     continue;
                 };
                 // Memory that a process used before it entered its cgroup is not counted there, so the process's own
@@ -534,47 +436,6 @@ impl ProcessRuntime {
         tokio::time::timeout(KILL_WAIT, removed)
             .await
             .map_err(survived)?
-    }
-
-    /// Saves the state of a process that was just started, so that it is found again after a restart.
-    fn began(
-        &self,
-        directory: &ContainerDirectory,
-        spec: &ContainerSpec,
-        child: Child,
-    ) -> io::Result<Timestamp> {
-        let pid = child.id().and_then(|pid| i32::try_from(pid).ok());
-        let process = pid.and_then(Process::of);
-        // A child that has ended stays in /proc until it is waited for.
-        let process = process.ok_or_else(|| io::Error::other("the process is not in /proc"))?;
-        let started_at = self.clock.wall();
-        let saved = SavedContainer {
-            pod: spec.pod.clone(),
-            name: spec.name.clone(),
-            attempt: spec.attempt,
-            sandbox_id: spec.sandbox_id.clone(),
-            spec_hash: spec.spec_hash.clone(),
-            image: spec.image.clone(),
-            process,
-            started_at,
-            message: message::Location::of(&self.volumes, directory, spec),
-            message_from_log: spec.message_from_log,
-        };
-        let entered = self.cgroups.enter(&directory.id, process.pid);
-        // A process that has ended cannot enter. One that runs must not continue without its limits.
-        let entered = entered.or_else(|error| {
-            if process.is_alive() {
-                Err(error)
-            } else {
-                Ok(())
-            }
-        });
-        if let Err(error) = entered.and_then(|()| save(&directory.state(), &saved)) {
-            process.signal(Signal::KILL);
-            return Err(error);
-        }
-        self.supervise(directory.clone(), process, child);
-        Ok(started_at)
     }
 }
 

@@ -8,6 +8,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use jiff::Timestamp;
+use kagero_containers::PlainProcesses;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -26,7 +27,7 @@ pub(super) struct SavedSandbox {
     pub(super) grace_seconds: u64,
 }
 
-/// A container that was started. Its environment is not saved, because it may contain secrets.
+/// A container that was started, or is about to be. Its environment is not saved, because it may contain secrets.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct SavedContainer {
     pub(super) pod: PodRef,
@@ -35,14 +36,19 @@ pub(super) struct SavedContainer {
     pub(super) sandbox_id: String,
     pub(super) spec_hash: String,
     pub(super) image: String,
-    pub(super) process: Process,
-    pub(super) started_at: Timestamp,
     /// The path of its termination message file.
     #[serde(default)]
     pub(super) message: Option<Location>,
     /// If it fails and that file is empty, the end of its log becomes the message.
     #[serde(default)]
     pub(super) message_from_log: bool,
+}
+
+/// The process of a container.
+#[derive(Clone, Copy, Debug, Deserialize)]
+pub(super) struct Started {
+    pub(super) process: Process,
+    pub(super) started_at: Timestamp,
 }
 
 /// How a container ended.
@@ -90,6 +96,24 @@ impl ContainerDirectory {
 
     pub(super) fn exit(&self) -> PathBuf {
         self.dir.join("exit.json")
+    }
+
+    /// Where the keeper writes what it knows of the process.
+    pub(super) fn kept(&self) -> PathBuf {
+        self.dir.join("kept")
+    }
+
+    /// Its process, once the command was executed.
+    pub(super) fn started(&self) -> Option<Started> {
+        let Some((pid, start_ticks, started_at)) = PlainProcesses::started(&self.kept()) else {
+            // Versions without a keeper saved it there.
+            return load(&self.state());
+        };
+        let process = Process { pid, start_ticks };
+        Some(Started {
+            process,
+            started_at,
+        })
     }
 
     pub(super) fn log(&self) -> PathBuf {

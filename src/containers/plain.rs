@@ -1,0 +1,165 @@
+//! [`PlainProcesses`]: programs of the host as the keeper's children, so that their exit codes survive the agent.
+//!
+//! Nothing is isolated, and root is not needed. Such a keeper starts with its first process and ends with its last.
+
+use std::ffi::OsString;
+use std::fs::{self, DirBuilder, File};
+use std::io;
+use std::os::fd::{AsFd, AsRawFd, OwnedFd};
+use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use jiff::Timestamp;
+use rustix::net::SocketAddrUnix;
+use serde::{Deserialize, Serialize};
+
+use crate::bundle::{self, Ended, Running};
+use crate::helper;
+use crate::inside::{Failure, Report};
+use crate::keeper::{Answer, Processes, Request, SOCKET, Start};
+use crate::wire::{self, Wire};
+
+/// The file with the command. It is removed before the command runs, because the environment may contain secrets.
+const COMMAND: &str = "command.json";
+/// How often a start is asked for. A keeper whose last process has just ended takes no request any more.
+const TRIES_MAX: usize = 5;
+
+/// A program of the host, and how it runs. It leads a process group of its own.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct PlainCommand {
+    /// The program and its arguments; not empty.
+    pub line: Vec<String>,
+    /// Its whole environment. Of two variables with one name the later counts.
+    pub env: Vec<(String, String)>,
+    /// Where it starts.
+    pub working_dir: PathBuf,
+    /// Its user and group, if not the keeper's.
+    pub user: Option<(u32, Option<u32>)>,
+    /// The directories of the cgroups that it is in from its first instruction on.
+    pub cgroups: Vec<PathBuf>,
+}
+
+/// The way to the keeper of a node's plain processes. Each process has a directory of its own, which the caller removes.
+#[derive(Clone, Debug)]
+pub struct PlainProcesses {
+    /// A directory for the keeper's socket and log.
+    pub state: PathBuf,
+    /// As [`Settings::helper`](crate::Settings).
+    pub helper: Vec<OsString>,
+}
+
+impl PlainProcesses {
+    /// Starts a process that writes to `output`, and returns once its command runs. `directory` must not exist yet.
+    pub fn start(&self, directory: &Path, command: &PlainCommand, output: &File) -> io::Result<()> {
+        DirBuilder::new().mode(0o700).create(directory)?;
+        bundle::write(directory, COMMAND, command)?;
+        let words = self.helper.iter().map(PathBuf::from);
+        let request = Request::Start(Start {
+            directory: directory.to_owned(),
+            command: words
+                .chain([helper::PLAIN.into(), directory.to_owned()])
+                .collect(),
+            processes: Processes::Host,
+            stdin: false,
+            terminal: false,
+            is_runtime: false,
+        });
+        // The command cannot run twice: only the process that has removed its file executes it.
+        for _ in 0..TRIES_MAX {
+            let keeper = self.connect_or_start()?;
+            let sent = keeper.send(&request, &[output.as_fd(), output.as_fd()]);
+            match sent.and_then(|()| keeper.receive()) {
+                Ok(Some((Answer::Started(_), _))) => return Ok(()),
+                Ok(Some((Answer::Failed(failure), _))) => return Err(io::Error::other(failure)),
+                _ => {}
+            }
+        }
+        let log = self.state.join(helper::KEEPER_LOG);
+        Err(io::Error::other(format!(
+            "the keeper does not answer; see {}",
+            log.display()
+        )))
+    }
+
+    /// The pid of a process, its start in clock ticks since boot, and the time when its command was executed.
+    pub fn started(directory: &Path) -> Option<(i32, u64, Timestamp)> {
+        let Running {
+            process,
+            started_at,
+        } = bundle::read(directory, bundle::PROCESS).ok()??;
+        Some((process.pid, process.start_ticks, started_at))
+    }
+
+    /// The exit code of a process and the time of its end, once the keeper has seen it.
+    pub fn ended(directory: &Path) -> Option<(i32, Timestamp)> {
+        let ended: Ended = bundle::read(directory, bundle::EXIT).ok()??;
+        Some((ended.code?, ended.finished_at))
+    }
+
+    /// A socket that the keeper closes when the process is not its child any more. An error if there is no keeper.
+    pub fn wait(&self, directory: &Path) -> io::Result<OwnedFd> {
+        let state = File::open(&self.state)?;
+        let keeper = Wire::connect(&address(&state)?)?;
+        keeper.send(&Request::Wait(directory.to_owned()), &[])?;
+        Ok(keeper.into())
+    }
+
+    fn connect_or_start(&self) -> io::Result<Wire> {
+        DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(&self.state)?;
+        let state = File::open(&self.state)?;
+        state.lock()?;
+        let address = address(&state)?;
+        if let Ok(keeper) = Wire::connect(&address) {
+            return Ok(keeper);
+        }
+        let socket = wire::listen(&self.state.join(SOCKET), &address)?;
+        // Connected first: the keeper ends after a client has left, so it must have one.
+        let keeper = Wire::connect(&address)?;
+        let mut starter = Command::new(&self.helper[0]);
+        starter
+            .args(&self.helper[1..])
+            .arg(helper::START_KEEPER)
+            .arg(&self.state);
+        starter.env_clear().stdin(socket).status()?;
+        Ok(keeper)
+    }
+}
+
+/// The socket's address while this directory is open. Its real path may be longer than the 107 bytes of an address.
+fn address(state: &File) -> io::Result<SocketAddrUnix> {
+    let path = format!("/proc/self/fd/{}/{SOCKET}", state.as_raw_fd());
+    Ok(SocketAddrUnix::new(path)?)
+}
+
+/// Becomes the command in this directory. If that fails, the keeper is told why.
+pub(crate) fn become_process(directory: &Path) -> io::Result<()> {
+    let keeper = Wire::from(rustix::io::fcntl_dupfd_cloexec(rustix::stdio::stdin(), 3)?);
+    let error = prepare(directory).map_or_else(|error| error, |mut command| command.exec());
+    keeper.send(&Report::Failed(Failure::Command(error.to_string())), &[])
+}
+
+fn prepare(directory: &Path) -> io::Result<Command> {
+    let wanted: PlainCommand = bundle::read(directory, COMMAND)?.ok_or(io::ErrorKind::NotFound)?;
+    fs::remove_file(directory.join(COMMAND))?;
+    let mut command = Command::new(&wanted.line[0]);
+    command.args(&wanted.line[1..]).env_clear().envs(wanted.env);
+    command
+        .current_dir(wanted.working_dir)
+        .stdin(Stdio::null())
+        .process_group(0);
+    if let Some((uid, gid)) = wanted.user {
+        command.uid(uid);
+        if let Some(gid) = gid {
+            command.gid(gid);
+        }
+    }
+    for cgroup in wanted.cgroups {
+        fs::write(cgroup.join("cgroup.procs"), "0")?;
+    }
+    Ok(command)
+}

@@ -1,0 +1,176 @@
+//! A process from its start to its saved exit. Its parent is the node's keeper, which also learns exit codes while no agent
+//! runs.
+
+use std::fs;
+use std::io;
+use std::os::unix::fs::{OpenOptionsExt, chown};
+use std::os::unix::net::UnixStream;
+use std::path::PathBuf;
+use std::rc::Rc;
+use std::time::Duration;
+
+use jiff::Timestamp;
+use kagero_containers::{PlainCommand, PlainProcesses};
+use rustix::process::Signal;
+use tokio::io::AsyncReadExt;
+
+use super::cgroup::Cgroups;
+use super::proc::Process;
+use super::refusals::refuse_groups;
+use super::state::{ContainerDirectory, SavedContainer, SavedExit, save};
+use super::user::parse_user;
+use super::{ProcessRuntime, log, message};
+use crate::agent::{ContainerSpec, EXIT_CODE_UNKNOWN};
+use crate::env::image_user;
+use crate::env::runtime::StartError;
+use crate::env::volumes::aside;
+
+/// How often a process is checked whose keeper has died. Nobody reports its end.
+const ORPHAN_POLL: Duration = Duration::from_millis(500);
+
+impl ProcessRuntime {
+    /// Says how a container's command line runs.
+    pub(super) fn command(
+        &self,
+        directory: &ContainerDirectory,
+        spec: &ContainerSpec,
+    ) -> Result<PlainCommand, StartError> {
+        // There is no image: without a user of its own, the container has this process's.
+        let own = rustix::process::geteuid().to_string();
+        let user = image_user::user(spec, &own)?;
+        let user = user.as_deref().map(parse_user).transpose()?;
+        if let Some((_, gid)) = user {
+            refuse_groups(&spec.groups, gid)?;
+        }
+        let root = directory.root();
+        let usual = [
+            ("PATH", std::env::var("PATH").unwrap_or_default()),
+            ("HOSTNAME", spec.pod.name.clone()),
+            ("CONTAINER_SANDBOX_MOUNT_POINT", root.display().to_string()),
+        ];
+        let usual = usual.map(|(name, value)| (name.to_owned(), value));
+        Ok(PlainCommand {
+            line: self.command_line(spec)?,
+            env: usual.into_iter().chain(spec.env.clone()).collect(),
+            working_dir: spec.working_dir.as_ref().map_or(root, PathBuf::from),
+            user,
+            cgroups: self.cgroups.dirs(&directory.id),
+        })
+    }
+
+    /// Makes a container's files and its cgroup, and returns its log. It is saved before it runs, so that the next agent finds
+    /// it, whenever this one is killed.
+    pub(super) fn prepare(
+        &self,
+        directory: &ContainerDirectory,
+        spec: &ContainerSpec,
+        command: &PlainCommand,
+    ) -> io::Result<fs::File> {
+        let message = message::Location::of(&self.volumes, directory, spec);
+        if let Some(location) = &message {
+            location.make(self.mode)?;
+        }
+        let log = fs::OpenOptions::new()
+            .create(true)
+            .append(true)
+            .mode(0o600)
+            .open(directory.log())?;
+        if let Some((uid, gid)) = command.user {
+            // The directory where it starts, and its log, must belong to its user.
+            for own in [directory.root(), directory.log()] {
+                chown(own, Some(uid), gid)?;
+            }
+        }
+        let saved = SavedContainer {
+            pod: spec.pod.clone(),
+            name: spec.name.clone(),
+            attempt: spec.attempt,
+            sandbox_id: spec.sandbox_id.clone(),
+            spec_hash: spec.spec_hash.clone(),
+            image: spec.image.clone(),
+            message,
+            message_from_log: spec.message_from_log,
+        };
+        save(&directory.state(), &saved)?;
+        self.cgroups.create(&directory.id, &spec.limits)?;
+        Ok(log)
+    }
+
+    /// Lets the keeper start a prepared container.
+    pub(super) async fn start(
+        &self,
+        directory: &ContainerDirectory,
+        command: PlainCommand,
+        log: fs::File,
+    ) -> io::Result<Timestamp> {
+        let (keeper, kept) = (self.keeper.clone(), directory.kept());
+        aside(move || keeper.start(&kept, &command, &log)).await?;
+        let started = directory.started().ok_or(io::ErrorKind::NotFound)?;
+        self.supervise(directory, started.process);
+        Ok(started.started_at)
+    }
+
+    /// Waits in the background for the end of a process, and saves it; unless that is done already.
+    pub(super) fn supervise(&self, directory: &ContainerDirectory, process: Process) {
+        let shared = Rc::clone(&self.shared);
+        if directory.exit().exists() || !shared.supervised.borrow_mut().insert(directory.id.clone())
+        {
+            return;
+        }
+        let (directory, keeper) = (directory.clone(), self.keeper.clone());
+        let (clock, cgroups) = (Rc::clone(&self.clock), self.cgroups);
+        actix_rt::spawn(async move {
+            let ended = async {
+                // An error means that there is no keeper: the process has ended, or the keeper was killed.
+                let _ = left_keeper(keeper, directory.kept()).await;
+                process.ended(ORPHAN_POLL).await;
+            };
+            log::keep_short(&directory, ended).await;
+            // A container ends with its first process, so kill what that has started.
+            process.signal(Signal::KILL);
+            cgroups.kill(&directory.id);
+            log::cut_last(&directory).await;
+            // If this fails, the next listing begins again.
+            let saved = save(&directory.exit(), &exit(&directory, cgroups, clock.wall()));
+            if saved.is_err() {
+                tokio::time::sleep(ORPHAN_POLL).await;
+            }
+            shared.supervised.borrow_mut().remove(&directory.id);
+            shared.changed.send_modify(|count| *count += 1);
+        });
+    }
+
+    /// Waits until the exit of a process is saved.
+    pub(super) async fn await_exit(&self, directory: &ContainerDirectory, process: Process) {
+        self.supervise(directory, process);
+        let mut changed = self.shared.changed.subscribe();
+        while self.shared.supervised.borrow().contains(&directory.id)
+            && changed.changed().await.is_ok()
+        {}
+    }
+}
+
+/// Waits until a process is not the keeper's child any more.
+async fn left_keeper(keeper: PlainProcesses, kept: PathBuf) -> io::Result<()> {
+    let socket = UnixStream::from(aside(move || keeper.wait(&kept)).await?);
+    socket.set_nonblocking(true)?;
+    let mut socket = tokio::net::UnixStream::from_std(socket)?;
+    socket.read_to_end(&mut Vec::new()).await.map(drop)
+}
+
+/// How a process has ended. Its exit code is unknown if its keeper died before it.
+fn exit(directory: &ContainerDirectory, cgroups: Cgroups, now: Timestamp) -> SavedExit {
+    let Some((code, finished_at)) = PlainProcesses::ended(&directory.kept()) else {
+        return SavedExit {
+            code: EXIT_CODE_UNKNOWN,
+            finished_at: now,
+            reason: Some("ContainerStatusUnknown".to_owned()),
+        };
+    };
+    let starved = code != 0 && cgroups.was_out_of_memory(&directory.id);
+    SavedExit {
+        code,
+        finished_at,
+        reason: starved.then(|| "OOMKilled".to_owned()),
+    }
+}
