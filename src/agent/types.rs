@@ -224,6 +224,8 @@ pub struct ContainerSpec {
     pub no_new_privileges: bool,
     /// Whether it may use all system calls: its seccomp profile is `Unconfined`.
     pub all_system_calls: bool,
+    /// Whether its AppArmor profile is `Unconfined`.
+    pub without_app_armor: bool,
     /// Capabilities to add, without `CAP_`.
     pub capabilities_add: Vec<String>,
     /// Capabilities to drop, without `CAP_`.

@@ -135,6 +135,7 @@ pub(crate) fn config(
             }],
             no_new_privileges: wanted.no_new_privileges,
             oom_score_adj: wanted.oom_score,
+            apparmor_profile: wanted.app_armor.clone().filter(|_| confined),
         },
         root: Root {
             path: place.directory.join(ROOT),

@@ -60,6 +60,8 @@ pub struct ContainerDescription {
     pub no_new_privileges: bool,
     /// All system calls (`seccompProfile: Unconfined`).
     pub unconfined_system_calls: bool,
+    /// Its AppArmor profile, from [`crate::load_app_armor`]. A privileged container gets none.
+    pub app_armor: Option<String>,
     /// The host name, if the container has host names of its own.
     pub hostname: Option<String>,
     /// Kernel settings of the container's own namespaces.

@@ -103,6 +103,7 @@ fn build_and_execute(directory: &Path, wire: &Wire) -> Result<std::convert::Infa
             fs::File::open(&stdin).context(|| format!("cannot open {}", stdin.display()))?;
         rustix::stdio::dup2_stdin(&opened).context(|| "cannot take standard input".to_owned())?;
     }
+    confine::choose_profile(&config)?;
     let users = enter_namespaces(&config)?;
     let root = root::mount(directory, &plan, users.as_ref())?;
     mounts::furnish(&root, &config, &plan, users.as_ref())?;

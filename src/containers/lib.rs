@@ -16,6 +16,7 @@
     reason = "no simulation has containers: this crate is the host's clock, processes and files"
 )]
 
+mod app_armor;
 mod bundle;
 mod capabilities;
 mod cgroup;
@@ -39,6 +40,7 @@ mod state;
 mod users;
 mod wire;
 
+pub use app_armor::load_app_armor;
 pub use capabilities::UnknownCapability;
 pub use cgroup::Usage;
 pub use config::ConfigError;

@@ -60,6 +60,9 @@ pub struct Process {
     /// Which process goes first when memory is short: −1,000 (never) to 1,000.
     #[serde(default)]
     pub oom_score_adj: i32,
+    /// The name of its AppArmor profile.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub apparmor_profile: Option<String>,
 }
 
 /// A user by numbers.

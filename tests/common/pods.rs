@@ -115,6 +115,7 @@ pub fn container(uid: &str, sandbox_id: &str, script: &str) -> ContainerSpec {
         read_only_root: false,
         no_new_privileges: false,
         all_system_calls: false,
+        without_app_armor: false,
         capabilities_add: Vec::new(),
         capabilities_drop: Vec::new(),
         host_pid: false,

@@ -258,6 +258,7 @@ fn container_within(
         read_only_root: security.read_only_root_filesystem == Some(true),
         no_new_privileges: security.allow_privilege_escalation == Some(false),
         all_system_calls: all_system_calls(context, &security),
+        without_app_armor: without_app_armor(context, &security),
         capabilities_add: capabilities.add.unwrap_or_default(),
         capabilities_drop: capabilities.drop.unwrap_or_default(),
         host_pid: context.spec().host_pid == Some(true),
@@ -279,6 +280,14 @@ fn all_system_calls(context: &Context<'_>, security: &SecurityContext) -> bool {
     let of_pod = context.spec().security_context.as_ref();
     let of_pod = of_pod.and_then(|security| security.seccomp_profile.as_ref());
     let profile = security.seccomp_profile.as_ref().or(of_pod);
+    profile.is_some_and(|profile| profile.type_ == "Unconfined")
+}
+
+/// Whether the container's AppArmor profile, or else the pod's, is `Unconfined`.
+fn without_app_armor(context: &Context<'_>, security: &SecurityContext) -> bool {
+    let of_pod = context.spec().security_context.as_ref();
+    let of_pod = of_pod.and_then(|security| security.app_armor_profile.as_ref());
+    let profile = security.app_armor_profile.as_ref().or(of_pod);
     profile.is_some_and(|profile| profile.type_ == "Unconfined")
 }
 

@@ -103,3 +103,16 @@ fn a_volume_at_the_shared_memory_takes_its_place() {
     });
     assert_eq!(places(&wanted), ["bind"]);
 }
+
+#[test]
+fn all_but_privileged_containers_get_the_app_armor_profile() {
+    for (privileged, expected) in [(false, Some("strict")), (true, None)] {
+        let wanted = ContainerDescription {
+            privileged,
+            app_armor: Some("strict".to_owned()),
+            ..of("nginx")
+        };
+        let config = serde_json::to_value(config_of(&wanted).unwrap()).unwrap();
+        assert_eq!(config["process"]["apparmorProfile"].as_str(), expected);
+    }
+}

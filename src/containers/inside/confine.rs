@@ -17,6 +17,16 @@ use crate::seccomp;
 /// More than the kernel has.
 const CAPABILITIES_MAX: u8 = 64;
 
+/// Chooses the command's AppArmor profile. Comes before the container's namespaces are entered.
+pub(super) fn choose_profile(config: &Config) -> Result<(), Failure> {
+    let Some(profile) = &config.process.apparmor_profile else {
+        return Ok(());
+    };
+    crate::app_armor::use_for_next_program(profile).context(|| {
+        format!("cannot use the AppArmor profile {profile} (a restart of kagero loads it again)")
+    })
+}
+
 /// Enters the working directory, which must lie in the container: a link to an inherited open directory would lead to
 /// the host (CVE-2024-21626).
 pub(super) fn enter_working_directory(path: &str) -> Result<(), Failure> {

@@ -71,6 +71,7 @@ fn start(
     let (mut config, _) = bundle::descriptions(directory)
         .context(|| format!("cannot read {}", directory.display()))?;
     set_environment(&mut config, &wanted.env);
+    confine::choose_profile(&config)?;
     enter_walls(directory, &config)?;
     confine::enter_working_directory(&config.process.cwd)?;
 

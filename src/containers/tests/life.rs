@@ -332,3 +332,16 @@ fn output_can_go_to_files() {
     assert_eq!(fs::read_to_string(path).unwrap(), "straight\n");
     assert!(!node.containers().log("plain").unwrap().exists());
 }
+
+#[test]
+fn a_container_does_not_run_without_its_app_armor_profile() {
+    let wanted = ContainerDescription {
+        command: vec!["true".to_owned()],
+        app_armor: Some("not-loaded".to_owned()),
+        ..ContainerDescription::default()
+    };
+    let node = Node::new();
+    let failed = node.try_start("wrong", &ImageConfig::default(), &wanted);
+    let said = failed.expect_err("it cannot run").to_string();
+    assert!(said.contains("AppArmor profile not-loaded"), "{said}");
+}

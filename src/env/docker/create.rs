@@ -182,6 +182,7 @@ fn security_options(spec: &ContainerSpec) -> Vec<String> {
     let options = [
         ("no-new-privileges", spec.no_new_privileges),
         ("seccomp=unconfined", spec.all_system_calls),
+        ("apparmor=unconfined", spec.without_app_armor),
     ];
     let chosen = options.into_iter().filter(|(_, is_chosen)| *is_chosen);
     chosen.map(|(option, _)| option.to_owned()).collect()

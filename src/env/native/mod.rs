@@ -83,6 +83,8 @@ struct Parts {
     volumes: VolumeStore,
     /// The most processes and threads of a container.
     pids_max: u64,
+    /// The AppArmor profile of containers, if the host has one.
+    app_armor: Option<String>,
     /// None if pods have the host's users.
     users: Option<UserRanges>,
     network: Arc<NodeNetwork>,
@@ -169,6 +171,10 @@ impl Parts {
             images: images.map_err(io::Error::other)?,
             volumes: VolumeStore::new(&options.run_dir, &options.data_dir).of_host(CLOSED_MODE),
             pids_max: pids_max(),
+            app_armor: kagero_containers::load_app_armor().unwrap_or_else(|error| {
+                warn!(%error, "containers run without AppArmor");
+                None
+            }),
             users: UserRanges::new(fingerprint(&options.run_dir), users.collect()),
             node,
         };

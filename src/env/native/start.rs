@@ -214,6 +214,7 @@ impl Parts {
             read_only_root: spec.read_only_root,
             no_new_privileges: spec.no_new_privileges,
             unconfined_system_calls: spec.all_system_calls,
+            app_armor: self.app_armor.clone().filter(|_| !spec.without_app_armor),
             terminal: spec.tty,
             stdin: spec.stdin,
             namespaces,

@@ -74,15 +74,7 @@ const FOR_DRIVERS: Row = ("spec", Informs("storage drivers bring who acts on it"
 /// The types that are not in `limits.rs`, `placement.rs` and `workloads.rs`. Sorted by name, for binary search.
 static OTHERS: &[Fields] = &[
     ("AggregationRule", "clusterRoleSelectors", &[]),
-    (
-        "AppArmorProfile",
-        "",
-        &[
-            PROFILE_FILE,
-            ("type", Warned(Is(&["Unconfined"]))),
-            PROFILE_OF_HOST,
-        ],
-    ),
+    ("AppArmorProfile", "", &[PROFILE_FILE, PROFILE_OF_HOST]),
     ("Binding", "apiVersion kind metadata target", &[]),
     ("BoundObjectReference", "apiVersion kind name uid", &[]),
     ("CSIDriver", "apiVersion kind metadata", &[FOR_DRIVERS]),

@@ -249,11 +249,7 @@ fn other_kinds_are_looked_at_too() {
     assert_eq!(told("serviceaccounts", account), Vec::<String>::new());
     let profile =
         |kind: &str| json!({"spec": {"securityContext": {"appArmorProfile": {"type": kind}}}});
-    let path = "spec.securityContext.appArmorProfile.type";
-    assert_eq!(
-        told("pods", profile("Unconfined")),
-        [format!("{path}: not served by Kagero yet; ignored")]
-    );
+    assert_eq!(told("pods", profile("Unconfined")), [""; 0]);
     assert_eq!(told("pods", profile("RuntimeDefault")), [""; 0]);
 }
 

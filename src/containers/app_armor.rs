@@ -1,0 +1,76 @@
+//! AppArmor, where the host has it: the agent loads one profile, and a container's processes get it when they execute their
+//! command. Profiles of the user's own are not supported.
+
+use std::fs;
+use std::io::{self, Write};
+use std::process::{Command, Stdio};
+
+const PROFILE: &str = include_str!("app_armor.profile");
+/// Its name there.
+const NAME: &str = "kagero-default";
+/// Starts with `Y` if the kernel uses AppArmor.
+const ENABLED: &str = "/sys/module/apparmor/parameters/enabled";
+/// Where a thread names the profile of its next program, since Linux 5.8.
+const NEXT_PROGRAM: &str = "/proc/thread-self/attr/apparmor/exec";
+
+/// Loads the profile for containers into the kernel, and returns its name. `None` if the kernel does not use AppArmor.
+pub fn load_app_armor() -> io::Result<Option<String>> {
+    if !fs::read(ENABLED).is_ok_and(|said| said.starts_with(b"Y")) {
+        return Ok(None);
+    }
+    parse(PROFILE, "--replace").map(|_| Some(NAME.to_owned()))
+}
+
+/// Gives a profile to the host's `apparmor_parser`, the only program that knows the kernel's format. Returns its output.
+fn parse(profile: &str, action: &str) -> io::Result<Vec<u8>> {
+    let mut parser = Command::new("apparmor_parser");
+    parser
+        .args([action, "--skip-cache"])
+        .env("PATH", "/usr/sbin:/sbin:/usr/bin");
+    parser
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped());
+    let mut parser = parser.spawn().map_err(|error| {
+        io::Error::other(format!(
+            "apparmor_parser: {error}; install the package apparmor"
+        ))
+    })?;
+    let written = parser
+        .stdin
+        .take()
+        .map(|mut input| input.write_all(profile.as_bytes()));
+    let output = parser.wait_with_output()?;
+    if !output.status.success() {
+        let said = String::from_utf8_lossy(&output.stderr);
+        return Err(io::Error::other(format!(
+            "apparmor_parser: {}",
+            said.trim()
+        )));
+    }
+    written.transpose().map(|_| output.stdout)
+}
+
+/// Lets the next program of this process, or of its children, run with a profile. Must be called while `/proc` is the host's:
+/// an image could put another file there (CVE-2019-16884).
+pub(crate) fn use_for_next_program(profile: &str) -> io::Result<()> {
+    let mut file = fs::File::options().write(true).open(NEXT_PROGRAM)?;
+    file.write_all(format!("exec {profile}").as_bytes())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_hosts_parser_compiles_the_profile() {
+        assert_eq!(
+            parse(PROFILE, "--names").unwrap().trim_ascii(),
+            NAME.as_bytes()
+        );
+        parse(PROFILE, "--skip-kernel-load").unwrap();
+        let broken = PROFILE.replace("umount", "unmount all");
+        let refused = parse(&broken, "--skip-kernel-load").unwrap_err();
+        assert!(refused.to_string().contains("line"), "{refused}");
+    }
+}
