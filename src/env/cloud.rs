@@ -8,6 +8,7 @@ pub mod aws;
 pub mod azure;
 pub mod detect;
 pub mod gcp;
+pub mod registries;
 mod scale_set;
 pub mod shutdown;
 #[cfg(test)]
@@ -18,6 +19,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 
+pub use registries::RegistryLogin;
 pub use web::{Answerer, Web};
 
 pub use crate::control::machines::{Machine, Power, Started};
@@ -88,6 +90,10 @@ pub trait Cloud {
     /// away at once.
     async fn acknowledge(&self) -> Result<(), CloudError> {
         Ok(())
+    }
+    /// A login with this machine's identity, if the host is one of this cloud's own registries.
+    async fn registry_login(&self, _host: &str) -> Result<Option<RegistryLogin>, CloudError> {
+        Ok(None)
     }
     /// The machines of all pools that this machine may see. `None` if the cloud cannot start machines.
     async fn machines(&self) -> Result<Option<Vec<Machine>>, CloudError> {

@@ -21,6 +21,7 @@ use crate::agent::{
     Outcome, Refusal, Report, Uid,
 };
 use crate::env::clock::Clock;
+use crate::env::cloud::{Cloud, NoCloud};
 use crate::env::entropy::Entropy;
 use crate::env::machine::Machine;
 use crate::env::probe::{NetworkProber, Prober};
@@ -115,6 +116,7 @@ pub struct NodeAgent {
     agent: Agent,
     runtime: Rc<dyn ContainerRuntime>,
     prober: Rc<dyn Prober>,
+    cloud: Rc<dyn Cloud>,
     /// Turns for the commands of probes.
     commands: Rc<Semaphore>,
     clock: Rc<dyn Clock>,
@@ -152,6 +154,7 @@ impl NodeAgent {
             agent: Agent::new(node),
             runtime,
             prober: Rc::new(NetworkProber::new(Rc::new(Tcp))),
+            cloud: Rc::new(NoCloud),
             commands: Rc::new(Semaphore::new(probes::COMMANDS_MAX)),
             clock,
             entropy,
@@ -193,6 +196,12 @@ impl NodeAgent {
     pub fn on_machine(self, machine: Rc<dyn Machine>) -> Self {
         let machine = Some(machine);
         Self { machine, ..self }
+    }
+
+    /// Also pulls from this cloud's registries, with the machine's identity.
+    #[must_use]
+    pub fn in_cloud(self, cloud: Rc<dyn Cloud>) -> Self {
+        Self { cloud, ..self }
     }
 
     /// Also probes containers through `prober`, and sends `notes` for their pods' Events.
@@ -482,7 +491,7 @@ impl NodeAgent {
     fn start_one(&self, queued: Queued, lane: OperationLane, ctx: &mut Context<Self>) {
         let (ticket, uid, operation) = queued;
         let (runtime, prober) = (Rc::clone(&self.runtime), Rc::clone(&self.prober));
-        let me = ctx.address();
+        let (cloud, me) = (Rc::clone(&self.cloud), ctx.address());
         // The operation may have waited for minutes, behind an engine that is busy.
         let now = self.clock.since_boot();
         let may_begin = self.agent.may_begin(&uid, &operation, now);
@@ -490,7 +499,7 @@ impl NodeAgent {
             let name = operation.name();
             let mut lane = lane;
             let outcome = if may_begin {
-                let mut operating = std::pin::pin!(operate(runtime, prober, operation));
+                let mut operating = std::pin::pin!(operate(runtime, prober, cloud, operation));
                 if let Ok(outcome) = tokio::time::timeout(OVERDUE, &mut operating).await {
                     outcome
                 } else {

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use super::checks::check;
 use crate::agent::{Check, Data, Failure, Operation, Outcome, PullPolicy, Verdict};
+use crate::env::cloud::{Cloud, registries};
 use crate::env::probe::Prober;
 use crate::env::runtime::{ContainerRuntime, ListError, PullError, StartError};
 
@@ -35,6 +36,7 @@ pub(super) fn is_slow(operation: &Operation) -> bool {
 pub(super) async fn operate(
     runtime: Rc<dyn ContainerRuntime>,
     prober: Rc<dyn Prober>,
+    cloud: Rc<dyn Cloud>,
     operation: Operation,
 ) -> Outcome {
     let deadline = match &operation {
@@ -44,7 +46,8 @@ pub(super) async fn operate(
         _ => DEADLINE,
     };
     let name = operation.name();
-    let done = tokio::time::timeout(deadline, attempt(&*runtime, &*prober, operation)).await;
+    let done =
+        tokio::time::timeout(deadline, attempt(&*runtime, &*prober, &*cloud, operation)).await;
     done.unwrap_or_else(|_| {
         let seconds = deadline.as_secs();
         failed(
@@ -69,6 +72,7 @@ fn outcome<E: std::fmt::Display>(result: Result<(), E>) -> Outcome {
 async fn attempt(
     runtime: &dyn ContainerRuntime,
     prober: &dyn Prober,
+    cloud: &dyn Cloud,
     operation: Operation,
 ) -> Outcome {
     match operation {
@@ -88,7 +92,7 @@ async fn attempt(
             policy,
             secrets,
             ..
-        } => ensure_image(runtime, &image, policy, &secrets).await,
+        } => ensure_image(runtime, cloud, &image, policy, &secrets).await,
         Operation::StartContainer(spec) => match runtime.start_container(&spec).await {
             Ok(container) => Outcome::ContainerStarted {
                 id: container.id,
@@ -149,6 +153,7 @@ fn failure_of_start(error: &StartError) -> Failure {
 
 async fn ensure_image(
     runtime: &dyn ContainerRuntime,
+    cloud: &dyn Cloud,
     image: &str,
     policy: PullPolicy,
     secrets: &[Arc<Data>],
@@ -170,12 +175,18 @@ async fn ensure_image(
         let mut found = keys.filter_map(|key| secret.get(key));
         found.next().map(|pair| pair.value.to_vec())
     };
-    let secrets: Vec<_> = secrets.iter().filter_map(content).collect();
+    let mut secrets: Vec<_> = secrets.iter().filter_map(content).collect();
+    let mut hint = String::new();
+    match registries::pull_secret(cloud, image, &secrets).await {
+        Ok(secret) => secrets.extend(secret),
+        // The image may be public.
+        Err(error) => hint = format!("; and this machine's identity gave no login: {error}"),
+    }
     match runtime.pull_image(image, &secrets).await {
         Ok(image_id) => Outcome::ImageReady { image_id },
         Err(error @ PullError::Name(_)) => failed(Failure::ImageName, &error),
         Err(error @ (PullError::NotFound(_) | PullError::Unavailable(_))) => {
-            failed(Failure::Pull, &error)
+            failed(Failure::Pull, &format!("{error}{hint}"))
         }
     }
 }

@@ -11,7 +11,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use hyper::Uri;
+use hyper::header::HeaderValue;
 use jiff::Timestamp;
 use object_store::aws::{AwsAuthorizer, AwsCredential};
 use object_store::client::HttpRequest;
@@ -21,7 +24,10 @@ use serde::de::DeserializeOwned;
 use tokio::sync::Mutex;
 
 use super::web::{self, API, METADATA, Web};
-use super::{Cloud, CloudError, InstanceStatus, Machine, Notice, POOL_TAG, Power, Started};
+use super::{
+    Cloud, CloudError, InstanceStatus, Machine, Notice, POOL_TAG, Power, RegistryLogin, Started,
+    registries,
+};
 use crate::env::clock::Clock;
 
 /// How a machine's id begins in Kubernetes' `spec.providerID`; `ZONE/INSTANCE` follows.
@@ -301,14 +307,25 @@ impl Aws {
         action: &str,
         query: &[(&str, &str)],
     ) -> Result<web::Answer, CloudError> {
-        let role = self.role().await?;
         let all = [("Action", action), ("Version", version)];
         let all = all.iter().chain(query).copied();
         let body = url::form_urlencoded::Serializer::new(String::new())
             .extend_pairs(all)
             .finish();
+        let form = "application/x-www-form-urlencoded; charset=utf-8";
+        self.post((service, &self.own.region), &[("content-type", form)], body)
+            .await
+    }
+
+    /// Signs a request and sends it. `service` is how the name of its host begins.
+    async fn post(
+        &self,
+        (service, region): (&str, &str),
+        headers: &[(&'static str, &'static str)],
+        body: String,
+    ) -> Result<web::Answer, CloudError> {
+        let role = self.role().await?;
         let invalid = |error: &dyn std::fmt::Display| CloudError(error.to_string());
-        let region = &self.own.region;
         let url = if self.api.is_empty() {
             let china = if region.starts_with("cn-") { ".cn" } else { "" };
             format!("https://{service}.{region}.amazonaws.com{china}/")
@@ -318,19 +335,21 @@ impl Aws {
         let mut signed = HttpRequest::new(body.clone().into());
         *signed.method_mut() = reqwest::Method::POST;
         *signed.uri_mut() = url.parse::<Uri>().map_err(|error| invalid(&error))?;
+        for (name, value) in headers {
+            signed
+                .headers_mut()
+                .insert(*name, HeaderValue::from_static(value));
+        }
         let credential = AwsCredential {
             key_id: role.access_key_id.clone(),
             secret_key: role.secret_access_key.clone(),
             token: Some(role.token.clone()),
         };
-        AwsAuthorizer::new(&credential, service, region)
+        AwsAuthorizer::new(&credential, service.trim_start_matches("api."), region)
             .try_authorize(&mut signed, None)
             .map_err(|error| invalid(&error))?;
-        let form = "application/x-www-form-urlencoded; charset=utf-8";
         let request = self.web.post(&url).headers(signed.headers().clone());
-        self.web
-            .send(request.header("Content-Type", form).body(body), API)
-            .await
+        self.web.send(request.body(body), API).await
     }
 
     /// The instances that a question matches.
@@ -389,6 +408,25 @@ fn instance(machine: &str) -> Option<&str> {
 
 #[async_trait(?Send)]
 impl Cloud for Aws {
+    async fn registry_login(&self, host: &str) -> Result<Option<RegistryLogin>, CloudError> {
+        const ACTION: &str = "AmazonEC2ContainerRegistry_V20150921.GetAuthorizationToken";
+        let Some(region) = registries::region_at_aws(host) else {
+            return Ok(None);
+        };
+        let headers = [
+            ("content-type", "application/x-amz-json-1.1"),
+            ("x-amz-target", ACTION),
+        ];
+        let answer = self.post(("api.ecr", region), &headers, "{}".to_owned());
+        let answer: serde_json::Value = answer.await?.accepted()?.json()?;
+        let token = answer["authorizationData"][0]["authorizationToken"].as_str();
+        let text = token.and_then(|token| String::from_utf8(STANDARD.decode(token).ok()?).ok());
+        let login = text.as_ref().and_then(|text| text.split_once(':'));
+        let (user, password) =
+            login.ok_or_else(|| CloudError("ECR's answer has no login".to_owned()))?;
+        Ok(Some((user.to_owned(), password.to_owned())))
+    }
+
     async fn notice(&self) -> Result<Option<Notice>, CloudError> {
         if let Some(action) = self.read("meta-data/spot/instance-action").await? {
             let Action { time } = action.json()?;

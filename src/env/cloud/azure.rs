@@ -19,7 +19,10 @@ use tokio::time::{Instant, sleep};
 
 use super::scale_set::ScaleSet;
 use super::web::{self, API, METADATA, Web};
-use super::{Cloud, CloudError, InstanceStatus, Machine, Notice, POOL_TAG, Power, Started};
+use super::{
+    Cloud, CloudError, InstanceStatus, Machine, Notice, POOL_TAG, Power, RegistryLogin, Started,
+    registries,
+};
 use crate::env::clock::Clock;
 
 /// How a machine's id begins in Kubernetes' `spec.providerID`; the resource's id follows.
@@ -401,6 +404,32 @@ fn refused(error: &Value) -> Result<Started, CloudError> {
 
 #[async_trait(?Send)]
 impl Cloud for Azure {
+    async fn registry_login(&self, host: &str) -> Result<Option<RegistryLogin>, CloudError> {
+        // Source: github.com/Azure/acr, docs/AAD-OAuth.md.
+        const USER: &str = "00000000-0000-0000-0000-000000000000";
+        #[derive(Deserialize)]
+        struct Exchanged {
+            refresh_token: String,
+        }
+        if !registries::is_at_azure(host) {
+            return Ok(None);
+        }
+        // A token for registries only: the usual one could also start and stop machines.
+        let at = &self.places.metadata;
+        let url = format!("{at}{TOKEN}&resource=https://containerregistry.azure.net");
+        let answer = self
+            .web
+            .send(metadata(self.web.get(&url)), METADATA)
+            .await?;
+        let Token { access_token, .. } = answer.accepted()?.json()?;
+        let form = format!("grant_type=access_token&service={host}&access_token={access_token}");
+        let request = self.web.post(&format!("https://{host}/oauth2/exchange"));
+        let request = request.header("Content-Type", "application/x-www-form-urlencoded");
+        let answer = self.web.send(request.body(form), API).await?;
+        let Exchanged { refresh_token } = answer.accepted()?.json()?;
+        Ok(Some((USER.to_owned(), refresh_token)))
+    }
+
     async fn notice(&self) -> Result<Option<Notice>, CloudError> {
         let patience = if self.events_work.get() {
             METADATA

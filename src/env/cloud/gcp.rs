@@ -17,7 +17,10 @@ use tokio::time::{Instant, sleep};
 
 use super::scale_set::ScaleSet;
 use super::web::{self, API, METADATA, Web};
-use super::{Cloud, CloudError, InstanceStatus, Machine, Notice, POOL_TAG, Power, Started};
+use super::{
+    Cloud, CloudError, InstanceStatus, Machine, Notice, POOL_TAG, Power, RegistryLogin, Started,
+    registries,
+};
 
 /// How a machine's id begins in Kubernetes' `spec.providerID`; `PROJECT/ZONE/NAME` follows.
 const SCHEME: &str = "gce://";
@@ -346,6 +349,13 @@ fn refused(error: &Value) -> Result<Started, CloudError> {
 
 #[async_trait(?Send)]
 impl Cloud for Gcp {
+    async fn registry_login(&self, host: &str) -> Result<Option<RegistryLogin>, CloudError> {
+        if !registries::is_at_google(host) {
+            return Ok(None);
+        }
+        Ok(Some(("oauth2accesstoken".to_owned(), self.token().await?)))
+    }
+
     async fn notice(&self) -> Result<Option<Notice>, CloudError> {
         if metadata(&self.web, &self.places, "instance/preempted").await? == "TRUE" {
             let since = self.preempted.get().unwrap_or_else(Instant::now);

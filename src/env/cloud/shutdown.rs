@@ -13,7 +13,7 @@ use jiff::Timestamp;
 use tokio::process::Command;
 use tokio::time::timeout;
 
-use super::{Cloud, CloudError, InstanceStatus, Machine, Notice, Started};
+use super::{Cloud, CloudError, InstanceStatus, Machine, Notice, RegistryLogin, Started};
 use crate::env::clock::Clock;
 
 /// Where systemd writes a shutdown that is planned for later.
@@ -65,6 +65,10 @@ impl WithShutdown {
 
 #[async_trait(?Send)]
 impl Cloud for WithShutdown {
+    async fn registry_login(&self, host: &str) -> Result<Option<RegistryLogin>, CloudError> {
+        self.cloud.registry_login(host).await
+    }
+
     async fn notice(&self) -> Result<Option<Notice>, CloudError> {
         let planned = self.planned();
         match (self.cloud.notice().await, planned) {

@@ -1,0 +1,53 @@
+//! The clouds' own registries: by which names they are known, and a pull secret for them from the machine's identity.
+//!
+//! Whoever writes a pod chooses the registry. So a login is only made for hosts that the cloud itself runs.
+
+use kagero_images::Reference;
+use serde_json::json;
+
+use super::{Cloud, CloudError};
+use crate::env::runtime::credentials_of;
+
+/// A user's name and password at a registry.
+pub type RegistryLogin = (String, String);
+
+/// A pull secret for an image, if it is in a registry of this cloud and the pod's own `secrets` have no password for it.
+pub async fn pull_secret(
+    cloud: &dyn Cloud,
+    image: &str,
+    secrets: &[Vec<u8>],
+) -> Result<Option<Vec<u8>>, CloudError> {
+    let has_own = credentials_of(secrets).is_ok_and(|own| own.password(image).is_some());
+    let Some(image) = image.parse::<Reference>().ok().filter(|_| !has_own) else {
+        return Ok(None);
+    };
+    let login = cloud.registry_login(&image.registry).await?;
+    Ok(login.map(|(user, password)| {
+        let secret = json!({"auths": {image.registry: {"username": user, "password": password}}});
+        secret.to_string().into_bytes()
+    }))
+}
+
+/// The region of `ACCOUNT.dkr.ecr.REGION.amazonaws.com`.
+pub(super) fn region_at_aws(host: &str) -> Option<&str> {
+    let host = host.strip_suffix(".cn").unwrap_or(host);
+    let (_, region) = host
+        .strip_suffix(".amazonaws.com")?
+        .split_once(".dkr.ecr.")?;
+    // Below other names there, such as `s3-eu-west-1`, anybody can have a host.
+    let (area, _) = region.split_once('-')?;
+    let is_area = area.len() == 2 && area.bytes().all(|letter| letter.is_ascii_lowercase());
+    (is_area && !region.contains('.')).then_some(region)
+}
+
+pub(super) fn is_at_azure(host: &str) -> bool {
+    host.strip_suffix(".azurecr.io").is_some()
+}
+
+pub(super) fn is_at_google(host: &str) -> bool {
+    let ends = [".gcr.io", "-docker.pkg.dev"];
+    host == "gcr.io" || ends.iter().any(|end| host.ends_with(end))
+}
+
+#[cfg(test)]
+mod tests;

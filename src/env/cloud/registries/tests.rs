@@ -1,0 +1,73 @@
+//! Logins of all three clouds, from servers that answer as the clouds' documentation says.
+
+use std::rc::Rc;
+
+use bytes::Bytes;
+use fake_clouds::State;
+use hyper::{Request, Response};
+
+use super::*;
+use crate::env::clock::SystemClock;
+use crate::env::cloud::{Web, aws, azure, gcp};
+
+fn answer(request: &Request<Bytes>) -> Response<Bytes> {
+    let header = |name: &str| request.headers()[name].to_str().unwrap();
+    let said = match &*request.uri().to_string() {
+        "https://api.ecr.ap-south-1.amazonaws.com/" => {
+            assert!(header("authorization").contains("/ap-south-1/ecr/aws4_request"));
+            assert!(
+                header("authorization").contains("x-amz-target"),
+                "it must be signed"
+            );
+            assert_eq!(header("content-type"), "application/x-amz-json-1.1");
+            json!({"authorizationData": [{"authorizationToken": "QVdTOmVjcg=="}]})
+        }
+        "https://shop.azurecr.io/oauth2/exchange" => {
+            assert_eq!(
+                request.body(),
+                "grant_type=access_token&service=shop.azurecr.io&access_token=narrow"
+            );
+            json!({"refresh_token": "acr"})
+        }
+        url if url.ends_with("&resource=https://containerregistry.azure.net") => {
+            json!({"access_token": "narrow", "expires_on": "4000000000"})
+        }
+        _ => return State::default().answer("n1", request),
+    };
+    Response::new(said.to_string().into())
+}
+
+#[actix::test]
+async fn each_cloud_gives_a_login_to_its_own_registry_and_to_no_other() {
+    let web = Web::without_network(Rc::new(|request| Box::pin(async move { answer(&request) })));
+    let (web, clock) = (web.unwrap(), Rc::new(SystemClock::new()));
+    let aws = aws::Aws::connect(web.clone(), aws::Places::default(), clock.clone()).await;
+    let azure = azure::Azure::connect(web.clone(), azure::Places::default(), clock).await;
+    let gcp = gcp::Gcp::connect(web, gcp::Places::default()).await;
+    let all: [(&dyn Cloud, _, _); 3] = [
+        (&aws.unwrap(), "1.dkr.ecr.ap-south-1.amazonaws.com", "ecr"),
+        (&azure.unwrap(), "shop.azurecr.io", "acr"),
+        (&gcp.unwrap(), "europe-west1-docker.pkg.dev", "t0"),
+    ];
+    for (cloud, host, password) in all {
+        let image = format!("{host}/app:1");
+        let secrets = [pull_secret(cloud, &image, &[]).await.unwrap().unwrap()];
+        let login = credentials_of(&secrets).unwrap().password(&image);
+        assert_eq!(login.unwrap().1, password);
+        assert_eq!(
+            pull_secret(cloud, &image, &secrets).await,
+            Ok(None),
+            "the pod has its own"
+        );
+        for other in [
+            &format!("{host}.example/app"),
+            "nginx",
+            "notgcr.io/app",
+            "notazurecr.io/app",
+            "1.dkr.ecr.s3-eu-west-1.amazonaws.com/app",
+            "1.dkr.ecr.eu-west-1.elb.amazonaws.com/app",
+        ] {
+            assert_eq!(pull_secret(cloud, other, &[]).await, Ok(None), "{other}");
+        }
+    }
+}
