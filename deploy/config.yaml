@@ -114,6 +114,10 @@ seeds:
 # encryption is its own mirror.
 #registry-mirrors: ['docker.io=https://mirror.example', '10.0.0.2:5000=http://10.0.0.2:5000']
 
+# Serve a registry at this port of loopback: after `docker push localhost:5000/app` on one node, pods on all nodes can run that
+# image. All nodes need the same value. Default: no registry.
+#registry-port: 5000
+
 # With `runtime: kagero`: the program that makes the containers, if not Kagero itself.
 #oci-runtime: /usr/sbin/runc
 

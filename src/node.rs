@@ -32,6 +32,7 @@ use crate::actors::protocol::wire::Contact;
 use crate::actors::raft::cluster_view::ClusterView;
 use crate::actors::raft::peer::RaftPeer;
 use crate::actors::recovery::{Dependencies, RecoveryCoordinator};
+use crate::actors::registry::desk::ImageDesk;
 use crate::actors::server::{self, PeerRouter};
 use crate::actors::worker::agent::{LeaseBook, NodeAgent, TokenMaker};
 use crate::actors::worker::session::assigning::IsDrained;
@@ -49,9 +50,11 @@ use crate::store::{HistoryBounds, View};
 mod consensus;
 mod contact;
 mod keepers;
+mod registry;
 
 use consensus::{Consensus, Outside};
 use contact::{address, cannot_listen, contact, for_pods, node_info};
+pub use registry::RegistryOptions;
 
 /// An operator's options for a node (`kagero run`).
 #[derive(Clone, Debug)]
@@ -113,6 +116,8 @@ pub struct Options {
     pub login: Option<Rc<Login>>,
     /// Where this node serves Ingresses, if it does. Simulated nodes do not.
     pub ingress: Option<IngressOptions>,
+    /// Where this node takes and serves pushed images, if it does. Simulated nodes do not.
+    pub registry: Option<RegistryOptions>,
 }
 
 /// A running node. Its actors and listeners live as long as the actix system that they were started in.
@@ -255,7 +260,9 @@ pub async fn start(env: Env, options: Options) -> Result<Node, StartError> {
     env.machine.register(&registry)?;
     env.machine.measure_thread(&registry)?;
     let parts = Parts::start(&env, &options, id, &contact, &registry)?;
-    tokio::task::spawn_local(server::serve(peers, parts.peer_router(&env, id, contact)));
+    let images = registry::start(&env, &options, &parts).await?;
+    let peer_router = parts.peer_router(&env, id, contact, images);
+    tokio::task::spawn_local(server::serve(peers, peer_router));
     keepers::folders(&env, &options.name, &parts.store_service);
     let saves = keepers::saves(&env, &options.name, parts.known.clone());
     keepers::network(&parts, &env, &options.name);
@@ -332,6 +339,7 @@ fn agent(
         let started = NodeAgent::new(info, runtime, clock.clone(), entropy, reports);
         let started = started.with_leases(leases).with_workers(&env.workers);
         let started = started.on_machine(env.machine.clone());
+        let started = started.in_cloud(env.cloud.clone());
         let notes = ctx.address().recipient();
         let started = started.with_probes(env.prober.clone(), notes);
         let started = started.with_tokens(TokenMaker {
@@ -498,8 +506,15 @@ impl Parts {
         Ok(())
     }
 
-    fn peer_router(&self, env: &Env, id: PeerId, contact: Contact) -> PeerRouter {
+    fn peer_router(
+        &self,
+        env: &Env,
+        id: PeerId,
+        contact: Contact,
+        images: ImageDesk,
+    ) -> PeerRouter {
         PeerRouter {
+            images,
             desk: WorkerDesk {
                 network: env.network.clone(),
                 signer: Signer::new(env.network.clone()),

@@ -17,6 +17,7 @@ pub mod policies;
 pub mod protocol;
 pub mod raft;
 pub mod recovery;
+pub mod registry;
 pub mod replica;
 pub mod server;
 pub mod services;

@@ -35,6 +35,7 @@ use super::protocol::wire::{
 use super::raft::cluster_view::ClusterView;
 use super::raft::peer::{EnvelopesReceived, PeerIntroduced, Propose, RaftPeer};
 use super::recovery::{self, GetRecoveryReport, RecoveryCoordinator};
+use super::registry::desk::ImageDesk;
 use super::worker::agent::NodeAgent;
 use super::worker::session::{
     ANSWERS_MAX, GetCurrentLeader, LeaderSession, ReceivedFromLeader, SessionEnded, SessionOpened,
@@ -81,6 +82,8 @@ pub struct PeerRouter {
     pub agent: Addr<NodeAgent>,
     /// Nodes without the cluster's secret.
     pub desk: WorkerDesk,
+    /// Pushed images.
+    pub images: ImageDesk,
 }
 
 /// Accepts connections for ever.
@@ -194,7 +197,7 @@ async fn converse(
                 }
             }
             Some(Ok(FromDialler::Call { id, call })) => {
-                let place = calls.clone().acquire_owned().await;
+                let place = calls.clone().acquire_many_owned(weight(&call)).await;
                 let (peer_router, outbox) = (peer_router.clone(), outbox.clone());
                 let speaker = speaker.clone();
                 tokio::task::spawn_local(async move {
@@ -229,6 +232,14 @@ async fn converse(
     }
     if let Some(session_id) = session_id {
         leader_session.do_send(SessionEnded { session_id });
+    }
+}
+
+/// For how many of [`CALLS_MAX`] a call counts. The answers about images are large, so only eight may wait in memory.
+fn weight(call: &Call) -> u32 {
+    match call {
+        Call::Image(_) => CALLS_MAX as u32 / 8,
+        _ => 1,
     }
 }
 
@@ -309,6 +320,7 @@ impl PeerRouter {
         match call {
             Call::GetCertificate(request) => self.desk.certify(speaker, &request),
             Call::GetTokens(pod) => self.desk.tokens(speaker, &pod),
+            Call::Image(call) => self.images.answer(call).await.map(Answer::Image),
             Call::Who => self.identity().await.map(Answer::Who),
             Call::Form {
                 cluster,

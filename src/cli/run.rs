@@ -410,6 +410,7 @@ impl RunArgs {
             audit: self.secret.audit.log(),
             login: self.secret.login.login()?,
             ingress: self.ingress.options(),
+            registry: self.containers.registry(&self.directories(&name)?.data_dir),
             name,
         })
     }

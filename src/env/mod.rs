@@ -19,6 +19,7 @@ pub mod frames;
 pub mod gateway_listener;
 mod image_user;
 pub mod issuer;
+pub mod local_client;
 mod log_files;
 pub mod machine;
 pub mod native;

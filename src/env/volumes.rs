@@ -287,7 +287,7 @@ impl VolumeStore {
     clippy::disallowed_methods,
     reason = "no simulation has volumes of the host"
 )]
-pub(super) async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+pub(crate) async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     let done = tokio::task::spawn_blocking(work).await;
     done.expect("the work does not panic, and its caller ends before the runtime")
 }

@@ -37,6 +37,7 @@ mod proxy;
 mod query;
 mod read;
 mod recovery;
+mod registry;
 mod render;
 mod resources;
 mod reviews;
@@ -59,5 +60,6 @@ use crate::env::network::Listener;
 
 pub use app::app;
 pub use login::{Login, LoginRules};
+pub use registry::serve_registry;
 pub use server::{connections_max, serve};
 pub use state::State;

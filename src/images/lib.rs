@@ -10,10 +10,12 @@
 //! | `registry`, `credentials` | the registry's protocol |
 //! | `lock`, `layers`, `correction`, `catalog` | the files on the disk, and their locks |
 //! | `store`, `pull`, `import`, `garbage` | the API of this crate |
+//! | `blobs` | the files of images that were pushed to this node |
 //! | `folder` | a folder that is no image becomes an archive, and again a folder |
 //!
 //! Deliberately absent: building, pushing, signatures.
 
+mod blobs;
 mod catalog;
 mod correction;
 mod credentials;
@@ -41,6 +43,7 @@ mod pull_tests;
 #[cfg(test)]
 mod testing;
 
+pub use blobs::{Blobs, named_by};
 pub use credentials::{Credentials, CredentialsError};
 pub use digest::{Digest, DigestError};
 pub use folder::{pack_folder, unpack_folder};

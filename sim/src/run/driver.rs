@@ -179,6 +179,7 @@ fn options(plan: &Plan, name: &str, machine_id: String, boot_id: String) -> Opti
         audit: None,
         login: None,
         ingress: None,
+        registry: None,
     }
 }
 

@@ -5,6 +5,7 @@ pub mod client;
 pub mod commit;
 pub mod dial;
 pub(crate) mod errors;
+pub mod images;
 pub(crate) mod lease;
 pub mod messages;
 pub mod node_messages;

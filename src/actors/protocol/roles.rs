@@ -3,6 +3,7 @@
 //!
 //! Pure. What a worker may say of itself, and which pods' data it gets, is decided in `membership/workers.rs`.
 
+use super::images::ImageCall;
 use super::wire::{Answer, Call, FromDialler, Identity};
 use crate::env::network::Speaker;
 use crate::raft::{Configuration, Position, RaftSummary};
@@ -48,9 +49,15 @@ impl Call {
     pub fn needs(&self) -> Role {
         match self {
             Self::GetCertificate(_) => Role::Stranger,
-            Self::Who | Self::Join { .. } | Self::GetTokens(_) => Role::Worker,
+            Self::Who
+            | Self::Join { .. }
+            | Self::GetTokens(_)
+            | Self::Image(ImageCall::Resolve(_) | ImageCall::Locate(_) | ImageCall::Read(..)) => {
+                Role::Worker
+            }
             Self::Form { .. }
             | Self::Commit(_)
+            | Self::Image(ImageCall::Name(_))
             | Self::Describe
             | Self::Measure
             | Self::GetRecoveryReport

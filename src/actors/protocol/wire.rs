@@ -8,6 +8,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::commit::{Commit, ProposeError};
+use super::images::{ImageAnswer, ImageCall};
 use super::messages::{ClusterStatus, OpenLog};
 use super::node_messages::{HeldPod, NodeDescription, PodNote, PodReport, WireAssignment, WireMap};
 use super::recovery::{BeginEpoch, MakePromise};
@@ -159,6 +160,8 @@ pub enum Call {
     GetCertificate(Box<CertificateRequest>),
     /// Make the tokens of this pod of mine.
     GetTokens(PodName),
+    /// Something about pushed images.
+    Image(ImageCall),
 }
 
 /// The answer to a [`Call`].
@@ -186,6 +189,8 @@ pub enum Answer {
     Certificate(IssuedCertificate),
     /// To `GetTokens`: by their names.
     Tokens(BTreeMap<String, String>),
+    /// To `Image`.
+    Image(ImageAnswer),
 }
 
 /// A node's identity, and what it knows of its cluster.

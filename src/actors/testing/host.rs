@@ -94,6 +94,7 @@ pub(crate) fn options(number: u16) -> Options {
         audit: None,
         login: None,
         ingress: None,
+        registry: None,
     }
 }
 

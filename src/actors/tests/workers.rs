@@ -10,6 +10,7 @@ use tokio::time::timeout;
 
 use crate::actors::protocol::commit::Commit;
 use crate::actors::protocol::dial::{Connection, dial};
+use crate::actors::protocol::images::{ImageCall, PushedImage};
 use crate::actors::protocol::messages::{LogOptions, OpenLog};
 use crate::actors::protocol::recovery::{BeginEpoch, MakePromise, Promise};
 use crate::actors::protocol::streams::ToPod;
@@ -165,6 +166,12 @@ fn calls(others_pod: PodName) -> Vec<(Call, u16)> {
         asked_before: None,
         transactions: Vec::new(),
     };
+    let image = PushedImage {
+        image: "app:1".to_owned(),
+        digest: kagero_images::Digest::of(b""),
+        blobs: String::new(),
+        node: "n4".to_owned(),
+    };
     vec![
         (Call::Who, 0),
         (certificate("n4"), 0),
@@ -179,6 +186,8 @@ fn calls(others_pod: PodName) -> Vec<(Call, u16)> {
             403,
         ),
         (Call::Commit(Box::new(commit)), 403),
+        (Call::Image(ImageCall::Resolve("app:1".to_owned())), 404),
+        (Call::Image(ImageCall::Name(image)), 403),
         (Call::Describe, 403),
         (Call::Measure, 403),
         (Call::GetRecoveryReport, 403),

@@ -1,12 +1,13 @@
 //! The flags of `kagero run` about containers and their images.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use url::Url;
 
 use crate::cli::{RuntimeChoice, edges};
+use crate::node::RegistryOptions;
 
 /// Where images are kept and come from, and what makes containers of them.
 #[derive(Args, Clone, Debug)]
@@ -19,6 +20,10 @@ pub struct ContainersArgs {
     /// `10.0.0.2:5000=http://10.0.0.2:5000`
     #[arg(long, env = "KAGERO_REGISTRY_MIRRORS", value_name = "REGISTRY=URL,…", value_delimiter = ',', value_parser = mirror)]
     pub registry_mirrors: Vec<(String, String)>,
+    /// Serve a registry at this port of loopback: after `docker push localhost:PORT/app` on one node, pods on all nodes can
+    /// run that image. All nodes need the same value
+    #[arg(long, env = "KAGERO_REGISTRY_PORT", value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
+    pub registry_port: Option<u16>,
     /// With --runtime kagero: the program that makes the containers, if not Kagero itself: /usr/sbin/runc, /usr/bin/crun or
     /// what has their command line
     #[arg(long, env = "KAGERO_OCI_RUNTIME", value_name = "PATH")]
@@ -26,6 +31,13 @@ pub struct ContainersArgs {
 }
 
 impl ContainersArgs {
+    pub(super) fn registry(&self, data_dir: &Path) -> Option<RegistryOptions> {
+        Some(RegistryOptions {
+            port: self.registry_port?,
+            directory: data_dir.join("registry"),
+        })
+    }
+
     pub(super) fn check(&self, runtime: RuntimeChoice) -> Result<(), String> {
         let others = [RuntimeChoice::Docker, RuntimeChoice::Process];
         if !self.registry_mirrors.is_empty() && others.contains(&runtime) {

@@ -122,7 +122,10 @@ fn is_disk(error: &io::Error) -> bool {
 /// Whether a node has made this, with all that is in it.
 fn is_own(path: &Path, name: &str) -> io::Result<bool> {
     let is_known: fn(&str) -> bool = match name {
-        CONTAINERS => |name| OF_CONTAINERS.contains(&name),
+        CONTAINERS | "keeper" => |name| OF_CONTAINERS.contains(&name),
+        "registry" => {
+            |name| name.starts_with("upload-") || name.parse::<kagero_images::Digest>().is_ok()
+        }
         _ if COLLECTIONS.contains(&name) => is_generated,
         _ => return Ok(FILES.contains(&name)),
     };
@@ -176,12 +179,14 @@ mod tests {
             fs::create_dir_all(at("storage").join(format!("pvc-{ID}_default_db"))).unwrap();
             fs::create_dir_all(at("pods").join(ID)).unwrap();
             fs::create_dir_all(at("c/sandboxes")).unwrap();
+            fs::create_dir_all(at("registry/upload-1")).unwrap();
         };
         for other in [
             "photos",
             "storage/20231224-family-photos",
             "users/ada",
             "c/main.c",
+            "registry/docker",
         ] {
             make();
             fs::create_dir_all(at(other)).unwrap();

@@ -1,0 +1,153 @@
+//! [`ImageDesk`] answers nodes' questions about pushed images.
+//!
+//! Each name is a ConfigMap in `kube-system`. So names are in backups, and `kubectl` lists and deletes them.
+
+use actix::Recipient;
+use k8s_openapi::api::core::v1::Node;
+use kagero_images::{Blobs, Digest};
+use memchr::memmem;
+use serde::Deserialize;
+use serde_json::json;
+use tokio::sync::watch;
+
+use super::{missing, on_disk};
+use crate::actors::protocol::errors::stopping;
+use crate::actors::protocol::images::{ImageAnswer, ImageCall, PIECE_BYTES, PushedImage};
+use crate::actors::protocol::messages::{Consistency, Read, Submit};
+use crate::actors::protocol::registration::registered;
+use crate::actors::raft::cluster_view::ClusterView;
+use crate::resource::{ResourceName, Status, Verb, Writer};
+use crate::store::{Record, View};
+
+const WRITER: Writer = Writer {
+    user: "system:kagero:registry",
+};
+/// How the keys of these ConfigMaps begin. The hash of the image's name follows.
+pub(super) const PREFIX: &str = "configmaps/kube-system/kagero-image-";
+const LABEL: &str = "kagero.dev/pushed-image";
+/// The most names in a cluster. All are searched for each blob, on the thread that Raft uses.
+const NAMES_MAX: usize = 2_000;
+/// The most nodes that are asked for a blob. One that is gone costs a second.
+const HOLDERS_MAX: usize = 12;
+
+/// What a node knows and has of pushed images.
+#[derive(Clone)]
+pub struct ImageDesk {
+    /// Its own blobs; `None` without `--registry-port`.
+    pub blobs: Option<Blobs>,
+    /// Who votes.
+    pub known: watch::Receiver<Option<ClusterView>>,
+    /// Reads names.
+    pub read: Recipient<Read>,
+    /// Writes them.
+    pub submit: Recipient<Submit>,
+}
+
+impl ImageDesk {
+    /// Answers another node, or this one.
+    pub async fn answer(&self, call: ImageCall) -> Result<ImageAnswer, Status> {
+        match call {
+            ImageCall::Name(image) => self.name(image).await.map(ImageAnswer::Named),
+            ImageCall::Resolve(name) => {
+                let image = self.view().await?.get(&key(&name)).and_then(decode);
+                let image = image
+                    .ok_or_else(|| missing(format!("{name} was not pushed to this cluster")))?;
+                Ok(ImageAnswer::Named(image.digest))
+            }
+            ImageCall::Locate(digest) => Ok(ImageAnswer::Holders(
+                self.holders(&self.view().await?, &digest)?,
+            )),
+            ImageCall::Read(digest, offset) => {
+                let blobs = self.blobs.as_ref();
+                let blobs =
+                    blobs.ok_or_else(|| missing("this node has no --registry-port".to_owned()))?;
+                let read = on_disk(blobs, move |blobs| blobs.read(&digest, offset, PIECE_BYTES));
+                read.await
+                    .map(|(size, piece)| ImageAnswer::Piece(size, piece.into()))
+            }
+        }
+    }
+
+    /// The state with every push that has ended: a pod may be created the moment after.
+    async fn view(&self) -> Result<View, Status> {
+        let view = self.read.send(Read(Consistency::Linearizable)).await;
+        view.map_err(|_| stopping())?
+    }
+
+    async fn name(&self, image: PushedImage) -> Result<Digest, Status> {
+        let (view, key) = (self.view().await?, key(&image.image));
+        let name = key.rsplit('/').next();
+        let metadata = json!({"name": name, "labels": {LABEL: "true"}});
+        let object =
+            json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": image});
+        let (name, verb) = if view.get(&key).is_some() {
+            (name, Verb::Update(object))
+        } else if view.range(PREFIX).count() < NAMES_MAX {
+            (None, Verb::Create(object))
+        } else {
+            let text = format!(
+                "the cluster has {NAMES_MAX} pushed images: delete some of `kubectl -n kube-system get configmaps -l {LABEL}`"
+            );
+            return Err(Status::new(403, "Forbidden", text));
+        };
+        let request = WRITER.request(
+            ResourceName::new("", "v1", "configmaps"),
+            "kube-system",
+            name,
+            verb,
+        );
+        let replies = self.submit.send(Submit(vec![request])).await;
+        replies
+            .ok()
+            .and_then(|mut all| all.pop())
+            .ok_or_else(stopping)??;
+        Ok(image.digest)
+    }
+
+    /// The voters, who copy all blobs; the nodes that this one was pushed to; and other members, who may have been voters.
+    fn holders(&self, view: &View, digest: &Digest) -> Result<Vec<String>, Status> {
+        let finder = memmem::Finder::new(digest.as_str());
+        let records = view.range(PREFIX).map(|(_, record)| record);
+        let mut records: Vec<_> = records
+            .filter(|record| finder.find(&record.value).is_some())
+            .collect();
+        if records.is_empty() {
+            return Ok(Vec::new());
+        }
+        records.sort_by_key(|record| record.mod_revision);
+        let first = records
+            .into_iter()
+            .rev()
+            .take(HOLDERS_MAX)
+            .filter_map(|record| {
+                let node = view.get(&format!("nodes//{}", decode(record)?.node))?;
+                let node: Node = serde_json::from_slice(&node.value).ok()?;
+                Some(registered(&node)?.1)
+            });
+        let known = self.known.borrow();
+        let known = known.as_ref().ok_or_else(stopping)?;
+        let voters = known.soft_state.configuration.voters.iter();
+        let voters = voters.filter_map(|id| known.contact(*id));
+        let mut holders = Vec::new();
+        for contact in voters.chain(first).chain(known.contacts()) {
+            if holders.len() < HOLDERS_MAX && !holders.contains(&contact.address) {
+                holders.push(contact.address);
+            }
+        }
+        Ok(holders)
+    }
+}
+
+fn key(name: &str) -> String {
+    format!("{PREFIX}{}", &Digest::of(name.as_bytes()).hex()[..32])
+}
+
+/// The image that a ConfigMap describes.
+pub(super) fn decode(record: &Record) -> Option<PushedImage> {
+    #[derive(Deserialize)]
+    struct Map {
+        data: PushedImage,
+    }
+    let map: Map = serde_json::from_slice(&record.value).ok()?;
+    Some(map.data)
+}

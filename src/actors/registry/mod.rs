@@ -1,0 +1,294 @@
+//! [`Registry`]: images that are pushed to one node and pulled on all (`--registry-port`). `http/registry.rs` speaks to Docker.
+//!
+//! Names are in the cluster's state (`desk`). Blobs are on the disk of the node that took the push, and the voters copy them
+//! (`upkeep`). Other nodes pass them through piece by piece, and keep nothing. A worker can neither push nor is it asked for
+//! blobs, because an attacker may control it.
+
+pub mod desk;
+mod upkeep;
+
+use std::collections::BTreeSet;
+use std::io;
+use std::rc::Rc;
+use std::time::Duration;
+
+use actix::{Addr, Recipient};
+use bytes::Bytes;
+use futures::stream::{self, LocalBoxStream, StreamExt, TryStreamExt};
+use kagero_images::{Blobs, Digest, named_by};
+use rand::RngCore;
+use tokio::time::Instant;
+
+use self::desk::ImageDesk;
+use super::membership::joiner::apis::FindReplicas;
+use super::protocol::client::{RpcClient, RpcError, RpcRequest};
+use super::protocol::errors::{no_leader, stopping};
+use super::protocol::images::{ImageAnswer, ImageCall, PIECE_BYTES, PushedImage};
+use super::protocol::wire::{Answer, Call};
+use crate::env::clock::Clock;
+use crate::env::entropy::Entropy;
+use crate::env::volumes::aside;
+use crate::resource::Status;
+
+/// The largest manifest, in bytes, as in other registries.
+pub const MANIFEST_BYTES_MAX: usize = 4 << 20;
+/// The most blobs of one name: a dozen platforms with 80 layers each.
+const BLOBS_MAX: usize = 1_000;
+/// Pieces of a blob that are asked for before the first has come.
+const PIECES_AHEAD: usize = 4;
+/// Time limit of another node's answer.
+const PATIENCE: Duration = Duration::from_secs(15);
+
+/// The content of a blob.
+pub type Pieces = LocalBoxStream<'static, Result<Bytes, Status>>;
+
+/// The cluster's pushed images, as one node reaches them.
+pub struct Registry {
+    /// This node's name.
+    pub node: String,
+    /// Whether it joined with a token.
+    pub is_worker: bool,
+    /// Its own blobs.
+    pub blobs: Blobs,
+    /// Answers what this node knows itself.
+    pub desk: ImageDesk,
+    /// Asks others. It is used for nothing else, so no write waits behind a layer.
+    pub rpc_client: Addr<RpcClient>,
+    /// Knows where members are.
+    pub replicas: Recipient<FindReplicas>,
+    /// For the age of blobs.
+    pub clock: Rc<dyn Clock>,
+    /// For the ids of uploads.
+    pub entropy: Entropy,
+}
+
+impl Registry {
+    /// The digest of the manifest that a name such as `app:1` stands for.
+    pub async fn resolve(&self, name: String) -> Result<Digest, Status> {
+        match self.ask_member(ImageCall::Resolve(name)).await? {
+            ImageAnswer::Named(digest) => Ok(digest),
+            _ => Err(wrong_answer()),
+        }
+    }
+
+    /// The size and the content of a blob, from this node's disk or another's.
+    pub async fn open(self: &Rc<Self>, digest: &Digest) -> Result<(u64, Pieces), Status> {
+        if let Ok(opened) = self.open_at(None, digest).await {
+            return Ok(opened);
+        }
+        for holder in self.locate(digest).await? {
+            match self.open_at(Some(holder), digest).await {
+                Ok(opened) => return Ok(opened),
+                Err(error) => tracing::debug!(%digest, %error, "a node does not give a blob"),
+            }
+        }
+        Err(missing(format!(
+            "no node that answers has {digest}: push its image again"
+        )))
+    }
+
+    /// A whole manifest.
+    pub async fn manifest(self: &Rc<Self>, digest: &Digest) -> Result<Vec<u8>, Status> {
+        let (size, pieces) = self.open(digest).await?;
+        if size > MANIFEST_BYTES_MAX as u64 {
+            return Err(missing(format!("{digest} is too large for a manifest")));
+        }
+        Ok(pieces.try_collect::<Vec<_>>().await?.concat())
+    }
+
+    /// The size of a blob on this node's own disk. It then stays long enough for a push that counts on it.
+    pub async fn renew(&self, digest: &Digest) -> Result<u64, Status> {
+        let (digest, now) = (digest.clone(), self.clock.wall().into());
+        on_disk(&self.blobs, move |blobs| blobs.renew(&digest, now)).await
+    }
+
+    /// Begins an upload, and returns its id.
+    pub async fn begin(&self) -> Result<u64, Status> {
+        let upload = self.entropy.clone().next_u64();
+        on_disk(&self.blobs, move |blobs| blobs.begin(upload)).await?;
+        Ok(upload)
+    }
+
+    /// Adds to an upload, and returns its size. With a digest it becomes that blob. After an error nothing of it is left.
+    pub async fn append(
+        &self,
+        upload: u64,
+        mut pieces: Pieces,
+        digest: Option<Digest>,
+    ) -> Result<u64, Status> {
+        let append = |piece: Bytes| on_disk(&self.blobs, move |blobs| blobs.append(upload, &piece));
+        let written = async {
+            let mut size = append(Bytes::new()).await?;
+            while let Some(piece) = pieces.try_next().await? {
+                size = append(piece).await?;
+            }
+            if let Some(digest) = digest {
+                on_disk(&self.blobs, move |blobs| blobs.finish(upload, &digest)).await?;
+            }
+            Ok(size)
+        };
+        let written = written.await;
+        if written.is_err() {
+            // If this fails too, `upkeep` removes it.
+            let _ = self.cancel(upload).await;
+        }
+        written
+    }
+
+    /// Removes an upload.
+    pub async fn cancel(&self, upload: u64) -> Result<(), Status> {
+        on_disk(&self.blobs, move |blobs| blobs.cancel(upload)).await
+    }
+
+    /// Writes a whole blob.
+    pub async fn write(&self, digest: &Digest, pieces: Pieces) -> Result<(), Status> {
+        let upload = self.begin().await?;
+        self.append(upload, pieces, Some(digest.clone()))
+            .await
+            .map(drop)
+    }
+
+    /// Lets a name stand for a manifest on all nodes, once all that it names is on this one.
+    pub async fn name(self: &Rc<Self>, image: String, digest: Digest) -> Result<(), Status> {
+        let (mut blobs, mut unread) = (BTreeSet::from([digest.clone()]), vec![digest.clone()]);
+        while let Some(next) = unread.pop() {
+            let named = named_by(&image, &self.manifest(&next).await?);
+            let (manifests, others) = named.map_err(|error| invalid(&error))?;
+            unread.extend(
+                manifests
+                    .into_iter()
+                    .filter(|one| blobs.insert(one.clone())),
+            );
+            blobs.extend(others);
+            if blobs.len() > BLOBS_MAX {
+                return Err(invalid(&format!(
+                    "{image} has more than {BLOBS_MAX} parts: push fewer platforms"
+                )));
+            }
+        }
+        for blob in &blobs {
+            if self.renew(blob).await.is_err() {
+                self.copy(blob).await?;
+            }
+        }
+        let blobs = blobs
+            .iter()
+            .map(Digest::as_str)
+            .collect::<Vec<_>>()
+            .join("\n");
+        tracing::info!(image, %digest, "an image is pushed");
+        let pushed = PushedImage {
+            image,
+            digest,
+            blobs,
+            node: self.node.clone(),
+        };
+        self.ask_member(ImageCall::Name(pushed)).await.map(drop)
+    }
+
+    /// Brings a blob to this node's disk.
+    async fn copy(self: &Rc<Self>, digest: &Digest) -> Result<(), Status> {
+        self.write(digest, self.open(digest).await?.1).await
+    }
+
+    async fn locate(&self, digest: &Digest) -> Result<Vec<String>, Status> {
+        match self.ask_member(ImageCall::Locate(digest.clone())).await? {
+            ImageAnswer::Holders(holders) => Ok(holders),
+            _ => Err(wrong_answer()),
+        }
+    }
+
+    async fn open_at(
+        self: &Rc<Self>,
+        holder: Option<String>,
+        digest: &Digest,
+    ) -> Result<(u64, Pieces), Status> {
+        let (registry, digest) = (Rc::clone(self), digest.clone());
+        let read = move |offset| {
+            let (registry, holder) = (Rc::clone(&registry), holder.clone());
+            let call = ImageCall::Read(digest.clone(), offset);
+            async move {
+                match registry.ask(holder, call).await? {
+                    ImageAnswer::Piece(size, piece) => Ok((size, piece)),
+                    _ => Err(wrong_answer()),
+                }
+            }
+        };
+        let (size, first) = read(0).await?;
+        let offsets = stream::iter((PIECE_BYTES..size).step_by(PIECE_BYTES as usize));
+        let rest = offsets
+            .map(read)
+            .buffered(PIECES_AHEAD)
+            .map_ok(|(_, piece)| piece);
+        Ok((size, stream::iter([Ok(first)]).chain(rest).boxed_local()))
+    }
+
+    /// Asks a node that has the cluster's state.
+    async fn ask_member(&self, call: ImageCall) -> Result<ImageAnswer, Status> {
+        if self.desk.known.borrow().is_some() {
+            return self.ask(None, call).await;
+        }
+        let mut failure = no_leader();
+        for address in self.replicas.send(FindReplicas).await.unwrap_or_default() {
+            match self.ask(Some(address), call.clone()).await {
+                Err(status) if status.code >= 500 => failure = status,
+                answer => return answer,
+            }
+        }
+        Err(failure)
+    }
+
+    /// Asks the node at an address, or this one.
+    async fn ask(&self, address: Option<String>, call: ImageCall) -> Result<ImageAnswer, Status> {
+        let Some(address) = address else {
+            return self.desk.answer(call).await;
+        };
+        let request = RpcRequest {
+            address,
+            call: Call::Image(call),
+            deadline: Instant::now() + PATIENCE,
+        };
+        match self
+            .rpc_client
+            .send(request)
+            .await
+            .map_err(|_| stopping())?
+        {
+            Ok(Answer::Image(answer)) => Ok(answer),
+            Ok(_) => Err(wrong_answer()),
+            Err(RpcError::Refused(status)) => Err(status),
+            Err(error) => Err(Status::unavailable(error.to_string())),
+        }
+    }
+}
+
+/// Works with blobs on another thread.
+async fn on_disk<T: Send + 'static>(
+    blobs: &Blobs,
+    work: impl FnOnce(&Blobs) -> io::Result<T> + Send + 'static,
+) -> Result<T, Status> {
+    let blobs = blobs.clone();
+    aside(move || work(&blobs))
+        .await
+        .map_err(|error| match error.kind() {
+            io::ErrorKind::NotFound => missing("this node has no such blob or upload".to_owned()),
+            io::ErrorKind::InvalidData => invalid(&error),
+            // With a code from 500 on, Docker would try again and not show the reason.
+            io::ErrorKind::StorageFull => Status::new(403, "Forbidden", error.to_string()),
+            _ => Status::internal(format!("--data-dir: {error}")),
+        })
+}
+
+/// The error for what a client should not have sent.
+pub(crate) fn invalid(why: &dyn std::fmt::Display) -> Status {
+    Status::new(400, "BadRequest", why.to_string())
+}
+
+/// The error for what is not there.
+pub(crate) fn missing(text: String) -> Status {
+    Status::new(404, "NotFound", text)
+}
+
+fn wrong_answer() -> Status {
+    Status::internal("another node sent the wrong kind of answer")
+}

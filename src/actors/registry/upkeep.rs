@@ -1,0 +1,88 @@
+//! Which blobs a node has: a voter copies all, so that an image survives the machine that it was pushed to; and every node
+//! removes those that no name needs any more.
+
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::time::Duration;
+
+use kagero_images::Digest;
+use tokio::time::{Instant, sleep};
+
+use super::desk::{PREFIX, decode};
+use super::{Registry, on_disk};
+use crate::resource::Status;
+use crate::store::View;
+
+/// Time between two looks for new images.
+const LOOK: Duration = Duration::from_secs(1);
+/// Time until a copy that has failed is tried again.
+const RETRY: Duration = Duration::from_secs(60);
+/// Time between two removals. A blob without a name stays at least as long, because its push may not have ended.
+const SWEEP: Duration = Duration::from_secs(60 * 60);
+
+impl Registry {
+    /// Copies the blobs of all images while this node votes. Never returns.
+    pub async fn keep_copies(self: Rc<Self>) {
+        let (mut seen, mut retry) = (None, None);
+        loop {
+            sleep(LOOK).await;
+            let view = self.desk.known.borrow().as_ref().and_then(|known| {
+                let own = &known.soft_state;
+                own.configuration
+                    .voters
+                    .contains(&own.id)
+                    .then(|| known.view.clone())
+            });
+            let Some(view) = view else { continue };
+            let newest = view
+                .range(PREFIX)
+                .map(|(_, record)| record.mod_revision)
+                .max();
+            if newest == seen && retry.is_none_or(|at| Instant::now() < at) {
+                continue;
+            }
+            (seen, retry) = (newest, None);
+            if let Err(error) = self.copy_missing(view).await {
+                tracing::warn!(%error, "this voter has no copy of a pushed image; trying again later");
+                retry = Some(Instant::now() + RETRY);
+            }
+        }
+    }
+
+    /// Goes on after an error: one lost image must not keep the others from being copied.
+    async fn copy_missing(self: &Rc<Self>, view: View) -> Result<(), Status> {
+        let missing = on_disk(&self.blobs, move |blobs| {
+            let mut all = BTreeSet::<Digest>::new();
+            for image in view.range(PREFIX).filter_map(|(_, record)| decode(record)) {
+                all.extend(image.blobs.lines().flat_map(str::parse::<Digest>));
+            }
+            Ok(&all - &blobs.list().into_iter().collect())
+        });
+        let mut outcome = Ok(());
+        for digest in missing.await? {
+            outcome = self.copy(&digest).await.and(outcome);
+        }
+        outcome
+    }
+
+    /// Removes unused blobs from time to time. Never returns.
+    pub async fn keep_tidy(self: Rc<Self>) {
+        loop {
+            sleep(SWEEP).await;
+            if let Err(error) = self.sweep().await {
+                tracing::warn!(%error, "cannot remove unused parts of pushed images");
+            }
+        }
+    }
+
+    async fn sweep(&self) -> Result<(), Status> {
+        let since = (self.clock.wall() - SWEEP).into();
+        let mut unused = Vec::new();
+        for digest in on_disk(&self.blobs, |blobs| Ok(blobs.list())).await? {
+            if self.locate(&digest).await?.is_empty() {
+                unused.push(digest);
+            }
+        }
+        on_disk(&self.blobs, move |blobs| blobs.sweep(&unused, since)).await
+    }
+}

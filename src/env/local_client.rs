@@ -1,0 +1,77 @@
+//! Who is at the other end of a TCP connection on loopback, by the kernel's table of sockets.
+
+use std::net::SocketAddr;
+
+use procfs::process::{FDTarget, Process};
+
+use super::volumes::aside;
+
+/// A program of this machine that has connected to this process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LocalClient {
+    /// Another process of root, or of the user of this one.
+    Owner,
+    /// This process, which also connects for others: for probes, webhooks, Ingresses and `kubectl port-forward`.
+    ThisProcess,
+    /// A process of another user, or an unknown one.
+    Stranger,
+}
+
+impl LocalClient {
+    /// Who has connected from one address to the other.
+    pub async fn of(from: SocketAddr, to: SocketAddr) -> Self {
+        aside(move || Self::find(from, to))
+            .await
+            .unwrap_or(Self::Stranger)
+    }
+
+    fn find(from: SocketAddr, to: SocketAddr) -> Option<Self> {
+        // Read first: a socket that is still open afterwards was open all the time.
+        let own: Vec<_> = Process::myself().ok()?.fd().ok()?.flatten().collect();
+        let plain = |address: SocketAddr| (address.ip().to_canonical(), address.port());
+        // A table that changes while it is read may leave a line out, so it is read again.
+        let tables = [procfs::net::tcp, procfs::net::tcp6].repeat(3);
+        let mut all = tables
+            .into_iter()
+            .flat_map(|read| read().unwrap_or_default());
+        // A socket that was closed has no inode, and seems to be root's.
+        let socket = all.find(|socket| {
+            socket.inode != 0
+                && plain(socket.local_address) == plain(from)
+                && plain(socket.remote_address) == plain(to)
+        })?;
+        if own
+            .iter()
+            .any(|file| matches!(file.target, FDTarget::Socket(inode) if inode == socket.inode))
+        {
+            return Some(Self::ThisProcess);
+        }
+        [0, rustix::process::geteuid().as_raw()]
+            .contains(&socket.uid)
+            .then_some(Self::Owner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::env::network::Network;
+    use crate::env::tcp::Tcp;
+
+    #[actix::test]
+    async fn neither_this_process_nor_a_closed_socket_counts_as_the_owner() {
+        let mut listener = Tcp.listen("127.0.0.1:0").await.unwrap();
+        let to = listener.local_addr().unwrap();
+        let client = Tcp.connect(&to.to_string()).await.unwrap();
+        let (_open, from) = listener.accept().await.unwrap();
+        assert_eq!(
+            LocalClient::of(from.address, to).await,
+            LocalClient::ThisProcess
+        );
+        drop(client);
+        assert_eq!(
+            LocalClient::of(from.address, to).await,
+            LocalClient::Stranger
+        );
+    }
+}

@@ -1,0 +1,314 @@
+//! The registry on a node's loopback (`--registry-port`): pushing and pulling, as in
+//! <https://github.com/opencontainers/distribution-spec/blob/main/spec.md>. `actors/registry` has the images.
+//!
+//! Who pushes decides what pods run. So there is no password, but only who can read the cluster's secret anyway may connect: root
+//! and the node's own user. Deliberately absent: lists and deletions, which `kubectl` does.
+
+use std::convert::Infallible;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::stream::{self, LocalBoxStream, StreamExt, TryStreamExt};
+use http_body_util::{BodyExt, Limited, StreamBody};
+use hyper::body::{Frame, Incoming};
+use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE, HOST, LOCATION, ORIGIN, RANGE};
+use hyper::http::response::Builder;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper::{Method, Request, Response};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use kagero_images::{Digest, Reference, Version};
+use serde_json::{Value, json};
+use tokio::sync::Semaphore;
+
+use crate::actors::registry::{MANIFEST_BYTES_MAX, Pieces, Registry, invalid, missing};
+use crate::env::local_client::LocalClient;
+use crate::env::network::Listener;
+use crate::resource::Status;
+
+/// Connections of strangers that wait for their refusal; more are closed at once. Others are not limited: they are root's.
+const STRANGERS_MAX: usize = 16;
+/// Pause after a failed accept, so that the loop does not spin.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+const DIGEST: &str = "docker-content-digest";
+
+/// The head of an answer, and its body.
+type Answer = (Builder, Pieces);
+type Body = StreamBody<LocalBoxStream<'static, Result<Frame<Bytes>, Status>>>;
+
+/// Accepts connections for ever.
+pub async fn serve_registry(mut listener: Box<dyn Listener>, registry: Rc<Registry>) {
+    let strangers = Arc::new(Semaphore::new(STRANGERS_MAX));
+    loop {
+        let (Ok((stream, from)), Ok(to)) = (listener.accept().await, listener.local_addr()) else {
+            tokio::time::sleep(ACCEPT_PAUSE).await;
+            continue;
+        };
+        let client = LocalClient::of(from.address, to).await;
+        let is_stranger = client == LocalClient::Stranger;
+        let place = is_stranger.then(|| strangers.clone().try_acquire_owned());
+        let Ok(place) = place.transpose() else {
+            continue;
+        };
+        let registry = Rc::clone(&registry);
+        let service = service_fn(move |request| respond(Rc::clone(&registry), client, request));
+        tokio::task::spawn_local(async move {
+            let _place = place;
+            let mut server = http1::Builder::new();
+            // With a timer, a connection without a request is closed after 30 s.
+            server.timer(TokioTimer::new()).keep_alive(!is_stranger);
+            if let Err(error) = server.serve_connection(TokioIo::new(stream), service).await {
+                tracing::debug!(%error, "a connection to the registry broke");
+            }
+        });
+    }
+}
+
+async fn respond(
+    registry: Rc<Registry>,
+    client: LocalClient,
+    request: Request<Incoming>,
+) -> Result<Response<Body>, Infallible> {
+    let answer = match refusal(client, registry.is_worker, &request) {
+        Some(why) => Err(Status::new(403, "Forbidden", why.to_owned())),
+        None => route(&registry, request).await,
+    };
+    let (head, pieces) = answer.unwrap_or_else(|status| {
+        let code = match status.code {
+            403 => "DENIED",
+            404 => "NAME_UNKNOWN",
+            _ => "UNKNOWN",
+        };
+        let errors = json!({"errors": [{"code": code, "message": status.message}]});
+        whole(
+            head(status.code).header(CONTENT_TYPE, "application/json"),
+            errors.to_string(),
+        )
+    });
+    let response = head.body(StreamBody::new(pieces.map_ok(Frame::data).boxed_local()));
+    Ok(response.expect("headers have only numbers, digests, checked names and constants"))
+}
+
+/// Why a request is not allowed.
+fn refusal<B>(client: LocalClient, is_worker: bool, request: &Request<B>) -> Option<&'static str> {
+    let headers = request.headers();
+    let host = headers
+        .get(HOST)
+        .and_then(|host| host.to_str().ok())
+        .unwrap_or_default();
+    let host = host.rsplit_once(':').map_or(host, |(host, _)| host);
+    // A browser or a proxy may be root's, but strangers tell it what to ask for.
+    let is_direct = matches!(host, "localhost" | "127.0.0.1" | "[::1]")
+        && !headers.contains_key(ORIGIN)
+        && !headers.contains_key("x-forwarded-for");
+    let pushes = !request.method().is_safe();
+    if client == LocalClient::Stranger {
+        Some(
+            "only root and the node's own user may use this registry: use sudo, or log in as root for a tunnel",
+        )
+    } else if !is_direct || (pushes && client == LocalClient::ThisProcess) {
+        Some(
+            "this registry cannot be used through a proxy or a browser: connect to localhost on the node",
+        )
+    } else if pushes && is_worker {
+        Some("this node joined with --token: push to a node that has the cluster's --secret")
+    } else {
+        None
+    }
+}
+
+async fn route(registry: &Rc<Registry>, request: Request<Incoming>) -> Result<Answer, Status> {
+    let (method, uri) = (request.method().clone(), request.uri().clone());
+    let unknown = || {
+        missing(format!(
+            "{method} {} is not served: this registry only pushes and pulls",
+            uri.path()
+        ))
+    };
+    let path = uri.path().strip_prefix("/v2/").ok_or_else(unknown)?;
+    if path.is_empty() {
+        return Ok(whole(head(200), "{}"));
+    }
+    let (folder, last) = path.rsplit_once('/').ok_or_else(unknown)?;
+    match (
+        folder.rsplit_once('/').ok_or_else(unknown)?,
+        method.as_str(),
+    ) {
+        ((repository, "manifests"), "GET" | "HEAD") => {
+            get_manifest(registry, reference(repository, last)?).await
+        }
+        ((repository, "manifests"), "PUT") => {
+            put_manifest(registry, reference(repository, last)?, request.into_body()).await
+        }
+        ((_, "blobs"), "GET" | "HEAD") => {
+            let digest = digest(last)?;
+            // Who pushes asks with HEAD what it need not send. So only this node's own disk counts.
+            let (size, pieces) = if method == Method::HEAD {
+                (registry.renew(&digest).await?, once(Bytes::new()))
+            } else {
+                registry.open(&digest).await?
+            };
+            let head = head(200).header(CONTENT_TYPE, "application/octet-stream");
+            Ok((
+                head.header(DIGEST, digest.as_str())
+                    .header(CONTENT_LENGTH, size),
+                pieces,
+            ))
+        }
+        ((blobs, "uploads"), "POST" | "PATCH" | "PUT" | "DELETE") => {
+            let repository = blobs.strip_suffix("/blobs").ok_or_else(unknown)?;
+            reference(repository, "latest")?;
+            let id = match method {
+                Method::POST => registry.begin().await?,
+                _ => last.parse().map_err(|_| unknown())?,
+            };
+            upload(registry, repository, id, request).await
+        }
+        _ => Err(unknown()),
+    }
+}
+
+async fn upload(
+    registry: &Registry,
+    repository: &str,
+    id: u64,
+    request: Request<Incoming>,
+) -> Result<Answer, Status> {
+    if request.method() == Method::DELETE {
+        registry.cancel(id).await?;
+        return Ok(whole(head(204), ""));
+    }
+    let query = request.uri().query().unwrap_or_default();
+    let said = url::form_urlencoded::parse(query.as_bytes()).find(|(key, _)| key == "digest");
+    let digest = said.map(|(_, text)| digest(&text)).transpose()?;
+    let pieces = request
+        .into_body()
+        .into_data_stream()
+        .map_err(|error| invalid(&error));
+    let size = registry
+        .append(id, pieces.boxed_local(), digest.clone())
+        .await?;
+    if let Some(digest) = digest {
+        return Ok(created(repository, "blobs", &digest));
+    }
+    let head = head(202)
+        .header(LOCATION, format!("/v2/{repository}/blobs/uploads/{id}"))
+        .header("docker-upload-uuid", id)
+        .header(RANGE, format!("0-{}", size.saturating_sub(1)));
+    Ok(whole(head, ""))
+}
+
+async fn get_manifest(registry: &Rc<Registry>, name: Reference) -> Result<Answer, Status> {
+    const OCI_IMAGE: &str = "application/vnd.oci.image.manifest.v1+json";
+    const OCI_INDEX: &str = "application/vnd.oci.image.index.v1+json";
+    const DOCKER: [&str; 2] = [
+        "application/vnd.docker.distribution.manifest.v2+json",
+        "application/vnd.docker.distribution.manifest.list.v2+json",
+    ];
+    let digest = match name.version {
+        Version::Tag(tag) => {
+            registry
+                .resolve(format!("{}:{tag}", name.repository))
+                .await?
+        }
+        Version::Digest(digest) => digest,
+    };
+    let text = registry.manifest(&digest).await?;
+    let said: Value = serde_json::from_slice(&text).map_err(|error| invalid(&error))?;
+    // Only Docker's formats must name their type.
+    let oci = if said["manifests"].is_array() {
+        OCI_INDEX
+    } else {
+        OCI_IMAGE
+    };
+    let kind = DOCKER.into_iter().find(|kind| said["mediaType"] == *kind);
+    let head = head(200).header(CONTENT_TYPE, kind.unwrap_or(oci));
+    Ok(whole(head.header(DIGEST, digest.as_str()), text))
+}
+
+async fn put_manifest(
+    registry: &Rc<Registry>,
+    name: Reference,
+    body: Incoming,
+) -> Result<Answer, Status> {
+    let text = Limited::new(body, MANIFEST_BYTES_MAX).collect().await;
+    let text = text
+        .map_err(|error| {
+            invalid(&format!(
+                "cannot read a manifest of up to {MANIFEST_BYTES_MAX} bytes: {error}"
+            ))
+        })?
+        .to_bytes();
+    let digest = match &name.version {
+        Version::Tag(_) => Digest::of(&text),
+        Version::Digest(digest) => digest.clone(),
+    };
+    registry.write(&digest, once(text)).await?;
+    // Without a tag it is one platform's part of an index, which follows.
+    if let Version::Tag(tag) = &name.version {
+        registry
+            .name(format!("{}:{tag}", name.repository), digest.clone())
+            .await?;
+    }
+    Ok(created(&name.repository, "manifests", &digest))
+}
+
+/// Checks a repository with a tag or a digest.
+fn reference(repository: &str, version: &str) -> Result<Reference, Status> {
+    let sign = if version.contains(':') { '@' } else { ':' };
+    let name = format!("localhost/{repository}{sign}{version}");
+    name.parse()
+        .map_err(|error| invalid(&format!("{name}: {error}")))
+}
+
+fn digest(text: &str) -> Result<Digest, Status> {
+    text.parse::<Digest>().map_err(|error| invalid(&error))
+}
+
+fn created(repository: &str, folder: &str, digest: &Digest) -> Answer {
+    let head = head(201).header(LOCATION, format!("/v2/{repository}/{folder}/{digest}"));
+    whole(head.header(DIGEST, digest.as_str()), "")
+}
+
+fn head(code: u16) -> Builder {
+    Response::builder()
+        .status(code)
+        .header("docker-distribution-api-version", "registry/2.0")
+}
+
+fn whole(head: Builder, body: impl Into<Bytes>) -> Answer {
+    let body = body.into();
+    (head.header(CONTENT_LENGTH, body.len()), once(body))
+}
+
+fn once(piece: Bytes) -> Pieces {
+    stream::iter([Ok(piece)]).boxed_local()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nobody_can_push_through_a_program_of_root() {
+        use LocalClient::{Owner, ThisProcess};
+        for (client, method, host, header, is_allowed) in [
+            (Owner, "PUT", "localhost:5000", "accept", true),
+            (Owner, "GET", "rebound.example:5000", "accept", false),
+            (Owner, "POST", "localhost:5000", "origin", false),
+            (ThisProcess, "GET", "[::1]:5000", "accept", true),
+            (ThisProcess, "GET", "localhost", "x-forwarded-for", false),
+            (ThisProcess, "PUT", "localhost:5000", "accept", false),
+        ] {
+            let request = Request::builder().method(method).header(HOST, host);
+            let request = request.header(header, "a").body(()).unwrap();
+            assert_eq!(
+                refusal(client, false, &request).is_none(),
+                is_allowed,
+                "{client:?} {request:?}"
+            );
+        }
+    }
+}

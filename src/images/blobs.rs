@@ -1,0 +1,173 @@
+//! [`Blobs`]: the layers, configurations and manifests of pushed images, as they came: one file each, named by its digest.
+//!
+//! It does not know which images there are. All functions wait for the disk.
+
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, Read, Seek, SeekFrom, Write};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::PathBuf;
+use std::time::SystemTime;
+
+use crate::ImageError;
+use crate::digest::{Digest, Hasher};
+use crate::manifest::{self, Document};
+
+/// How much of the disk stays free, in percent. With less, unused images are removed, and soon pods have to leave.
+const FREE_PERCENT_MIN: u64 = 15;
+/// Bytes that are hashed at once.
+const HASHED_BYTES: usize = 256 << 10;
+
+/// A directory of blobs, and of uploads that will become blobs.
+///
+/// Invariant: a file that is named by a digest has that digest, also after a crash of the machine.
+#[derive(Clone, Debug)]
+pub struct Blobs(pub PathBuf);
+
+impl Blobs {
+    /// The size of a blob, and up to `bytes_max` of it from an offset on.
+    pub fn read(&self, digest: &Digest, offset: u64, bytes_max: u64) -> io::Result<(u64, Vec<u8>)> {
+        let mut file = File::open(self.0.join(digest.as_str()))?;
+        let size = file.metadata()?.len();
+        let mut piece = Vec::with_capacity(size.min(bytes_max) as usize);
+        file.seek(SeekFrom::Start(offset))?;
+        file.take(bytes_max).read_to_end(&mut piece)?;
+        Ok((size, piece))
+    }
+
+    /// The size of a blob, which counts as new again.
+    pub fn renew(&self, digest: &Digest, now: SystemTime) -> io::Result<u64> {
+        let file = File::open(self.0.join(digest.as_str()))?;
+        file.set_modified(now)?;
+        Ok(file.metadata()?.len())
+    }
+
+    /// Begins an upload.
+    pub fn begin(&self, upload: u64) -> io::Result<()> {
+        DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(&self.0)?;
+        File::create_new(self.upload(upload)).map(drop)
+    }
+
+    /// Adds to an upload, and returns its size.
+    pub fn append(&self, upload: u64, piece: &[u8]) -> io::Result<u64> {
+        let mut file = File::options().append(true).open(self.upload(upload))?;
+        let disk = rustix::fs::fstatvfs(&file)?;
+        let usable = disk.f_blocks.saturating_sub(disk.f_bfree) + disk.f_bavail;
+        if disk.f_bavail * 100 < usable * FREE_PERCENT_MIN {
+            let text = format!(
+                "less than {FREE_PERCENT_MIN} % of the disk of {} is free: free some space",
+                self.0.display()
+            );
+            return Err(io::Error::new(io::ErrorKind::StorageFull, text));
+        }
+        file.write_all(piece)?;
+        Ok(file.metadata()?.len())
+    }
+
+    /// Makes an upload the blob with this digest. Fails with `InvalidData` if it has another.
+    pub fn finish(&self, upload: u64, digest: &Digest) -> io::Result<()> {
+        let mut file = File::open(self.upload(upload))?;
+        let (mut hasher, mut piece) = (Hasher::like(digest), vec![0; HASHED_BYTES]);
+        while let length @ 1.. = file.read(&mut piece)? {
+            hasher.update(&piece[..length]);
+        }
+        let found = hasher.finish();
+        if found != *digest {
+            let text = format!("{digest} came as {found}; send it again");
+            return Err(io::Error::new(io::ErrorKind::InvalidData, text));
+        }
+        file.sync_all()?;
+        fs::rename(self.upload(upload), self.0.join(digest.as_str()))?;
+        File::open(&self.0)?.sync_all()
+    }
+
+    /// Removes an upload.
+    pub fn cancel(&self, upload: u64) -> io::Result<()> {
+        fs::remove_file(self.upload(upload))
+    }
+
+    /// The digests of all blobs.
+    pub fn list(&self) -> Vec<Digest> {
+        let entries = fs::read_dir(&self.0).into_iter().flatten().flatten();
+        entries.filter_map(|entry| digest_of(&entry)).collect()
+    }
+
+    /// Removes uploads and these blobs, unless they were written or renewed since a time.
+    pub fn sweep(&self, unused: &[Digest], since: SystemTime) -> io::Result<()> {
+        for entry in fs::read_dir(&self.0).into_iter().flatten().flatten() {
+            let is_unused = digest_of(&entry).is_none_or(|digest| unused.contains(&digest));
+            if is_unused && entry.metadata()?.modified()? < since {
+                fs::remove_file(entry.path())?;
+            }
+        }
+        Ok(())
+    }
+
+    fn upload(&self, upload: u64) -> PathBuf {
+        self.0.join(format!("upload-{upload}"))
+    }
+}
+
+fn digest_of(entry: &fs::DirEntry) -> Option<Digest> {
+    entry.file_name().to_str()?.parse().ok()
+}
+
+/// What a manifest or an index names: further manifests, and other blobs.
+pub fn named_by(name: &str, text: &[u8]) -> Result<(Vec<Digest>, Vec<Digest>), ImageError> {
+    Ok(match manifest::read(name, text)? {
+        Document::Index(index) => (
+            index.manifests.into_iter().map(|one| one.digest).collect(),
+            Vec::new(),
+        ),
+        Document::Manifest(image) => {
+            let all = image.layers.into_iter().chain([image.config]);
+            (Vec::new(), all.map(|one| one.digest).collect())
+        }
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::testing::Mounted;
+
+    #[test]
+    fn only_what_is_old_and_unused_is_removed() {
+        let disk = Mounted::new("tmpfs", "size=1m");
+        let blobs = Blobs(disk.0.path().join("blobs"));
+        let year = |year: u64| SystemTime::UNIX_EPOCH + Duration::from_secs((year - 1970) << 25);
+        let [used, old, new] = [b"a", b"b", b"c"].map(|content| {
+            blobs.begin(1).unwrap();
+            blobs.append(1, content).unwrap();
+            blobs.finish(1, &Digest::of(content)).unwrap();
+            Digest::of(content)
+        });
+        blobs.begin(2).unwrap();
+        blobs.renew(&new, year(2200)).unwrap();
+        blobs
+            .sweep(&[old.clone(), new.clone()], year(2100))
+            .unwrap();
+        let left = [used, old, new].map(|digest| blobs.list().contains(&digest));
+        assert_eq!(left, [true, false, true]);
+        assert_eq!(
+            blobs.append(2, b"d").unwrap_err().kind(),
+            io::ErrorKind::NotFound
+        );
+    }
+
+    #[test]
+    fn an_upload_does_not_fill_the_disk() {
+        let disk = Mounted::new("tmpfs", "size=1m");
+        let blobs = Blobs(disk.0.path().to_owned());
+        blobs.begin(1).unwrap();
+        blobs.append(1, &vec![0; 900 << 10]).unwrap();
+        assert_eq!(
+            blobs.append(1, b"a").unwrap_err().kind(),
+            io::ErrorKind::StorageFull
+        );
+    }
+}

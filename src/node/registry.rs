@@ -1,0 +1,67 @@
+//! Starts the node's registry for pushed images.
+//!
+//! Part of `node.rs`.
+
+use std::io;
+use std::path::PathBuf;
+use std::rc::Rc;
+
+use actix::Actor;
+use kagero_images::Blobs;
+use tokio::task::spawn_local;
+
+use super::contact::cannot_listen;
+use super::{Options, Parts, StartError};
+use crate::actors::protocol::client::RpcClient;
+use crate::actors::registry::Registry;
+use crate::actors::registry::desk::ImageDesk;
+use crate::env::Env;
+use crate::http::serve_registry;
+
+/// Where a node takes pushed images, and keeps them.
+#[derive(Clone, Debug)]
+pub struct RegistryOptions {
+    /// On loopback.
+    pub port: u16,
+    /// For the blobs.
+    pub directory: PathBuf,
+}
+
+/// Serves the registry, if the options say so. Returns what answers other nodes, which every node does.
+pub(super) async fn start(
+    env: &Env,
+    options: &Options,
+    parts: &Parts,
+) -> Result<ImageDesk, StartError> {
+    let mut desk = ImageDesk {
+        blobs: None,
+        known: parts.known.clone(),
+        read: parts.store_service.clone().recipient(),
+        submit: parts.store_service.clone().recipient(),
+    };
+    let Some(RegistryOptions { port, directory }) = &options.registry else {
+        return Ok(desk);
+    };
+    let registry = Rc::new(Registry {
+        node: options.name.clone(),
+        is_worker: env.network.is_worker(),
+        blobs: desk.blobs.insert(Blobs(directory.clone())).clone(),
+        desk: desk.clone(),
+        rpc_client: RpcClient::new(env.network.clone()).start(),
+        replicas: parts.joiner.clone().recipient(),
+        clock: env.clock.clone(),
+        entropy: env.entropy.clone(),
+    });
+    // `localhost` means both. Any user could serve other images at one that was left free.
+    for (host, may_be_absent) in [("127.0.0.1", false), ("[::1]", true)] {
+        let address = format!("{host}:{port}");
+        match env.network.listen_for_clients(&address).await {
+            Ok(listener) => drop(spawn_local(serve_registry(listener, Rc::clone(&registry)))),
+            Err(error) if may_be_absent && error.kind() != io::ErrorKind::AddrInUse => {}
+            Err(error) => return Err(cannot_listen("--registry-port", &address)(error)),
+        }
+    }
+    spawn_local(Rc::clone(&registry).keep_copies());
+    spawn_local(registry.keep_tidy());
+    Ok(desk)
+}

@@ -1,0 +1,201 @@
+//! `docker push` to one node, and pulls on others (`--registry-port`). Needs root and a Docker engine.
+
+#![allow(clippy::unwrap_used, reason = "all of this is test code")]
+
+#[path = "dev/mod.rs"]
+mod dev;
+
+use std::fs;
+use std::path::Path;
+use std::process::{Child, Command};
+
+use dev::{FORMED_WITHIN, KAGERO, SOON, ask, busybox_image, until};
+use kagero::env::network::Network;
+use kagero::env::tcp::Tcp;
+use kagero_images::{Blobs, Digest};
+
+/// A node's process, which ends when this is dropped.
+struct Node {
+    child: Child,
+    peer: String,
+    api: String,
+    registry: String,
+}
+
+impl Node {
+    fn start(files: &Path, name: &str, flags: &str) -> Self {
+        let [peer, api, port] = ask(async {
+            let free = async || Tcp.listen("127.0.0.1:0").await.unwrap();
+            [free().await, free().await, free().await].map(|one| one.local_addr().unwrap().port())
+        });
+        let (peer, api) = (format!("127.0.0.1:{peer}"), format!("127.0.0.1:{api}"));
+        let line = format!(
+            "run --runtime process --die-with-parent --voters 1 --name {name} --machine-id {name} --run-dir {name} \
+             --data-dir {name} --listen {peer} --api {api} --registry-port {port} {flags}"
+        );
+        let node = Self {
+            child: Command::new(KAGERO)
+                .args(line.split(' '))
+                .current_dir(files)
+                .spawn()
+                .unwrap(),
+            peer,
+            api,
+            registry: format!("localhost:{port}"),
+        };
+        until("the registry has a cluster", FORMED_WITHIN, || {
+            let said = shell(
+                files,
+                &format!("curl -sS {}/v2/app/manifests/1", node.registry),
+            )?;
+            said.contains("app:1 was not pushed")
+                .then_some(())
+                .ok_or(said)
+        });
+        node
+    }
+
+    /// Docker forgets the name again, whether the push succeeds or not.
+    fn push(&self, files: &Path) -> Result<String, String> {
+        let name = format!("{}/shop/app:1", self.registry);
+        shell(
+            files,
+            &format!(
+                "docker tag busybox:1.36 {name}; trap 'docker rmi {name}' EXIT; docker push {name}"
+            ),
+        )
+    }
+
+    fn pull(&self, files: &Path, version: &str) -> Result<String, String> {
+        let pull = format!(
+            "{KAGERO} image pull --image-dir images {}/shop/app{version}",
+            self.registry
+        );
+        shell(
+            files,
+            &format!("rm -rf images; {pull}; images/layers/*/fs/bin/busybox true"),
+        )
+    }
+}
+
+impl Drop for Node {
+    fn drop(&mut self) {
+        self.child.kill().unwrap();
+        self.child.wait().unwrap();
+    }
+}
+
+/// What a script prints, or its errors.
+fn shell(files: &Path, script: &str) -> Result<String, String> {
+    let mut shell = Command::new("sh");
+    let done = shell
+        .args(["-ec", script])
+        .current_dir(files)
+        .env("HOME", files)
+        .output()
+        .unwrap();
+    let [out, errors] = [done.stdout, done.stderr].map(|text| String::from_utf8(text).unwrap());
+    done.status.success().then_some(out).ok_or(errors)
+}
+
+#[track_caller]
+fn assert_says(said: &str, part: &str) {
+    assert!(said.contains(part), "{said}");
+}
+
+#[test]
+fn an_image_is_pulled_on_other_nodes_and_survives_the_node_that_it_was_pushed_to() {
+    busybox_image();
+    let files = tempfile::tempdir().unwrap();
+    let files = files.path();
+    let must = |script: String| shell(files, &script).unwrap();
+    must(format!(
+        "umask 077; {KAGERO} secret > secret; {KAGERO} token t --nodes worker --secret secret > token"
+    ));
+    let voter = Node::start(files, "voter", "--secret secret --init");
+    let seeds = format!("--seeds {}", voter.peer);
+    let other = Node::start(
+        files,
+        "other",
+        &format!("--secret secret --voter never {seeds}"),
+    );
+    let worker = Node::start(files, "worker", &format!("--token token {seeds}"));
+
+    assert_says(
+        &worker.push(files).unwrap_err(),
+        "this node joined with --token",
+    );
+    let pushed = other.push(files).unwrap();
+    worker.pull(files, ":1").unwrap();
+    other.push(files).unwrap();
+    until(
+        "the voter has manifest, configuration and layer",
+        SOON,
+        || {
+            let copies = Blobs(files.join("voter/registry")).list();
+            (copies.len() == 3)
+                .then_some(())
+                .ok_or_else(|| format!("{copies:?}"))
+        },
+    );
+    drop(other);
+    let digest = pushed.split(' ').find(|word| word.starts_with("sha256:"));
+    worker
+        .pull(files, &format!("@{}", digest.unwrap()))
+        .unwrap();
+    must(format!(
+        "docker pull {0}/shop/app:1; docker rmi {0}/shop/app:1",
+        worker.registry
+    ));
+    assert!(!files.join("worker/registry").exists());
+
+    let kubectl =
+        "kubectl --kubeconfig config -n kube-system delete configmaps -l kagero.dev/pushed-image";
+    must(format!(
+        "{KAGERO} kubeconfig --secret secret --server {} > config; {kubectl}",
+        voter.api
+    ));
+    assert_says(
+        &worker.pull(files, ":1").unwrap_err(),
+        "shop/app:1 was not pushed",
+    );
+}
+
+#[test]
+fn only_root_pushes_and_only_whole_images_get_a_name() {
+    let files = tempfile::tempdir().unwrap();
+    let files = files.path();
+    let node = Node::start(files, "n1", "--init");
+    let curl = format!("curl -sS {}/v2/app", node.registry);
+    let said = |script: String| shell(files, &script).unwrap();
+    let blob = Digest::of(b"{}");
+    let upload = format!("{curl}/blobs/uploads/?digest={blob} -d");
+    assert_says(
+        &said(format!("setpriv --reuid 65534 {upload} {{}}")),
+        "only root",
+    );
+    assert_says(&said(format!("{upload} other")), "came as");
+    assert_eq!(fs::read_dir(files.join("n1/registry")).unwrap().count(), 0);
+
+    let put =
+        |version: &str, text: &str| said(format!("{curl}/manifests/{version} -X PUT -d '{text}'"));
+    let image = format!(
+        r#"{{"schemaVersion": 2, "layers": [], "config": {{"digest": "{blob}", "size": 2}}}}"#
+    );
+    let part = Digest::of(image.as_bytes());
+    let index =
+        format!(r#"{{"schemaVersion": 2, "manifests": [{{"digest": "{part}", "size": 1}}]}}"#);
+    assert_eq!(put(part.as_str(), &image), "");
+    assert_says(
+        &put("1", &index),
+        &format!("has {blob}: push its image again"),
+    );
+    assert_says(&said(format!("{curl}/manifests/1")), "was not pushed");
+    assert_eq!(said(format!("{upload} {{}}")), "");
+    for (text, kind) in [(index, "oci.image.index"), (image, "oci.image.manifest")] {
+        assert_eq!(put("1", &text), "");
+        let answer = said(format!("{curl}/manifests/1 -i"));
+        assert_says(&answer, &text);
+        assert_says(&answer, kind);
+    }
+}
