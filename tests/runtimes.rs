@@ -80,6 +80,14 @@ with_each_runtime! {
     a_container_above_its_memory_limit_is_killed
 }
 
+#[actix::test]
+async fn ordinary_pods_run_with_another_oci_runtime() {
+    node::on_new_node(Kind::Runc, a_container_ends_with_its_exit_code).await;
+    node::on_new_node(Kind::Runc, volumes_have_their_files_and_are_shared).await;
+    node::on_new_node(Kind::Runc, a_pod_has_its_own_name_address_and_host_ports).await;
+    node::on_new_node(Kind::Runc, a_new_agent_finds_what_an_earlier_one_started).await;
+}
+
 /// Starts the pod's sandbox. Returns a container for it that runs a shell script.
 async fn in_pod(runtime: &dyn ContainerRuntime, node: &Node, script: &str) -> ContainerSpec {
     let sandbox = runtime.start_sandbox(&pods::sandbox(&node.uid)).await;

@@ -34,6 +34,9 @@ pub enum Kind {
     /// With the engine's network, as where Kagero is not root.
     DockerBridge,
     Kagero,
+    /// Kagero's own with `--oci-runtime`.
+    #[allow(dead_code, reason = "only one suite uses it")]
+    Runc,
 }
 
 impl Kind {
@@ -145,13 +148,13 @@ impl Node {
                     .unwrap();
                 Box::new(runtime)
             }
-            Kind::Kagero => {
+            Kind::Kagero | Kind::Runc => {
                 let options = RuntimeOptions {
                     run_dir,
                     data_dir,
                     image_dir: self.path("images"),
                     registry_mirrors: std::collections::BTreeMap::new(),
-                    oci_runtime: None,
+                    oci_runtime: (self.kind == Kind::Runc).then(|| "/usr/sbin/runc".into()),
                 };
                 let kagero = env!("CARGO_BIN_EXE_kagero").into();
                 let runtime = NativeRuntime::open_with(kagero, options, clock).await;

@@ -79,7 +79,8 @@ pub(super) fn mount(
     rustix::mount::mount("overlay", ROOT, "overlay", flags, options.as_c_str()).context(|| {
         let many = plan.layers.len();
         format!(
-            "cannot mount {many} layers as an overlay in {}",
+            "cannot mount {many} layers as an overlay in {} (that needs the kernel's module overlay, and --data-dir on ext4, XFS, \
+             Btrfs or tmpfs)",
             directory.display()
         )
     })?;

@@ -16,7 +16,8 @@ use std::time::Duration;
 
 use common::{LONG, Node, shell};
 use kagero_containers::{
-    ContainerDescription, Containers, ImageConfig, Mount, MountSource, Output, Settings, State,
+    ContainerDescription, Containers, ImageConfig, Mount, MountSource, Output, SandboxDescription,
+    Settings, State,
 };
 use rustix::mount::{MountFlags, UnmountFlags};
 use rustix::process::{Pid, Signal, kill_process};
@@ -215,4 +216,35 @@ fn ends_are_seen_on_a_full_disk() {
     for id in ["usual", "without-room"] {
         node.containers().remove(id).unwrap();
     }
+}
+
+#[test]
+fn after_a_reboot_containers_have_ended_their_logs_stay_and_sandboxes_are_gone() {
+    let node = Node::new();
+    let state = &node.settings.state;
+    let description = SandboxDescription::default();
+    node.containers()
+        .create_sandbox("pod", &description)
+        .unwrap();
+    let State::Running { pid, .. } = node.start("old", &shell("echo before; exec sleep 3600"))
+    else {
+        panic!("it runs");
+    };
+    node.until_said("old", "before\n");
+    let watch = node.containers().watch().unwrap();
+    kill_process(keeper_of(&node), Signal::KILL).unwrap();
+    assert_eq!(rustix::io::read(&watch, &mut [0; 8]), Ok(0));
+    rustix::mount::unmount(state.join("sandboxes/pod/uts"), UnmountFlags::DETACH).unwrap();
+    fs::write(state.join("boot"), "earlier").unwrap();
+
+    // The process goes on. It stands for another one that has the same pid in the new boot.
+    let containers = Containers::open(node.settings.clone()).unwrap();
+    let found = containers.state("old").unwrap();
+    kill_process(Pid::from_raw(pid).unwrap(), Signal::KILL).unwrap();
+    assert!(
+        matches!(found, Some(State::Exited(exit)) if exit.code.is_none()),
+        "{found:?}"
+    );
+    assert_eq!(node.log_text("old"), "before\n");
+    assert!(!state.join("sandboxes/pod").exists());
 }

@@ -175,7 +175,7 @@ impl Parts {
                 warn!(%error, "containers run without AppArmor");
                 None
             }),
-            users: UserRanges::new(fingerprint(&options.run_dir), users.collect()),
+            users: UserRanges::new(options, users.collect()),
             node,
         };
         parts.forget_lost()?;

@@ -1,10 +1,13 @@
 //! [`UserRanges`]: gives each pod users and groups of its own on the host, so that root in a pod is nobody outside of it.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 
 use crate::agent::POD_USERS;
+use crate::agent::render::fingerprint;
 use crate::env::machine::kernel_at_least;
+use crate::env::runtime::RuntimeOptions;
 
 /// How many pods with users of their own a node has at most; more than `--max-pods` usually is.
 const RANGES: u32 = 256;
@@ -21,11 +24,17 @@ pub(super) struct UserRanges {
 }
 
 impl UserRanges {
-    /// The ranges of a node, some of them in use; `None` if the kernel is too old.
-    pub(super) fn new(node: u64, used: BTreeSet<u32>) -> Option<Self> {
-        let (major, minor) = KERNEL_MIN;
+    /// The ranges of a node, some of them in use; `None` if its pods cannot have any.
+    pub(super) fn new(options: &RuntimeOptions, used: BTreeSet<u32>) -> Option<Self> {
+        if let Some(reason) = obstacle(Path::new("/proc"), options.oci_runtime.is_some()) {
+            tracing::warn!(
+                "root in a pod is the host's root with fewer rights, as with Docker: {reason}"
+            );
+            return None;
+        }
+        let node = fingerprint(&options.run_dir);
         let number = u32::try_from(node % u64::from(NODES)).unwrap_or_default();
-        kernel_at_least(major, minor).then(|| Self {
+        Some(Self {
             // The ids below belong to the host, and to what `/etc/subuid` names.
             first: (1 + number) * RANGES * POD_USERS,
             used: Mutex::new(used),
@@ -48,9 +57,36 @@ impl UserRanges {
     }
 }
 
+/// Why pods cannot have user namespaces.
+fn obstacle(proc: &Path, has_other_runtime: bool) -> Option<&'static str> {
+    let most = std::fs::read_to_string(proc.join("sys/user/max_user_namespaces"));
+    let (major, minor) = KERNEL_MIN;
+    if has_other_runtime {
+        Some("--oci-runtime gets no user namespaces")
+    } else if most.is_ok_and(|most| most.trim() == "0") {
+        Some(
+            "user namespaces are switched off; set the sysctl user.max_user_namespaces to 1000 or more",
+        )
+    } else if !proc.join("self/ns/user").exists() || !kernel_at_least(major, minor) {
+        Some("user namespaces need Linux 6.3 with CONFIG_USER_NS")
+    } else {
+        None
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_kernel_without_user_namespaces_is_noticed() {
+        let proc = tempfile::tempdir().unwrap();
+        let said = || obstacle(proc.path(), false).unwrap();
+        assert!(said().contains("CONFIG_USER_NS"));
+        std::fs::create_dir_all(proc.path().join("sys/user")).unwrap();
+        std::fs::write(proc.path().join("sys/user/max_user_namespaces"), "0\n").unwrap();
+        assert!(said().contains("switched off"));
+    }
 
     #[test]
     fn no_two_pods_have_the_same_users() {
