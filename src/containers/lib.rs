@@ -16,6 +16,7 @@
     reason = "no simulation has containers: this crate is the host's clock, processes and files"
 )]
 
+mod app_armor;
 mod bundle;
 mod capabilities;
 mod cgroup;
@@ -31,6 +32,7 @@ mod keeper;
 mod loopback;
 mod oci;
 mod pause;
+mod plain;
 mod processes;
 mod sandbox;
 mod seccomp;
@@ -38,6 +40,7 @@ mod state;
 mod users;
 mod wire;
 
+pub use app_armor::load_app_armor;
 pub use capabilities::UnknownCapability;
 pub use cgroup::Usage;
 pub use config::ConfigError;
@@ -50,6 +53,7 @@ pub use error::{Error, StartError};
 pub use exec::{Exec, ExecDescription, give_terminal, resize};
 pub use helper::run_helper;
 pub use loopback::connect;
+pub use plain::{PlainCommand, PlainProcesses};
 pub use sandbox::{Sandbox, SandboxDescription};
 pub use state::{Exit, Found, State};
 pub use users::UserError;

@@ -39,6 +39,7 @@ mod proxy;
 mod query;
 mod read;
 mod recovery;
+mod registry;
 mod render;
 mod resources;
 mod reviews;
@@ -61,5 +62,6 @@ use crate::env::network::Listener;
 
 pub use app::app;
 pub use login::{Login, LoginRules};
+pub use registry::serve_registry;
 pub use server::{connections_max, serve};
 pub use state::State;

@@ -34,6 +34,9 @@ pub enum Kind {
     /// With the engine's network, as where Kagero is not root.
     DockerBridge,
     Kagero,
+    /// Kagero's own with `--oci-runtime`.
+    #[allow(dead_code, reason = "only one suite uses it")]
+    Runc,
 }
 
 impl Kind {
@@ -118,7 +121,15 @@ impl Node {
         let (run_dir, data_dir) = (self.path("run"), self.path("data"));
         let clock = Rc::new(SystemClock::new());
         match self.kind {
-            Kind::Process => Box::new(ProcessRuntime::new(&run_dir, &data_dir, clock).unwrap()),
+            Kind::Process => Box::new(
+                ProcessRuntime::with_program(
+                    env!("CARGO_BIN_EXE_kagero").into(),
+                    &run_dir,
+                    &data_dir,
+                    clock,
+                )
+                .unwrap(),
+            ),
             Kind::Docker | Kind::DockerBridge => {
                 let options = DockerOptions {
                     scope: self.scope(),
@@ -137,13 +148,13 @@ impl Node {
                     .unwrap();
                 Box::new(runtime)
             }
-            Kind::Kagero => {
+            Kind::Kagero | Kind::Runc => {
                 let options = RuntimeOptions {
                     run_dir,
                     data_dir,
                     image_dir: self.path("images"),
                     registry_mirrors: std::collections::BTreeMap::new(),
-                    oci_runtime: None,
+                    oci_runtime: (self.kind == Kind::Runc).then(|| "/usr/sbin/runc".into()),
                 };
                 let kagero = env!("CARGO_BIN_EXE_kagero").into();
                 let runtime = NativeRuntime::open_with(kagero, options, clock).await;

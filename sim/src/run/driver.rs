@@ -226,6 +226,7 @@ fn options(plan: &Plan, name: &str, machine_id: String, boot_id: String) -> Opti
         audit: None,
         login: None,
         ingress: None,
+        registry: None,
     }
 }
 

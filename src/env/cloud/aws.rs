@@ -11,6 +11,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use hyper::Uri;
 use hyper::header::HeaderValue;
 use jiff::Timestamp;
@@ -22,7 +24,10 @@ use serde::de::DeserializeOwned;
 use tokio::sync::Mutex;
 
 use super::web::{self, API, METADATA, Web};
-use super::{Cloud, CloudError, InstanceStatus, Machine, Notice, POOL_TAG, Power, Started};
+use super::{
+    Cloud, CloudError, InstanceStatus, Machine, Notice, POOL_TAG, Power, RegistryLogin, Started,
+    registries,
+};
 use crate::env::clock::Clock;
 
 /// How a machine's id begins in Kubernetes' `spec.providerID`; `ZONE/INSTANCE` follows.
@@ -312,7 +317,7 @@ impl Aws {
         self.post(service, &self.own.region, &headers, body).await
     }
 
-    /// Sends a request to a service, signed by the role.
+    /// Sends a request to a service, signed by the role. `service` is how the name of its host begins.
     pub(super) async fn post(
         &self,
         service: &str,
@@ -340,7 +345,7 @@ impl Aws {
             secret_key: role.secret_access_key.clone(),
             token: Some(role.token.clone()),
         };
-        AwsAuthorizer::new(&credential, service, region)
+        AwsAuthorizer::new(&credential, service.trim_start_matches("api."), region)
             .try_authorize(&mut signed, None)
             .map_err(|error| invalid(&error))?;
         let request = self.web.post(&url).headers(signed.headers().clone());
@@ -403,6 +408,25 @@ fn instance(machine: &str) -> Option<&str> {
 
 #[async_trait(?Send)]
 impl Cloud for Aws {
+    async fn registry_login(&self, host: &str) -> Result<Option<RegistryLogin>, CloudError> {
+        const ACTION: &str = "AmazonEC2ContainerRegistry_V20150921.GetAuthorizationToken";
+        let Some(region) = registries::region_at_aws(host) else {
+            return Ok(None);
+        };
+        let headers = [
+            ("content-type", "application/x-amz-json-1.1"),
+            ("x-amz-target", ACTION),
+        ];
+        let answer = self.post("api.ecr", region, &headers, "{}".to_owned());
+        let answer: serde_json::Value = answer.await?.accepted()?.json()?;
+        let token = answer["authorizationData"][0]["authorizationToken"].as_str();
+        let text = token.and_then(|token| String::from_utf8(STANDARD.decode(token).ok()?).ok());
+        let login = text.as_ref().and_then(|text| text.split_once(':'));
+        let (user, password) =
+            login.ok_or_else(|| CloudError("ECR's answer has no login".to_owned()))?;
+        Ok(Some((user.to_owned(), password.to_owned())))
+    }
+
     async fn notice(&self) -> Result<Option<Notice>, CloudError> {
         if let Some(action) = self.read("meta-data/spot/instance-action").await? {
             let Action { time } = action.json()?;
