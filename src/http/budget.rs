@@ -27,7 +27,7 @@ const SMALL_HEAD_BYTES: usize = 8 << 10;
 const BODIES_BYTES_MAX: usize = 64 << 20;
 /// This many bytes of each body are not counted. Most requests of people and controllers are shorter, so they are
 /// accepted even if other clients use up the limit. It adds up to 64 MiB for all connections.
-const SMALL_BODY_BYTES: usize = 16 << 10;
+pub(super) const SMALL_BODY_BYTES: usize = 16 << 10;
 /// If there is no room, a body that has been arriving for this long is dropped in favour of others. 3 MB take 0.3 s at
 /// 100 Mbit/s.
 const SLOW_BODY: Duration = Duration::from_secs(1);

@@ -111,9 +111,15 @@ impl Context {
         turn(&self.collection, why).await
     }
 
-    /// Waits for the seat of a write, and for its turn if it is large or deletes a collection.
+    /// Waits for the seat of a write, or for its turn if it is large or deletes a collection.
     pub(super) async fn turns(&self, wait: &Waits) -> Result<Turns<'_>, Status> {
-        let seat = wait.flow.take_seat().await?;
+        // These writes have limits of their own. While they wait for those, their seats would serve nobody.
+        let seat = if wait.for_collection || wait.for_large {
+            wait.flow.leave();
+            None
+        } else {
+            wait.flow.take_seat().await?
+        };
         // Acquired before the other turn, so that a request that waits for it does not block large bodies.
         let collection = if wait.for_collection {
             Some(self.turn_of_collection().await?)

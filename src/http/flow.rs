@@ -13,8 +13,10 @@ use actix_web::dev::ServiceResponse;
 use actix_web::http::header::{HeaderName, HeaderValue};
 use actix_web::{HttpMessage, HttpRequest};
 use prometheus::IntCounterVec;
+use tokio::sync::Semaphore;
 use tokio::sync::oneshot::{self, Sender};
 
+use super::budget::SMALL_BODY_BYTES;
 use crate::resource::Status;
 use crate::resource::flow::{self, Place, Refusal, Schema, Schemas, Seats};
 use crate::resource::rbac::{Access, User};
@@ -22,6 +24,8 @@ use crate::store::View;
 
 /// How long a request waits in a queue: a quarter of its time, as in Kubernetes.
 const QUEUE_PATIENCE: Duration = Duration::from_secs(15);
+/// The most bytes of bodies in all queues: a quarter of what a node holds, so that other levels can still send theirs.
+const QUEUED_BYTES_MAX: usize = 16 << 20;
 
 static SCHEMA_UID: HeaderName = HeaderName::from_static("x-kubernetes-pf-flowschema-uid");
 static LEVEL_UID: HeaderName = HeaderName::from_static("x-kubernetes-pf-prioritylevel-uid");
@@ -30,8 +34,12 @@ static LEVEL_UID: HeaderName = HeaderName::from_static("x-kubernetes-pf-priority
 pub(super) struct Flows {
     schemas: RefCell<Schemas>,
     seats: RefCell<Seats<Sender<()>>>,
+    queued_bytes: Semaphore,
     refused: IntCounterVec,
 }
+
+/// The length of a request's body, among its extensions.
+pub(super) struct BodyBytes(pub(super) usize);
 
 /// One request's way to a seat, and the seat while it has one. The default needs none.
 #[derive(Default)]
@@ -45,6 +53,8 @@ struct Class {
     flows: Rc<Flows>,
     schema: Arc<Schema>,
     flow: u64,
+    /// What the body counts while it is in a queue; small ones count nothing.
+    bytes: u32,
 }
 
 /// A seat, or a place in a queue, until this is dropped.
@@ -60,6 +70,7 @@ impl Flows {
         Rc::new(Self {
             schemas: RefCell::default(),
             seats: RefCell::default(),
+            queued_bytes: Semaphore::new(QUEUED_BYTES_MAX),
             refused,
         })
     }
@@ -84,7 +95,12 @@ impl Flows {
         };
         request.extensions_mut().insert(schema.clone());
         if !user.is_master() {
+            let bytes = request
+                .extensions()
+                .get::<BodyBytes>()
+                .map_or(0, |body| body.0);
             flow.class = Some(Class {
+                bytes: bytes.saturating_sub(SMALL_BODY_BYTES) as u32,
                 flows: self.clone(),
                 flow: schema.flow(user, access),
                 schema,
@@ -136,9 +152,12 @@ impl Class {
             Refusal::QueueFull => self.refuse("queue-full"),
         })?;
         let seat = place.map(|place| Seat(self.clone(), place));
-        if let Some(woken) = woken
-            && tokio::time::timeout(QUEUE_PATIENCE, woken).await.is_err()
-        {
+        let Some(woken) = woken else {
+            return Ok(seat);
+        };
+        let room = self.flows.queued_bytes.try_acquire_many(self.bytes);
+        let _room = room.map_err(|_| self.refuse("queue-full"))?;
+        if tokio::time::timeout(QUEUE_PATIENCE, woken).await.is_err() {
             return Err(self.refuse("time-out"));
         }
         Ok(seat)

@@ -10,6 +10,7 @@ use super::app::Target;
 use super::budget::CompleteBody;
 use super::call::{Call, Verb};
 use super::context::Context;
+use super::flow::BodyBytes;
 use super::identity::Identity;
 use super::metrics::Label;
 use super::query::Query;
@@ -43,6 +44,7 @@ async fn read_and_dispatch(
     context: web::Data<Context>,
 ) -> Result<HttpResponse, Status> {
     let body = body::read(payload, &context.bodies).await?;
+    request.extensions_mut().insert(BodyBytes(body.len()));
     dispatch(request, body, context).await
 }
 

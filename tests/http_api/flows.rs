@@ -131,6 +131,20 @@ async fn a_request_waits_in_its_queue_for_a_seat_but_not_for_ever() {
 }
 
 #[actix::test]
+async fn queues_hold_only_a_part_of_the_memory_for_bodies() {
+    let queuing = json!({"queues": 1, "handSize": 1, "queueLengthLimit": 50});
+    let api = with_one_seat(json!({"type": "Queue", "queuing": queuing})).await;
+    tokio::time::pause();
+    let large = || of_ann(TestRequest::post(), CONFIG_MAPS).set_payload(vec![b' '; 1 << 20]);
+    let mut held = vec![waiting(send(&api, list(PAST))).await];
+    for _ in 0..16 {
+        held.push(waiting(send(&api, large())).await);
+    }
+    assert!(send(&api, large()).await.text().contains("queue-full"));
+    held.push(waiting(send(&api, list(""))).await);
+}
+
+#[actix::test]
 async fn watches_slow_bodies_and_future_revisions_hold_no_seat() {
     let api = with_one_seat(json!({"type": "Reject"})).await;
     tokio::time::pause();

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::{
-    Container, ContainerPort, PodSpec, ResourceRequirements, SecurityContext,
+    AppArmorProfile, Container, ContainerPort, Pod, PodSpec, ResourceRequirements, SecurityContext,
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as Text;
 use serde::Serialize;
@@ -258,7 +258,7 @@ fn container_within(
         read_only_root: security.read_only_root_filesystem == Some(true),
         no_new_privileges: security.allow_privilege_escalation == Some(false),
         all_system_calls: all_system_calls(context, &security),
-        without_app_armor: without_app_armor(context, &security),
+        without_app_armor: without_app_armor(&context.assignment.pod, container),
         capabilities_add: capabilities.add.unwrap_or_default(),
         capabilities_drop: capabilities.drop.unwrap_or_default(),
         host_pid: context.spec().host_pid == Some(true),
@@ -283,12 +283,31 @@ fn all_system_calls(context: &Context<'_>, security: &SecurityContext) -> bool {
     profile.is_some_and(|profile| profile.type_ == "Unconfined")
 }
 
-/// Whether the container's AppArmor profile, or else the pod's, is `Unconfined`.
-fn without_app_armor(context: &Context<'_>, security: &SecurityContext) -> bool {
-    let of_pod = context.spec().security_context.as_ref();
-    let of_pod = of_pod.and_then(|security| security.app_armor_profile.as_ref());
-    let profile = security.app_armor_profile.as_ref().or(of_pod);
-    profile.is_some_and(|profile| profile.type_ == "Unconfined")
+/// Whether a container's AppArmor profile is `Unconfined`: by its own field, else by the older annotation, else by the pod's field.
+fn without_app_armor(pod: &Pod, container: &Container) -> bool {
+    let is_unconfined = |profile: &AppArmorProfile| profile.type_ == "Unconfined";
+    let own = || {
+        container
+            .security_context
+            .as_ref()?
+            .app_armor_profile
+            .as_ref()
+    };
+    let key = format!(
+        "container.apparmor.security.beta.kubernetes.io/{}",
+        container.name
+    );
+    let annotated = || Some(pod.metadata.annotations.as_ref()?.get(&key)? == "unconfined");
+    let of_pod = || {
+        pod.spec
+            .as_ref()?
+            .security_context
+            .as_ref()?
+            .app_armor_profile
+            .as_ref()
+    };
+    let said = own().map(is_unconfined).or_else(annotated);
+    said.unwrap_or_else(|| of_pod().is_some_and(is_unconfined))
 }
 
 /// The container's termination message file; `None` if a volume is mounted at its path.
@@ -356,4 +375,25 @@ fn converted(resources: Option<&ResourceRequirements>) -> Result<SharedLimits, C
             .map(|millis| (millis.saturating_mul(CPU_PERIOD_US) / 1_000).max(QUOTA_MIN_US)),
         memory_bytes: memory.map(Quantity::value).filter(|bytes| *bytes > 0),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn the_older_annotation_for_app_armor_counts_unless_the_container_has_the_field() {
+        let key = |name| format!("container.apparmor.security.beta.kubernetes.io/{name}");
+        let confined = json!({"appArmorProfile": {"type": "RuntimeDefault"}});
+        let pod = json!({
+            "metadata": {"annotations": {key("a"): "unconfined", key("b"): "unconfined"}},
+            "spec": {"containers": [{"name": "a"}, {"name": "b", "securityContext": confined}, {"name": "c"}]},
+        });
+        let pod: Pod = serde_json::from_value(pod).unwrap();
+        let containers = pod.spec.iter().flat_map(|spec| &spec.containers);
+        let found: Vec<_> = containers.map(|one| without_app_armor(&pod, one)).collect();
+        assert_eq!(found, [true, false, false]);
+    }
 }

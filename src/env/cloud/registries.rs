@@ -30,14 +30,17 @@ pub async fn pull_secret(
 
 /// The region of `ACCOUNT.dkr.ecr.REGION.amazonaws.com`.
 pub(super) fn region_at_aws(host: &str) -> Option<&str> {
-    let host = host.strip_suffix(".cn").unwrap_or(host);
-    let (_, region) = host
+    let in_china = host.strip_suffix(".cn");
+    let (_, region) = in_china
+        .unwrap_or(host)
         .strip_suffix(".amazonaws.com")?
         .split_once(".dkr.ecr.")?;
     // Below other names there, such as `s3-eu-west-1`, anybody can have a host.
     let (area, _) = region.split_once('-')?;
     let is_area = area.len() == 2 && area.bytes().all(|letter| letter.is_ascii_lowercase());
-    (is_area && !region.contains('.')).then_some(region)
+    // Other companies run the domain for China, so neither may get the other's password.
+    let is_own_domain = in_china.is_some() == (area == "cn");
+    (is_area && is_own_domain && !region.contains('.')).then_some(region)
 }
 
 pub(super) fn is_at_azure(host: &str) -> bool {

@@ -63,8 +63,9 @@ pub trait Decode: Sized {
 impl<T: DeserializeOwned + Clone> Decode for T {
     fn decode(json: &Bytes) -> Result<Self, serde_json::Error> {
         // A list that was read has room for four items at least, and one container takes more than 1 KB. The lists of
-        // a copy have no spare room, which halves a pod's memory.
-        serde_json::from_slice(json).map(|read: Self| read.clone())
+        // a copy have no spare room, which saves about 3 KB for each pod.
+        let read: Self = serde_json::from_slice(json)?;
+        Ok(read.clone())
     }
 }
 

@@ -95,7 +95,7 @@ impl Pruning {
 pub(super) fn drop_nulls(value: &mut Value, schema: &Schema) {
     match value {
         Value::Number(_) if schema.ty == Some(Type::Integer) => {
-            *value = without_zero_fraction(value)
+            *value = without_zero_fraction(value);
         }
         Value::Object(members) => members.retain(|name, value| {
             let Some(schema) = schema.member(name) else {

@@ -15,7 +15,7 @@ const CONTROLLERS: &str = "system:kagero:";
 pub(super) fn keep(job: &Job<'_>, object: &mut Value, stored: Option<&Value>) -> Vec<String> {
     let user = job.request.user.as_str();
     let is_node = job.kind.kind == "Node";
-    let protected: &[&str] = match &*job.kind.kind {
+    let protected: &[&str] = match job.kind.kind {
         "Node" if user != REGISTRAR => &[INCARNATION, CONTACT],
         "PersistentVolumeClaim" if !user.starts_with(CONTROLLERS) => {
             &[RESTORE, FORMER_NODE, RECLAIM]

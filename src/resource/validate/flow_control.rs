@@ -114,7 +114,7 @@ fn choice(object: &Value, path: &str, field: &str, members: &[(&str, &str)], cau
         match (object[field] == *value, object[member].is_null()) {
             (true, true) => causes.required(path, &format!("because {field} is {value}")),
             (false, false) => {
-                causes.forbidden(path, &format!("remove it, or set {field} to {value}"))
+                causes.forbidden(path, &format!("remove it, or set {field} to {value}"));
             }
             _ => {}
         }

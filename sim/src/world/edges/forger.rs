@@ -14,8 +14,6 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 /// The reason in all forged messages.
 pub(crate) const FORGED: &str = "ForgedByAWorker";
-/// The length of what a connection begins with, before its first frame.
-const PREAMBLE_BYTES: usize = 8;
 /// The header of the frame that closes a connection. It has no body.
 const FAREWELL: u32 = u32::MAX;
 /// How much may wait between the node and the forger.
@@ -100,8 +98,6 @@ async fn forward(
     mut to: impl AsyncWrite + Unpin,
     victims: Victims,
 ) -> io::Result<()> {
-    let mut out = vec![0; PREAMBLE_BYTES];
-    from.read_exact(&mut out).await?;
     loop {
         let header = from.read_u32().await?;
         let mut body = vec![
@@ -113,7 +109,7 @@ async fn forward(
             }
         ];
         from.read_exact(&mut body).await?;
-        out.extend(header.to_be_bytes());
+        let mut out = header.to_be_bytes().to_vec();
         out.extend(&body);
         if let Ok(FromListener::Link(ToLeader::Alive(_))) = rmp_serde::from_slice(&body) {
             for lie in victims().iter().flat_map(lies) {
@@ -123,7 +119,7 @@ async fn forward(
                 out.extend(lie);
             }
         }
-        to.write_all(&std::mem::take(&mut out)).await?;
+        to.write_all(&out).await?;
         to.flush().await?;
     }
 }

@@ -71,3 +71,13 @@ async fn each_cloud_gives_a_login_to_its_own_registry_and_to_no_other() {
         }
     }
 }
+
+#[test]
+fn only_chinese_regions_have_the_chinese_domain() {
+    let china = super::region_at_aws("1.dkr.ecr.cn-north-1.amazonaws.com.cn");
+    assert_eq!(china, Some("cn-north-1"));
+    assert_eq!(
+        super::region_at_aws("1.dkr.ecr.us-east-1.amazonaws.com.cn"),
+        None
+    );
+}
