@@ -69,7 +69,7 @@ mod tests {
             NAME.as_bytes()
         );
         parse(PROFILE, "--skip-kernel-load").unwrap();
-        let broken = PROFILE.replace("umount", "unmount all");
+        let broken = PROFILE.replace("umount", "no such rule");
         let refused = parse(&broken, "--skip-kernel-load").unwrap_err();
         assert!(refused.to_string().contains("line"), "{refused}");
     }
