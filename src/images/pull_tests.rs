@@ -318,6 +318,24 @@ async fn a_token_is_fetched_for_whom_the_registry_knows() {
 }
 
 #[tokio::test]
+async fn a_host_behind_a_redirect_does_not_get_the_password() {
+    let other = guarded();
+    let target = format!("http://{}/v2/a/manifests/latest", other.address);
+    let registry = Server::start(move |_| Answer::new(307, b"").header("location", &target));
+    let secret = json!({"auths": {&registry.address: {"auth": "bWU6c2VjcmV0"}}});
+    let login = Credentials::of_secret(secret.to_string().as_bytes()).unwrap();
+    let name = format!("{}/a", registry.address);
+    Store::new().pull_as(&name, &login).await.unwrap_err();
+    let asked = other.asked();
+    assert!(!asked.is_empty());
+    assert!(
+        asked
+            .iter()
+            .all(|request| !request.headers.contains_key("authorization"))
+    );
+}
+
+#[tokio::test]
 async fn mirrors_are_asked_first_and_in_order() {
     let packed = Packed::new(&[Tar::default().file("a", "a")]);
     let empty = Server::start(|_| Answer::new(404, b"{}"));

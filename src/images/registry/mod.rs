@@ -151,7 +151,8 @@ impl Registry {
             let response = request.send().await.map_err(unreachable)?;
             let mut access = self.access.lock().await;
             // A host to which the registry has redirected may not say where the password goes.
-            let is_registry = response.url().origin() == url.origin();
+            let is_registry =
+                reqwest::Url::parse(&url).is_ok_and(|url| url.origin() == response.url().origin());
             match response.status() {
                 StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN if is_registry => {
                     access
