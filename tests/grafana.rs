@@ -17,10 +17,11 @@ use serde_json::Value;
 use dev::{Dev, ask, client, until, web_manifest};
 
 /// The metrics that nodes publish; the dashboard may use no others.
-const METRICS: [&str; 26] = [
+const METRICS: [&str; 27] = [
     "apiserver_flowcontrol_rejected_requests_total",
     "apiserver_request_duration_seconds_bucket",
     "apiserver_request_total",
+    "kagero_clock_ahead_seconds",
     "kagero_disk_written_bytes_total",
     "kagero_ingress_request_duration_seconds_bucket",
     "kagero_ingress_requests_total",

@@ -38,6 +38,8 @@ const BLOBS_MAX: usize = 1_000;
 const PIECES_AHEAD: usize = 4;
 /// Time limit of another node's answer.
 const PATIENCE: Duration = Duration::from_secs(15);
+/// Pause before a worker asks again for a blob that voters may still be copying.
+const COPY_PAUSE: Duration = Duration::from_millis(200);
 
 /// The content of a blob.
 pub type Pieces = LocalBoxStream<'static, Result<Bytes, Status>>;
@@ -76,11 +78,20 @@ impl Registry {
         if let Ok(opened) = self.open_at(None, digest).await {
             return Ok(opened);
         }
-        for holder in self.locate(digest).await? {
-            match self.open_at(Some(holder), digest).await {
-                Ok(opened) => return Ok(opened),
-                Err(error) => tracing::debug!(%digest, %error, "a node does not give a blob"),
+        let (holders, deadline) = (self.locate(digest).await?, self.clock.now() + PATIENCE);
+        while !holders.is_empty() {
+            for holder in &holders {
+                match self.open_at(Some(holder.clone()), digest).await {
+                    Ok(opened) => return Ok(opened),
+                    Err(error) => tracing::debug!(%digest, %error, "a node does not give a blob"),
+                }
             }
+            // A node without a replica does not know who was revoked, so it serves no worker. If it took the push, a
+            // worker must wait until a voter has its copy.
+            if !self.is_worker || self.clock.now() >= deadline {
+                break;
+            }
+            tokio::time::sleep(COPY_PAUSE).await;
         }
         Err(missing(format!(
             "no node that answers has {digest}: push its image again"
