@@ -120,9 +120,9 @@ pub struct SandboxSpec {
     /// Its containers see each other's processes.
     #[serde(default)]
     pub share_processes: bool,
-    /// Uses the host's users: root in its containers is root of the host. Runtimes without user namespaces do so always.
+    /// Whether root in its containers is root of the host.
     #[serde(default)]
-    pub host_users: bool,
+    pub users: PodUsers,
     /// Ports to publish on the host; empty under `host_network`.
     pub ports: Vec<PortMapping>,
     /// Lines for the hosts file: address and names.
@@ -141,6 +141,30 @@ pub struct SandboxSpec {
     pub asks_cloud: bool,
     /// Seconds that its containers get to stop if the agent no longer has the pod's definition.
     pub grace_seconds: u64,
+}
+
+/// Whose users and groups a pod has.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum PodUsers {
+    /// The host's.
+    Host,
+    /// Its own if the node has user namespaces, otherwise the host's.
+    #[default]
+    OwnIfPossible,
+    /// Its own, or it does not start (`hostUsers: false`).
+    Own,
+}
+
+impl PodUsers {
+    /// Fails if the pod must not have the host's users. `reason` says why this node has no others.
+    pub fn allow_host(self, reason: &str) -> Result<(), String> {
+        if self != Self::Own {
+            return Ok(());
+        }
+        Err(format!(
+            "the pod has hostUsers: false, but this node cannot give it users of its own: {reason}"
+        ))
+    }
 }
 
 /// The longest host name that Linux takes, in bytes.

@@ -78,7 +78,7 @@ pub fn sandbox(uid: &str) -> SandboxSpec {
         host_pid: false,
         host_ipc: false,
         share_processes: false,
-        host_users: false,
+        users: kagero::agent::PodUsers::default(),
         ports: Vec::new(),
         host_aliases: Vec::new(),
         domain: String::new(),

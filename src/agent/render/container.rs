@@ -10,7 +10,7 @@ use serde::Serialize;
 
 use super::super::types::{
     Assignment, CLUSTER_DOMAIN, CPU_PERIOD_US, ContainerSpec, GRACE_DEFAULT, Limits, POD_USERS,
-    PodRef, PortMapping, SandboxSpec, SharedLimits,
+    PodRef, PodUsers, PortMapping, SandboxSpec, SharedLimits,
 };
 use super::{ConfigError, Context, env, score, volumes};
 use crate::agent::resolver::Resolver;
@@ -103,7 +103,7 @@ pub fn sandbox(context: &Context<'_>, pod: &PodRef, attempt: u32) -> SandboxSpec
         host_pid: spec.host_pid == Some(true),
         host_ipc: spec.host_ipc == Some(true),
         share_processes: spec.share_process_namespace == Some(true),
-        host_users: needs_host_users(spec),
+        users: users(spec),
         ports: ports
             .filter(|_| !host_network)
             .filter_map(port_mapping)
@@ -153,8 +153,17 @@ fn domain(spec: &PodSpec, namespace: &str) -> String {
     subdomain.map(full).unwrap_or_default()
 }
 
-/// Whether a pod needs the host's users: it uses something else of the host, says `hostUsers: true`, or has users or groups
-/// that a user namespace lacks.
+/// `hostUsers` decides. Without it, a pod gets its own users unless it needs the host's; in Kubernetes it never does.
+fn users(spec: &PodSpec) -> PodUsers {
+    match spec.host_users {
+        Some(false) => PodUsers::Own,
+        None if !needs_host_users(spec) => PodUsers::OwnIfPossible,
+        Some(true) | None => PodUsers::Host,
+    }
+}
+
+/// Whether a pod needs the host's users: it uses something else of the host, or has users or groups that a user namespace
+/// lacks.
 fn needs_host_users(spec: &PodSpec) -> bool {
     let is_outside =
         |id: &Option<i64>| id.is_some_and(|id| !(0..i64::from(POD_USERS)).contains(&id));
@@ -178,12 +187,7 @@ fn needs_host_users(spec: &PodSpec) -> bool {
     let init = spec.init_containers.iter().flatten();
     let mut containers = spec.containers.iter().chain(init);
     let mut volumes = spec.volumes.iter().flatten();
-    let of_host = [
-        spec.host_users,
-        spec.host_network,
-        spec.host_pid,
-        spec.host_ipc,
-    ];
+    let of_host = [spec.host_network, spec.host_pid, spec.host_ipc];
     of_host.contains(&Some(true))
         || of_pod
         || volumes.any(|volume| volume.host_path.is_some())
@@ -382,6 +386,43 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn a_pod_has_its_own_users_unless_it_needs_the_hosts() {
+        use PodUsers::{Host, Own, OwnIfPossible};
+        let of_pod = |security| json!({"securityContext": security});
+        let with =
+            |list: &str, security| json!({list: [{"name": "c", "securityContext": security}]});
+        let main = |security| with("containers", security);
+        let adds = || main(json!({"capabilities": {"add": ["NET_ADMIN"]}}));
+        let mut insists = adds();
+        insists["hostUsers"] = json!(false);
+        let volume = json!({"name": "v", "hostPath": {"path": "/"}});
+        for (spec, expected) in [
+            (json!({}), OwnIfPossible),
+            (json!({"hostNetwork": false}), OwnIfPossible),
+            (of_pod(json!({"runAsUser": 65_535})), OwnIfPossible),
+            (main(json!({"capabilities": {"add": []}})), OwnIfPossible),
+            (json!({"hostUsers": false}), Own),
+            (insists, Own),
+            (json!({"hostUsers": true}), Host),
+            (json!({"hostNetwork": true}), Host),
+            (json!({"hostPID": true}), Host),
+            (json!({"hostIPC": true}), Host),
+            (json!({"volumes": [volume]}), Host),
+            (of_pod(json!({"runAsUser": 65_536})), Host),
+            (of_pod(json!({"runAsGroup": 65_536})), Host),
+            (of_pod(json!({"fsGroup": 65_536})), Host),
+            (of_pod(json!({"supplementalGroups": [1, 65_536]})), Host),
+            (adds(), Host),
+            (main(json!({"runAsUser": 65_536})), Host),
+            (main(json!({"runAsGroup": 65_536})), Host),
+            (with("initContainers", json!({"privileged": true})), Host),
+        ] {
+            let read = serde_json::from_value(spec.clone()).unwrap();
+            assert_eq!(users(&read), expected, "{spec}");
+        }
+    }
 
     #[test]
     fn the_older_annotation_for_app_armor_counts_unless_the_container_has_the_field() {

@@ -188,6 +188,12 @@ fn security_options(spec: &ContainerSpec) -> Vec<String> {
     chosen.map(|(option, _)| option.to_owned()).collect()
 }
 
+/// Checks that Docker can give a sandbox what it asks for. Returns its host name.
+pub(super) fn check_sandbox(spec: &SandboxSpec) -> Result<String, String> {
+    spec.users.allow_host("that needs --runtime kagero")?;
+    spec.kernel_hostname()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -215,7 +221,7 @@ mod tests {
             host_pid: false,
             host_ipc: false,
             share_processes: false,
-            host_users: false,
+            users: crate::agent::PodUsers::Host,
             ports: vec![port(8080, "TCP"), port(9090, "TCP"), port(8080, "UDP")],
             host_aliases: Vec::new(),
             domain: String::new(),

@@ -189,7 +189,7 @@ impl DockerRuntime {
     async fn create_sandbox(&self, spec: &SandboxSpec) -> Result<String, SandboxError> {
         let scope = &self.options.scope;
         let name = Identity::of_sandbox(spec).name(scope);
-        let hostname = spec.kernel_hostname().map_err(SandboxError::Engine)?;
+        let hostname = create::check_sandbox(spec).map_err(SandboxError::Engine)?;
         for is_last in [false, true] {
             let image = self.pause_image().await?;
             let command = self.pause_command();

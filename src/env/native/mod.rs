@@ -85,8 +85,7 @@ struct Parts {
     pids_max: u64,
     /// The AppArmor profile of containers, if the host has one.
     app_armor: Option<String>,
-    /// None if pods have the host's users.
-    users: Option<UserRanges>,
+    users: UserRanges,
     network: Arc<NodeNetwork>,
 }
 

@@ -13,7 +13,6 @@ use kagero_containers::{
 use kagero_images::Image;
 
 use super::labels::{Identity, container_id, sandbox_id};
-use super::users::UserRanges;
 use super::{Parts, pod_files};
 use crate::agent::{self, ContainerSpec, Limits, POD_USERS, SandboxSpec, SharedLimits};
 use crate::env::image_user;
@@ -36,9 +35,8 @@ impl Parts {
         self.remove_sandbox(&id).map_err(engine)?;
         // It may fail, so it comes before a range of users is taken.
         let hostname = spec.kernel_hostname().map_err(SandboxError::Engine)?;
-        let own = self.users.as_ref().filter(|_| !spec.host_users);
         let description = SandboxDescription {
-            first_user: own.and_then(UserRanges::take),
+            first_user: self.users.take(spec.users).map_err(SandboxError::Engine)?,
             users: POD_USERS,
             hostname,
             host_network: spec.host_network,
@@ -96,8 +94,8 @@ impl Parts {
     }
 
     fn give_back_users(&self, description: &SandboxDescription) {
-        if let (Some(users), Some(first)) = (&self.users, description.first_user) {
-            users.give_back(first);
+        if let Some(first) = description.first_user {
+            self.users.give_back(first);
         }
     }
 

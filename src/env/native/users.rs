@@ -1,11 +1,11 @@
-//! [`UserRanges`]: gives each pod users and groups of its own on the host, so that root in a pod is nobody outside of it.
+//! [`UserRanges`]: gives each pod users and groups of its own on the host, so that root in a pod has no rights outside of it.
 
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 
-use crate::agent::POD_USERS;
 use crate::agent::render::fingerprint;
+use crate::agent::{POD_USERS, PodUsers};
 use crate::env::machine::kernel_at_least;
 use crate::env::runtime::RuntimeOptions;
 
@@ -13,7 +13,7 @@ use crate::env::runtime::RuntimeOptions;
 const RANGES: u32 = 256;
 /// How many nodes of a machine have different users.
 const NODES: u32 = 250;
-/// Since this version the kernel can show files of a tmpfs with other owners, as volumes in memory need it.
+/// Since this version the kernel can show files of a tmpfs with other owners, which each pod needs for its `/dev/shm`.
 const KERNEL_MIN: (u32, u32) = (6, 3);
 
 /// The first user ids of the ranges that a node's pods have.
@@ -21,33 +21,48 @@ const KERNEL_MIN: (u32, u32) = (6, 3);
 pub(super) struct UserRanges {
     first: u32,
     used: Mutex<BTreeSet<u32>>,
+    /// Why this node cannot give pods users of their own.
+    obstacle: Option<&'static str>,
 }
 
 impl UserRanges {
-    /// The ranges of a node, some of them in use; `None` if its pods cannot have any.
-    pub(super) fn new(options: &RuntimeOptions, used: BTreeSet<u32>) -> Option<Self> {
-        if let Some(reason) = obstacle(Path::new("/proc"), options.oci_runtime.is_some()) {
+    /// The ranges of a node, some of them in use.
+    pub(super) fn new(options: &RuntimeOptions, used: BTreeSet<u32>) -> Self {
+        let obstacle = obstacle(Path::new("/proc"), options.oci_runtime.is_some());
+        if let Some(reason) = obstacle {
             tracing::warn!(
                 "root in a pod is the host's root with fewer rights, as with Docker: {reason}"
             );
-            return None;
         }
         let node = fingerprint(&options.run_dir);
         let number = u32::try_from(node % u64::from(NODES)).unwrap_or_default();
-        Some(Self {
+        Self {
             // The ids below belong to the host, and to what `/etc/subuid` names.
             first: (1 + number) * RANGES * POD_USERS,
             used: Mutex::new(used),
-        })
+            obstacle,
+        }
     }
 
-    /// Takes a free range; `None` if all are in use.
-    pub(super) fn take(&self) -> Option<u32> {
+    /// Takes a free range for a pod; `None` if the pod gets the host's users. Fails if all ranges are in use: how well a
+    /// pod is isolated must not depend on how many others there are.
+    pub(super) fn take(&self, wanted: PodUsers) -> Result<Option<u32>, String> {
+        if let Some(reason) = self.obstacle {
+            return wanted.allow_host(reason).map(|()| None);
+        }
+        if wanted == PodUsers::Host {
+            return Ok(None);
+        }
         let mut used = self.used.lock().unwrap_or_else(PoisonError::into_inner);
         let mut all = (0..RANGES).map(|number| self.first + number * POD_USERS);
-        let free = all.find(|first| !used.contains(first))?;
+        let free = all.find(|first| !used.contains(first)).ok_or_else(|| {
+            format!(
+                "this node has {RANGES} pods with users of their own, and can have no more: lower --max-pods, or set \
+                 hostUsers: true in some pods"
+            )
+        })?;
         used.insert(free);
-        Some(free)
+        Ok(Some(free))
     }
 
     /// Gives a range back.
@@ -89,15 +104,19 @@ mod tests {
     }
 
     #[test]
-    fn no_two_pods_have_the_same_users() {
+    fn no_two_pods_have_the_same_users_and_one_too_many_is_refused() {
         let ranges = UserRanges {
             first: POD_USERS,
             used: Mutex::new([POD_USERS].into()),
+            obstacle: None,
         };
-        let taken: BTreeSet<_> = std::iter::from_fn(|| ranges.take()).collect();
+        let take = || ranges.take(PodUsers::OwnIfPossible);
+        let taken: BTreeSet<_> = (1..RANGES).map(|_| take().unwrap().unwrap()).collect();
         assert_eq!(taken.len(), RANGES as usize - 1, "one was in use");
+        assert!(take().unwrap_err().contains("lower --max-pods"));
+        assert_eq!(ranges.take(PodUsers::Host), Ok(None));
         ranges.give_back(5 * POD_USERS);
-        assert_eq!(ranges.take(), Some(5 * POD_USERS));
+        assert_eq!(take(), Ok(Some(5 * POD_USERS)));
     }
 
     #[test]

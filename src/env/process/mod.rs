@@ -264,6 +264,8 @@ impl ContainerRuntime for ProcessRuntime {
     }
 
     async fn start_sandbox(&self, spec: &SandboxSpec) -> Result<StartedSandbox, SandboxError> {
+        let allowed = spec.users.allow_host("that needs --runtime kagero");
+        allowed.map_err(SandboxError::Engine)?;
         let dir = self.pods.join(&spec.pod.uid);
         let saved = SavedSandbox {
             pod: spec.pod.clone(),

@@ -22,8 +22,6 @@ pub(super) use walk::check;
 enum When {
     /// If it has any value: not absent, false or empty.
     Filled,
-    /// If it is false.
-    False,
     /// If it is one of these texts.
     Is(&'static [&'static str]),
     /// If it is a text other than these.
@@ -50,7 +48,7 @@ type Row = (&'static str, Use);
 type Fields = (&'static str, &'static str, &'static [Row]);
 
 use Use::{Informs, Refused, Stuck, Warned};
-use When::{False, Filled, Is, IsNot};
+use When::{Filled, Is, IsNot};
 
 /// The whole table.
 static TYPES: [&[Fields]; 7] = [
@@ -389,22 +387,16 @@ static OTHERS: &[Fields] = &[
     ),
     (
         "PodSpec",
-        "activeDeadlineSeconds affinity automountServiceAccountToken containers dnsConfig dnsPolicy enableServiceLinks ephemeralContainers hostAliases hostIPC hostNetwork hostPID hostname imagePullSecrets initContainers \
+        "activeDeadlineSeconds affinity automountServiceAccountToken containers dnsConfig dnsPolicy enableServiceLinks ephemeralContainers hostAliases hostIPC hostNetwork hostPID hostUsers hostname imagePullSecrets initContainers \
          nodeName nodeSelector os overhead preemptionPolicy priority priorityClassName readinessGates resources restartPolicy runtimeClassName schedulerName schedulingGates securityContext serviceAccount \
          serviceAccountName setHostnameAsFQDN shareProcessNamespace subdomain terminationGracePeriodSeconds tolerations topologySpreadConstraints volumes",
-        &[
-            (
-                "hostUsers",
-                Refused(False, "root in its containers would be root of the node"),
+        &[(
+            "resourceClaims",
+            Refused(
+                Filled,
+                "its containers would start without the devices that it claims",
             ),
-            (
-                "resourceClaims",
-                Refused(
-                    Filled,
-                    "its containers would start without the devices that it claims",
-                ),
-            ),
-        ],
+        )],
     ),
     ("PodTemplateSpec", "metadata spec", &[]),
     (

@@ -68,6 +68,11 @@ pub(crate) fn spec(spec: &Value, path: &str, causes: &mut Causes) {
         let detail = "ShareProcessNamespace and HostPID cannot both be enabled";
         causes.invalid(path, &json!(true), detail);
     }
+    for field in ["hostNetwork", "hostPID", "hostIPC"] {
+        if spec["hostUsers"] == false && spec[field] == true {
+            causes.forbidden(format!("{path}.{field}"), "when `hostUsers` is false");
+        }
+    }
     sysctls(
         &spec["securityContext"],
         &format!("{path}.securityContext"),
@@ -496,5 +501,18 @@ mod tests {
             causes("nodeSelector", json!({"a b": ""}))
                 .starts_with("spec.nodeSelector: Invalid value")
         );
+    }
+
+    #[test]
+    fn a_pod_with_its_own_users_shares_no_namespace_with_the_host() {
+        assert_eq!(causes("hostUsers", json!(false)), "");
+        for field in ["hostNetwork", "hostPID", "hostIPC"] {
+            let mut both = json!({"containers": [{"name": "c", "image": "i"}], "hostUsers": false, field: true});
+            pod::spec(&mut both);
+            let mut found = Causes::default();
+            spec(&both, "spec", &mut found);
+            let expected = format!("spec.{field}: Forbidden: when `hostUsers` is false");
+            assert_eq!(found.to_string(), expected);
+        }
     }
 }

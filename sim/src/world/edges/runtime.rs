@@ -316,7 +316,7 @@ mod tests {
             host_pid: false,
             host_ipc: false,
             share_processes: false,
-            host_users: false,
+            users: kagero::agent::PodUsers::Host,
             ports: Vec::new(),
             host_aliases: Vec::new(),
             domain: String::new(),

@@ -216,10 +216,12 @@ fn unsupported_field_is_warned_of_on_create_update_and_patch() {
         reply.warnings,
         of("spec.template.spec.securityContext.windowsOptions")
     );
-    let patch = json!({"spec": {"template": {"spec": {"hostUsers": false}}}});
+    let strict = json!({"securityContext": {"supplementalGroupsPolicy": "Strict"}});
+    let patch = json!({"spec": {"template": {"spec": strict}}});
     let refused = cluster.send(&merge("deployments", "d", patch)).unwrap_err();
     assert_eq!(refused.code, 422);
-    assert!(refused.message.contains("spec.template.spec.hostUsers"));
+    let path = "spec.template.spec.securityContext.supplementalGroupsPolicy";
+    assert!(refused.message.contains(path));
     let label = json!({"metadata": {"labels": {"a": "b"}}});
     let reply = cluster.send(&merge("deployments", "d", label)).unwrap();
     assert_eq!(reply.warnings, [""; 0]);

@@ -203,7 +203,6 @@ fn a_field_that_the_table_lacks_is_found() {
 fn field_that_is_unsafe_to_ignore_is_refused_by_its_path() {
     let localhost = json!({"type": "Localhost", "localhostProfile": "p"});
     let refused = [
-        (json!({"hostUsers": false}), "spec.hostUsers"),
         (
             json!({"resourceClaims": [{"name": "gpu"}]}),
             "spec.resourceClaims",

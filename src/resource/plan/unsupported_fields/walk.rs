@@ -198,7 +198,6 @@ impl When {
                 Value::Object(members) => !members.is_empty(),
                 Value::Bool(true) | Value::Number(_) => true,
             },
-            Self::False => *value == false,
             Self::Is(texts) => texts.iter().any(|text| value == text),
             Self::IsNot(texts) => filled_text(value).is_some_and(|text| !texts.contains(&text)),
         }

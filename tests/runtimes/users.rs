@@ -1,0 +1,59 @@
+//! Whose users a pod has (`hostUsers`).
+
+use kagero::agent::{PodUsers, SandboxSpec};
+use kagero::env::runtime::ContainerRuntime;
+
+use crate::node::{Kind, Node, on_new_node};
+use crate::{pods, run};
+
+with_each_runtime! {
+    a_pod_that_needs_its_own_users_never_gets_the_hosts
+}
+
+#[actix::test]
+async fn another_oci_runtime_gives_no_pod_its_own_users() {
+    let check = a_pod_that_needs_its_own_users_never_gets_the_hosts;
+    on_new_node(Kind::Runc, check).await;
+}
+
+/// Starts a pod. Returns the host's id of its root, or why it does not start.
+async fn root_of(
+    runtime: &dyn ContainerRuntime,
+    node: &Node,
+    users: PodUsers,
+) -> Result<u32, String> {
+    let uid = format!("{}{users:?}", node.uid);
+    let spec = SandboxSpec {
+        users,
+        ..pods::sandbox(&uid)
+    };
+    let sandbox = runtime.start_sandbox(&spec).await;
+    let sandbox = sandbox.map_err(|error| error.to_string())?;
+    let look = pods::container(&uid, &sandbox.id, "cat /proc/self/uid_map");
+    let (_, map) = run(runtime, &look).await;
+    Ok(map.split_whitespace().nth(1).unwrap().parse().unwrap())
+}
+
+async fn a_pod_that_needs_its_own_users_never_gets_the_hosts(
+    runtime: &dyn ContainerRuntime,
+    node: &Node,
+) {
+    let root = async |users| root_of(runtime, node, users).await;
+    let own = root(PodUsers::Own).await;
+    if node.kind == Kind::Kagero {
+        let (own, usual) = (own.unwrap(), root(PodUsers::default()).await.unwrap());
+        assert!(own.min(usual) >= 65_536, "{own}, {usual}");
+        assert!(own.abs_diff(usual) >= 65_536, "{own}, {usual}");
+        assert_eq!(root(PodUsers::Host).await, Ok(0));
+        return;
+    }
+    let said = own.unwrap_err();
+    let reason = if node.kind == Kind::Runc {
+        assert_eq!(root(PodUsers::default()).await, Ok(0));
+        "--oci-runtime"
+    } else {
+        "--runtime kagero"
+    };
+    assert!(said.contains("hostUsers: false"), "{said}");
+    assert!(said.contains(reason), "{said}");
+}
