@@ -5,7 +5,9 @@
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Output, Stdio};
 
+use kagero_images::{Digest, ImageStore, Options};
 use rustix::process::{Pid, Signal, kill_process};
+use serde_json::{Value, json};
 
 fn kagero(arguments: &[&str], environment: &[(&str, &str)]) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_kagero"));
@@ -260,4 +262,75 @@ fn completions_and_version_go_to_standard_output() {
         (code, out),
         (0, format!("kagero {}\n", env!("CARGO_PKG_VERSION")))
     );
+}
+
+/// An archive like that of `docker save`, with one image of one layer. Returns the image's id too.
+fn saved_image(name: &str) -> (Vec<u8>, Digest) {
+    let archive = |files: &[(&str, &[u8])]| {
+        let mut tar = tar::Builder::new(Vec::new());
+        for (path, content) in files {
+            let mut header = tar::Header::new_gnu();
+            header.set_size(content.len() as u64);
+            header.set_mode(0o644);
+            header.set_uid(0);
+            header.set_gid(0);
+            header.set_mtime(0);
+            tar.append_data(&mut header, path, *content).unwrap();
+        }
+        tar.into_inner().unwrap()
+    };
+    let layer = archive(&[("hello", b"world")]);
+    let platform = std::env::consts::ARCH.replace("x86_64", "amd64");
+    let config = json!({"os": "linux", "architecture": platform.replace("aarch64", "arm64"),
+        "rootfs": {"type": "layers", "diff_ids": [Digest::of(&layer)]}});
+    let config = config.to_string().into_bytes();
+    let manifest = json!([{"Config": "c.json", "RepoTags": [name], "Layers": ["1/layer.tar"]}]);
+    let saved = archive(&[
+        ("1/layer.tar", &layer),
+        ("c.json", &config),
+        ("manifest.json", manifest.to_string().as_bytes()),
+    ]);
+    (saved, Digest::of(&config))
+}
+
+#[test]
+fn images_are_imported_listed_and_removed() {
+    const NAMES: [&str; 2] = ["docker.io/library/app:1", "docker.io/library/app:2"];
+    let folder = tempfile::tempdir().unwrap();
+    let (images, file) = (folder.path().join("images"), folder.path().join("app.tar"));
+    let (saved, id) = saved_image("app:1");
+    std::fs::write(&file, saved).unwrap();
+    let image = |arguments: &[&str]| {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_kagero"));
+        command.args(["image", "--image-dir"]).arg(&images);
+        let input = std::fs::File::open(&file).unwrap();
+        result_of(command.args(arguments).stdin(input).output().unwrap())
+    };
+    let listed = || serde_json::from_str::<Value>(&image(&["ls", "-o", "json"]).1).unwrap();
+    let done = |out: String| (0, out, String::new());
+
+    assert_eq!(image(&["import", "-"]), done(format!("{}\n", NAMES[0])));
+    let again = image(&["import", file.to_str().unwrap(), "--name", "app:2"]);
+    assert_eq!(again, done(NAMES.join("\n") + "\n"));
+    let (code, _, err) = image(&["import", "/no/such.tar"]);
+    assert!(code == 1 && err.contains("/no/such.tar"), "{err}");
+    assert_eq!(listed()[0]["id"], id.as_str());
+    assert_eq!(listed()[0]["names"], json!(NAMES));
+    let table = image(&["ls"]).1;
+    for name in NAMES {
+        let row = table.lines().find(|row| row.contains(name));
+        assert!(row.unwrap().contains(&id.hex()[..12]), "{table}");
+    }
+
+    let (code, out, err) = image(&["rm", "other:1", "app:2"]);
+    assert_eq!((code, out.as_str()), (1, "removed app:2\n"));
+    assert!(err.contains("no such image: other:1"), "{err}");
+    let store = ImageStore::open(&images, Options::default()).unwrap();
+    store.acquire("app:1", "web").unwrap().unwrap();
+    let (code, _, err) = image(&["rm", "app:1"]);
+    assert!(code == 1 && err.contains("in use by web"), "{err}");
+    store.release("web").unwrap();
+    assert_eq!(image(&["rm", "app:1"]), done("removed app:1\n".to_owned()));
+    assert_eq!(listed(), json!([]));
+    assert_eq!(images.join("layers").read_dir().unwrap().count(), 0);
 }

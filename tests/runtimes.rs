@@ -55,10 +55,14 @@ macro_rules! with_each_runtime {
     )*};
 }
 
+#[path = "runtimes/choice.rs"]
+mod choice;
 #[path = "runtimes/exec.rs"]
 mod exec;
 #[path = "runtimes/images.rs"]
 mod images;
+#[path = "runtimes/users.rs"]
+mod users;
 
 with_each_runtime! {
     a_container_ends_with_its_exit_code

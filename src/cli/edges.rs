@@ -236,6 +236,7 @@ async fn automatic(directories: &RuntimeOptions) -> anyhow::Result<Rc<dyn Contai
     match probe_native().await {
         Ok(()) => {
             drop(docker); // it holds the host ports of the node's pods, if there are any
+            info!("using --runtime kagero, because it works on this machine");
             Ok(Rc::new(native(directories).await?))
         }
         Err(reason) => {
