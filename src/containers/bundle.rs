@@ -123,6 +123,19 @@ pub(crate) fn write_in_room(
     fs::rename(new, directory.join(name))
 }
 
+/// Removes a container's directory. If the agent is killed meanwhile, the next one finds the container in the same state,
+/// or finds a directory without `config.json` and removes the rest.
+pub(crate) fn remove(directory: &Path) -> io::Result<()> {
+    let unless_missing = |removed: io::Result<()>| match removed {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        other => other,
+    };
+    // This takes longest and may fail. The container is still listed then, so its removal is tried again.
+    unless_missing(fs::remove_dir_all(directory.join(UPPER)))?;
+    unless_missing(fs::remove_file(directory.join(CONFIG)))?;
+    fs::remove_dir_all(directory)
+}
+
 /// Reads both descriptions of a container that must be there.
 pub(crate) fn descriptions(directory: &Path) -> io::Result<(Config, Plan)> {
     let missing = |name| io::Error::new(io::ErrorKind::NotFound, format!("no {name}"));

@@ -1,4 +1,9 @@
 //! A container's cgroup: limits, usage, OOM kills. For cgroup v1, v2 and hybrid (v1 with an empty v2 tree beside it).
+//!
+//! The groups are below the root of the hierarchy (`/kagero/NODE/…`), not below the agent's service. So the service needs no
+//! `Delegate=yes`, and containers stay when systemd stops or removes it. In version 2 a group with processes cannot give
+//! controllers to its children. The agent need not move into a leaf for that, because its own group has no children, and the
+//! keeper has a leaf of its own ([`KEEPER`]).
 
 use std::fs;
 use std::io;

@@ -325,7 +325,7 @@ impl Containers {
             cgroup.kill();
             cgroup.remove()?;
             self.leave_group(self.group_of(id).as_ref())?;
-            fs::remove_dir_all(&directory)
+            bundle::remove(&directory)
         };
         remove().context(|| format!("cannot remove {id}"))
     }

@@ -6,10 +6,20 @@
 //! containers, so that they and their exit codes survive the agent. Images, pod addresses and restart policies are
 //! other crates' work.
 //!
-//! **Why not youki's `libcontainer`?** It was measured with version 0.7: executed anew for each container it works, 100
-//! containers in 0.5–0.6 s against 0.3 s here. It was not taken because it brings 41 crates and needs the C library
-//! libseccomp: without it, it ignores a seccomp profile and only logs a warning. youki's program can still be used as
-//! the other OCI runtime.
+//! **Why not youki's `libcontainer`?** Version 0.7 was measured. It is fast enough: 100 containers in 0.5–0.6 s, against
+//! 0.3 s here and 1.1–1.7 s with runc. These are the reasons against it:
+//!
+//! - Size: 41 more crates, 23,000 lines, and up to 5 MB more in a program that had 22 MB and may have 28.
+//! - It is not safe in a program with threads: 4 of 700 containers failed, because it changes the working directory of
+//!   the whole process (youki#2772), and it runs Rust code after a bare `clone` (youki#3011). Executed anew for each
+//!   container, none of 500 failed. So it would replace only `inside`, not the helper processes or the keeper.
+//! - Without the C library libseccomp it ignores a seccomp profile, and only logs a warning. So it would not replace
+//!   `seccomp` either: its executor hook would have to load our filter.
+//! - It takes any configuration, and had two of runc's three escapes of November 2025 (CVE-2025-62161, CVE-2025-62596;
+//!   fixed in 0.5.7). `inside` mounts a fixed list, on directories that it holds open.
+//!
+//! The price is that fewer people review this code. Against that there are user namespaces, `tests/walls.rs`, and
+//! [`Settings::runtime`], which can also be youki's program.
 
 #![expect(
     clippy::disallowed_methods,

@@ -221,7 +221,8 @@ impl Sandbox {
 
 /// Whether a sandbox was finished and still holds its namespaces, which go when the machine restarts.
 pub(crate) fn is_alive(directory: &Path) -> io::Result<bool> {
-    Ok(directory.join(DESCRIPTION).exists() && is_namespace(&directory.join("uts"))?)
+    let uts = directory.join("uts");
+    Ok(directory.join(DESCRIPTION).exists() && uts.exists() && is_namespace(&uts)?)
 }
 
 /// Whether a namespace is mounted on this file.
@@ -236,7 +237,8 @@ pub(crate) fn remove(directory: &Path) -> io::Result<()> {
     if is_namespace(&directory.join("pid")).unwrap_or(false) {
         pause::end(directory)?;
     }
-    for name in ["net", "ipc", "uts", "pid", "user", SHARED_MEMORY] {
+    // `uts` comes first: if the agent is killed meanwhile, the next one sees that and removes the rest (`is_alive`).
+    for name in ["uts", "net", "ipc", "pid", "user", SHARED_MEMORY] {
         match unmount(directory.join(name), UnmountFlags::DETACH) {
             // Never made, or never mounted.
             Ok(()) | Err(rustix::io::Errno::NOENT | rustix::io::Errno::INVAL) => {}

@@ -5,9 +5,11 @@ use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::Path;
+use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
 use kagero_system_calls::{MountChange, change_mount};
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::FlockOperation;
 use rustix::io::Errno;
 use rustix::mount::{UnmountFlags, unmount};
@@ -22,6 +24,13 @@ use crate::{helper, inside, sandbox};
 
 /// The boot id of the machine when the state was written.
 const BOOT: &str = "boot";
+/// How long a new agent waits for the starts of the last one. They take milliseconds, unless a volume does not answer.
+const STARTS_MAX: Duration = Duration::from_secs(10);
+/// Time between two looks at such a start.
+const LOOK: Timespec = Timespec {
+    tv_sec: 0,
+    tv_nsec: 5_000_000,
+};
 
 impl Containers {
     /// Opens the node's containers; starts the keeper if there is none. Whatever ran goes on.
@@ -47,7 +56,30 @@ impl Containers {
         self.forget_earlier_boot()?;
         self.remove_unfinished()?;
         drop(lock);
-        self.connect().map(drop)
+        self.connect()?;
+        self.await_starts()
+    }
+
+    /// Waits for the starts that a killed agent has ordered from the keeper. Until its command runs, such a container looks
+    /// like one that was never ordered: the agent would remove it, and its command could run twice.
+    fn await_starts(&self) -> io::Result<()> {
+        let begun = Instant::now();
+        for directory in directories(&self.settings.state.join(CONTAINERS))? {
+            let has_started = || directory.join(bundle::PROCESS).exists();
+            if has_started() {
+                continue;
+            }
+            // The keeper closes this connection if it does not know the container, or if the start fails.
+            let keeper = self.ask(&Request::Wait(directory.clone()), &[])?;
+            while !has_started() && begun.elapsed() < STARTS_MAX {
+                match poll(&mut [PollFd::new(&keeper, PollFlags::IN)], Some(&LOOK)) {
+                    Ok(0) | Err(Errno::INTR) => {}
+                    Ok(_) => break,
+                    Err(error) => return Err(error.into()),
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Connects to the keeper. Starts one if there is none, or none any more: it takes over all containers.

@@ -20,6 +20,9 @@ use crate::oci::Config;
 use crate::state::State;
 use crate::{helper, users};
 
+/// The highest id of a user or group in a user namespace, see [`crate::Users`].
+const OWN_ID_MAX: u32 = 65_535;
+
 impl Containers {
     /// Starts a container from unpacked layers, the lowest first; returns once its command runs.
     pub fn start(
@@ -74,15 +77,13 @@ impl Containers {
                 cgroup: &cgroup,
             },
         )?;
+        if wanted.namespaces.users.is_some() {
+            refuse_for_own_users(wanted, &config)?;
+        }
         let plan = self.plan(layers, wanted);
         if let Some(runtime) = &self.settings.runtime {
             refuse_for_runtime(runtime, wanted)?;
-            // runc fails if a limit is above its own.
-            let own = getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX);
-            for limit in &mut config.process.rlimits {
-                limit.hard = limit.hard.min(own);
-                limit.soft = limit.soft.min(own);
-            }
+            lower_limits(&mut config);
         }
         write_bundle(directory, &config, &plan)
             .context(|| format!("cannot write {}", directory.display()))?;
@@ -211,6 +212,15 @@ fn write_bundle(directory: &Path, config: &Config, plan: &Plan) -> io::Result<()
     bundle::write(directory, bundle::PLAN, plan)
 }
 
+/// Lowers a container's limits to those of this process: runc fails if a limit is above its own.
+fn lower_limits(config: &mut Config) {
+    let own = getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX);
+    for limit in &mut config.process.rlimits {
+        limit.hard = limit.hard.min(own);
+        limit.soft = limit.soft.min(own);
+    }
+}
+
 /// Refuses what works only with Kagero's own runtime so far.
 fn refuse_for_runtime(runtime: &Path, wanted: &ContainerDescription) -> Result<(), StartError> {
     let refused = if wanted.terminal {
@@ -225,5 +235,23 @@ fn refuse_for_runtime(runtime: &Path, wanted: &ContainerDescription) -> Result<(
     let runtime = runtime.display();
     Err(StartError::Setup(format!(
         "{refused} is not possible yet with --oci-runtime {runtime}"
+    )))
+}
+
+/// Refuses what cannot work in a user namespace. The kernel would only say "Invalid argument".
+fn refuse_for_own_users(wanted: &ContainerDescription, config: &Config) -> Result<(), StartError> {
+    let user = &config.process.user;
+    let mut ids = [&user.uid, &user.gid]
+        .into_iter()
+        .chain(&user.additional_gids);
+    let refused = if wanted.privileged {
+        "a privileged container".to_owned()
+    } else if let Some(id) = ids.find(|id| **id > OWN_ID_MAX) {
+        format!("the user or group {id}")
+    } else {
+        return Ok(());
+    };
+    Err(StartError::Setup(format!(
+        "{refused} needs the host's users: set hostUsers: true in the pod"
     )))
 }

@@ -60,23 +60,21 @@ pub(super) fn mount(
                 .context(|| format!("cannot shift the owners of layer {}", layer.display()))?;
         }
     }
-    // Short names, because the kernel takes at most a page of options.
     let lower: Vec<String> = (0..plan.layers.len())
         .rev()
-        .map(|number| format!("{LAYERS}/{number}"))
+        .map(|number| number.to_string())
         .collect();
     // Nothing in the writable layer outlives the container, so nothing of it needs to reach a disk (`volatile`).
     let options = format!(
-        "lowerdir={},upperdir={UPPER},workdir={WORK},volatile",
+        "lowerdir={},upperdir=../{UPPER},workdir=../{WORK},volatile",
         lower.join(":")
     );
-    let options = CString::new(options).context(|| "layers".to_owned())?;
     let flags = if plan.devices {
         MountFlags::empty()
     } else {
         MountFlags::NODEV
     };
-    rustix::mount::mount("overlay", ROOT, "overlay", flags, options.as_c_str()).context(|| {
+    mount_overlay(LAYERS, Path::new(ROOT), flags, options).context(|| {
         let many = plan.layers.len();
         format!(
             "cannot mount {many} layers as an overlay in {} (that needs the kernel's module overlay, and --data-dir on ext4, XFS, \
@@ -102,6 +100,20 @@ pub(super) fn mount(
     hold(Path::new(ROOT)).context(|| "cannot open the root".to_owned())
 }
 
+/// Mounts an overlay. The paths in its options begin in `folder`: the kernel takes at most a page of options, so the names
+/// of 500 layers must be short.
+fn mount_overlay(
+    folder: &str,
+    at: &Path,
+    flags: MountFlags,
+    options: String,
+) -> std::io::Result<()> {
+    let (at, options) = (Path::new("..").join(at), CString::new(options)?);
+    std::env::set_current_dir(folder)?;
+    rustix::mount::mount("overlay", at, "overlay", flags, options.as_c_str())?;
+    std::env::set_current_dir("..")
+}
+
 /// Mounts a layer on a directory. The container's users own what the same users own in the image.
 fn show_layer(layer: &Path, at: &Path, users: Option<&OwnedFd>) -> std::io::Result<()> {
     let tree = clone_tree(layer, false)?;
@@ -117,21 +129,22 @@ fn show_layer(layer: &Path, at: &Path, users: Option<&OwnedFd>) -> std::io::Resu
 
 /// Mounts the files of an image where volumes are prepared: an overlay of its layers without a writable one.
 fn show_image(image: &ImageVolume, users: Option<&OwnedFd>) -> std::io::Result<()> {
+    let name = |part: &str| format!("{}.{part}", image.number);
     let make = |part: &str| {
-        let path = Path::new(VOLUMES).join(format!("{}.{part}", image.number));
+        let path = Path::new(VOLUMES).join(name(part));
         fs::create_dir(&path).map(|()| path)
     };
     // The kernel wants at least two layers, so there is an empty one above them.
-    let mut options = format!("lowerdir={}", make("empty")?.display());
+    make("empty")?;
+    let mut options = format!("lowerdir={}", name("empty"));
     for (number, layer) in image.layers.iter().enumerate().rev() {
-        let at = make(&number.to_string())?;
-        show_layer(layer, &at, users)?;
-        options = format!("{options}:{}", at.display());
+        let number = number.to_string();
+        show_layer(layer, &make(&number)?, users)?;
+        options = format!("{options}:{}", name(&number));
     }
     let all = make("all")?;
     let flags = MountFlags::NODEV | MountFlags::RDONLY;
-    let options = CString::new(options)?;
-    rustix::mount::mount("overlay", &all, "overlay", flags, options.as_c_str())?;
+    mount_overlay(VOLUMES, &all, flags, options)?;
     let found = below(&all, &Path::new(".").join(&image.path))?;
     show(&found, &Path::new(VOLUMES).join(image.number.to_string()))
 }

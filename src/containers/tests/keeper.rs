@@ -9,10 +9,10 @@
 mod common;
 
 use std::fs;
-use std::io::{BufRead, BufReader};
-use std::path::PathBuf;
-use std::process::{Command, Stdio};
-use std::time::Duration;
+use std::io::{BufRead, BufReader, Lines};
+use std::path::{Path, PathBuf};
+use std::process::{Child, ChildStdout, Command, Stdio};
+use std::time::{Duration, Instant};
 
 use common::{LONG, Node, shell};
 use kagero_containers::{
@@ -20,31 +20,68 @@ use kagero_containers::{
     Settings, State,
 };
 use rustix::mount::{MountFlags, UnmountFlags};
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Resource, Rlimit, Signal, kill_process, prlimit};
 
 /// How long a test waits for what must not happen.
 const SHORT: Duration = Duration::from_millis(300);
 
-/// The variables that tell the agent below whose containers to start.
+/// The variables that tell an agent below whose containers to start.
 const AGENT: [&str; 3] = [
     "KAGERO_TEST_STATE",
     "KAGERO_TEST_CGROUP",
     "KAGERO_TEST_IMAGE",
 ];
 
+/// An agent in a process of its own: one of the ignored tests of this file. It is killed when this is dropped.
+struct Agent(Child, Lines<BufReader<ChildStdout>>);
+
+impl Agent {
+    fn start(node: &Node, name: &str) -> Self {
+        let values = [
+            node.settings.state.clone().into(),
+            node.settings.cgroup.clone().into(),
+            std::env::join_paths(&node.layers).unwrap(),
+        ];
+        let mut agent = Command::new(std::env::current_exe().unwrap())
+            .args(["--exact", name, "--ignored", "--nocapture"])
+            .envs(AGENT.into_iter().zip(values))
+            .stdout(Stdio::piped())
+            .spawn()
+            .unwrap();
+        let said = BufReader::new(agent.stdout.take().unwrap()).lines();
+        Self(agent, said)
+    }
+
+    fn until_said(&mut self, word: &str) {
+        assert!(self.1.any(|line| line.unwrap() == word), "the agent failed");
+    }
+
+    /// In the agent's process: its containers, and the layers of the image.
+    fn open() -> (Containers, Vec<PathBuf>) {
+        let [state, cgroup, image] = AGENT.map(|name| std::env::var(name).unwrap());
+        let settings = Settings {
+            state: PathBuf::from(state),
+            helper: vec![env!("CARGO_BIN_EXE_kagero-containers").into()],
+            cgroup,
+            runtime: None,
+        };
+        let layers = std::env::split_paths(&image).collect();
+        (Containers::open(settings).unwrap(), layers)
+    }
+}
+
+impl Drop for Agent {
+    fn drop(&mut self) {
+        self.0.kill().unwrap();
+        self.0.wait().unwrap();
+    }
+}
+
 /// Not a test: the agent that [`exit_codes_survive_the_agent`] kills.
 #[test]
 #[ignore = "another test starts it"]
 fn agent() {
-    let [state, cgroup, image] = AGENT.map(|name| std::env::var(name).unwrap());
-    let settings = Settings {
-        state: PathBuf::from(state),
-        helper: vec![env!("CARGO_BIN_EXE_kagero-containers").into()],
-        cgroup,
-        runtime: None,
-    };
-    let containers = Containers::open(settings).unwrap();
-    let layers: Vec<PathBuf> = image.split(':').map(PathBuf::from).collect();
+    let (containers, layers) = Agent::open();
     for number in 0..20 {
         let wanted = shell(&format!("echo begun; read word; echo $word; exit {number}"));
         let wanted = ContainerDescription {
@@ -64,29 +101,7 @@ fn agent() {
 #[test]
 fn exit_codes_survive_the_agent() {
     let node = Node::new();
-    let image: Vec<String> = node
-        .layers
-        .iter()
-        .map(|layer| layer.display().to_string())
-        .collect();
-    let values = [
-        node.settings.state.display().to_string(),
-        node.settings.cgroup.clone(),
-        image.join(":"),
-    ];
-    let mut agent = Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", "agent", "--ignored", "--nocapture"])
-        .envs(AGENT.into_iter().zip(values))
-        .stdout(Stdio::piped())
-        .spawn()
-        .unwrap();
-    let mut said = BufReader::new(agent.stdout.take().unwrap()).lines();
-    assert!(
-        said.any(|line| line.unwrap() == "started"),
-        "the agent failed"
-    );
-    agent.kill().unwrap();
-    agent.wait().unwrap();
+    Agent::start(&node, "agent").until_said("started");
 
     for number in 0..20 {
         let id = format!("job-{number}");
@@ -101,6 +116,136 @@ fn exit_codes_survive_the_agent() {
             (Some(number), "begun\ngo on\n")
         );
     }
+}
+
+/// Does what is left of the start of a pod, as an agent does after it has listed all. The pod's job adds a line to the file
+/// `runs` beside the layers, and ends with 7.
+fn start_pod(containers: &Containers, layers: &[PathBuf]) {
+    let sandbox = containers.sandbox("pod").unwrap().unwrap_or_else(|| {
+        let description = SandboxDescription::default();
+        containers.create_sandbox("pod", &description).unwrap()
+    });
+    match containers.list().unwrap().first().map(|found| &found.state) {
+        Some(State::Created) => {
+            let log = containers.log("job").unwrap();
+            assert!(!log.exists(), "the keeper is starting it");
+            containers.remove("job").unwrap();
+        }
+        Some(_) => return,
+        None => {}
+    }
+    let wanted = ContainerDescription {
+        namespaces: sandbox.namespaces(),
+        mounts: vec![Mount {
+            destination: "/runs".to_owned(),
+            source: MountSource::Host(layers[0].with_file_name("runs")),
+            read_only: false,
+        }],
+        ..shell("echo ran >>/runs; echo done; exit 7")
+    };
+    let image = ImageConfig::default();
+    let started = containers.start("job", &image, layers, &wanted, Output::Log);
+    started.unwrap();
+}
+
+/// Removes what is listed of that pod. It must be as it was, or not be listed at all.
+fn remove_pod(containers: &Containers) {
+    for found in containers.list().unwrap() {
+        let has_code = matches!(found.state, State::Exited(exit) if exit.code == Some(7));
+        assert!(has_code, "{found:?}");
+        containers.remove(&found.id).unwrap();
+    }
+    for sandbox in containers.sandboxes().unwrap() {
+        let mounts = fs::read_to_string("/proc/self/mounts").unwrap();
+        let network = sandbox.network().unwrap();
+        assert!(mounts.contains(network.to_str().unwrap()), "{sandbox:?}");
+        containers.remove_sandbox(&sandbox.id).unwrap();
+    }
+}
+
+/// Not a test: an agent that [`an_agent_may_be_killed_at_any_step`] kills.
+#[test]
+#[ignore = "another test starts it"]
+fn starting_agent() {
+    let (containers, layers) = Agent::open();
+    println!("\nbegun");
+    start_pod(&containers, &layers);
+    println!("done");
+}
+
+/// Not a test: the other one.
+#[test]
+#[ignore = "another test starts it"]
+fn removing_agent() {
+    let (containers, _) = Agent::open();
+    println!("\nbegun");
+    remove_pod(&containers);
+    println!("done");
+}
+
+/// The moments of the kills are spread over the time that an agent needs without a kill. A busy machine moves them, and
+/// then other steps are tested.
+#[test]
+fn an_agent_may_be_killed_at_any_step() {
+    const KILLS: u32 = 24;
+    let node = Node::new();
+    let (state, runs) = (&node.settings.state, node.directory.path().join("runs"));
+    let mut times = [Duration::ZERO; 2];
+    for round in 0..=KILLS {
+        let next_agent_after = |name: &str, time: &mut Duration| {
+            let mut agent = Agent::start(&node, name);
+            agent.until_said("begun");
+            if round == 0 {
+                let begun = Instant::now();
+                agent.until_said("done");
+                *time = begun.elapsed();
+            } else {
+                std::thread::sleep(*time * round / KILLS);
+            }
+            drop(agent);
+            Containers::open(node.settings.clone()).unwrap()
+        };
+        fs::write(&runs, "").unwrap();
+        let containers = next_agent_after("starting_agent", &mut times[0]);
+        start_pod(&containers, &node.layers);
+        let exit = containers.wait("job", LONG).unwrap().unwrap();
+        assert_eq!((exit.code, &*node.log_text("job")), (Some(7), "done\n"));
+        assert_eq!(fs::read_to_string(&runs).unwrap(), "ran\n", "once");
+
+        remove_pod(&next_agent_after("removing_agent", &mut times[1]));
+        for folder in ["containers", "sandboxes"] {
+            assert_eq!(state.join(folder).read_dir().unwrap().count(), 0);
+        }
+        let mounts = fs::read_to_string("/proc/self/mounts").unwrap();
+        assert!(!mounts.contains(state.join("sandboxes").to_str().unwrap()));
+        for tree in ["", "cpu", "cpuacct", "memory", "pids", "devices"] {
+            let group = format!("/sys/fs/cgroup/{tree}{}/job", node.settings.cgroup);
+            assert!(!Path::new(&group).exists(), "{group}");
+        }
+    }
+}
+
+/// The keeper is the last process that the kernel kills when memory is short, and may open many files.
+#[test]
+fn a_container_does_not_inherit_the_keepers_score_and_limits() {
+    const LOOK: &str = "cat /proc/self/oom_score_adj; ulimit -n";
+    let node = Node::new();
+    let keeper = keeper_of(&node);
+    // Not every root may lower a score, so here the keeper has a higher one than the container.
+    let score = format!("/proc/{}/oom_score_adj", keeper.as_raw_nonzero());
+    fs::write(score, "900").unwrap();
+    let files = Rlimit {
+        current: Some(2_000),
+        maximum: Some(2_000),
+    };
+    prlimit(Some(keeper), Resource::Nofile, files).unwrap();
+    let wanted = ContainerDescription {
+        oom_score: 800,
+        ..shell(&format!("{LOOK}; exec sleep 100"))
+    };
+    node.start("web", &wanted);
+    node.until_said("web", "800\n1024\n");
+    assert_eq!(node.exec("web", LOOK), "800\n1024\n");
 }
 
 fn keeper_of(node: &Node) -> Pid {

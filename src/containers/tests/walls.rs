@@ -315,6 +315,33 @@ fn a_volume_at_dev_stays_as_it_is() {
 }
 
 #[test]
+fn what_needs_the_hosts_users_is_refused_in_a_user_namespace() {
+    let node = Node::new();
+    let own = SandboxDescription {
+        first_user: Some(300_000),
+        users: 65_536,
+        ..SandboxDescription::default()
+    };
+    let sandbox = node.containers().create_sandbox("own", &own).unwrap();
+    let with = |user: &str, privileged| ContainerDescription {
+        namespaces: sandbox.namespaces(),
+        user: Some(user.to_owned()),
+        privileged,
+        ..shell("id -u")
+    };
+    assert_eq!(node.run("last", &with("65535", false)).1, "65535\n");
+    for (wanted, what) in [
+        (with("65536", false), "user or group 65536"),
+        (with("0:70000", false), "user or group 70000"),
+        (with("0", true), "privileged container"),
+    ] {
+        let failed = node.try_start("bad", &ImageConfig::default(), &wanted);
+        let said = failed.unwrap_err().to_string();
+        assert!(said.contains(what) && said.contains("hostUsers"), "{said}");
+    }
+}
+
+#[test]
 fn root_is_nobody_on_the_host() {
     let node = Node::new();
     let first = 300_000;

@@ -17,7 +17,8 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use kagero_containers::{
-    ContainerDescription, Containers, Exit, ImageConfig, Output, Settings, StartError, State,
+    ContainerDescription, Containers, ExecDescription, Exit, ImageConfig, Output, Settings,
+    StartError, State,
 };
 use tempfile::TempDir;
 
@@ -63,8 +64,16 @@ impl Node {
     }
 
     pub fn with_runtime(runtime: Option<&str>) -> Self {
+        Self::at(tempfile::tempdir().unwrap(), runtime)
+    }
+
+    /// For tests with thousands of directories, which a disk removes slowly.
+    pub fn in_memory() -> Self {
+        Self::at(tempfile::tempdir_in("/dev/shm").unwrap(), None)
+    }
+
+    fn at(directory: TempDir, runtime: Option<&str>) -> Self {
         assert!(rustix::process::getuid().is_root(), "these tests need root");
-        let directory = tempfile::tempdir().unwrap();
         let layers = make_image(directory.path());
         let name = directory
             .path()
@@ -120,6 +129,16 @@ impl Node {
         self.start(id, wanted);
         let exit = self.containers().wait(id, LONG).unwrap().expect("it ends");
         (exit, self.log_text(id))
+    }
+
+    /// Runs a shell script in a container that runs. Returns its output.
+    pub fn exec(&self, id: &str, script: &str) -> String {
+        let exec = ExecDescription {
+            command: shell(script).command,
+            ..ExecDescription::default()
+        };
+        let mut exec = self.containers().exec(id, &exec).unwrap();
+        std::io::read_to_string(fs::File::from(exec.stdout.take().unwrap())).unwrap()
     }
 
     /// Gives the Docker engine the same files as an image.

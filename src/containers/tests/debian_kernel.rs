@@ -1,0 +1,133 @@
+//! What needs a kernel with AppArmor, and with cgroup v2 alone: `tests/debian-kernel PROGRAM --ignored debian_kernel`.
+
+#![allow(clippy::unwrap_used, reason = "all of this is test code")]
+
+mod common;
+
+mod debian_kernel {
+    use std::fs;
+
+    use kagero_containers::{ContainerDescription, Group, Resources, load_app_armor};
+
+    use crate::common::{LONG, Node, shell};
+
+    fn admin(script: &str) -> ContainerDescription {
+        ContainerDescription {
+            capabilities_add: vec!["SYS_ADMIN".to_owned()],
+            ..shell(script)
+        }
+    }
+
+    /// A file of a group in version 2's tree.
+    fn setting(node: &Node, path: &str) -> String {
+        let file = format!("/sys/fs/cgroup{}/{path}", node.settings.cgroup);
+        fs::read_to_string(file).unwrap().trim().to_owned()
+    }
+
+    #[test]
+    #[ignore = "needs tests/debian-kernel"]
+    fn app_armor_is_enforced() {
+        // Capabilities and seccomp allow all of this.
+        const TRIES: &str = "cat /proc/self/attr/current
+            mount -t tmpfs none /tmp 2>/dev/null && echo mounted
+            umount /proc/sys && (echo other >/proc/sys/kernel/domainname) 2>/dev/null && echo written
+            (echo 4096 >/proc/sys/kernel/shmmni) && echo allowed";
+        const CONFINED: &str = "kagero-default (enforce)\n";
+        let app_armor = load_app_armor().unwrap();
+        assert!(app_armor.is_some(), "this kernel has no AppArmor");
+        let node = Node::new();
+        let said = node.run("free", &admin(TRIES)).1;
+        assert_eq!(said, "unconfined\nmounted\nwritten\nallowed\n");
+        let confined = ContainerDescription {
+            app_armor: app_armor.clone(),
+            ..admin(TRIES)
+        };
+        let said = node.run("confined", &confined).1;
+        assert_eq!(said, format!("{CONFINED}allowed\n"));
+
+        // The profile does not disturb a usual container: its network, its own signals and those of the host.
+        let script = "trap 'exit 3' TERM; sleep 100 & kill $! && ping -c 1 127.0.0.1 >/dev/null && echo ready
+            sleep 100 & wait $!";
+        let usual = ContainerDescription {
+            app_armor,
+            no_new_privileges: true,
+            ..shell(script)
+        };
+        node.start("usual", &usual);
+        node.until_said("usual", "ready\n");
+        let said = node.exec("usual", "cat /proc/1/attr/current /proc/self/attr/current");
+        assert_eq!(said, CONFINED.repeat(2));
+        let exit = node.containers().stop("usual", LONG).unwrap();
+        assert_eq!(exit.unwrap().code, Some(3));
+    }
+
+    #[test]
+    #[ignore = "needs tests/debian-kernel"]
+    fn limits_of_memory_and_processes_hold_with_cgroup_v2() {
+        // `tail` keeps all of an endless line.
+        const GREEDY: &str = "exec tail -n 1 /dev/zero";
+        let node = Node::new();
+        let resources = Resources {
+            memory_bytes: Some(16 << 20),
+            pids: Some(5),
+            ..Resources::default()
+        };
+        let limited = |script: &str| ContainerDescription {
+            resources,
+            ..shell(script)
+        };
+        let (exit, _) = node.run("greedy", &limited(GREEDY));
+        assert_eq!((exit.code, exit.out_of_memory), (Some(137), true));
+        let member = ContainerDescription {
+            group: Some(Group {
+                name: "pod".to_owned(),
+                resources: Resources {
+                    pids: None,
+                    ..resources
+                },
+            }),
+            ..shell(GREEDY)
+        };
+        assert!(node.run("member", &member).0.out_of_memory);
+        assert_eq!(setting(&node, "pod/memory.max"), "16777216");
+        let forks = "for i in 1 2 3 4 5 6; do sleep 100 & echo $i; done 2>/dev/null";
+        assert_eq!(node.run("forks", &limited(forks)).1, "1\n2\n3\n4\n");
+
+        let script = "cat /sys/fs/cgroup/memory.max /proc/self/oom_score_adj
+            (echo max >/sys/fs/cgroup/memory.max) 2>/dev/null || echo read-only; exec sleep 100";
+        node.start("modest", &limited(script));
+        node.until_said("modest", "16777216\n0\nread-only\n");
+        let keeper = setting(&node, ".keeper/cgroup.procs");
+        let score = fs::read_to_string(format!("/proc/{keeper}/oom_score_adj"));
+        assert_eq!(score.unwrap(), "-999\n");
+        let usage = node.containers().usage("modest").unwrap();
+        assert!(usage.pids == 1 && usage.cpu_nanos > 0 && usage.memory_bytes > 0);
+        let more = Resources {
+            cpu_shares: Some(1_024),
+            cpu_quota_us: Some(50_000),
+            memory_bytes: Some(32 << 20),
+            pids: None,
+        };
+        node.containers().limit("modest", &more).unwrap();
+        assert_eq!(setting(&node, "modest/memory.max"), "33554432");
+        assert_eq!(setting(&node, "modest/cpu.max"), "50000 100000");
+    }
+
+    /// The device is the kernel's log.
+    #[test]
+    #[ignore = "needs tests/debian-kernel"]
+    fn devices_are_refused_with_cgroup_v2() {
+        let node = Node::new();
+        let script = "mount -t tmpfs none /tmp && mknod /tmp/log c 1 11 && echo made
+            (: >/tmp/log) 2>/dev/null && echo opened
+            mknod /tmp/null c 1 3 && echo x >/tmp/null && echo written";
+        assert_eq!(node.run("admin", &admin(script)).1, "made\nwritten\n");
+        assert_eq!(setting(&node, "admin/cgroup.type"), "domain");
+        let privileged = ContainerDescription {
+            privileged: true,
+            ..shell(script)
+        };
+        let said = node.run("privileged", &privileged).1;
+        assert_eq!(said, "made\nopened\nwritten\n");
+    }
+}

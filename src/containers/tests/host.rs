@@ -1,0 +1,137 @@
+//! What the host's overlay file system can do, and what a start says where it cannot.
+
+#![allow(clippy::unwrap_used, reason = "all of this is test code")]
+
+mod common;
+
+use std::ffi::CString;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use common::{Node, shell};
+use kagero_containers::{
+    ContainerDescription, ImageConfig, Mount, MountSource, SandboxDescription,
+};
+use kagero_system_calls::{Instruction, filter_system_calls};
+use rustix::io::Errno;
+use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
+
+/// `LAYERS_MAX` of `kagero-images`, and the correction that its store may add to each layer but the lowest.
+const LAYERS: usize = 250 + 249;
+
+/// The kernel takes at most a page of options, and that includes the names of all layers.
+#[test]
+fn an_image_with_the_most_layers_is_mounted() {
+    let mut node = Node::in_memory();
+    for number in node.layers.len()..LAYERS {
+        let layer = node.directory.path().join(format!("{number:064}"));
+        fs::create_dir_all(layer.join("all")).unwrap();
+        fs::write(layer.join(format!("all/{number}")), "").unwrap();
+        fs::write(layer.join("top"), format!("{number}\n")).unwrap();
+        node.layers.push(layer);
+    }
+    for (id, first_user) in [("host", None), ("own", Some(300_000))] {
+        let description = SandboxDescription {
+            first_user,
+            users: 65_536,
+            ..SandboxDescription::default()
+        };
+        let sandbox = node.containers().create_sandbox(id, &description).unwrap();
+        let wanted = ContainerDescription {
+            namespaces: sandbox.namespaces(),
+            mounts: vec![Mount {
+                destination: "/volume".to_owned(),
+                source: MountSource::Image {
+                    layers: node.layers.clone(),
+                    path: PathBuf::new(),
+                },
+                read_only: true,
+            }],
+            ..shell("for root in / /volume; do ls $root/all | wc -l; cat $root/top; done")
+        };
+        let expected = format!("{}\n{}\n", LAYERS - 2, LAYERS - 1);
+        assert_eq!(node.run(id, &wanted).1, expected.repeat(2), "{id}");
+    }
+}
+
+/// An overlay in the place of a directory, which is its lower layer, until this is dropped.
+struct Overlay(PathBuf);
+
+impl Overlay {
+    fn over(directory: &Path) -> Self {
+        let [upper, work] = ["upper", "work"].map(|name| directory.with_extension(name));
+        fs::create_dir(&upper).unwrap();
+        fs::create_dir(&work).unwrap();
+        let [lower, upper, work] = [directory, &upper, &work].map(Path::display);
+        let options = format!("lowerdir={lower},upperdir={upper},workdir={work}");
+        let (options, flags) = (CString::new(options).unwrap(), MountFlags::empty());
+        mount("overlay", directory, "overlay", flags, &*options).unwrap();
+        Self(directory.to_owned())
+    }
+}
+
+impl Drop for Overlay {
+    fn drop(&mut self) {
+        unmount(&self.0, UnmountFlags::DETACH).unwrap();
+    }
+}
+
+/// Why a start fails. It must leave nothing.
+fn refusal(node: &Node) -> String {
+    let failed = node.try_start("refused", &ImageConfig::default(), &shell("true"));
+    let left = fs::read_dir(node.settings.state.join("containers")).unwrap();
+    assert_eq!(left.count(), 0);
+    failed.unwrap_err().to_string()
+}
+
+/// As for a node that runs in a container itself.
+#[test]
+fn images_may_be_on_an_overlay_but_not_what_containers_write() {
+    let node = Node::new();
+    let _image = Overlay::over(&node.layers[0]);
+    assert_eq!(node.run("reads", &shell("echo runs")).1, "runs\n");
+    node.containers().remove("reads").unwrap();
+    let _state = Overlay::over(&node.settings.state.join("containers"));
+    let said = refusal(&node);
+    assert!(said.contains("--data-dir on ext4"), "{said}");
+}
+
+/// Lets this thread and its children get the answer of a kernel without overlay: `ENODEV`. A filter cannot read the name of
+/// the file system, but only the overlay is mounted with no other flag than `nodev`.
+fn hide_overlay() {
+    const LOAD: u16 = 0x20;
+    const IF_EQUAL: u16 = 0x15;
+    const RETURN: u16 = 0x06;
+    const MOUNT: u32 = if cfg!(target_arch = "x86_64") {
+        165
+    } else {
+        40
+    };
+    /// Where the fourth argument is in the kernel's `seccomp_data`.
+    const FLAGS: u32 = 40;
+    const FAIL: u32 = 0x0005_0000;
+    const ALLOW: u32 = 0x7fff_0000;
+    let program = [
+        (LOAD, 0, 0),
+        (IF_EQUAL, MOUNT, 3),
+        (LOAD, FLAGS, 0),
+        (IF_EQUAL, MountFlags::NODEV.bits(), 1),
+        (RETURN, FAIL | Errno::NODEV.raw_os_error().unsigned_abs(), 0),
+        (RETURN, ALLOW, 0),
+    ];
+    let program = program.map(|(code, operand, jump_false)| Instruction {
+        code,
+        jump_true: 0,
+        jump_false,
+        operand,
+    });
+    filter_system_calls(&program).unwrap();
+}
+
+#[test]
+fn a_start_says_that_the_kernel_needs_overlay() {
+    hide_overlay();
+    let said = refusal(&Node::new());
+    assert!(said.contains("No such device"), "{said}");
+    assert!(said.contains("the kernel's module overlay"), "{said}");
+}
