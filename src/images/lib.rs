@@ -35,6 +35,8 @@ mod specification;
 mod store;
 
 #[cfg(test)]
+mod credentials_tests;
+#[cfg(test)]
 mod garbage_tests;
 #[cfg(test)]
 mod import_tests;

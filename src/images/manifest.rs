@@ -7,7 +7,7 @@ use crate::digest::{Digest, Hasher};
 use crate::platform::Platform;
 use crate::specification::{Configuration, Index, Manifest, Target};
 
-/// What overlayfs can stack, with room for the layers that the store adds.
+/// What overlayfs can stack, with room for the layers that the store adds. `containers/tests/host.rs` mounts so many.
 const LAYERS_MAX: usize = 250;
 
 /// An image as a registry or an archive describes it.

@@ -260,6 +260,36 @@ async fn wrong_blob_is_refused_and_leaves_nothing() {
     }
 }
 
+#[tokio::test]
+async fn a_pull_that_does_not_fit_on_the_disk_says_so_and_leaves_nothing() {
+    let disk = Mounted::new("tmpfs", "size=256k");
+    let store = ImageStore::open(disk.0.path(), Options::default()).unwrap();
+    let pull = async |content: &str| {
+        let packed = Packed::new(&[Tar::default().file("a", content)]);
+        let server = Server::start(move |request| packed.answer(&request.path));
+        let progress = watch::Sender::new(Progress::default());
+        let name = format!("{}/a", server.address);
+        let pulled = store.pull(&name, &Credentials::default(), &progress).await;
+        let received = progress.borrow().received;
+        (pulled, received > 0)
+    };
+    // The second one is small while it is compressed, so the disk gets full while it is unpacked.
+    for (content, reason, is_begun) in [
+        (noise(400_000), "MiB free", false),
+        ("a".repeat(400_000), "no room for the image", true),
+    ] {
+        let (pulled, has_received) = pull(&content).await;
+        assert!(
+            matches!(&pulled, Err(ImageError::DiskFull(text)) if text.contains(reason)),
+            "{pulled:?}"
+        );
+        assert_eq!(has_received, is_begun, "{reason}");
+        let layers = fs::read_dir(disk.0.path().join("layers")).unwrap();
+        assert_eq!((layers.count(), store.list().unwrap().len()), (0, 0));
+    }
+    pull(&"a".repeat(100_000)).await.0.unwrap();
+}
+
 /// A registry that gives its content for a token only, and the token for a password or an identity.
 fn guarded() -> Server {
     let packed = Packed::new(&[Tar::default().file("a", "a")]);
