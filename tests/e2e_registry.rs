@@ -9,7 +9,7 @@ use std::fs;
 use std::path::Path;
 use std::process::{Child, Command};
 
-use dev::{FORMED_WITHIN, KAGERO, SOON, ask, busybox_image, until};
+use dev::{FORMED_WITHIN, KAGERO, ask, busybox_image, until};
 use kagero::env::network::Network;
 use kagero::env::tcp::Tcp;
 use kagero_images::{Blobs, Digest};
@@ -126,18 +126,10 @@ fn an_image_is_pulled_on_other_nodes_and_survives_the_node_that_it_was_pushed_to
         "this node joined with --token",
     );
     let pushed = other.push(files).unwrap();
+    let copies = Blobs(files.join("voter/registry")).list();
+    assert_eq!(copies.len(), 3, "manifest, configuration and layer");
     worker.pull(files, ":1").unwrap();
     other.push(files).unwrap();
-    until(
-        "the voter has manifest, configuration and layer",
-        SOON,
-        || {
-            let copies = Blobs(files.join("voter/registry")).list();
-            (copies.len() == 3)
-                .then_some(())
-                .ok_or_else(|| format!("{copies:?}"))
-        },
-    );
     drop(other);
     let digest = pushed.split(' ').find(|word| word.starts_with("sha256:"));
     worker
@@ -198,4 +190,28 @@ fn only_root_pushes_and_only_whole_images_get_a_name() {
         assert_says(&answer, &text);
         assert_says(&answer, kind);
     }
+}
+
+#[test]
+fn first_pushes_of_one_name_at_once_all_succeed() {
+    const TAGS: usize = 20;
+    const AT_ONCE: usize = 8;
+    let files = tempfile::tempdir().unwrap();
+    let files = files.path();
+    shell(files, &format!("umask 077; {KAGERO} secret > secret")).unwrap();
+    // A single node writes a name so fast that no other push comes in between.
+    let voter = Node::start(files, "voter", "--secret secret --init");
+    let flags = format!("--secret secret --voter never --seeds {}", voter.peer);
+    let node = Node::start(files, "other", &flags);
+    let (app, blob) = (format!("{}/v2/app", node.registry), Digest::of(b"{}"));
+    let image = format!(
+        r#"{{"schemaVersion": 2, "layers": [], "config": {{"digest": "{blob}", "size": 2}}}}"#
+    );
+    let script = format!(
+        "curl -sS {app}/blobs/uploads/?digest={blob} -d {{}}
+        curl -sS --parallel --parallel-immediate -X PUT -d '{image}' -w '%{{http_code}} ' \
+            '{app}/manifests/[1-{TAGS}]?push=[1-{AT_ONCE}]'"
+    );
+    let said = shell(files, &script).unwrap();
+    assert_eq!(said, "201 ".repeat(TAGS * AT_ONCE));
 }

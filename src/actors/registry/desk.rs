@@ -27,6 +27,9 @@ pub(super) const PREFIX: &str = "configmaps/kube-system/kagero-image-";
 const LABEL: &str = "kagero.dev/pushed-image";
 /// The most names in a cluster. All are searched for each blob, on the thread that Raft uses.
 const NAMES_MAX: usize = 2_000;
+/// How often a name is written while other pushes write it too. After the first try it exists, so the second is almost
+/// always enough.
+const NAME_TRIES_MAX: usize = 5;
 /// The most nodes that are asked for a blob. One that is gone costs a second.
 const HOLDERS_MAX: usize = 12;
 
@@ -74,7 +77,19 @@ impl ImageDesk {
         view.map_err(|_| stopping())?
     }
 
+    /// Of several pushes of one name at once all succeed, and the last one counts.
     async fn name(&self, image: PushedImage) -> Result<Digest, Status> {
+        for _ in 1..NAME_TRIES_MAX {
+            match self.write_name(&image).await {
+                // The ConfigMap was created, changed or deleted meanwhile.
+                Err(status) if matches!(status.code, 404 | 409) => {}
+                written => return written,
+            }
+        }
+        self.write_name(&image).await
+    }
+
+    async fn write_name(&self, image: &PushedImage) -> Result<Digest, Status> {
         let (view, key) = (self.view().await?, key(&image.image));
         let name = key.rsplit('/').next();
         let metadata = json!({"name": name, "labels": {LABEL: "true"}});
@@ -101,7 +116,7 @@ impl ImageDesk {
             .ok()
             .and_then(|mut all| all.pop())
             .ok_or_else(stopping)??;
-        Ok(image.digest)
+        Ok(image.digest.clone())
     }
 
     /// The voters, who copy all blobs; the nodes that this one was pushed to; and other members, who may have been voters.

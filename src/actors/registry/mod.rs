@@ -1,8 +1,8 @@
 //! [`Registry`]: images that are pushed to one node and pulled on all (`--registry-port`). `http/registry.rs` speaks to Docker.
 //!
 //! Names are in the cluster's state (`desk`). Blobs are on the disk of the node that took the push, and the voters copy them
-//! (`upkeep`). Other nodes pass them through piece by piece, and keep nothing. A worker can neither push nor is it asked for
-//! blobs, because an attacker may control it.
+//! (`upkeep`); the push ends when they have a copy. Other nodes pass blobs through piece by piece, and keep nothing. A worker
+//! can neither push nor is it asked for blobs, because an attacker may control it.
 
 pub mod desk;
 mod upkeep;
@@ -38,7 +38,7 @@ const BLOBS_MAX: usize = 1_000;
 const PIECES_AHEAD: usize = 4;
 /// Time limit of another node's answer.
 const PATIENCE: Duration = Duration::from_secs(15);
-/// Pause before a worker asks again for a blob that voters may still be copying.
+/// Pause before a node asks again for a blob that voters may still be copying.
 const COPY_PAUSE: Duration = Duration::from_millis(200);
 
 /// The content of a blob.
@@ -159,7 +159,8 @@ impl Registry {
             .map(drop)
     }
 
-    /// Lets a name stand for a manifest on all nodes, once all that it names is on this one.
+    /// Lets a name stand for a manifest on all nodes, once all that it names is on this one. Returns when the image
+    /// would survive the loss of this node.
     pub async fn name(self: &Rc<Self>, image: String, digest: Digest) -> Result<(), Status> {
         let (mut blobs, mut unread) = (BTreeSet::from([digest.clone()]), vec![digest.clone()]);
         while let Some(next) = unread.pop() {
@@ -182,19 +183,16 @@ impl Registry {
                 self.copy(blob).await?;
             }
         }
-        let blobs = blobs
-            .iter()
-            .map(Digest::as_str)
-            .collect::<Vec<_>>()
-            .join("\n");
+        let lines: Vec<_> = blobs.iter().map(Digest::as_str).collect();
         tracing::info!(image, %digest, "an image is pushed");
         let pushed = PushedImage {
-            image,
+            image: image.clone(),
             digest,
-            blobs,
+            blobs: lines.join("\n"),
             node: self.node.clone(),
         };
-        self.ask_member(ImageCall::Name(pushed)).await.map(drop)
+        self.ask_member(ImageCall::Name(pushed)).await?;
+        self.await_copies(&image, &blobs).await
     }
 
     /// Brings a blob to this node's disk.

@@ -5,11 +5,14 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
+use futures::future::select_ok;
 use kagero_images::Digest;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::desk::{PREFIX, decode};
-use super::{Registry, on_disk};
+use super::{COPY_PAUSE, Registry, on_disk};
+use crate::actors::membership::joiner::apis::FindReplicas;
+use crate::actors::protocol::images::ImageCall;
 use crate::resource::Status;
 use crate::store::View;
 
@@ -19,8 +22,57 @@ const LOOK: Duration = Duration::from_secs(1);
 const RETRY: Duration = Duration::from_secs(60);
 /// Time between two removals. A blob without a name stays at least as long, because its push may not have ended.
 const SWEEP: Duration = Duration::from_secs(60 * 60);
+/// How long a push waits for copies: enough for some gigabytes, and for a [`RETRY`].
+const COPIES_MAX: Duration = Duration::from_secs(120);
 
 impl Registry {
+    /// Waits until each blob is on another node too, unless this node is the only voter.
+    pub(super) async fn await_copies(
+        &self,
+        image: &str,
+        blobs: &BTreeSet<Digest>,
+    ) -> Result<(), Status> {
+        let copied = async {
+            for blob in blobs {
+                let size = self.renew(blob).await?;
+                while !self.is_copied(blob, size).await {
+                    sleep(COPY_PAUSE).await;
+                }
+            }
+            Ok(())
+        };
+        timeout(COPIES_MAX, copied).await.unwrap_or_else(|_| {
+            let text = format!(
+                "{image} can be pulled, but it would be lost with this node: no other voter has copied it within {} s. See \
+                 whether the voters have --registry-port and free space, then push again",
+                COPIES_MAX.as_secs()
+            );
+            // With a code from 500 on, Docker would try again and not show the reason.
+            Err(Status::new(403, "Forbidden", text))
+        })
+    }
+
+    /// Whether another node has a blob, or none will ever copy it.
+    async fn is_copied(&self, blob: &Digest, size: u64) -> bool {
+        let other_voters = self.desk.known.borrow().as_ref().map(|known| {
+            let own = &known.soft_state;
+            let others = own.configuration.voters.iter().filter(|id| **id != own.id);
+            others.map(|id| known.contact(*id)).collect::<Vec<_>>()
+        });
+        let addresses: Vec<String> = match other_voters {
+            Some(voters) if voters.is_empty() => return true,
+            Some(voters) => voters
+                .into_iter()
+                .flatten()
+                .map(|one| one.address)
+                .collect(),
+            None => self.replicas.send(FindReplicas).await.unwrap_or_default(),
+        };
+        // At the end of a blob, the answer has no content.
+        let ask = |address| Box::pin(self.ask(Some(address), ImageCall::Read(blob.clone(), size)));
+        !addresses.is_empty() && select_ok(addresses.into_iter().map(ask)).await.is_ok()
+    }
+
     /// Copies the blobs of all images while this node votes. Never returns.
     pub async fn keep_copies(self: Rc<Self>) {
         let (mut seen, mut retry) = (None, None);
