@@ -75,6 +75,7 @@ async fn crd_discovery_and_aggregated_discovery_raw_and_aggregated_discovery_raw
     define(&api, &definition(&schema())).await;
     let list = get(&api, "/apis/stable.example.com/v1").await.json();
     assert_eq!(list["resources"][0]["shortNames"], json!(["ct"]));
+    assert_eq!(list["resources"][0]["categories"], json!(["all"]));
     assert_eq!(list["resources"][1]["name"], "crontabs/status");
     assert_eq!(list["resources"][1]["kind"], "CronTab");
     assert_eq!(

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use serde_json::Value;
 
 use super::pattern::Patterns;
-use super::structure::{Ownership, Schema};
+use super::structure::Schema;
 use super::values::type_name;
 use crate::resource::cel::{self, CompileError, Program, Val};
 use crate::resource::validate::Causes;
@@ -26,8 +26,8 @@ pub(super) struct Rule {
     reason: String,
     /// The field that is blamed, relative to the value.
     field: String,
-    /// The rule compares with the value before, so there must be one.
-    needs_before: bool,
+    /// The rule compares with the value before (`oldSelf`): Kubernetes' "transition rule".
+    is_transition: bool,
     /// `oldSelf` may be absent.
     optional_before: bool,
 }
@@ -41,7 +41,7 @@ impl Rule {
         let program = Program::parse(text("rule"), memory)?;
         let optional_before = rule["optionalOldSelf"] == true;
         Ok(Self {
-            needs_before: !optional_before && program.uses("oldSelf"),
+            is_transition: program.uses("oldSelf"),
             program,
             text: text("rule").trim().replace('\n', " "),
             message,
@@ -71,7 +71,7 @@ impl Rule {
 
     /// What is wrong with a value, if the rule does not hold.
     fn judge(&self, value: &Value, before: Option<&Value>, steps: &mut usize) -> Option<String> {
-        if self.needs_before && before.is_none() {
+        if self.is_transition && !self.optional_before && before.is_none() {
             return None;
         }
         match self.program.run(self.variables(value, before), steps) {
@@ -95,12 +95,13 @@ impl Rule {
     }
 }
 
-/// Adds what breaks the rules. What is as in `before` is not checked.
+/// Adds what breaks the rules. What is as in `before` is only checked by transition rules, as in Kubernetes.
 pub(super) fn check(object: &Value, before: Option<&Value>, schema: &Schema, causes: &mut Causes) {
     let mut check = Check {
         causes,
         path: String::new(),
         steps: STEPS_MAX,
+        is_unchanged: false,
     };
     check.value(object, before, schema);
 }
@@ -109,6 +110,8 @@ struct Check<'a> {
     causes: &'a mut Causes,
     path: String,
     steps: usize,
+    /// Whether the value at `path`, or one around it, is as it was before.
+    is_unchanged: bool,
 }
 
 impl Check<'_> {
@@ -120,19 +123,24 @@ impl Check<'_> {
         before: Option<&Value>,
         schema: &Schema,
     ) {
-        let length = self.path.len();
+        let (length, is_unchanged) = (self.path.len(), self.is_unchanged);
         self.path
             .write_fmt(step)
             .expect("a string can always be written to");
         self.value(value, before, schema);
         self.path.truncate(length);
+        self.is_unchanged = is_unchanged;
     }
 
     fn value(&mut self, value: &Value, before: Option<&Value>, schema: &Schema) {
-        if !schema.has_expressions || before == Some(value) || value.is_null() {
+        if !schema.has_expressions || value.is_null() {
             return;
         }
+        self.is_unchanged = self.is_unchanged || before == Some(value);
         for rule in &schema.expressions {
+            if self.is_unchanged && !rule.is_transition {
+                continue;
+            }
             if let Some(why) = rule.judge(value, before, &mut self.steps) {
                 self.blame(rule, value, &why);
             }
@@ -151,11 +159,8 @@ impl Check<'_> {
                 let Some(schema_of_item) = &schema.items else {
                     return;
                 };
-                let known = known_items(before, &schema.ownership);
-                for (at, item) in items.iter().enumerate() {
-                    let identity = schema.ownership.identity(item);
-                    let before =
-                        identity.and_then(|identity| known.get(&identity.to_string()).copied());
+                for (at, (item, before)) in schema.ownership.with_earlier(items, before).enumerate()
+                {
                     self.at(format_args!("[{at}]"), item, before, schema_of_item);
                 }
             }
@@ -172,14 +177,4 @@ impl Check<'_> {
             _ => self.causes.invalid(field, &type_name(value).into(), why),
         }
     }
-}
-
-/// The objects that a list with keys had before.
-fn known_items<'a>(
-    before: Option<&'a Value>,
-    ownership: &Ownership,
-) -> BTreeMap<String, &'a Value> {
-    let items = before.and_then(Value::as_array).into_iter().flatten();
-    let known = items.filter_map(|item| Some((ownership.identity(item)?.to_string(), item)));
-    known.collect()
 }

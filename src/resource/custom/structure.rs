@@ -4,6 +4,7 @@
 //! unknown fields be told from known ones. The messages are those of Kubernetes. Titles, descriptions and examples are not
 //! kept here; `discovery` takes them from the definition's text.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde_json::{Map, Value, json};
@@ -107,6 +108,20 @@ impl Ownership {
             }
             Self::Default | Self::Atomic => None,
         }
+    }
+
+    /// Each item of a list, with what it was in the list `before`. Only items with an identity can be found there.
+    pub(super) fn with_earlier<'a>(
+        &'a self,
+        items: &'a [Value],
+        before: Option<&'a Value>,
+    ) -> impl Iterator<Item = (&'a Value, Option<&'a Value>)> {
+        let identity = |item| Some(self.identity(item)?.to_string());
+        let earlier = before.and_then(Value::as_array).into_iter().flatten();
+        let earlier = earlier.filter_map(|item| Some((identity(item)?, item)));
+        let earlier: BTreeMap<_, _> = earlier.collect();
+        let find = move |item| earlier.get(&identity(item)?).copied();
+        items.iter().map(move |item| (item, find(item)))
     }
 }
 

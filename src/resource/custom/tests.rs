@@ -1,1 +1,77 @@
-//! Tests of custom resources: from the definition to their objects.
+//! Tests which changes a schema allows to an object that an older, looser schema had allowed ("ratcheting"), and nulls.
+
+use serde_json::json;
+
+use super::*;
+
+/// The fields that are blamed if `spec` changes from `before` (null: the object is new) to `after`.
+fn blamed(schema: &Value, before: Value, after: Value) -> Vec<String> {
+    let schema = json!({"type": "object", "properties": {"spec": schema}});
+    let version = json!({"name": "v1", "served": true, "storage": true, "schema": {"openAPIV3Schema": schema}});
+    let names = json!({"kind": "Frog", "plural": "frogs"});
+    let spec =
+        json!({"group": "example.com", "scope": "Cluster", "names": names, "versions": [version]});
+    let source = json!({"metadata": {"name": "frogs.example.com"}, "spec": spec});
+    let resource = Resource {
+        definition: Arc::new(Definition::read(&source.to_string().into()).unwrap()),
+        at: 0,
+        converted: Converted::default(),
+    };
+    let before = (!before.is_null()).then(|| json!({ "spec": before }));
+    let mut causes = Causes::default();
+    resource.validate(&json!({ "spec": after }), before.as_ref(), &mut causes);
+    causes.iter().map(|cause| cause.field.clone()).collect()
+}
+
+fn legs(list_type: &str, length: Value) -> Value {
+    let leg =
+        json!({"type": "object", "properties": {"name": {"type": "string"}, "length": length}});
+    let mut list = json!({"type": "array", "items": leg, "x-kubernetes-list-type": list_type});
+    if list_type == "map" {
+        list["x-kubernetes-list-map-keys"] = json!(["name"]);
+    }
+    list
+}
+
+#[test]
+fn an_unchanged_item_of_a_list_with_keys_need_not_fit_a_stricter_schema() {
+    let by_rule = json!({"type": "integer", "x-kubernetes-validations": [{"rule": "self <= 5"}]});
+    for length in [json!({"type": "integer", "maximum": 5}), by_rule] {
+        let leg = |name, length| json!({"name": name, "length": length});
+        let before = json!([leg("left", 9), leg("right", 1)]);
+        let change =
+            |list_type, after| blamed(&legs(list_type, length.clone()), before.clone(), after);
+        let moved = json!([leg("right", 2), leg("left", 9)]);
+        assert_eq!(change("map", moved.clone()), [""; 0]);
+        assert_eq!(change("map", json!([leg("left", 8)])), ["spec[0].length"]);
+        assert_eq!(
+            change("atomic", moved),
+            ["spec[1].length"],
+            "its items have no identity"
+        );
+        assert_eq!(change("atomic", before.clone()), [""; 0]);
+    }
+}
+
+#[test]
+fn a_transition_rule_holds_for_unchanged_values_too() {
+    let grows =
+        json!({"type": "integer", "x-kubernetes-validations": [{"rule": "self > oldSelf"}]});
+    assert_eq!(blamed(&grows, Value::Null, json!(1)), [""; 0]);
+    assert_eq!(blamed(&grows, json!(1), json!(2)), [""; 0]);
+    assert_eq!(blamed(&grows, json!(1), json!(1)), ["spec"]);
+}
+
+#[test]
+fn only_nullable_items_may_be_null() {
+    let list =
+        |nullable| json!({"type": "array", "items": {"type": "string", "nullable": nullable}});
+    assert_eq!(
+        blamed(&list(true), Value::Null, json!(["a", null])),
+        [""; 0]
+    );
+    assert_eq!(
+        blamed(&list(false), Value::Null, json!(["a", null])),
+        ["spec[1]"]
+    );
+}

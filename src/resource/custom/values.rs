@@ -88,12 +88,13 @@ impl Check<'_> {
                 }
             }
             Value::Array(items) => {
-                let Some(schema) = schema.items.as_deref() else {
+                let Some(schema_of_item) = schema.items.as_deref() else {
                     return;
                 };
-                for (at, item) in items.iter().enumerate() {
+                for (at, (item, before)) in schema.ownership.with_earlier(items, before).enumerate()
+                {
                     self.at(format_args!("[{at}]"), |check| {
-                        check.value(item, None, schema);
+                        check.value(item, before, schema_of_item);
                     });
                 }
             }
