@@ -72,12 +72,8 @@ pub(super) fn make(path: &str) -> Option<Vec<u8>> {
 /// The registered kinds in the form that `openapi` needs.
 pub(super) fn served() -> Vec<Served<'static>> {
     let served = |kind: &'static registry::Kind| Served {
-        group: kind.group,
-        version: kind.version,
-        plural: kind.plural,
-        kind: kind.kind,
-        namespaced: kind.namespaced,
         idle: kind.idle(),
+        ..Served::of(kind)
     };
     registry::kinds().iter().map(served).collect()
 }

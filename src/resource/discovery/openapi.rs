@@ -1,11 +1,10 @@
 //! OpenAPI v3 documents, one for each API group and version, made from the schema table on request. [`v2`] has all of them in one.
 //!
-//! They contain what kubectl needs. For each kind, `apply` and `create` look for a PATCH operation with its group,
-//! version and kind, and with a `fieldValidation` parameter. `explain` reads the schemas. There are no response bodies
-//! or subresources, and no descriptions: `http/descriptions.rs` adds them. Documents are not cached, because they are large
-//! and each client needs one only once.
+//! This file makes the schemas, which `kubectl explain` reads; `paths` makes the operations. `http/descriptions.rs` adds the
+//! descriptions. Documents are not cached, because they are large and each client needs one only once.
 
 pub mod custom;
+mod paths;
 pub mod v2;
 
 use std::collections::BTreeSet;
@@ -14,10 +13,11 @@ use serde_json::{Map, Value, json};
 
 use super::KUBERNETES_MINOR;
 use crate::resource::fnv;
+use crate::resource::kinds::registry::{Row, Subresource};
 use crate::resource::schema::{self, Field, Leaf, Merge, Ownership, Presence, Shape, Type};
 
 /// A kind that the API serves.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug)]
 pub struct Served<'a> {
     /// API group, "" for core.
     pub group: &'a str,
@@ -31,9 +31,40 @@ pub struct Served<'a> {
     pub namespaced: bool,
     /// If nothing acts on its objects: the reason.
     pub idle: Option<&'a str>,
+    /// What clients may do, as discovery names it, e.g. `deletecollection`.
+    pub verbs: &'a [&'a str],
+    /// The paths below an object, e.g. `scale`.
+    pub subresources: &'a [Subresource],
 }
 
-impl Served<'_> {
+impl<'a> Served<'a> {
+    /// The kind of this row, whose objects have an effect.
+    pub fn of(row: &Row<'a>) -> Self {
+        Self {
+            group: row.group,
+            version: row.version,
+            plural: row.plural,
+            kind: row.kind,
+            namespaced: row.namespaced,
+            idle: None,
+            verbs: row.verbs,
+            subresources: row.subresources,
+        }
+    }
+
+    /// The kind that a subresource takes and gives.
+    fn kind_of(&self, part: &Subresource) -> Self {
+        if part.kind.is_empty() {
+            return *self;
+        }
+        Self {
+            group: part.group,
+            version: part.version,
+            kind: part.kind,
+            ..*self
+        }
+    }
+
     /// `api/v1` or `apis/apps/v1`.
     fn root_path(&self) -> String {
         if self.group.is_empty() {
@@ -70,10 +101,16 @@ impl Served<'_> {
         let group: Vec<&str> = self.group.rsplit('.').collect();
         format!("{}.{}.{}", group.join("."), self.version, self.kind)
     }
+
+    /// The name of its schema. That of its lists has `List` added.
+    fn schema_name(&self) -> String {
+        let built_in = self.ty().map(|ty| component(ty.name));
+        built_in.unwrap_or_else(|| self.custom_name())
+    }
 }
 
 /// To be raised whenever the documents change for the same kinds: clients keep them until their hash changes.
-const FORMAT: u8 = 2;
+const FORMAT: u8 = 3;
 
 /// The body of `GET /openapi/v3`: the URLs of the documents.
 ///
@@ -102,10 +139,7 @@ pub fn document(served: &[Served<'_>], group: &str, version: &str) -> Option<Val
 }
 
 fn document_of(kinds: &[&Served<'_>]) -> Value {
-    let mut paths = Map::new();
-    for kind in kinds {
-        add_paths(&mut paths, kind);
-    }
+    let paths: Map<String, Value> = kinds.iter().flat_map(|kind| paths::of(kind)).collect();
     json!({
         "openapi": "3.0.0",
         "info": info(),
@@ -118,97 +152,17 @@ fn info() -> Value {
     json!({"title": "Kubernetes", "version": format!("v1.{KUBERNETES_MINOR}.0")})
 }
 
-fn add_paths(paths: &mut Map<String, Value>, kind: &Served<'_>) {
-    let write = &["dryRun", "fieldManager", "fieldValidation"][..];
-    let collection = kind.collection_path();
-    let place =
-        |names: &[&str]| -> Vec<Value> { names.iter().map(|name| path_parameter(name)).collect() };
-    let (around, item) = if kind.namespaced {
-        (place(&["namespace"]), place(&["name", "namespace"]))
-    } else {
-        (place(&[]), place(&["name"]))
-    };
-    paths.insert(
-        format!("{collection}/{{name}}"),
-        json!({
-            "parameters": item,
-            "get": operation(kind, "get", &[]),
-            "put": operation(kind, "put", write),
-            "patch": operation(kind, "patch", &[write, &["force"]].concat()),
-            "delete": operation(kind, "delete", &["dryRun", "gracePeriodSeconds", "propagationPolicy"]),
-        }),
-    );
-    let list = &[
-        "continue",
-        "fieldSelector",
-        "labelSelector",
-        "limit",
-        "resourceVersion",
-        "watch",
-    ];
-    paths.insert(
-        collection,
-        json!({
-            "parameters": around,
-            "get": operation(kind, "list", list),
-            "post": operation(kind, "post", write),
-        }),
-    );
-}
-
-fn operation(kind: &Served<'_>, action: &str, query: &[&str]) -> Value {
-    let parameters: Vec<Value> = query.iter().map(|name| query_parameter(name)).collect();
-    let mut operation = json!({
-        "parameters": parameters,
-        "responses": {"200": {"description": "OK"}},
-        "x-kubernetes-action": action,
-        "x-kubernetes-group-version-kind": kind.group_version_kind(),
-    });
-    let content_types: &[&str] = match action {
-        "post" | "put" => &["*/*"],
-        // kubectl sends a strategic merge patch wherever this says that it may.
-        "patch" if kind.ty().is_none() => &[
-            "application/json-patch+json",
-            "application/merge-patch+json",
-            "application/apply-patch+yaml",
-        ],
-        "patch" => &[
-            "application/json-patch+json",
-            "application/merge-patch+json",
-            "application/strategic-merge-patch+json",
-            "application/apply-patch+yaml",
-        ],
-        _ => return operation,
-    };
-    let body = |content_type: &&str| {
-        (
-            (*content_type).to_owned(),
-            json!({"schema": {"type": "object"}}),
-        )
-    };
-    let content: Map<String, Value> = content_types.iter().map(body).collect();
-    operation["requestBody"] = json!({"content": content, "required": true});
-    operation
-}
-
-fn query_parameter(name: &str) -> Value {
-    let kind = match name {
-        "force" | "watch" => "boolean",
-        "gracePeriodSeconds" | "limit" => "integer",
-        _ => "string",
-    };
-    json!({"name": name, "in": "query", "schema": {"type": kind, "uniqueItems": true}})
-}
-
-fn path_parameter(name: &str) -> Value {
-    json!({"name": name, "in": "path", "required": true, "schema": {"type": "string", "uniqueItems": true}})
-}
-
 /// The schemas of these kinds, and all schemas that they refer to.
 fn schemas(kinds: &[&Served<'_>]) -> Map<String, Value> {
     let mut schemas = Map::new();
-    let mut todo: Vec<&'static Type> = schema::root("v1", "DeleteOptions").into_iter().collect();
+    let common = ["DeleteOptions", "Status"].map(|kind| schema::root("v1", kind));
+    let mut todo: Vec<&'static Type> = common.into_iter().flatten().collect();
     for kind in kinds {
+        if kind.verbs.contains(&"list") {
+            schemas.insert(format!("{}List", kind.schema_name()), list_schema(kind));
+        }
+        let parts = kind.subresources.iter();
+        todo.extend(parts.filter_map(|part| kind.kind_of(part).ty()));
         if let Some(ty) = kind.ty() {
             todo.push(ty);
         } else {
@@ -241,6 +195,29 @@ fn schemas(kinds: &[&Served<'_>]) -> Map<String, Value> {
 
 fn component(name: &str) -> String {
     format!("io.k8s.{name}")
+}
+
+/// A reference to the schema of this name. It is inside `allOf`, as in Kubernetes' documents, because `$ref` does not allow
+/// other fields beside it.
+fn reference(name: &str) -> Value {
+    json!({"allOf": [{ "$ref": format!("#/components/schemas/{name}") }]})
+}
+
+fn list_schema(kind: &Served<'_>) -> Value {
+    let mut of_list = kind.group_version_kind();
+    of_list["kind"] = format!("{}List", kind.kind).into();
+    json!({
+        "type": "object",
+        "description": format!("A list of objects of the kind {}.", kind.kind),
+        "required": ["items"],
+        "properties": {
+            "apiVersion": {"type": "string"},
+            "kind": {"type": "string"},
+            "metadata": reference(&component("apimachinery.pkg.apis.meta.v1.ListMeta")),
+            "items": {"type": "array", "items": reference(&kind.schema_name())},
+        },
+        "x-kubernetes-group-version-kind": [of_list],
+    })
 }
 
 fn custom_schema(kind: &Served<'_>) -> Value {
@@ -322,15 +299,13 @@ fn shape_schema(shape: Shape) -> Value {
     }
 }
 
-/// References are inside `allOf`, as in Kubernetes' documents, because `$ref` does not allow other fields beside it.
 fn leaf_schema(leaf: Leaf) -> Value {
     let name = match leaf {
         Leaf::Object(id) => Some(id.get().name),
         _ => named_value(leaf).map(|(name, _)| name),
     };
     if let Some(name) = name {
-        let reference = format!("#/components/schemas/{}", component(name));
-        return json!({"allOf": [{ "$ref": reference }]});
+        return reference(&component(name));
     }
     match leaf {
         Leaf::Bool => json!({"type": "boolean"}),

@@ -26,4 +26,8 @@ refused gitrepositories '{"spec": {"url": "ftp://example.com"}}' spec.url
 refused httproutes '{"spec": {"rules": [{"backendRefs": [{"name": "web"}]}]}}' 'Must have port for Service reference'
 refused externalsecrets '{"spec": {"data": [{"remoteRef": {"key": "web"}}]}}' 'spec.data[0].secretKey'
 kubectl explain podmonitors.spec.podMetricsEndpoints.port | grep -i port
+kubectl explain certificates.cert-manager.io.spec.secretName | grep -i secret
+kubectl explain ingressroutes.spec.routes.match | grep -i rule
+kubectl explain gitrepositories.spec.url | grep -i repository
+kubectl explain externalsecrets.spec.data.secretKey | grep -i secret
 kubectl explain httproutes.spec.rules.matches.path | grep -i prefix

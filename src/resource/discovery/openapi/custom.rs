@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Map, Value, json};
 
-use super::{Served, component, document};
+use super::{FORMAT, Served, component, document, reference};
 use crate::resource::custom::Resource;
 use crate::resource::fnv;
 use crate::resource::schema;
@@ -15,7 +15,7 @@ pub fn paths(resources: &[Resource]) -> Map<String, Value> {
     for resource in resources {
         let so_far = hashes
             .entry(served(resource).root_path())
-            .or_insert(fnv::OFFSET);
+            .or_insert_with(|| fnv::hash(fnv::OFFSET, &[FORMAT]));
         *so_far = fnv::hash(
             *so_far,
             format!("{:016X}", resource.definition().fingerprint()).as_bytes(),
@@ -43,22 +43,13 @@ pub fn document_of(resources: &[Resource], group: &str, version: &str) -> Option
 }
 
 fn served(resource: &Resource) -> Served<'_> {
-    let row = resource.row();
-    Served {
-        group: row.group,
-        version: row.version,
-        plural: row.plural,
-        kind: row.kind,
-        namespaced: row.namespaced,
-        idle: None,
-    }
+    Served::of(&resource.row())
 }
 
 /// The schema as in the definition, with the fields that every object has.
 fn whole_schema(resource: &Resource, kind: &Served<'_>) -> Value {
     let mut whole = resource.schema_text();
     let metadata = component(schema::metadata().name);
-    let reference = format!("#/components/schemas/{metadata}");
     let text = || json!({"type": "string"});
     if whole["properties"].is_null() {
         whole["properties"] = json!({});
@@ -66,7 +57,7 @@ fn whole_schema(resource: &Resource, kind: &Served<'_>) -> Value {
     for (name, schema) in [
         ("apiVersion", text()),
         ("kind", text()),
-        ("metadata", json!({"allOf": [{ "$ref": reference }]})),
+        ("metadata", reference(&metadata)),
     ] {
         whole["properties"][name] = schema;
     }

@@ -23,6 +23,8 @@ const fn served(
         kind,
         namespaced,
         idle: None,
+        verbs: &["create", "delete", "get", "list", "patch", "update"],
+        subresources: &[],
     }
 }
 
@@ -76,11 +78,16 @@ fn references_lead_somewhere() {
             _ => {}
         }
     }
-    for (group, version) in [("", "v1"), ("apps", "v1")] {
-        let document = document(&SERVED, group, version).unwrap();
+    let custom = document(&SERVED, "stable.example.com", "v1").unwrap();
+    for document in [
+        built_in(""),
+        built_in("apps"),
+        built_in("authorization.k8s.io"),
+        custom,
+    ] {
         let mut found = Vec::new();
         references(&document, &mut found);
-        assert!(found.len() > 100);
+        assert!(found.len() > 10);
         for reference in found {
             let name = reference.strip_prefix("#/components/schemas/").unwrap();
             assert!(
@@ -130,4 +137,93 @@ fn kinds_without_a_type_may_hold_anything() {
 fn nothing_is_served_elsewhere() {
     assert_eq!(document(&SERVED, "apps", "v2"), None);
     assert_eq!(document(&[], "", "v1"), None);
+}
+
+fn built_in(group: &str) -> Value {
+    let kinds = crate::resource::kinds::registry::served();
+    let kinds: Vec<_> = kinds.map(Served::of).collect();
+    document(&kinds, group, "v1").unwrap()
+}
+
+#[test]
+fn operations_say_what_they_take_and_give() {
+    let paths = &built_in("apps")["paths"];
+    let all = "/apis/apps/v1/namespaces/{namespace}/deployments";
+    let (one, scale) = (format!("{all}/{{name}}"), format!("{all}/{{name}}/scale"));
+    let everywhere = "/apis/apps/v1/deployments";
+    let (deployment, list) = ("api.apps.v1.Deployment", "api.apps.v1.DeploymentList");
+    let options = "apimachinery.pkg.apis.meta.v1.DeleteOptions";
+    let of_scale = "api.autoscaling.v1.Scale";
+    for (path, method, id, takes, gives) in [
+        (
+            all,
+            "post",
+            "createAppsV1NamespacedDeployment",
+            Some(deployment),
+            deployment,
+        ),
+        (all, "get", "listAppsV1NamespacedDeployment", None, list),
+        (
+            everywhere,
+            "get",
+            "listAppsV1DeploymentForAllNamespaces",
+            None,
+            list,
+        ),
+        (
+            all,
+            "delete",
+            "deleteAppsV1CollectionNamespacedDeployment",
+            Some(options),
+            "apimachinery.pkg.apis.meta.v1.Status",
+        ),
+        (
+            &one,
+            "get",
+            "readAppsV1NamespacedDeployment",
+            None,
+            deployment,
+        ),
+        (
+            &scale,
+            "put",
+            "replaceAppsV1NamespacedDeploymentScale",
+            Some(of_scale),
+            of_scale,
+        ),
+    ] {
+        let operation = &paths[path][method];
+        assert_eq!(operation["operationId"], id);
+        let schema = |body: &Value| body["content"]["application/json"]["schema"].clone();
+        let named = |name| reference(&component(name));
+        assert_eq!(
+            schema(&operation["requestBody"]),
+            takes.map_or(Value::Null, named),
+            "{id}"
+        );
+        assert_eq!(schema(&operation["responses"]["200"]), named(gives), "{id}");
+    }
+}
+
+#[test]
+fn only_the_verbs_of_a_kind_have_operations_and_each_has_a_name_of_its_own() {
+    let core = built_in("");
+    let methods = |path: &str| -> Vec<&str> {
+        let item = core["paths"][path].as_object().unwrap();
+        let names = item.keys().map(String::as_str);
+        let mut methods: Vec<_> = names.filter(|name| *name != "parameters").collect();
+        methods.sort_unstable();
+        methods
+    };
+    assert_eq!(methods("/api/v1/namespaces"), ["get", "post"]);
+    let pod = "/api/v1/namespaces/{namespace}/pods/{name}";
+    assert_eq!(methods(&format!("{pod}/eviction")), ["post"]);
+    assert_eq!(methods(&format!("{pod}/log")), ["get"]);
+    let items = core["paths"].as_object().unwrap().values();
+    let operations = items.flat_map(|item| item.as_object().unwrap().values());
+    let ids: Vec<_> = operations
+        .filter_map(|one| one["operationId"].as_str())
+        .collect();
+    assert!(ids.contains(&"connectCoreV1PostNamespacedPodExec"));
+    assert_eq!(ids.len(), ids.iter().collect::<BTreeSet<_>>().len());
 }

@@ -76,14 +76,32 @@ fn operation(mut operation: Value) -> Value {
         let types = members(request["content"].take());
         body.insert("consumes".into(), types.keys().cloned().collect());
         if let Some(parameters) = all.as_array_mut() {
-            parameters.push(json!({
-                "name": "body", "in": "body", "required": true, "schema": {"type": "object"},
-            }));
+            let schema = schema_of(types).unwrap_or_else(|| json!({"type": "object"}));
+            let required = request["required"].take();
+            parameters.push(
+                json!({"name": "body", "in": "body", "required": required, "schema": schema}),
+            );
+        }
+    }
+    let responses = body.get_mut("responses").and_then(Value::as_object_mut);
+    for response in responses.into_iter().flat_map(Map::values_mut) {
+        let content = response
+            .as_object_mut()
+            .and_then(|all| all.remove("content"));
+        if let Some(schema) = content.map(members).and_then(schema_of) {
+            response["schema"] = schema;
         }
     }
     body.insert("produces".into(), json!(["application/json"]));
     body.insert("parameters".into(), all);
     Value::Object(body)
+}
+
+/// The schema of a body that has only one content type. v2 has no words for several.
+fn schema_of(content: Map<String, Value>) -> Option<Value> {
+    let mut types = content.into_values();
+    let mut only = types.next().filter(|_| types.len() == 0)?;
+    Some(translated(only["schema"].take()))
 }
 
 /// In v2, the type of a parameter is beside its name.

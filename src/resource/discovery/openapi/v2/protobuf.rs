@@ -73,6 +73,7 @@ fn of_path(name: &str) -> Option<(u32, Form)> {
 
 fn of_operation(name: &str) -> Option<(u32, Form)> {
     Some(match name {
+        "operationId" => (5, Form::Text),
         "produces" => (6, Form::Texts),
         "consumes" => (7, Form::Texts),
         "parameters" => (8, Form::Parameters),
@@ -112,7 +113,11 @@ fn of_query_parameter(name: &str) -> Option<(u32, Form)> {
 }
 
 fn of_response(name: &str) -> Option<(u32, Form)> {
-    (name == "description").then_some((1, Form::Text))
+    Some(match name {
+        "description" => (1, Form::Text),
+        "schema" => (2, Form::SchemaInside),
+        _ => return None,
+    })
 }
 
 fn of_schema(name: &str) -> Option<(u32, Form)> {

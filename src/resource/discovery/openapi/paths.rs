@@ -1,0 +1,251 @@
+//! The paths and operations of a kind in an OpenAPI v3 document, with the names (`operationId`) that Kubernetes gives them.
+//!
+//! Generators of clients read all of it. `kubectl apply` and `create` look for a PATCH operation with the kind's group, version
+//! and kind, and with the parameter `fieldValidation`.
+
+use serde_json::{Map, Value, json};
+
+use super::{Served, component, reference};
+use crate::resource::kinds::registry::Subresource;
+
+const JSON: &str = "application/json";
+const STATUS: &str = "apimachinery.pkg.apis.meta.v1.Status";
+const DELETE_OPTIONS: &str = "apimachinery.pkg.apis.meta.v1.DeleteOptions";
+
+/// Parameters of queries.
+const WRITE: &[&str] = &["dryRun", "fieldManager", "fieldValidation"];
+const DELETE: &[&str] = &["dryRun", "gracePeriodSeconds", "propagationPolicy"];
+const SELECT: &[&str] = &["fieldSelector", "labelSelector"];
+const LIST: &[&str] = &[
+    "allowWatchBookmarks",
+    "continue",
+    "limit",
+    "resourceVersion",
+    "resourceVersionMatch",
+    "sendInitialEvents",
+    "timeoutSeconds",
+    "watch",
+];
+const LOG: &[&str] = &[
+    "container",
+    "follow",
+    "limitBytes",
+    "previous",
+    "sinceSeconds",
+    "tailLines",
+    "timestamps",
+];
+const TERMINAL: &[&str] = &["container", "stderr", "stdin", "stdout", "tty"];
+
+/// A verb of discovery, as an operation.
+struct Verb {
+    name: &'static str,
+    method: &'static str,
+    /// Its `x-kubernetes-action`.
+    action: &'static str,
+    /// The first word of its `operationId`.
+    word: &'static str,
+    query: &'static [&'static [&'static str]],
+}
+
+const fn verb(
+    [name, method, action, word]: [&'static str; 4],
+    query: &'static [&'static [&'static str]],
+) -> Verb {
+    Verb {
+        name,
+        method,
+        action,
+        word,
+        query,
+    }
+}
+
+const CREATE: Verb = verb(["create", "post", "post", "create"], &[WRITE]);
+const OF_COLLECTION: [Verb; 3] = [
+    verb(["list", "get", "list", "list"], &[SELECT, LIST]),
+    CREATE,
+    verb(
+        ["deletecollection", "delete", "deletecollection", "delete"],
+        &[SELECT, DELETE],
+    ),
+];
+const OF_OBJECT: [Verb; 4] = [
+    verb(["get", "get", "get", "read"], &[]),
+    verb(["update", "put", "put", "replace"], &[WRITE]),
+    verb(["patch", "patch", "patch", "patch"], &[WRITE, &["force"]]),
+    verb(["delete", "delete", "delete", "delete"], &[DELETE]),
+];
+
+/// All paths of a kind that have operations.
+pub(super) fn of(kind: &Served<'_>) -> Vec<(String, Value)> {
+    let collection = kind.collection_path();
+    let scope = if kind.namespaced { "Namespaced" } else { "" };
+    let noun = format!("{scope}{}", kind.kind);
+    let operations = |verbs: &[Verb], noun: &str| -> Map<String, Value> {
+        let verbs = verbs.iter().filter(|verb| kind.verbs.contains(&verb.name));
+        let operations = verbs.map(|verb| (verb.method.into(), operation(kind, kind, verb, noun)));
+        operations.collect()
+    };
+    let object = format!("{collection}/{{name}}");
+    let mut paths = vec![
+        (collection, operations(&OF_COLLECTION, &noun)),
+        (object.clone(), operations(&OF_OBJECT, &noun)),
+    ];
+    if kind.namespaced {
+        let noun = format!("{}ForAllNamespaces", kind.kind);
+        let path = format!("/{}/{}", kind.root_path(), kind.plural);
+        paths.push((path, operations(&OF_COLLECTION[..1], &noun)));
+    }
+    for part in kind.subresources {
+        let noun = format!("{noun}{}", capital(part.name));
+        let path = format!("{object}/{}", part.name);
+        paths.push((path, of_subresource(kind, part, &noun)));
+    }
+    paths.retain(|(_, operations)| !operations.is_empty());
+    let item = |(path, mut item): (String, Map<String, Value>)| {
+        let names = ["name", "namespace"].into_iter();
+        let names = names.filter(|name| path.contains(&format!("{{{name}}}")));
+        item.insert("parameters".into(), names.map(path_parameter).collect());
+        (path, item.into())
+    };
+    paths.into_iter().map(item).collect()
+}
+
+fn of_subresource(kind: &Served<'_>, part: &Subresource, noun: &str) -> Map<String, Value> {
+    let of_part = kind.kind_of(part);
+    // These give text or a stream, not an object.
+    let stream: Option<&[&[&str]]> = match part.name {
+        "log" => Some(&[LOG]),
+        "attach" => Some(&[TERMINAL]),
+        "exec" => Some(&[TERMINAL, &["command"]]),
+        "portforward" => Some(&[&["ports"]]),
+        "proxy" => Some(&[]),
+        _ => None,
+    };
+    let verbs = OF_OBJECT.iter().chain([&CREATE]);
+    let verbs = verbs.filter(|verb| part.verbs.contains(&verb.name));
+    let describe = |verb: &Verb| {
+        let Some(query) = stream else {
+            return operation(kind, &of_part, verb, noun);
+        };
+        let (action, id) = if part.name == "log" {
+            (verb.action, id(verb.word, kind, noun))
+        } else {
+            let noun = format!("{}{noun}", capital(verb.method));
+            ("connect", id("connect", kind, &noun))
+        };
+        let content = json!({"*/*": {"schema": {"type": "string"}}});
+        json!({
+            "operationId": id,
+            "parameters": query_parameters(query),
+            "responses": {"200": {"description": "OK", "content": content}, "default": failure()},
+            "x-kubernetes-action": action,
+            "x-kubernetes-group-version-kind": of_part.group_version_kind(),
+        })
+    };
+    verbs
+        .map(|verb| (verb.method.into(), describe(verb)))
+        .collect()
+}
+
+/// An operation at a path of `owner` that takes and gives objects of `kind`. They differ for some subresources.
+fn operation(owner: &Served<'_>, kind: &Served<'_>, verb: &Verb, noun: &str) -> Value {
+    let object = reference(&kind.schema_name());
+    let status = || reference(&component(STATUS));
+    let answer = match verb.name {
+        "list" => reference(&format!("{}List", kind.schema_name())),
+        "deletecollection" => status(),
+        // The object while it is being deleted, a Status when it is gone.
+        "delete" => json!({"anyOf": [object, status()]}),
+        "create" if matches!(kind.kind, "Binding" | "Eviction") => status(),
+        _ => object.clone(),
+    };
+    let content = json!({JSON: {"schema": answer}});
+    let mut responses =
+        json!({"200": {"description": "OK", "content": content}, "default": failure()});
+    if matches!(verb.name, "create" | "update" | "patch") {
+        responses["201"] = json!({"description": "Created", "content": content});
+    }
+    let noun = match verb.name {
+        "deletecollection" => format!("Collection{noun}"),
+        _ => noun.to_owned(),
+    };
+    let mut operation = json!({
+        "operationId": id(verb.word, owner, &noun),
+        "parameters": query_parameters(verb.query),
+        "responses": responses,
+        "x-kubernetes-action": verb.action,
+        "x-kubernetes-group-version-kind": kind.group_version_kind(),
+    });
+    let content = match verb.method {
+        "post" | "put" => json!({JSON: {"schema": object}}),
+        "delete" => json!({JSON: {"schema": reference(&component(DELETE_OPTIONS))}}),
+        "patch" => patches(owner),
+        _ => return operation,
+    };
+    operation["requestBody"] = json!({"content": content, "required": verb.method != "delete"});
+    operation
+}
+
+fn patches(kind: &Served<'_>) -> Value {
+    let object = json!({"schema": {"type": "object"}});
+    let mut content = json!({
+        "application/json-patch+json": {"schema": {"type": "array", "items": {"type": "object"}}},
+        "application/merge-patch+json": object,
+        "application/apply-patch+yaml": object,
+    });
+    // kubectl sends a strategic merge patch wherever this says that it may.
+    if kind.ty().is_some() {
+        content["application/strategic-merge-patch+json"] = object;
+    }
+    content
+}
+
+fn failure() -> Value {
+    let content = json!({JSON: {"schema": reference(&component(STATUS))}});
+    json!({"description": "Why the request failed", "content": content})
+}
+
+/// For example `readAppsV1NamespacedDeployment`.
+fn id(word: &str, kind: &Served<'_>, noun: &str) -> String {
+    let group = match kind.group {
+        "" => "core",
+        group => group.strip_suffix(".k8s.io").unwrap_or(group),
+    };
+    let group: String = group.split(['.', '-']).map(capital).collect();
+    format!("{word}{group}{}{noun}", capital(kind.version))
+}
+
+fn capital(word: &str) -> String {
+    let mut letters = word.chars();
+    let first = letters.next().map(|first| first.to_ascii_uppercase());
+    first.into_iter().chain(letters).collect()
+}
+
+fn query_parameters(groups: &[&[&str]]) -> Value {
+    let parameter = |name: &&str| {
+        let ty = match *name {
+            "allowWatchBookmarks"
+            | "follow"
+            | "force"
+            | "previous"
+            | "sendInitialEvents"
+            | "stderr"
+            | "stdin"
+            | "stdout"
+            | "timestamps"
+            | "tty"
+            | "watch" => "boolean",
+            "gracePeriodSeconds" | "limit" | "limitBytes" | "ports" | "sinceSeconds"
+            | "tailLines" | "timeoutSeconds" => "integer",
+            _ => "string",
+        };
+        json!({"name": name, "in": "query", "schema": {"type": ty, "uniqueItems": true}})
+    };
+    groups.iter().copied().flatten().map(parameter).collect()
+}
+
+fn path_parameter(name: &str) -> Value {
+    json!({"name": name, "in": "path", "required": true, "schema": {"type": "string", "uniqueItems": true}})
+}
