@@ -4,6 +4,7 @@ mod answers;
 mod claims;
 mod cloud;
 mod cluster;
+mod pools;
 mod recovery;
 mod restore;
 mod workers;

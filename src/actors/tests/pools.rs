@@ -1,0 +1,141 @@
+//! A pool of machines grows from none while a pod waits for room, and shrinks to none when the pod is gone.
+
+use std::cell::Cell;
+use std::rc::Rc;
+
+use async_trait::async_trait;
+use jiff::Timestamp;
+use serde_json::json;
+use tokio::time::{Duration, sleep};
+
+use crate::actors::testing::host::{Host, env, eventually, obtain, options};
+use crate::actors::testing::network::Wires;
+use crate::control::machines::{MachineOptions, Wish};
+use crate::env::clock::{Clock, SystemClock};
+use crate::env::cloud::{Cloud, CloudError, InstanceStatus, Machine, Notice, Power, Started};
+use crate::node::Options;
+
+const PODS: &str = "/api/v1/namespaces/default/pods";
+const IDLE: Duration = Duration::from_secs(120);
+const PRICE: f64 = 3.0;
+
+/// A cloud with one machine in a pool, and a wall clock that follows the test's time.
+struct Outside {
+    power: Cell<Power>,
+    clock: SystemClock,
+}
+
+impl Clock for Outside {
+    fn now(&self) -> Duration {
+        self.clock.now()
+    }
+
+    fn wall(&self) -> Timestamp {
+        Timestamp::constant(1_800_000_000, 0) + self.now()
+    }
+
+    fn since_boot(&self) -> Duration {
+        self.now()
+    }
+}
+
+#[async_trait(?Send)]
+impl Cloud for Outside {
+    async fn notice(&self) -> Result<Option<Notice>, CloudError> {
+        Ok(None)
+    }
+
+    async fn instance_status(&self, _: &str, _: &str) -> Result<InstanceStatus, CloudError> {
+        Ok(InstanceStatus::There)
+    }
+
+    async fn machines(&self) -> Result<Option<Vec<Machine>>, CloudError> {
+        Ok(Some(vec![Machine {
+            id: "test:///n2".to_owned(),
+            name: "n2".to_owned(),
+            pool: "batch".to_owned(),
+            size: "large".to_owned(),
+            power: self.power.get(),
+            set: None,
+        }]))
+    }
+
+    async fn start(&self, _: &Machine) -> Result<Started, CloudError> {
+        self.power.set(Power::On);
+        Ok(Started::Yes)
+    }
+
+    async fn stop(&self, _: &Machine) -> Result<(), CloudError> {
+        self.power.set(Power::Off);
+        Ok(())
+    }
+}
+
+/// The first node is the cluster's only voter. The second one is the pool's, and larger.
+async fn start(wires: &Wires, outside: &Rc<Outside>, number: u16) -> Host {
+    let mut env = env(wires, number.into());
+    (env.cloud, env.clock) = (outside.clone(), outside.clone());
+    let options = Options {
+        init: number == 1,
+        voters: 1,
+        machine_id: format!("test:///n{number}"),
+        cpu_millis: u64::from(number) * 1_000,
+        machines: MachineOptions {
+            pools: [("batch".to_owned(), Wish { least: 0, most: 1 })].into(),
+            prices: [("large".to_owned(), PRICE)].into(),
+            budget: None,
+            idle: IDLE,
+        },
+        ..options(number)
+    };
+    Host::start_in(env, options).await
+}
+
+#[actix::test]
+async fn a_waiting_pod_starts_a_machine_that_is_stopped_when_idle_and_paid_for_meanwhile() {
+    tokio::time::pause();
+    let wires = Wires::default();
+    let outside = Rc::new(Outside {
+        power: Cell::new(Power::Off),
+        clock: SystemClock::new(),
+    });
+    let leader = start(&wires, &outside, 1).await;
+    let client = leader.client(&wires);
+    sleep(IDLE).await;
+    assert_eq!(outside.power.get(), Power::Off, "no pod waits");
+
+    let container = json!({"name": "c", "image": "i", "resources": {"requests": {"cpu": "1500m"}}});
+    let pod = json!({"metadata": {"name": "large"}, "spec": {"containers": [container]}});
+    obtain("a pod", async || client.post(PODS, &pod).await).await;
+    eventually("a start", || outside.power.get() == Power::On).await;
+    let (began, _second) = (outside.now(), start(&wires, &outside, 2).await);
+    sleep(IDLE * 2).await;
+    let pod = client.get(&format!("{PODS}/large")).await.unwrap();
+    assert_eq!(pod["spec"]["nodeName"], "n2");
+    assert_eq!(outside.power.get(), Power::On, "it has a pod");
+
+    let at_once = format!("{PODS}/large?gracePeriodSeconds=0");
+    client.delete(&at_once).await.unwrap();
+    sleep(IDLE).await;
+    assert_eq!(outside.power.get(), Power::On, "it was not idle for long");
+    sleep(Duration::from_secs(45)).await;
+    eventually("a stop", || outside.power.get() == Power::Off).await;
+
+    let hours = outside.now().abs_diff(began).as_secs_f64() / 3_600.0;
+    sleep(IDLE).await;
+    let metrics = client.text("/metrics").await.unwrap();
+    for (name, expected) in [
+        ("hours", hours),
+        ("cost", hours * PRICE),
+        ("evictions", 0.0),
+    ] {
+        let name = format!("kagero_machines_month_{name} ");
+        let value = metrics.lines().find_map(|line| line.strip_prefix(&name));
+        let value: f64 = value.unwrap().parse().unwrap();
+        // The cloud is asked every 30 s, so both ends of the time are that exact.
+        assert!(
+            (value - expected).abs() <= expected / 5.0,
+            "{name}{value}, not {expected}"
+        );
+    }
+}
