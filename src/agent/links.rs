@@ -83,9 +83,14 @@ impl ServiceLink {
             let name = format!("{prefix}_SERVICE_PORT_{}", word(&port.name));
             set(name, port.port.to_string());
         }
+        let host = if address.contains(':') {
+            format!("[{address}]")
+        } else {
+            address.clone()
+        };
         for (number, port) in self.ports.iter().enumerate() {
             let (protocol, port) = (port.protocol.to_lowercase(), port.port);
-            let url = format!("{protocol}://{address}:{port}");
+            let url = format!("{protocol}://{host}:{port}");
             if number == 0 {
                 set(format!("{prefix}_PORT"), url.clone());
             }

@@ -188,13 +188,18 @@ fn slices(cache: &Cache, key: ObjectKey, service: &Service, nodes: &[Api], outco
         });
         group
     };
+    let own = service
+        .spec
+        .as_ref()
+        .and_then(|spec| spec.cluster_ip.as_ref());
+    let is_six = own.is_some_and(|address| address.contains(':'));
     let owner = SliceOwner {
         writer: WRITER,
         manager: "api-service-controller.kagero.dev",
         service: key,
         owner: controller_reference("v1", "Service", &service.metadata),
         labels: BTreeMap::new(),
-        always: vec!["IPv4"],
+        always: vec![if is_six { "IPv6" } else { "IPv4" }],
     };
     owner.sync(cache, nodes.iter().map(group).collect(), outcome);
 }

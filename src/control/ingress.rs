@@ -11,7 +11,7 @@ use rand::RngCore;
 use serde_json::json;
 
 use super::{Controller, Outcome, ReconcileError};
-use crate::resource::cache::ingresses::{CLASS, CONTROLLER, address, is_ours};
+use crate::resource::cache::ingresses::{CLASS, CONTROLLER, addresses, is_ours};
 use crate::resource::cache::{Cached, Change};
 use crate::resource::{Cache, ObjectKey, ResourceName, Writer};
 
@@ -65,7 +65,10 @@ impl Controller for Ingresses {
             outcome.write(WRITER.create(ResourceName::of::<IngressClass>(), "", class));
         }
         let nodes = cache.list::<Node>();
-        let addresses: BTreeSet<&str> = nodes.filter_map(|(_, node)| address(node)).collect();
+        let addresses: BTreeSet<&str> = nodes
+            .filter_map(|(_, node)| addresses(node))
+            .flatten()
+            .collect();
         for (key, ingress) in cache.list::<Ingress>() {
             if outcome.is_full() {
                 break;

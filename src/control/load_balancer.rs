@@ -13,7 +13,7 @@ use serde_json::json;
 
 use super::claim::owners;
 use super::{Controller, Outcome, ReconcileError};
-use crate::resource::cache::nodes::is_ready;
+use crate::resource::cache::nodes::{is_ready, outside_addresses};
 use crate::resource::cache::{Cached, Change};
 use crate::resource::{Cache, ObjectKey, Writer};
 
@@ -110,30 +110,12 @@ fn addresses(cache: &Cache, service: &Service) -> Vec<String> {
             && pool.is_none_or(|pool| label(POOL) == Some(pool))
             && hosts.as_ref().is_none_or(|hosts| hosts.contains(&key.name));
         if fits {
-            found.extend(outside(node).into_iter().filter(has_family));
+            let addresses = outside_addresses(node).filter_map(|text| text.parse().ok());
+            found.extend(addresses.filter(has_family));
         }
     }
     let found = found.into_iter().take(ADDRESSES_MAX);
     found.map(|address| address.to_string()).collect()
-}
-
-/// The node's addresses for clients outside of the cluster.
-fn outside(node: &Node) -> Vec<IpAddr> {
-    let status = node.status.as_ref();
-    let all = status
-        .into_iter()
-        .flat_map(|s| s.addresses.iter().flatten());
-    let all: Vec<_> = all.collect();
-    let of = |kind: &str| -> Vec<IpAddr> {
-        let some = all.iter().filter(|address| address.type_ == kind);
-        some.filter_map(|address| address.address.parse().ok())
-            .collect()
-    };
-    let external = of("ExternalIP");
-    if external.is_empty() {
-        return of("InternalIP");
-    }
-    external
 }
 
 fn nodes_with_endpoints(cache: &Cache, service: &Service) -> BTreeSet<String> {

@@ -72,7 +72,14 @@ pub fn is_outside(address: IpAddr) -> bool {
     let address = address.to_canonical();
     let is_near = match address {
         IpAddr::V4(address) => address.is_link_local(),
-        IpAddr::V6(address) => address.is_unicast_link_local(),
+        IpAddr::V6(address) => {
+            // Those of AWS and Google. By IPv4 they are at a link-local address.
+            let is_metadata_service = matches!(
+                address.segments(),
+                [0xfd00, 0xec2, .., 0x254] | [0xfd20, 0xce, .., 0x254]
+            );
+            address.is_unicast_link_local() || is_metadata_service
+        }
     };
     !(is_near || address.is_loopback() || address.is_unspecified() || address.is_multicast())
 }
@@ -198,6 +205,7 @@ mod tests {
             ("0.0.0.0", false),
             ("::1", false),
             ("fe80::1", false),
+            ("fd00:ec2::254", false),
         ] {
             assert_eq!(is_outside(address.parse().unwrap()), expected, "{address}");
         }

@@ -16,6 +16,7 @@ pub mod flow;
 pub(crate) mod fnv;
 pub mod image;
 pub mod indexes;
+pub(crate) mod ip_range;
 pub mod kinds;
 pub mod limits;
 pub mod node_reads;

@@ -3,7 +3,7 @@
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::networking::v1::{Ingress, IngressClass};
 
-use super::nodes::{INCARNATION, address_of, is_ready};
+use super::nodes::{INCARNATION, is_ready, outside_addresses};
 use crate::resource::validate::ingress::CLASS_ANNOTATION;
 
 /// The IngressClass that every cluster has.
@@ -33,12 +33,12 @@ pub fn is_ours<'a>(
     controller.is_none_or(|controller| controller == CONTROLLER)
 }
 
-/// The address at which a node serves Ingresses; `None` if it does not, or is not ready.
-pub fn address(node: &Node) -> Option<&str> {
+/// The addresses at which a node serves Ingresses; `None` if it does not, or is not ready.
+pub fn addresses(node: &Node) -> Option<impl Iterator<Item = &str>> {
     let annotations = node.metadata.annotations.as_ref()?;
     let serves = annotations.get(SERVES)?;
     if annotations.get(INCARNATION) != Some(serves) || !is_ready(node) {
         return None;
     }
-    address_of(node, "ExternalIP").or_else(|| address_of(node, "InternalIP"))
+    Some(outside_addresses(node))
 }

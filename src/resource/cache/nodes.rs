@@ -2,11 +2,13 @@
 //!
 //! Scheduler, controllers and dispatcher decide what to do about it. Taints are in `taints.rs`.
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, SocketAddr};
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, NodeCondition};
 use serde::{Deserialize, Serialize};
+
+use crate::resource::ip_range::Range;
 
 /// Annotation: the incarnation of the node's process, 16 hex digits.
 pub const INCARNATION: &str = "kagero.dev/incarnation";
@@ -70,9 +72,30 @@ pub fn is_ready(node: &Node) -> bool {
 
 /// Its first address of this type, e.g. `InternalIP`.
 pub fn address_of<'a>(node: &'a Node, kind: &str) -> Option<&'a str> {
-    let addresses = node.status.as_ref()?.addresses.as_deref()?;
-    let address = addresses.iter().find(|address| address.type_ == kind)?;
-    Some(&address.address)
+    addresses_of(node, kind).next()
+}
+
+/// All its addresses of this type. A node may have one in each family.
+pub fn addresses_of<'a>(node: &'a Node, kind: &str) -> impl Iterator<Item = &'a str> {
+    let all = node
+        .status
+        .iter()
+        .flat_map(|status| status.addresses.iter().flatten());
+    all.filter(move |address| address.type_ == kind)
+        .map(|address| &*address.address)
+}
+
+/// Its addresses for clients outside of the cluster.
+pub fn outside_addresses(node: &Node) -> impl Iterator<Item = &str> {
+    let has_external = address_of(node, "ExternalIP").is_some();
+    addresses_of(
+        node,
+        if has_external {
+            "ExternalIP"
+        } else {
+            "InternalIP"
+        },
+    )
 }
 
 /// The part of [`CONTACT`] that says where a node serves the API, and how it joined.
@@ -103,13 +126,12 @@ pub fn api_address(node: &Node) -> Option<SocketAddr> {
     let (host, port) = contact.api.rsplit_once(':')?;
     let port = port.parse().ok()?;
     let host = host.trim_matches(['[', ']']).parse::<IpAddr>().ok();
+    if contact.api_at_gateway {
+        let range = Range::parse(node.spec.as_ref()?.pod_cidr.as_deref()?)?;
+        return Some(SocketAddr::new(range.at(1), port));
+    }
     if host.is_some_and(|host| host.is_loopback()) {
-        let range = node.spec.as_ref()?.pod_cidr.as_deref()?;
-        let first: Ipv4Addr = range.split_once('/')?.0.parse().ok()?;
-        let gateway = Ipv4Addr::from_bits(first.to_bits() + 1);
-        return contact
-            .api_at_gateway
-            .then(|| SocketAddr::new(gateway.into(), port));
+        return None;
     }
     // The API listens at all addresses, or was given by name.
     let host = host

@@ -16,6 +16,7 @@ use bytes::Bytes;
 use serde_json::{Value, json};
 
 use super::super::defaults::service::{has_health_check, has_node_ports};
+use super::super::ip_range::Range;
 use super::super::kinds::registry::Row;
 use super::super::request::{Stamp, Status, names, time};
 use super::super::schema::json::{items, member};
@@ -189,7 +190,7 @@ pub(super) fn user_of(view: &View, kind: &Row<'_>, object: &Value) -> Option<Str
 /// One address for each of the Service's families, unless it is headless.
 fn addresses(
     spec: &mut Value,
-    ranges: &[pool::Range],
+    ranges: &[Range],
     pool: &mut Pool<'_>,
     causes: &mut Causes,
 ) -> Result<(), Status> {

@@ -1,4 +1,5 @@
-//! Gives each Node that a Kagero process registers a range of addresses for its pods: `spec.podCIDR`.
+//! Gives each Node that a Kagero process registers a range of addresses for its pods in each of the cluster's families:
+//! `spec.podCIDRs`.
 //!
 //! No two Nodes get the same one. One record of the store says who has which range, and each plan that gives one
 //! compares that record's revision; so if two plans are made at the same time, one is made again. A deleted Node keeps
@@ -6,33 +7,33 @@
 //! reach other pods.
 
 use std::collections::BTreeMap;
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::super::cache::nodes::{CONTACT, REGISTRAR};
+use super::super::ip_range::Range;
 use super::super::schema::json::{carry, filled_text};
 use super::Job;
 use crate::store::{Compare, Operation};
 
 /// The key of the record. Not an API object.
 const RECORD: &str = "kagero-pod-ranges/";
-/// The length of a node's prefix: 253 addresses for pods.
-const NODE_BITS: u32 = 24;
-const NODE_MASK: u32 = u32::MAX << (32 - NODE_BITS);
-/// The field, and the list in which Kubernetes repeats it.
+/// Of a range for more nodes, the rest is not used. No cluster has so many.
+const NODE_BITS_MAX: u32 = 16;
+/// The field with the first range, and the list of all.
 const FIELDS: [&str; 2] = ["podCIDR", "podCIDRs"];
 
 /// What a node says of itself.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Contact {
-    /// Where its range comes from; absent from earlier versions, which use none.
+    /// Where its ranges come from, with a comma between two; absent from earlier versions, which use none.
     pod_cidr: Option<String>,
     /// An address of the range that this node's pods already have. The record does not know it after the loss of a
     /// majority or of the whole cluster.
-    pod_gateway: Option<Ipv4Addr>,
+    pod_gateway: Option<IpAddr>,
 }
 
 /// Adds a range to a Node that has none. Returns what its transaction must compare and write besides.
@@ -45,30 +46,33 @@ pub(super) fn give(job: &Job<'_>, object: &mut Value) -> Option<(Compare, Operat
     }
     let contact = object["metadata"]["annotations"][CONTACT].as_str()?;
     let contact: Contact = serde_json::from_str(contact).ok()?;
-    let all = ranges(contact.pod_cidr.as_deref()?)?;
+    let all = contact.pod_cidr.as_deref()?.split(',').map(Range::parse);
+    let all: Vec<Range> = all.collect::<Option<_>>()?;
+    let count = all.iter().map(room).min()?;
     let name = object["metadata"]["name"].as_str()?.to_owned();
 
     let record = job.view.get(RECORD);
     let owners = record.and_then(|record| serde_json::from_slice(&record.value).ok());
-    let mut owners: BTreeMap<Ipv4Addr, String> = owners.unwrap_or_default();
+    let mut owners: BTreeMap<IpAddr, String> = owners.unwrap_or_default();
     let is_deleted = |node: &String| job.view.get(&job.kind.key(None, node)).is_none();
-    let find = |fits: &dyn Fn(Option<&String>) -> bool| {
-        let mut all = all.clone().map(Ipv4Addr::from_bits);
-        all.find(|range| fits(owners.get(range)))
-    };
-    let held = contact
-        .pod_gateway
-        .map(|gateway| gateway.to_bits() & NODE_MASK);
-    let held = held.filter(|held| all.clone().any(|range| range == *held));
-    let held = held.map(Ipv4Addr::from_bits);
-    let range = find(&|owner| owner == Some(&name))
-        .or_else(|| held.filter(|held| owners.get(held).is_none_or(is_deleted)))
-        .or_else(|| find(&|owner| owner.is_none()))
-        .or_else(|| find(&|owner| owner.is_some_and(is_deleted)))?;
-    let text = format!("{range}/{NODE_BITS}");
-    object["spec"][FIELDS[1]] = json!([text]);
-    object["spec"][FIELDS[0]] = json!(text);
-    owners.insert(range, name);
+    // A node has the range with the same number in each family.
+    let ranges = |number| all.iter().map(move |all| of_node(all, number));
+    let owners_of = |number| ranges(number).filter_map(|range| owners.get(&range.first));
+    let is_left =
+        |number: &u128| owners_of(*number).all(|owner| *owner == name || is_deleted(owner));
+    let held = contact.pod_gateway.and_then(|gateway| {
+        let number = |all: &Range| Some(all.distance(gateway)? >> node_bits(all));
+        all.iter().find_map(number)
+    });
+    let number = (0..count)
+        .find(|number| owners_of(*number).any(|owner| *owner == name) && is_left(number))
+        .or_else(|| held.filter(|held| *held < count && is_left(held)))
+        .or_else(|| (0..count).find(|number| owners_of(*number).next().is_none()))
+        .or_else(|| (0..count).find(is_left))?;
+    let texts: Vec<_> = ranges(number).map(|range| range.to_string()).collect();
+    object["spec"][FIELDS[0]] = json!(texts[0]);
+    object["spec"][FIELDS[1]] = json!(texts);
+    owners.extend(ranges(number).map(|range| (range.first, name.clone())));
     let compare = Compare {
         key: RECORD.to_owned(),
         mod_revision: record.map_or(0, |record| record.mod_revision),
@@ -82,13 +86,24 @@ pub(super) fn give(job: &Job<'_>, object: &mut Value) -> Option<(Compare, Operat
     Some((compare, put))
 }
 
-/// The first address of each node's range in a larger one.
-fn ranges(all: &str) -> Option<impl Iterator<Item = u32> + Clone + use<>> {
-    let (first, bits) = all.split_once('/')?;
-    let first = first.parse::<Ipv4Addr>().ok()?.to_bits();
-    let bits = bits.parse().ok().filter(|bits| *bits <= NODE_BITS)?;
-    let last = first | u32::MAX.checked_shr(bits).unwrap_or(0);
-    Some((first..=last).step_by(1 << (32 - NODE_BITS)))
+/// The bits behind a node's prefix. It has a /24 with 253 addresses for pods, or a /64 as in Kubernetes.
+fn node_bits(all: &Range) -> u32 {
+    if all.first.is_ipv4() { 8 } else { 64 }
+}
+
+/// For how many nodes a range has room.
+fn room(all: &Range) -> u128 {
+    let bits = all.host_bits.checked_sub(node_bits(all));
+    bits.map_or(0, |bits| 1 << bits.min(NODE_BITS_MAX))
+}
+
+/// The node's range that has this number in a larger one.
+fn of_node(all: &Range, number: u128) -> Range {
+    let host_bits = node_bits(all);
+    Range {
+        first: all.at(number << host_bits),
+        host_bits,
+    }
 }
 
 /// Keeps a Node's range, whatever a client sends. Returns a warning if that was another one.

@@ -1,10 +1,16 @@
 //! Checks IP addresses and ranges in any kind of object, with Kubernetes' texts.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv6Addr};
 
 use serde_json::Value;
 
 use super::Causes;
+
+/// The metadata services of AWS and Google. Unlike 169.254.169.254, these addresses are not link-local.
+const METADATA_SERVICES: [Ipv6Addr; 2] = [
+    Ipv6Addr::new(0xfd00, 0xec2, 0, 0, 0, 0, 0, 0x254),
+    Ipv6Addr::new(0xfd20, 0xce, 0, 0, 0, 0, 0, 0x254),
+];
 
 /// Adds an error if the value is no IP address; returns the address otherwise.
 pub(super) fn ip(value: &Value, path: &str, causes: &mut Causes) -> Option<IpAddr> {
@@ -48,6 +54,10 @@ pub(super) fn destination(value: &Value, path: &str, causes: &mut Causes) {
             link_multicast,
             "may not be in the link-local multicast range (224.0.0.0/24, ff02::/10)",
         ),
+        (
+            METADATA_SERVICES.iter().any(|service| address == *service),
+            "may not be the address of a cloud's metadata service",
+        ),
     ] {
         if is_so {
             causes.invalid(path, value, detail);
@@ -90,6 +100,7 @@ mod tests {
             ("::ffff:127.0.0.1", "may not be in the loopback range"),
             ("169.254.169.254", "may not be in the link-local range"),
             ("fe80::1", "may not be in the link-local range"),
+            ("fd00:ec2::254", "metadata service"),
             ("224.0.0.1", "may not be in the link-local multicast range"),
             ("ff02::1", "may not be in the link-local multicast range"),
         ] {

@@ -1,12 +1,13 @@
 //! The addresses and ports from which Services get theirs, and the choice of a free one.
 
 use std::collections::BTreeSet;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::IpAddr;
 use std::ops;
 
 use rand::RngCore;
 use serde_json::Value;
 
+use super::super::super::ip_range::Range;
 use super::super::super::validate::service::family;
 use super::{address_key, port_key};
 use crate::store::View;
@@ -30,26 +31,8 @@ const TRIED_MAX: u64 = 1 << 15;
 /// Larger ranges are used in part. So many Services fit nowhere.
 const HOST_BITS_MAX: u32 = 32;
 
-/// A range of addresses for Services.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Range {
-    first: IpAddr,
-    host_bits: u32,
-}
-
+/// What Services need of a range.
 impl Range {
-    /// Parses `10.43.0.0/16`.
-    pub(super) fn parse(text: &str) -> Option<Self> {
-        let (address, bits) = text.split_once('/')?;
-        let (address, bits): (IpAddr, u32) = (address.parse().ok()?, bits.parse().ok()?);
-        let host_bits = width(address).checked_sub(bits)?;
-        let mask = !ones(host_bits);
-        Some(Self {
-            first: like(address, number(address) & mask),
-            host_bits,
-        })
-    }
-
     pub(super) fn family(&self) -> &'static str {
         family(self.first)
     }
@@ -62,42 +45,11 @@ impl Range {
         1..last.max(1)
     }
 
-    fn at(&self, distance: u64) -> IpAddr {
-        like(self.first, number(self.first) + u128::from(distance))
-    }
-
     fn has(&self, address: IpAddr) -> bool {
-        let distance = number(address).checked_sub(number(self.first));
-        let is_usable = |distance| self.usable().contains(&distance);
-        address.is_ipv4() == self.first.is_ipv4()
-            && distance
-                .and_then(|distance| u64::try_from(distance).ok())
-                .is_some_and(is_usable)
-    }
-}
-
-fn width(address: IpAddr) -> u32 {
-    if address.is_ipv4() { 32 } else { 128 }
-}
-
-fn ones(bits: u32) -> u128 {
-    1_u128
-        .checked_shl(bits)
-        .map_or(u128::MAX, |above| above - 1)
-}
-
-fn number(address: IpAddr) -> u128 {
-    match address {
-        IpAddr::V4(address) => u32::from(address).into(),
-        IpAddr::V6(address) => address.into(),
-    }
-}
-
-/// The address with this number, of the same family.
-fn like(other: IpAddr, number: u128) -> IpAddr {
-    match other {
-        IpAddr::V4(_) => Ipv4Addr::from(number as u32).into(),
-        IpAddr::V6(_) => Ipv6Addr::from(number).into(),
+        let distance = self
+            .distance(address)
+            .and_then(|distance| u64::try_from(distance).ok());
+        distance.is_some_and(|distance| self.usable().contains(&distance))
     }
 }
 
@@ -198,9 +150,9 @@ impl<'a> Pool<'a> {
             end => (end / 16).clamp(16, 256),
         };
         let distance = self.free(usable, asked_for, |distance| {
-            address_key(range.at(distance))
+            address_key(range.at(distance.into()))
         });
-        distance.map(|distance| range.at(distance))
+        distance.map(|distance| range.at(distance.into()))
     }
 
     /// Claims a free node port.

@@ -40,6 +40,19 @@ fn each_node_has_a_range_of_its_own() {
 }
 
 #[test]
+fn a_node_has_a_range_in_each_family_while_both_have_room() {
+    let mut cluster = Cluster::new();
+    let cidr = "fd00:42::/56,10.42.0.0/23";
+    assert_eq!(register(&mut cluster, "a", cidr), "fd00:42::/64");
+    register(&mut cluster, "b", cidr);
+    let both = cluster.get("nodes", "b").unwrap()["spec"]["podCIDRs"].clone();
+    assert_eq!(both, json!(["fd00:42:0:1::/64", "10.42.1.0/24"]));
+    assert_eq!(register(&mut cluster, "c", cidr), Value::Null);
+    let alone = register(&mut cluster, "d", "fd00:42::/56");
+    assert_eq!(alone, "fd00:42:0:2::/64");
+}
+
+#[test]
 fn one_of_two_simultaneous_plans_is_made_again() {
     let mut cluster = Cluster::new();
     let plans = ["a", "b"].map(|name| {

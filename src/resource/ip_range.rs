@@ -1,0 +1,62 @@
+//! [`Range`]: a range of IPv4 or IPv6 addresses, out of which Services and nodes get theirs.
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+/// A range of addresses. Invariant: the last `host_bits` bits of `first` are 0.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Range {
+    /// The lowest address.
+    pub(crate) first: IpAddr,
+    /// How many bits are behind the prefix.
+    pub(crate) host_bits: u32,
+}
+
+impl Range {
+    /// Parses `10.43.0.0/16` or `fd00:43::/112`.
+    pub(crate) fn parse(text: &str) -> Option<Self> {
+        let (address, bits) = text.split_once('/')?;
+        let (address, bits): (IpAddr, u32) = (address.parse().ok()?, bits.parse().ok()?);
+        let host_bits = width(address).checked_sub(bits)?;
+        let mask = u128::MAX.checked_shl(host_bits).unwrap_or(0);
+        Some(Self {
+            first: like(address, number(address) & mask),
+            host_bits,
+        })
+    }
+
+    /// The address at this distance from the first.
+    pub(crate) fn at(&self, distance: u128) -> IpAddr {
+        like(self.first, number(self.first).wrapping_add(distance))
+    }
+
+    /// How far an address is behind the first; `None` if it is before it, or of the other family.
+    pub(crate) fn distance(&self, address: IpAddr) -> Option<u128> {
+        let distance = number(address).checked_sub(number(self.first));
+        distance.filter(|_| address.is_ipv4() == self.first.is_ipv4())
+    }
+}
+
+impl std::fmt::Display for Range {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}/{}", self.first, width(self.first) - self.host_bits)
+    }
+}
+
+fn width(address: IpAddr) -> u32 {
+    if address.is_ipv4() { 32 } else { 128 }
+}
+
+fn number(address: IpAddr) -> u128 {
+    match address {
+        IpAddr::V4(address) => u32::from(address).into(),
+        IpAddr::V6(address) => address.into(),
+    }
+}
+
+/// The address with this number, of the same family.
+fn like(other: IpAddr, number: u128) -> IpAddr {
+    match other {
+        IpAddr::V4(_) => Ipv4Addr::from(number as u32).into(),
+        IpAddr::V6(_) => Ipv6Addr::from(number).into(),
+    }
+}
