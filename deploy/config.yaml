@@ -76,13 +76,18 @@ seeds:
 # Most pods this node takes.
 #max-pods: 110
 
-# Where pods get their addresses from: a private range that nothing else in your network uses, /8 to /24. Each node takes 253
-# addresses of it (a /24), so a /16 is enough for 256 nodes. The same on all nodes; a node that has a range keeps it.
+# Where pods get their addresses from: a private range that nothing else in your network uses, or one of IPv4 and one of IPv6,
+# as in 10.42.0.0/16,fd00:42::/56. Each node takes a /24 (253 addresses) or a /64 of it, so a /16 or a /56 is enough for 256
+# nodes. The same on all nodes; a node that has its ranges keeps them.
 #pod-cidr: 10.42.0.0/16
 
-# Addresses for Services: one range, or one of IPv4 and one of IPv6. The same on all nodes, from the cluster's beginning on:
-# the ServiceCIDR `kubernetes` keeps what the first leader had here.
+# Addresses for Services: a range for each one of pod-cidr, in the same order, as in 10.43.0.0/16,fd00:43::/112. The same on all
+# nodes, from the cluster's beginning on: the ServiceCIDR `kubernetes` keeps what the first leader had here.
 #service-cidr: 10.43.0.0/16
+
+# The node's addresses, at most one of each family. Without it the node has that of advertise or listen, and if the pods have
+# another family, also the address of the default route in that family.
+#node-ip: 2001:db8::1
 
 # What pods may do in namespaces that do not say it by the label pod-security.kubernetes.io/enforce: privileged (everything),
 # baseline or restricted. The same on all nodes. Whoever may create a privileged pod owns the machine. A pod that needs more than

@@ -87,8 +87,10 @@ pub struct Options {
     pub memory_bytes: u64,
     /// Most pods that it runs (Kubernetes' default is 110).
     pub pods_max: u64,
-    /// The range out of which the nodes' pods get theirs, e.g. `10.42.0.0/16`; the same on all nodes.
+    /// The ranges out of which the nodes' pods get theirs, e.g. `10.42.0.0/16,fd00:42::/56`; the same on all nodes.
     pub pod_cidr: String,
+    /// The node's addresses beside the one that peers dial, each of another family.
+    pub node_ips: Vec<std::net::IpAddr>,
     /// Which of the cloud's machines shall run; the same on all nodes.
     pub machines: MachineOptions,
     /// Recover from the loss of a majority without an operator, once all missing members are proven dead.
@@ -252,7 +254,7 @@ pub async fn start(env: Env, options: Options) -> Result<Node, StartError> {
         address(api.as_ref(), "--api")?,
     );
     let mut contact = contact(&options, peer_address, api_address);
-    let (api, at_gateway) = for_pods(&env, api)?;
+    let (api, at_gateway) = for_pods(&env, api, &contact)?;
     contact.api_at_gateway = at_gateway;
     tracing::info!(name = options.name, %id, address = contact.address, "incarnation starts");
 

@@ -43,6 +43,7 @@ async fn runtime_of(scope: &str, dir: &Path, program: Program) -> (DockerRuntime
         program,
         pause_args: vec!["sleep".to_owned(), "1000000".to_owned()],
         own_network: false,
+        over_ipv6: false,
     };
     let clean_up = CleanUp(scope.to_owned());
     let runtime = DockerRuntime::connect(options).await;

@@ -139,8 +139,7 @@ fn outline(pod: &[u8]) -> Bytes {
     let ports: Vec<_> = containers
         .map(|container| json!({ "ports": container["ports"] }))
         .collect();
-    let outline = json!({
-        "metadata": { "labels": pod["metadata"]["labels"] },
+    let mut outline = json!({ "metadata": { "labels": pod["metadata"]["labels"] },
         "spec": {
             "nodeName": pod["spec"]["nodeName"],
             "hostNetwork": pod["spec"]["hostNetwork"],
@@ -148,6 +147,10 @@ fn outline(pod: &[u8]) -> Bytes {
         },
         "status": { "phase": pod["status"]["phase"], "podIP": pod["status"]["podIP"] },
     });
+    let addresses = &pod["status"]["podIPs"];
+    if addresses.get(1).is_some() {
+        outline["status"]["podIPs"] = addresses.clone();
+    }
     outline.to_string().into()
 }
 
@@ -342,7 +345,7 @@ mod tests {
                 "nodeName": "n1",
                 "containers": [{ "image": "private", "env": [{ "value": "private" }], "ports": [{ "containerPort": 5432 }] }],
             },
-            "status": { "podIP": "10.42.0.7", "phase": "Running", "message": "private" },
+            "status": { "podIP": "10.42.0.7", "podIPs": [{ "ip": "10.42.0.7" }, { "ip": "fd42::7" }], "phase": "Running", "message": "private" },
         });
         let pod = Bytes::from(pod.to_string());
         assert_eq!(for_follower("pods/a/db", Some(&pod), false), None);
@@ -351,6 +354,7 @@ mod tests {
         assert!(
             outline.contains("5432")
                 && outline.contains("10.42.0.7")
+                && outline.contains("fd42::7")
                 && !outline.contains("private")
         );
         for kind in crate::resource::kinds::registry::kinds() {

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::fs::{File, TryLockError};
 use std::iter;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
 use anyhow::Context;
-use kagero_pod_network::{DnsRecords, Range, Upstream};
+use kagero_pod_network::{DnsRecords, Ranges, Upstream};
 use serde_json::{Value, json};
 use tracing::info;
 
@@ -55,10 +55,12 @@ pub(super) const OVERLAY_PORT: u16 = 7443;
 const RESOLV_CONF: &str = "/etc/resolv.conf";
 
 /// How a node's pods find others.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub struct NetworkOptions {
-    /// The IPv4 addresses of Services; `None` if they have only others, which no node serves yet.
-    pub services: Option<Range>,
+    /// The addresses of Services.
+    pub services: Ranges,
+    /// The IPv6 address by which other nodes know this one.
+    pub ipv6: Option<Ipv6Addr>,
     /// Name servers for names outside the cluster; the host's own if empty.
     pub dns_upstream: Vec<SocketAddr>,
 }
@@ -72,6 +74,7 @@ impl RuntimeOptions {
             image_dir: IMAGE_DIR.into(),
             registry_mirrors: BTreeMap::new(),
             oci_runtime: None,
+            over_ipv6: false,
         }
     }
 
@@ -100,6 +103,7 @@ impl RuntimeOptions {
             image_dir: IMAGE_DIR.into(),
             registry_mirrors: BTreeMap::new(),
             oci_runtime: None,
+            over_ipv6: false,
         }
     }
 }
@@ -169,17 +173,18 @@ fn data_plane(
     runtime: &dyn ContainerRuntime,
     options: &NetworkOptions,
 ) -> anyhow::Result<Rc<dyn DataPlane>> {
-    let services = options.services.filter(|_| runtime.name() != "process");
-    let Some(services) = services else {
+    if runtime.name() == "process" {
         return Ok(Rc::new(NoDataPlane));
-    };
+    }
     let upstream = match &options.dns_upstream[..] {
         [] => Upstream::ResolvConf(RESOLV_CONF.into()),
         servers => Upstream::Servers(servers.to_vec()),
     };
     let kernel = KernelOptions {
-        services,
+        services: options.services,
         overlay_port: OVERLAY_PORT,
+        // With address translation it is not the machine's own.
+        own_ipv6: options.ipv6.filter(|address| is_of_machine(*address)),
         upstream,
     };
     let records = DnsRecords::new(CLUSTER_DOMAIN)?;
@@ -275,7 +280,8 @@ async fn native(directories: &RuntimeOptions) -> anyhow::Result<NativeRuntime> {
 /// share it, and it stays the same after a restart.
 async fn docker(directories: &RuntimeOptions) -> anyhow::Result<DockerRuntime> {
     let scope = directories.run_dir.display().to_string();
-    let options = DockerOptions::new(&scope, &directories.run_dir, &directories.data_dir)?;
+    let mut options = DockerOptions::new(&scope, &directories.run_dir, &directories.data_dir)?;
+    options.over_ipv6 = directories.over_ipv6;
     let answered = async {
         let runtime = DockerRuntime::connect(options).await;
         let runtime = runtime.context("no Docker engine answers; start one, or use --runtime process to run pods as plain processes of this host")?;

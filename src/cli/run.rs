@@ -13,7 +13,6 @@ use std::time::Duration;
 
 use anyhow::Context;
 use clap::Args;
-use kagero_pod_network::{Range, RangeError};
 use kagero_trust::{ClusterSecret, JoinToken};
 use sd_notify::NotifyState;
 use tokio::time::timeout;
@@ -31,7 +30,6 @@ use crate::env::runtime::RuntimeOptions;
 use crate::env::workers;
 use crate::node::{self, LastState, Node, Options};
 use crate::resource::PodSecurity;
-use crate::resource::plan::{SERVICE_RANGE, first_service_address};
 use crate::resource::request::names;
 
 pub(super) const EXAMPLES: &str = "Examples:
@@ -117,13 +115,9 @@ pub struct RunArgs {
     /// The most pods that this node takes
     #[arg(long, env = "KAGERO_MAX_PODS", value_name = "N", default_value = "110")]
     pub max_pods: u64,
-    /// Where pods get their addresses from: each node takes 253 of them (a /24). All nodes need the same value
-    #[arg(long, env = "KAGERO_POD_CIDR", value_name = "RANGE", default_value = "10.42.0.0/16", value_parser = pod_cidr)]
-    pub pod_cidr: String,
-    /// Addresses for Services: one range, or one of IPv4 and one of IPv6. All nodes need the same value, from the
-    /// cluster's beginning on
-    #[arg(long, env = "KAGERO_SERVICE_CIDR", value_name = "RANGE,…", value_delimiter = ',', default_value = SERVICE_RANGE, value_parser = service_range)]
-    pub service_cidr: Vec<String>,
+    /// The addresses of pods, Services and the node
+    #[command(flatten)]
+    pub network: network::NetworkArgs,
     /// What pods may do in namespaces without the label pod-security.kubernetes.io/enforce: privileged (everything, also
     /// what makes them owners of their node), baseline or restricted. All nodes need the same value
     #[arg(long, env = "KAGERO_POD_SECURITY", value_name = "LEVEL", default_value = "baseline", value_parser = PodSecurity::from_str)]
@@ -246,6 +240,7 @@ impl RunArgs {
         self.cloud.check()?;
         self.check_worker()?;
         let dialled = self.advertise.as_ref().unwrap_or(&self.listen);
+        self.network.check(ip(dialled))?;
         let is_shared = self.seeds.iter().any(|seed| *seed != self.listen);
         if is_shared && ip(dialled).is_some_and(|ip| ip.is_unspecified()) {
             return Err(format!(
@@ -296,6 +291,7 @@ impl RunArgs {
             image_dir: self.containers.image_dir.clone(),
             registry_mirrors: containers::by_registry(&self.containers.registry_mirrors),
             oci_runtime: self.containers.oci_runtime.clone(),
+            over_ipv6: false,
         })
     }
 
@@ -305,18 +301,21 @@ impl RunArgs {
             None => machine::node_name(&machine::host_name())?,
         };
         edges::check_ports([("--listen", &self.listen), ("--api", &self.api)]).await?;
-        let directories = self.directories(&name)?;
+        let dialled = ip(self.advertise.as_ref().unwrap_or(&self.listen));
+        let node_ips = self.network.other_addresses(dialled);
+        let network = edges::NetworkOptions {
+            services: self.network.services().map_err(anyhow::Error::msg)?,
+            ipv6: network::ipv6_among(dialled.iter().chain(&node_ips)),
+            dns_upstream: self.dns_upstream.clone(),
+        };
+        let mut directories = self.directories(&name)?;
+        directories.over_ipv6 = network.ipv6.is_some();
         if self.runtime != RuntimeChoice::Process {
             // The process runtime creates its own, with a mode that lets pods' users pass through.
             let run_dir = &directories.run_dir;
             let made = std::fs::create_dir_all(run_dir);
             made.with_context(|| format!("--run-dir {}", run_dir.display()))?;
         }
-        let mut ranges = self.service_cidr.iter();
-        let network = edges::NetworkOptions {
-            services: ranges.find_map(|range| range.parse().ok()),
-            dns_upstream: self.dns_upstream.clone(),
-        };
         let mut env = edges::env(self.runtime, &directories, &network).await?;
         let _held = directories.hold()?;
         env.objects = input.objects;
@@ -328,7 +327,7 @@ impl RunArgs {
             None => None,
         };
         let mut options = self.options(name, machine_id)?;
-        options.manifests = input.manifests;
+        (options.manifests, options.node_ips) = (input.manifests, node_ips);
         info!(name = %options.name, runtime = env.runtime.name(), "starting");
         let mut stop = signals::Stop::listen()?;
         let runtime = Rc::clone(&env.runtime);
@@ -394,11 +393,12 @@ impl RunArgs {
             cpu_millis: left("--reserved-cpu", capacity.cpu_millis, self.reserved_cpu)?,
             memory_bytes: left("--reserved-memory", memory, self.reserved_memory)?,
             pods_max: self.max_pods,
-            pod_cidr: self.pod_cidr.clone(),
+            pod_cidr: self.network.pod_cidr.join(","),
+            node_ips: Vec::new(),
             machines: self.cloud.options(),
             auto_recover: self.auto_recover,
             snapshot_interval: self.snapshot_interval,
-            service_cidr: self.service_cidr.clone(),
+            service_cidr: self.network.service_cidr.clone(),
             pod_security: self.pod_security,
             manifests: Vec::new(),
             consensus: crate::raft::Config::default(),
@@ -496,13 +496,6 @@ fn voters(text: &str) -> Result<usize, String> {
     }
 }
 
-/// Checks one range of addresses for Services.
-fn service_range(text: &str) -> Result<String, String> {
-    let is_range = first_service_address(Some(text)).is_some();
-    let wrong = || format!("`{text}` is no range such as {SERVICE_RANGE}");
-    is_range.then(|| text.to_owned()).ok_or_else(wrong)
-}
-
 /// Checks a node's name by the rules of Kubernetes.
 fn node_name(text: &str) -> Result<String, String> {
     names::node_name(text).map_or(Ok(text.to_owned()), |complaint| {
@@ -531,17 +524,6 @@ fn name_server(text: &str) -> Result<SocketAddr, String> {
     address
         .or_else(|_| text.parse())
         .map_err(|_| format!("`{text}` is not an IP address, with a port or without"))
-}
-
-/// Checks a range of addresses that has room for nodes.
-fn pod_cidr(text: &str) -> Result<String, String> {
-    let range: Range = text
-        .parse()
-        .map_err(|error: RangeError| error.to_string())?;
-    if !(8..=24).contains(&range.prefix()) {
-        return Err("expected a prefix from /8 to /24, because each node takes a /24".to_owned());
-    }
-    Ok(range.to_string())
 }
 
 /// Parses a quota. It must have room for requests in progress.
@@ -590,6 +572,7 @@ fn dialled(text: &str) -> Result<String, String> {
 mod cloud;
 pub(super) mod containers;
 mod ingress;
+mod network;
 mod secret;
 #[cfg(test)]
 mod tests;

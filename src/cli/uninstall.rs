@@ -146,6 +146,7 @@ fn nodes(configured: Option<&RuntimeOptions>) -> Vec<RuntimeOptions> {
         image_dir: edges::IMAGE_DIR.into(),
         registry_mirrors: BTreeMap::new(),
         oci_runtime: None,
+        over_ipv6: false,
     });
     let is_other = |node: &RuntimeOptions| {
         configured.is_none_or(|own| own.run_dir != node.run_dir && own.data_dir != node.data_dir)

@@ -1,4 +1,5 @@
-//! [`GatewayListener`]: where a node's API is on loopback, as with `kagero dev`, pods reach it at their own gateway.
+//! [`GatewayListener`]: where a node's API is on loopback, as with `kagero dev`, or in another family than the pods' first,
+//! pods reach it at their own gateway.
 
 use std::io;
 use std::net::SocketAddr;
@@ -122,7 +123,8 @@ mod tests {
             let address = Ipv4Addr::new(127, 0, 0, last);
             if last > 1 {
                 gateways.send_replace(Some(Gateway {
-                    address,
+                    address: address.into(),
+                    second: None,
                     mtu: 1_500,
                 }));
             }

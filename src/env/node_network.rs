@@ -4,17 +4,17 @@
 //! pods' addresses before it hears a leader. Everything here blocks on the kernel for some milliseconds.
 #![expect(
     clippy::disallowed_types,
-    reason = "no simulation has a machine's addresses; the socket is only bound, to see whether that is possible"
+    reason = "no simulation has a machine's addresses; the sockets send nothing, they only ask the kernel about addresses"
 )]
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::Duration;
 
-use kagero_pod_network::{Binding, HostPort, PodNetwork, Protocol, PublishError, Range};
+use kagero_pod_network::{Binding, HostPort, IpFamily, PodNetwork, Protocol, PublishError, Ranges};
 use tokio::sync::watch;
 use tracing::warn;
 
@@ -32,6 +32,8 @@ pub(super) struct NodeNetwork {
     /// Different for each node of a machine, and the same after a restart.
     node: String,
     file: PathBuf,
+    /// The family of the packets between machines.
+    underlay: IpFamily,
     state: RwLock<State>,
     gateway: watch::Sender<Option<Gateway>>,
 }
@@ -49,10 +51,15 @@ enum State {
 
 impl NodeNetwork {
     /// Opens the network that an earlier process of the node had, if there was one.
-    pub(super) fn open(run_dir: &Path, node: &str) -> Self {
+    pub(super) fn open(run_dir: &Path, node: &str, over_ipv6: bool) -> Self {
         let network = Self {
             node: node.to_owned(),
             file: run_dir.join(FILE),
+            underlay: if over_ipv6 {
+                IpFamily::V6
+            } else {
+                IpFamily::V4
+            },
             state: RwLock::new(State::New),
             gateway: watch::Sender::new(None),
         };
@@ -78,18 +85,18 @@ impl NodeNetwork {
     /// Gives pods addresses of this range from now on. Those that have others are disconnected: their addresses may be
     /// other nodes' now.
     pub(super) fn use_range(&self, range: &str) -> io::Result<()> {
-        let range: Range = range.trim().parse().map_err(io::Error::other)?;
-        if matches!(&*self.read(), State::Open(network) if network.range() == range) {
+        let range: Ranges = range.trim().parse().map_err(io::Error::other)?;
+        if matches!(&*self.read(), State::Open(network) if network.ranges() == range) {
             return Ok(());
         }
         let mut state = self.write();
         match std::mem::replace(&mut *state, State::New) {
-            State::Open(network) if network.range() == range => {
+            State::Open(network) if network.ranges() == range => {
                 *state = State::Open(network);
                 return Ok(());
             }
             State::Open(earlier) => {
-                let before = earlier.range();
+                let before = earlier.ranges();
                 warn!(%before, %range, "this node's pods get other addresses, and start again");
                 self.gateway.send_replace(None);
                 earlier.remove().map_err(io::Error::other)?;
@@ -103,11 +110,16 @@ impl NodeNetwork {
         // The range is saved first. Otherwise a later process might not know of its pods, and would never remove them.
         std::fs::create_dir_all(self.file.parent().unwrap_or(Path::new("/")))?;
         std::fs::write(&self.file, range.to_string())?;
-        match PodNetwork::open(range, &self.node) {
+        match PodNetwork::open(range, &self.node, self.underlay) {
             Ok(network) => {
                 let (address, mtu) = (network.gateway(), network.mtu());
+                let second = range.addresses(address).nth(1);
                 *state = State::Open(network);
-                self.gateway.send_replace(Some(Gateway { address, mtu }));
+                self.gateway.send_replace(Some(Gateway {
+                    address,
+                    second,
+                    mtu,
+                }));
                 Ok(())
             }
             Err(error) => {
@@ -125,7 +137,7 @@ impl NodeNetwork {
     /// The same address now. Pods ask it for names.
     pub(super) fn address(&self) -> Option<IpAddr> {
         let gateway = *self.gateway.borrow();
-        gateway.map(|gateway| gateway.address.into())
+        gateway.map(|gateway| gateway.address)
     }
 
     /// Whether [`remove`](Self::remove) was called.
@@ -134,25 +146,25 @@ impl NodeNetwork {
     }
 
     /// The addresses of all attached pods.
-    pub(super) fn pods(&self) -> io::Result<BTreeMap<String, Ipv4Addr>> {
+    pub(super) fn pods(&self) -> io::Result<BTreeMap<String, Vec<IpAddr>>> {
         if matches!(&*self.read(), State::New) {
             return Ok(BTreeMap::new());
         }
-        self.with(PodNetwork::pods)
+        self.with(|network| {
+            let pods = network.pods().into_iter();
+            pods.map(|(pod, first)| (pod, network.addresses(first)))
+                .collect()
+        })
     }
 
-    /// Gives a pod an address, and its ports on the host. `namespace` is the file of its network namespace.
+    /// Gives a pod its addresses, and its ports on the host. `namespace` is the file of its network namespace.
     pub(super) fn connect(
         &self,
         namespace: &Path,
         pod: &str,
         spec: &SandboxSpec,
-    ) -> Result<IpAddr, SandboxError> {
-        let ports = spec
-            .ports
-            .iter()
-            .map(host_port)
-            .collect::<Result<Vec<_>, _>>()?;
+    ) -> Result<Vec<IpAddr>, SandboxError> {
+        let ports: Vec<_> = spec.ports.iter().map(host_port).collect();
         let connected = self.with(|network| {
             let address = network.attach(namespace, pod, None).map_err(engine)?;
             let allowed = network.let_ask_cloud(pod, spec.asks_cloud);
@@ -162,7 +174,7 @@ impl NodeNetwork {
                 PublishError::PortInUse(binding) => SandboxError::PortInUse(binding.to_string()),
                 other => engine(other),
             })?;
-            Ok(address.into())
+            Ok(network.addresses(address))
         });
         connected.map_err(engine)?
     }
@@ -245,28 +257,20 @@ pub(super) async fn keep(network: Arc<NodeNetwork>) {
     }
 }
 
-fn host_port(port: &PortMapping) -> Result<HostPort, SandboxError> {
-    let address = match port.host_ip {
-        None => None,
-        Some(IpAddr::V4(address)) => Some(address).filter(|a| *a != Ipv4Addr::UNSPECIFIED),
-        Some(IpAddr::V6(address)) => {
-            let text = format!("hostIP {address}: host ports have IPv4 addresses only");
-            return Err(SandboxError::Engine(text));
-        }
-    };
+fn host_port(port: &PortMapping) -> HostPort {
     let protocol = match &*port.protocol {
         "UDP" => Protocol::Udp,
         "SCTP" => Protocol::Sctp,
         _ => Protocol::Tcp,
     };
-    Ok(HostPort {
+    HostPort {
         host: Binding {
-            address,
+            address: port.host_ip,
             protocol,
             port: port.host_port,
         },
         pod_port: port.container_port,
-    })
+    }
 }
 
 fn engine(error: impl std::fmt::Display) -> SandboxError {
@@ -278,8 +282,23 @@ fn removed() -> io::Error {
 }
 
 /// Whether this machine has an address, as it has the gateways of all its nodes.
-pub(crate) fn is_of_machine(address: Ipv4Addr) -> bool {
-    UdpSocket::bind((address, 0)).is_ok()
+pub(crate) fn is_of_machine(address: impl Into<IpAddr>) -> bool {
+    UdpSocket::bind((address.into(), 0)).is_ok()
+}
+
+/// The address from which this machine sends along its default route of a family.
+pub(crate) fn default_address(family: IpFamily) -> io::Result<IpAddr> {
+    // Addresses for documentation stand for the internet.
+    let (any, far): (IpAddr, IpAddr) = match family {
+        IpFamily::V4 => (Ipv4Addr::UNSPECIFIED.into(), [203, 0, 113, 1].into()),
+        IpFamily::V6 => (
+            Ipv6Addr::UNSPECIFIED.into(),
+            [0x2001, 0xdb8, 0xffff, 0, 0, 0, 0, 1].into(),
+        ),
+    };
+    let socket = UdpSocket::bind((any, 0))?;
+    socket.connect((far, 1))?;
+    Ok(socket.local_addr()?.ip())
 }
 
 #[cfg(test)]
@@ -292,7 +311,7 @@ mod tests {
     fn a_range_is_kept_over_a_restart_until_the_leader_gives_another() {
         let directory = tempfile::tempdir().unwrap();
         let name = format!("{:016x}", fingerprint(&directory.path()));
-        let open = || NodeNetwork::open(directory.path(), &name);
+        let open = || NodeNetwork::open(directory.path(), &name, false);
         let gateway = |network: &NodeNetwork| network.gateway().borrow().map(|own| own.address);
         let network = open();
         assert_eq!(gateway(&network), None);
@@ -301,7 +320,7 @@ mod tests {
         drop(network);
 
         let network = open();
-        let [first, second] = [[10, 90, 1, 1], [10, 90, 2, 1]].map(Ipv4Addr::from);
+        let [first, second] = [[10, 90, 1, 1], [10, 90, 2, 1]].map(IpAddr::from);
         assert_eq!(gateway(&network), Some(first));
         network.use_range("10.90.2.0/24").unwrap();
         assert_eq!(gateway(&network), Some(second));

@@ -5,7 +5,7 @@
 //! makes no decisions; what to restart, pull or remove is decided in `agent`.
 
 use std::collections::BTreeMap;
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -46,9 +46,9 @@ pub trait ContainerRuntime {
         }
     }
 
-    /// Gives pods addresses of this range from now on: the Node's `spec.podCIDR`, or none if it has none. Called before the
-    /// first pod starts, and again as long as a leader is heard. Pods with addresses of another range lose their sandboxes.
-    /// Runtimes whose pods have no addresses of their own ignore it.
+    /// Gives pods addresses of these ranges from now on: the Node's `spec.podCIDRs` with a comma between two, or none. Called
+    /// before the first pod starts, and again as long as a leader is heard. Pods with addresses of another range
+    /// lose their sandboxes. Runtimes whose pods have no addresses of their own ignore it.
     async fn use_pod_range(&self, _range: Option<&str>) -> Result<(), NetworkError> {
         Ok(())
     }
@@ -163,6 +163,8 @@ pub struct RuntimeOptions {
     pub registry_mirrors: BTreeMap<String, Vec<String>>,
     /// Another OCI runtime that makes the containers of the `kagero` runtime, e.g. `/usr/sbin/runc`.
     pub oci_runtime: Option<PathBuf>,
+    /// Pods' packets to other machines may travel in IPv6, whose headers need more room.
+    pub over_ipv6: bool,
 }
 
 /// A runtime's version, for the Node's `nodeInfo`.
@@ -180,9 +182,18 @@ pub struct RuntimeVersion {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Gateway {
     /// The node's own address among its pods'.
-    pub address: Ipv4Addr,
+    pub address: IpAddr,
+    /// The same in the second family, if pods have both.
+    pub second: Option<IpAddr>,
     /// The longest packet that pods send, in bytes.
     pub mtu: u32,
+}
+
+impl Gateway {
+    /// Its address in each family of the pods.
+    pub fn addresses(self) -> impl Iterator<Item = IpAddr> {
+        std::iter::once(self.address).chain(self.second)
+    }
 }
 
 /// A sandbox that was started.
@@ -191,7 +202,7 @@ pub struct StartedSandbox {
     /// The runtime's id.
     pub id: String,
     /// The pod's addresses; empty on the host's network.
-    pub ips: Vec<std::net::IpAddr>,
+    pub ips: Vec<IpAddr>,
 }
 
 /// A container that was started.

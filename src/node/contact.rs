@@ -4,6 +4,8 @@
 
 use std::net::SocketAddr;
 
+use kagero_pod_network::Ranges;
+
 use super::{Options, StartError};
 use crate::actors::protocol::wire::Contact;
 use crate::agent::NodeInfo;
@@ -21,7 +23,10 @@ pub(super) fn node_info(env: &Env, options: &Options, contact: &Contact) -> Node
     NodeInfo {
         name: options.name.clone(),
         // Pods are given addresses only. A host name is left out; peers resolve it themselves.
-        addresses: address.into_iter().collect(),
+        addresses: address
+            .into_iter()
+            .chain(options.node_ips.iter().copied())
+            .collect(),
         cpu_millis: options.cpu_millis,
         memory_bytes: options.memory_bytes,
         pods_max: options.pods_max,
@@ -81,16 +86,31 @@ pub(super) fn contact(options: &Options, peer: SocketAddr, api: SocketAddr) -> C
     }
 }
 
-/// Lets pods reach an API that listens on loopback, if they have a gateway and clients must authenticate. Returns
-/// whether they can.
+/// Lets pods reach an API that listens on loopback, or in another family than that of the Service `kubernetes`, if they have a
+/// gateway and clients must authenticate. Returns whether they can.
 pub(super) fn for_pods(
     env: &Env,
     api: Box<dyn Listener>,
+    contact: &Contact,
 ) -> Result<(Box<dyn Listener>, bool), StartError> {
     let (address, gateway) = (address(api.as_ref(), "--api")?, env.runtime.gateway());
     let never_has_one = gateway.has_changed().is_err();
-    if !address.ip().is_loopback() || env.network.secret().is_none() || never_has_one {
+    let pods = contact
+        .pod_cidr
+        .as_ref()
+        .and_then(|text| text.parse::<Ranges>().ok());
+    let told = contact.api.parse::<SocketAddr>().ok();
+    let is_other_family = pods
+        .zip(told)
+        .is_some_and(|(pods, told)| !pods.first().family().has(told.ip()));
+    let is_needed = address.ip().is_loopback() || is_other_family;
+    if !is_needed || env.network.secret().is_none() || never_has_one {
         return Ok((api, false));
+    }
+    // `::` takes both families at all addresses, and `0.0.0.0` takes IPv4: the gateway is among them.
+    let has_ipv4_gateway = pods.is_some_and(|pods| pods.first().first().is_ipv4());
+    if address.ip().is_unspecified() && (address.is_ipv6() || has_ipv4_gateway) {
+        return Ok((api, true));
     }
     let listener = GatewayListener::new(api, env.network.clone(), gateway);
     let listener = listener.map_err(cannot_listen("--api", &address.to_string()))?;

@@ -1,64 +1,176 @@
-//! Ranges of IPv4 addresses, and which address of a node's range the next pod gets. Pure.
+//! Ranges of IPv4 and IPv6 addresses, and which address of a node's range the next pod gets. Pure.
 
 use std::collections::VecDeque;
 use std::fmt;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::str::FromStr;
+
+/// IPv4 or IPv6.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum IpFamily {
+    /// Addresses of 32 bits.
+    V4,
+    /// Addresses of 128 bits.
+    V6,
+}
+
+impl IpFamily {
+    /// The family of an address.
+    pub const fn of(address: IpAddr) -> Self {
+        match address {
+            IpAddr::V4(_) => Self::V4,
+            IpAddr::V6(_) => Self::V6,
+        }
+    }
+
+    /// Whether an address is of this family.
+    pub fn has(self, address: IpAddr) -> bool {
+        Self::of(address) == self
+    }
+
+    /// The length of an address.
+    pub(crate) const fn bytes(self) -> u8 {
+        match self {
+            Self::V4 => 4,
+            Self::V6 => 16,
+        }
+    }
+
+    /// Its number in the kernel: `AF_INET` and `NFPROTO_IPV4`, or `AF_INET6` and `NFPROTO_IPV6`.
+    pub(crate) const fn number(self) -> u8 {
+        match self {
+            Self::V4 => 2,
+            Self::V6 => 10,
+        }
+    }
+
+    /// The addresses at which a machine reaches only itself.
+    pub(crate) fn loopback(self) -> Range {
+        match self {
+            Self::V4 => Range {
+                first: Ipv4Addr::new(127, 0, 0, 0).into(),
+                prefix: 8,
+            },
+            Self::V6 => Range::one(Ipv6Addr::LOCALHOST.into()),
+        }
+    }
+
+    /// The address that has the lowest of these bits.
+    pub(crate) fn address(self, bits: u128) -> IpAddr {
+        match self {
+            Self::V4 => Ipv4Addr::from_bits(bits as u32).into(),
+            Self::V6 => Ipv6Addr::from_bits(bits).into(),
+        }
+    }
+}
+
+impl fmt::Display for IpFamily {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::V4 => "IPv4",
+            Self::V6 => "IPv6",
+        })
+    }
+}
+
+/// An address as a number.
+pub fn bits(address: IpAddr) -> u128 {
+    match address {
+        IpAddr::V4(address) => address.to_bits().into(),
+        IpAddr::V6(address) => address.to_bits(),
+    }
+}
+
+/// An address as it is in a packet.
+pub fn octets(address: IpAddr) -> Vec<u8> {
+    match address {
+        IpAddr::V4(address) => address.octets().to_vec(),
+        IpAddr::V6(address) => address.octets().to_vec(),
+    }
+}
+
+/// The address in 4 or 16 bytes.
+pub fn read_address(octets: &[u8]) -> Option<IpAddr> {
+    let four = <[u8; 4]>::try_from(octets).map(IpAddr::from);
+    let either = four.or_else(|_| <[u8; 16]>::try_from(octets).map(IpAddr::from));
+    either.ok()
+}
 
 /// A range of addresses as Kubernetes writes them, e.g. `10.42.1.0/24`. Invariant: no bit is set behind the prefix.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Range {
-    first: Ipv4Addr,
+    first: IpAddr,
     prefix: u8,
 }
 
-/// Why a text is not a range.
+/// Why a text is not a range, or not one of each family.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is not a range of IPv4 addresses; one looks like 10.42.1.0/24")]
-pub struct RangeError(String);
+pub enum RangeError {
+    /// It is no range at all.
+    #[error("{0:?} is not a range of addresses; one looks like 10.42.1.0/24 or fd00:42:0:1::/64")]
+    Malformed(String),
+    /// It has two ranges of one family.
+    #[error(
+        "{0:?} has two ranges of one family: expected one range, or one of IPv4 and one of IPv6"
+    )]
+    SameFamily(String),
+}
 
 impl Range {
-    /// All addresses.
-    pub const ALL: Self = Self {
-        first: Ipv4Addr::UNSPECIFIED,
-        prefix: 0,
-    };
-
-    /// One address.
-    pub const fn one(address: Ipv4Addr) -> Self {
+    /// All addresses of a family.
+    pub fn all(family: IpFamily) -> Self {
         Self {
-            first: address,
-            prefix: 32,
+            first: family.address(0),
+            prefix: 0,
         }
     }
 
-    /// The range that begins at an address; `None` if bits are set behind the prefix, or that has more than 32.
-    pub fn new(first: Ipv4Addr, prefix: u8) -> Option<Self> {
+    /// One address.
+    pub const fn one(address: IpAddr) -> Self {
+        Self {
+            first: address,
+            prefix: 8 * IpFamily::of(address).bytes(),
+        }
+    }
+
+    /// The range that begins at an address; `None` if bits are set behind the prefix, or that is longer than the address.
+    pub fn new(first: IpAddr, prefix: u8) -> Option<Self> {
         let range = Self {
             first,
-            prefix: Some(prefix).filter(|bits| *bits <= 32)?,
+            prefix: Some(prefix).filter(|bits| *bits <= Self::one(first).prefix)?,
         };
         range.contains(first).then_some(range)
     }
 
+    /// The family of its addresses.
+    pub const fn family(self) -> IpFamily {
+        IpFamily::of(self.first)
+    }
+
     /// The lowest address, which names the range.
-    pub const fn first(self) -> Ipv4Addr {
+    pub const fn first(self) -> IpAddr {
         self.first
     }
 
-    /// How many leading bits all addresses share, 0 to 32.
+    /// How many leading bits all addresses share.
     pub const fn prefix(self) -> u8 {
         self.prefix
     }
 
-    /// The highest address.
-    pub fn last(self) -> Ipv4Addr {
-        Ipv4Addr::from_bits(self.first.to_bits() | !self.mask())
+    /// How many bits are behind the prefix.
+    pub const fn host_bits(self) -> u8 {
+        Self::one(self.first).prefix - self.prefix
+    }
+
+    /// The address that has this number in the range; the lowest has 0. Bits of the number that do not fit are left out.
+    pub fn at(self, number: u128) -> IpAddr {
+        let number = number & self.last_number();
+        self.family().address(bits(self.first) | number)
     }
 
     /// Whether an address is in it.
-    pub fn contains(self, address: Ipv4Addr) -> bool {
-        address.to_bits() & self.mask() == self.first.to_bits()
+    pub fn contains(self, address: IpAddr) -> bool {
+        self.family().has(address) && bits(address) & !self.last_number() == bits(self.first)
     }
 
     /// Whether both have an address in common.
@@ -67,10 +179,13 @@ impl Range {
     }
 
     /// The bits that all addresses share are set.
-    pub fn mask(self) -> u32 {
-        u32::MAX
-            .checked_shl(32 - u32::from(self.prefix))
-            .unwrap_or(0)
+    pub(crate) fn mask(self) -> IpAddr {
+        self.family().address(!self.last_number())
+    }
+
+    /// The number of the highest address: all bits behind the prefix are set.
+    fn last_number(self) -> u128 {
+        !u128::MAX.checked_shl(self.host_bits().into()).unwrap_or(0)
     }
 }
 
@@ -82,7 +197,7 @@ impl FromStr for Range {
             let (first, prefix) = text.split_once('/')?;
             Self::new(first.parse().ok()?, prefix.parse().ok()?)
         };
-        parse().ok_or_else(|| RangeError(text.to_owned()))
+        parse().ok_or_else(|| RangeError::Malformed(text.to_owned()))
     }
 }
 
@@ -92,24 +207,103 @@ impl fmt::Display for Range {
     }
 }
 
+/// One range, or one of each family, e.g. `10.42.1.0/24,fd00:42:0:1::/64`.
+///
+/// A pod has the same number in each range of its node. So its first address, the one in the first range, tells the other.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Ranges {
+    first: Range,
+    second: Option<Range>,
+}
+
+/// Pods get only the first 4,096 addresses of a node's IPv6 range, because the free ones are kept as a list.
+const IPV6_POD_BITS: u8 = 12;
+
+impl Ranges {
+    /// The range of the family that comes first.
+    pub const fn first(self) -> Range {
+        self.first
+    }
+
+    /// One or both, in order.
+    pub fn all(self) -> impl Iterator<Item = Range> {
+        std::iter::once(self.first).chain(self.second)
+    }
+
+    /// Their families, in order.
+    pub fn families(self) -> impl Iterator<Item = IpFamily> {
+        self.all().map(Range::family)
+    }
+
+    /// The range of a family, if there is one.
+    pub fn of(self, family: IpFamily) -> Option<Range> {
+        self.all().find(|range| range.family() == family)
+    }
+
+    /// All addresses of the pod that has this one, in the order of the ranges.
+    pub fn addresses(self, pod: IpAddr) -> impl Iterator<Item = IpAddr> {
+        let number = bits(pod) & self.for_pods().last_number();
+        self.all().map(move |range| range.at(number))
+    }
+
+    /// The part of the first range whose numbers are in all ranges.
+    pub(crate) fn for_pods(self) -> Range {
+        let usable = |range: Range| match range.family() {
+            IpFamily::V4 => range.host_bits(),
+            IpFamily::V6 => range.host_bits().min(IPV6_POD_BITS),
+        };
+        let host_bits = self.all().map(usable).fold(u8::MAX, u8::min);
+        Range {
+            first: self.first.first,
+            prefix: self.first.prefix + (self.first.host_bits() - host_bits),
+        }
+    }
+}
+
+impl FromStr for Ranges {
+    type Err = RangeError;
+
+    fn from_str(text: &str) -> Result<Self, RangeError> {
+        let ranges: Result<Vec<Range>, _> = text.split(',').map(str::parse).collect();
+        let (first, second) = match ranges?[..] {
+            [first] => (first, None),
+            [first, second] if first.family() != second.family() => (first, Some(second)),
+            _ => return Err(RangeError::SameFamily(text.to_owned())),
+        };
+        Ok(Self { first, second })
+    }
+}
+
+impl fmt::Display for Ranges {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.second {
+            Some(second) => write!(f, "{},{second}", self.first),
+            None => self.first.fmt(f),
+        }
+    }
+}
+
 /// The free addresses of a node's range, the one longest unused first: so that a late packet for a dead pod does not
 /// reach another one.
 ///
 /// The range's lowest and highest address are nobody's, the second lowest is the node's own.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct FreeAddresses(VecDeque<Ipv4Addr>);
+pub struct FreeAddresses(VecDeque<IpAddr>);
 
-/// The smallest range that has an address for a pod: /30.
-pub const LONGEST_PREFIX: u8 = 30;
-/// The largest range whose free addresses are kept as a list: /16, 65,533 of them.
-pub const SHORTEST_PREFIX: u8 = 16;
+/// The prefixes that a node's range may have. The longest leaves one address for a pod. The shortest of IPv4 has 65,533,
+/// which are kept as a list.
+pub const fn node_prefixes(family: IpFamily) -> (u8, u8) {
+    match family {
+        IpFamily::V4 => (16, 30),
+        IpFamily::V6 => (64, 126),
+    }
+}
 
 impl FreeAddresses {
     /// All of a range but those in use. It begins behind the highest one in use, which was most likely the last given.
-    pub fn new(range: Range, used: &[Ipv4Addr]) -> Self {
-        let bounds = gateway(range).to_bits() + 1..range.last().to_bits();
-        let mut free: VecDeque<_> = bounds
-            .map(Ipv4Addr::from_bits)
+    pub fn new(range: Range, used: &[IpAddr]) -> Self {
+        let mut free: VecDeque<_> = (GATEWAY + 1..range.last_number())
+            .map(|number| range.at(number))
             .filter(|address| !used.contains(address))
             .collect();
         let given = used.iter().max().map_or(0, |highest| {
@@ -120,26 +314,29 @@ impl FreeAddresses {
     }
 
     /// Takes the address longest unused; `None` if all are in use.
-    pub fn take(&mut self) -> Option<Ipv4Addr> {
+    pub fn take(&mut self) -> Option<IpAddr> {
         self.0.pop_front()
     }
 
     /// Takes a certain address; false if it is in use or no pod may have it.
-    pub fn take_this(&mut self, address: Ipv4Addr) -> bool {
+    pub fn take_this(&mut self, address: IpAddr) -> bool {
         let place = self.0.iter().position(|free| *free == address);
         place.and_then(|place| self.0.remove(place)).is_some()
     }
 
     /// Gives one back.
-    pub fn give_back(&mut self, address: Ipv4Addr) {
+    pub fn give_back(&mut self, address: IpAddr) {
         debug_assert!(!self.0.contains(&address), "{address} was not in use");
         self.0.push_back(address);
     }
 }
 
+/// The number of the node's own address in its pods' range.
+const GATEWAY: u128 = 1;
+
 /// The node's own address in its pods' range: their gateway, and their DNS server's address.
-pub fn gateway(range: Range) -> Ipv4Addr {
-    Ipv4Addr::from_bits(range.first().to_bits() + 1)
+pub fn gateway(range: Range) -> IpAddr {
+    range.at(GATEWAY)
 }
 
 #[cfg(test)]
@@ -152,14 +349,22 @@ mod tests {
 
     #[test]
     fn ranges_are_read_and_written() {
-        for text in ["10.42.1.0/24", "0.0.0.0/0", "10.0.0.1/32"] {
+        for text in [
+            "10.42.1.0/24",
+            "0.0.0.0/0",
+            "10.0.0.1/32",
+            "fd00::/64",
+            "::/0",
+            "::1/128",
+        ] {
             assert_eq!(range(text).to_string(), text);
         }
         for text in [
             "10.42.1.0",
             "10.42.1.1/24",
             "10.42.1.0/33",
-            "fd00::/64",
+            "fd00::1/64",
+            "fd00::/129",
             "",
             "10.42.1.0/-1",
         ] {
@@ -167,28 +372,50 @@ mod tests {
         }
         assert!(range("10.42.1.0/24").contains("10.42.1.255".parse().unwrap()));
         assert!(!range("10.42.1.0/24").contains("10.42.2.0".parse().unwrap()));
-        assert!(Range::ALL.contains(Ipv4Addr::BROADCAST));
+        assert!(Range::all(IpFamily::V4).contains(Ipv4Addr::BROADCAST.into()));
+        assert!(!range("::/0").overlaps(range("0.0.0.0/0")));
+        assert!(range("fd00::/56").overlaps(range("fd00:0:0:ff::/64")));
+    }
+
+    #[test]
+    fn a_pod_has_the_same_number_in_each_range() {
+        let text = "fd00:1::/64,10.42.1.0/24";
+        let ranges: Ranges = text.parse().unwrap();
+        assert_eq!(ranges.to_string(), text);
+        assert_eq!(ranges.for_pods(), range("fd00:1::/120"));
+        let both = ["fd00:1::11", "10.42.1.17"].map(|text| text.parse::<IpAddr>().unwrap());
+        for address in both {
+            assert!(ranges.addresses(address).eq(both));
+        }
+        for wrong in [
+            "",
+            "10.0.0.0/8,",
+            "10.0.0.0/8,11.0.0.0/8",
+            "::/0,0.0.0.0/0,::/0",
+        ] {
+            assert!(wrong.parse::<Ranges>().is_err(), "{wrong:?}");
+        }
     }
 
     #[test]
     fn the_address_longest_unused_is_given() {
         let mut free = FreeAddresses::new(range("10.0.0.0/29"), &[]);
         let given: Vec<_> = std::iter::from_fn(|| free.take())
-            .map(|address| address.octets()[3])
+            .map(|address| octets(address)[3])
             .collect();
         assert_eq!(given, [2, 3, 4, 5, 6]);
         for octet in [4, 2] {
-            free.give_back(Ipv4Addr::new(10, 0, 0, octet));
+            free.give_back(IpAddr::from([10, 0, 0, octet]));
         }
-        assert_eq!(free.take(), Some(Ipv4Addr::new(10, 0, 0, 4)));
+        assert_eq!(free.take(), Some(IpAddr::from([10, 0, 0, 4])));
     }
 
     #[test]
     fn after_a_restart_it_goes_on_behind_those_in_use() {
-        let used = [Ipv4Addr::new(10, 0, 0, 3), Ipv4Addr::new(10, 0, 0, 4)];
+        let used = [IpAddr::from([10, 0, 0, 3]), IpAddr::from([10, 0, 0, 4])];
         let mut free = FreeAddresses::new(range("10.0.0.0/29"), &used);
         let given: Vec<_> = std::iter::from_fn(|| free.take())
-            .map(|address| address.octets()[3])
+            .map(|address| octets(address)[3])
             .collect();
         assert_eq!(given, [5, 6, 2]);
     }
@@ -196,11 +423,11 @@ mod tests {
     #[test]
     fn a_certain_address_is_given_once() {
         let mut free = FreeAddresses::new(range("10.0.0.0/29"), &[]);
-        assert!(free.take_this(Ipv4Addr::new(10, 0, 0, 4)));
-        assert!(!free.take_this(Ipv4Addr::new(10, 0, 0, 4)));
+        assert!(free.take_this(IpAddr::from([10, 0, 0, 4])));
+        assert!(!free.take_this(IpAddr::from([10, 0, 0, 4])));
         for nobodys in [0, 1, 7, 8] {
             assert!(
-                !free.take_this(Ipv4Addr::new(10, 0, 0, nobodys)),
+                !free.take_this(IpAddr::from([10, 0, 0, nobodys])),
                 "{nobodys}"
             );
         }

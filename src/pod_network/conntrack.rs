@@ -3,12 +3,13 @@
 //! A TCP client learns that its server is gone. A UDP client does not: as long as it sends, the kernel passes on its packets
 //! to the old address, whatever the rules say by now (kubernetes#139628: 13 hours). Hence such flows are deleted here.
 
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 
 use rustix::io::Errno;
 
+use crate::address::{IpFamily, read_address};
 use crate::netlink::{
-    Attributes, Family, Found, Message, Refusal, Socket, body_and_attributes, flags, nftables::IPV4,
+    Attributes, Family, Found, Message, Refusal, Socket, body_and_attributes, flags,
 };
 
 const SUBSYSTEM: u16 = 1;
@@ -30,9 +31,9 @@ pub struct Conntrack(Socket);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Flow {
     /// To whom the first packet was sent, and to which port.
-    pub asked: (Ipv4Addr, u16),
+    pub asked: (IpAddr, u16),
     /// Who really got it.
-    pub answering: (Ipv4Addr, u16),
+    pub answering: (IpAddr, u16),
     /// The kernel's own words for it.
     key: Attributes,
 }
@@ -44,39 +45,36 @@ impl Conntrack {
     }
 
     /// Deletes the UDP flows that an address answers after translation; its own ones, to others, stay.
-    pub fn forget_udp_to(&mut self, address: Ipv4Addr) -> Result<(), Refusal> {
-        let flows = self.udp_flows(Some(address))?;
-        self.delete(flows.iter().filter(|flow| flow.asked != flow.answering))
+    pub fn forget_udp_to(&mut self, address: IpAddr) -> Result<(), Refusal> {
+        let flows = self.udp_flows(IpFamily::of(address))?;
+        // The kernel could choose them by address, but many versions compare IPv6 addresses the wrong way round.
+        let answered = flows.iter().filter(|flow| flow.answering.0 == address);
+        self.delete(answered.filter(|flow| flow.asked != flow.answering))
     }
 
-    /// All UDP flows, or those that one address answers.
-    pub fn udp_flows(&mut self, answering: Option<Ipv4Addr>) -> Result<Vec<Flow>, Errno> {
-        const BY_SENDER: u32 = 1;
+    /// All UDP flows of a family.
+    pub fn udp_flows(&mut self, family: IpFamily) -> Result<Vec<Flow>, Errno> {
         const BY_PROTOCOL: u32 = 1 << 3;
-        let address = answering.map_or(Attributes::new(), |address| {
-            Attributes::new().bytes(1, &address.octets())
-        });
-        let by_sender = if answering.is_some() { BY_SENDER } else { 0 };
-        let tuple = Attributes::new()
-            .nested(1, &address)
-            .nested(2, &Attributes::new().bytes(1, &[UDP]));
-        let filter = Attributes::new()
-            .number(1, 0)
-            .number(2, by_sender | BY_PROTOCOL);
+        let tuple = Attributes::new().nested(2, &Attributes::new().bytes(1, &[UDP]));
+        let filter = Attributes::new().number(1, 0).number(2, BY_PROTOCOL);
         let wanted = Attributes::new()
             .nested(REPLY, &tuple)
             .nested(FILTER, &filter);
-        let answers = self.0.ask(&message(GET, flags::DUMP, &wanted))?;
+        let answers = self.0.ask(&message(family, GET, flags::DUMP, &wanted))?;
         Ok(answers
             .iter()
-            .filter_map(|answer| read_flow(body_and_attributes(answer, 4).1))
+            .filter_map(|answer| read_flow(family, body_and_attributes(answer, 4).1))
             .collect())
     }
 
     /// Deletes flows. It is no error if one has ended meanwhile.
     pub fn delete<'a>(&mut self, flows: impl IntoIterator<Item = &'a Flow>) -> Result<(), Refusal> {
         for flow in flows {
-            match self.0.perform(&[message(DELETE, flags::ACK, &flow.key)]) {
+            let family = IpFamily::of(flow.asked.0);
+            match self
+                .0
+                .perform(&[message(family, DELETE, flags::ACK, &flow.key)])
+            {
                 Err(refusal) if refusal.errno != Errno::NOENT => return Err(refusal),
                 _ => {}
             }
@@ -85,18 +83,25 @@ impl Conntrack {
     }
 }
 
-fn message(kind: u16, flags: u16, attributes: &Attributes) -> Message {
-    Message::new(SUBSYSTEM << 8 | kind, flags, &[IPV4, 0, 0, 0], attributes)
+fn message(family: IpFamily, kind: u16, flags: u16, attributes: &Attributes) -> Message {
+    Message::new(
+        SUBSYSTEM << 8 | kind,
+        flags,
+        &[family.number(), 0, 0, 0],
+        attributes,
+    )
 }
 
-fn read_flow(found: Found) -> Option<Flow> {
+fn read_flow(family: IpFamily, found: Found) -> Option<Flow> {
     const SENDER: u16 = 1;
     const RECEIVER: u16 = 2;
+    // The attributes for IPv6 addresses follow the two for IPv4.
+    let skipped = if family == IpFamily::V6 { 2 } else { 0 };
     let end = |tuple: u16, end: u16| {
         let tuple = found.inner(tuple);
-        let address = <[u8; 4]>::try_from(tuple.inner(1).get(end)?).ok()?;
+        let address = read_address(tuple.inner(1).get(skipped + end)?)?;
         let port = <[u8; 2]>::try_from(tuple.inner(2).get(end + 1)?).ok()?;
-        Some((Ipv4Addr::from(address), u16::from_be_bytes(port)))
+        Some((address, u16::from_be_bytes(port)))
     };
     // The number keeps us from deleting a new flow between the same ends.
     let key = Attributes::new()

@@ -1,12 +1,12 @@
 //! The errors of this crate. Each message says what to do.
 
 use std::io;
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 use std::path::PathBuf;
 
 use rustix::io::Errno;
 
-use crate::address::{LONGEST_PREFIX, Range, SHORTEST_PREFIX};
+use crate::address::{Range, node_prefixes};
 use crate::host_port::Binding;
 use crate::netlink::Refusal;
 
@@ -24,8 +24,24 @@ pub enum OpenError {
     )]
     Name(String),
     /// The range has no address for a pod, or more than a node can have.
-    #[error("a node's pods need a range between /{SHORTEST_PREFIX} and /{LONGEST_PREFIX}, not {0}")]
+    #[error("a node's pods need a range between /{shortest} and /{longest}, not {0}",
+        shortest = node_prefixes(.0.family()).0, longest = node_prefixes(.0.family()).1)]
     Range(Range),
+    /// The pods shall have IPv6 addresses, and the machine can have none.
+    #[error(
+        "--pod-cidr has an IPv6 range, but IPv6 is switched off on this machine: see net.ipv6.conf.default.disable_ipv6, the same for lo, and the kernel's option ipv6.disable"
+    )]
+    NoIpv6,
+    /// The machine's network does not carry the packets that every IPv6 network must carry.
+    #[error(
+        "--pod-cidr has an IPv6 range, which needs an MTU of {needed} between machines, but the default route has only {found}"
+    )]
+    Mtu {
+        /// The longest packet of the machine's network, in bytes.
+        found: u32,
+        /// The least that IPv6 and the overlay's headers need, in bytes.
+        needed: u32,
+    },
     /// The machine reaches a part of the range elsewhere, which pods or Services would take from it.
     #[error(
         "range {range} overlaps {route}, which this machine reaches by {device}: choose another one"
@@ -66,7 +82,7 @@ pub enum AttachError {
     #[error("address {address} is not free in {range}")]
     NotFree {
         /// The fixed address that was asked for.
-        address: Ipv4Addr,
+        address: IpAddr,
         /// The node's range.
         range: Range,
     },
@@ -90,6 +106,14 @@ pub enum PublishError {
     /// The host does not have that address.
     #[error("{0}: the host has no such address")]
     NoSuchAddress(Binding),
+    /// The pod has no address in the family of the host's address.
+    #[error("{0}: pods have no addresses of this family, see --pod-cidr")]
+    OtherFamily(Binding),
+    /// The address is `::1`.
+    #[error(
+        "{0}: Linux cannot pass on connections to this address; use 127.0.0.1 or another address of the host"
+    )]
+    Ipv6Loopback(Binding),
     /// The kernel refuses.
     #[error("cannot publish the pod's ports: {0}")]
     Kernel(#[from] KernelError),

@@ -1,4 +1,4 @@
-//! A node's nftables table: masquerade for its pods, and host ports.
+//! A node's nftables table in each family of its pods: masquerade for them, and host ports.
 //!
 //! ```nft
 //! table ip kagero-NODE {
@@ -23,19 +23,28 @@
 //! }
 //! ```
 //!
+//! The table `ip6 kagero-NODE` is the same, with two rules more:
+//!
+//! ```nft
+//!   chain sources      { type filter hook prerouting priority raw
+//!                        iifname "kgp*" fib saddr . iif oif missing drop }   # IPv6 has no `rp_filter`
+//!   chain input        { ip6 daddr ::1 meta l4proto . th dport @ports reject }  # clients of localhost:PORT try 127.0.0.1 next
+//! ```
+//!
 //! Other tables must let the pods' packets pass as well. Docker and ufw set policy DROP on iptables' chain `FORWARD`, so two
 //! rules stand at that chain's head.
 
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use rustix::io::Errno;
 
-use crate::address::{Range, gateway};
+use crate::address::{IpFamily, Range, Ranges, gateway, octets, read_address};
 use crate::host_port::{Binding, Protocol};
 use crate::netlink::Refusal;
 use crate::netlink::expression::{
-    Expression, Meta, Part, Register, Verdict, bitwise, destination_is_local, differs, dnat, equal,
-    is_new, lookup, lookup_absent, map, masquerade, meta, payload, verdict,
+    Expression, Meta, Part, Register, Verdict, both_addresses, compare_range, destination_is_local,
+    differs, dnat, equal, is_new, lookup, lookup_absent, map, masquerade, meta, payload, port_key,
+    reject, source_is_forged, verdict,
 };
 use crate::netlink::nftables::{Element, Field, Hook, Nftables, Point, Transaction, Value, Values};
 
@@ -58,104 +67,135 @@ const COMMENT: &str = "kagero pods";
 pub struct Forwarding {
     /// The port on the host.
     pub binding: Binding,
-    /// The pod's address.
-    pub address: Ipv4Addr,
+    /// The pod's address. The host's port is that of the same family.
+    pub address: IpAddr,
     /// The port in the pod.
     pub port: u16,
 }
 
-/// One node's table.
+impl Forwarding {
+    /// The host's port with its family: only one program or pod can have it.
+    pub fn place(&self) -> (Binding, IpFamily) {
+        (self.binding, IpFamily::of(self.address))
+    }
+}
+
+/// One node's tables. A pod is named by its first address, and gets its elements in all of them.
 #[derive(Debug)]
 pub struct Firewall {
     nftables: Nftables,
     table: String,
+    ranges: Ranges,
 }
 
 impl Firewall {
     /// Opens the calling thread's namespace. Changes nothing yet.
-    pub fn open(node: &str) -> Result<Self, Errno> {
+    pub fn open(node: &str, ranges: Ranges) -> Result<Self, Errno> {
         Ok(Self {
             nftables: Nftables::open()?,
             table: format!("kagero-{node}"),
+            ranges,
         })
     }
 
     /// The host ports that an earlier process left.
     pub fn forwardings(&mut self) -> Result<Vec<Forwarding>, Errno> {
-        let mut all = self.nftables.elements(&self.table, PORTS)?;
-        all.extend(self.nftables.elements(&self.table, ADDRESS_PORTS)?);
+        let mut all = Vec::new();
+        for family in self.ranges.families() {
+            all.extend(self.nftables.elements(family, &self.table, PORTS)?);
+            all.extend(self.nftables.elements(family, &self.table, ADDRESS_PORTS)?);
+        }
         Ok(all.iter().filter_map(read_forwarding).collect())
     }
 
     /// The pods that an earlier process let ask the cloud.
-    pub fn cloud(&mut self) -> Result<Vec<Ipv4Addr>, Errno> {
-        let all = self.nftables.elements(&self.table, CLOUD)?;
+    pub fn cloud(&mut self) -> Result<Vec<IpAddr>, Errno> {
+        let family = self.ranges.first().family();
+        let all = self.nftables.elements(family, &self.table, CLOUD)?;
         Ok(all
             .iter()
             .filter_map(|(key, _)| read_address(key))
             .collect())
     }
 
-    /// Replaces the whole table at once: no packet meets a gap. `cloud` are those of the pods that may ask the cloud.
+    /// Replaces the whole tables at once: no packet meets a gap. `cloud` are those of the pods that may ask the cloud.
     pub fn load(
         &mut self,
-        range: Range,
-        (pods, cloud): (&[Ipv4Addr], &[Ipv4Addr]),
+        (pods, cloud): (&[IpAddr], &[IpAddr]),
         forwardings: &[Forwarding],
     ) -> Result<(), Refusal> {
-        let mut table = fixed_part(&self.table, range);
-        table = add_forwardings(table, forwardings);
-        table = table.add_elements(
-            ITSELF,
-            &pods.iter().map(|pod| itself(*pod)).collect::<Vec<_>>(),
-        );
-        table = table.add_elements(CLOUD, &cloud.iter().copied().map(alone).collect::<Vec<_>>());
-        self.nftables.commit(table)
+        let (pods, cloud) = (self.addresses(pods), self.addresses(cloud));
+        self.change(|table, range| {
+            add_forwardings(fixed_part(table, range), forwardings)
+                .add_elements(ITSELF, &elements(range.family(), &pods, itself))
+                .add_elements(CLOUD, &elements(range.family(), &cloud, alone))
+        })
     }
 
-    /// Deletes the table.
+    /// Deletes the tables.
     pub fn remove(&mut self) -> Result<(), Refusal> {
-        self.nftables
-            .commit(Transaction::new(&self.table).delete_table())
+        self.change(|table, _| table.delete_table())
     }
 
     /// Removes a table that all nodes of the machine share.
-    pub fn remove_table(&mut self, table: &str) -> Result<(), Refusal> {
-        self.nftables.commit(Transaction::new(table).delete_table())
+    pub fn remove_table(&mut self, family: IpFamily, table: &str) -> Result<(), Refusal> {
+        self.nftables
+            .commit(Transaction::new(family, table).delete_table())
     }
 
     /// Lets a pod reach itself through its host ports.
-    pub fn add_pod(&mut self, address: Ipv4Addr) -> Result<(), Refusal> {
-        self.nftables
-            .commit(Transaction::new(&self.table).add_elements(ITSELF, &[itself(address)]))
+    pub fn add_pod(&mut self, pod: IpAddr) -> Result<(), Refusal> {
+        let pod = self.addresses(&[pod]);
+        self.change(|table, range| {
+            table.add_elements(ITSELF, &elements(range.family(), &pod, itself))
+        })
     }
 
     /// Lets a pod ask the cloud's metadata service, or no longer.
-    pub fn set_cloud(&mut self, pod: Ipv4Addr, may: bool) -> Result<(), Refusal> {
-        let changes = Transaction::new(&self.table);
-        let pod = [alone(pod)];
-        self.nftables.commit(if may {
-            changes.add_elements(CLOUD, &pod)
-        } else {
-            changes.delete_elements(CLOUD, &pod)
+    pub fn set_cloud(&mut self, pod: IpAddr, may: bool) -> Result<(), Refusal> {
+        let pod = self.addresses(&[pod]);
+        self.change(|table, range| {
+            let pod = elements(range.family(), &pod, alone);
+            if may {
+                table.add_elements(CLOUD, &pod)
+            } else {
+                table.delete_elements(CLOUD, &pod)
+            }
         })
     }
 
     /// Forgets pods and their host ports.
     pub fn remove_pods(
         &mut self,
-        addresses: &[Ipv4Addr],
+        pods: &[IpAddr],
         forwardings: &[Forwarding],
     ) -> Result<(), Refusal> {
-        let changes = delete_forwardings(Transaction::new(&self.table), forwardings);
-        let pods: Vec<_> = addresses.iter().copied().map(itself).collect();
-        self.nftables.commit(changes.delete_elements(ITSELF, &pods))
+        let pods = self.addresses(pods);
+        self.change(|table, range| {
+            delete_forwardings(table, forwardings)
+                .delete_elements(ITSELF, &elements(range.family(), &pods, itself))
+        })
     }
 
     /// Takes some host ports away and adds others, at once.
     pub fn forward(&mut self, removed: &[Forwarding], added: &[Forwarding]) -> Result<(), Refusal> {
-        let changes = delete_forwardings(Transaction::new(&self.table), removed);
-        self.nftables.commit(add_forwardings(changes, added))
+        self.change(|table, _| add_forwardings(delete_forwardings(table, removed), added))
+    }
+
+    /// All addresses of these pods.
+    fn addresses(&self, pods: &[IpAddr]) -> Vec<IpAddr> {
+        pods.iter()
+            .flat_map(|pod| self.ranges.addresses(*pod))
+            .collect()
+    }
+
+    /// Changes the table of each range, all at once.
+    fn change(
+        &mut self,
+        changes: impl Fn(Transaction, Range) -> Transaction,
+    ) -> Result<(), Refusal> {
+        let of = |range: Range| changes(Transaction::new(range.family(), &self.table), range);
+        self.nftables.commit_all(self.ranges.all().map(of))
     }
 
     /// A number that changes whenever anybody changed any nftables rule.
@@ -163,23 +203,19 @@ impl Firewall {
         self.nftables.generation()
     }
 
-    /// Whether the table is there, complete.
+    /// Whether the tables are there, complete.
     pub fn is_loaded(&mut self) -> Result<bool, Errno> {
-        self.nftables.has_chain(&self.table, LAST_CHAIN)
+        for family in self.ranges.families() {
+            if !self.nftables.has_chain(family, &self.table, LAST_CHAIN)? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
-    /// Lets packets from and to our devices pass iptables' chain `FORWARD`, if there is one. Returns true if a rule was
-    /// added.
+    /// Lets packets from and to our devices pass the chain `FORWARD` of iptables and ip6tables, if there is one. Returns true if
+    /// a rule was added.
     pub fn accept_forwarded(&mut self) -> Result<bool, Refusal> {
-        if !self.nftables.has_chain(IPTABLES, FORWARD)? {
-            return Ok(false);
-        }
-        let there = self
-            .nftables
-            .rules_with_comment(IPTABLES, FORWARD, COMMENT)?;
-        if there.len() >= 2 {
-            return Ok(false);
-        }
         let accept = |device| {
             [
                 meta(device, R0),
@@ -187,50 +223,61 @@ impl Firewall {
                 verdict(&Verdict::Accept),
             ]
         };
-        let changes = there.iter().fold(Transaction::new(IPTABLES), |all, rule| {
-            all.delete_rule(FORWARD, *rule)
-        });
-        let changes = changes.insert_rule(FORWARD, &accept(Meta::InputDevice), COMMENT);
-        self.nftables
-            .commit(changes.insert_rule(FORWARD, &accept(Meta::OutputDevice), COMMENT))?;
-        Ok(true)
+        let mut was_missing = false;
+        for family in self.ranges.families() {
+            let Some(there) = self.accepting(family)?.filter(|there| there.len() < 2) else {
+                continue;
+            };
+            let changes = delete_accepting(family, &there)
+                .insert_rule(FORWARD, &accept(Meta::InputDevice), COMMENT)
+                .insert_rule(FORWARD, &accept(Meta::OutputDevice), COMMENT);
+            self.nftables.commit(changes)?;
+            was_missing = true;
+        }
+        Ok(was_missing)
     }
 
     /// Whether other nodes have tables on this machine.
     pub fn other_nodes(&mut self) -> Result<bool, Errno> {
-        let own = &self.table;
-        Ok(self
-            .nftables
-            .tables()?
+        let mut tables = self.nftables.tables(IpFamily::V4)?;
+        tables.extend(self.nftables.tables(IpFamily::V6)?);
+        Ok(tables
             .iter()
-            .any(|table| table.starts_with("kagero-") && table != own))
+            .any(|table| table.starts_with("kagero-") && *table != self.table))
     }
 
     /// Takes back what [`accept_forwarded`](Self::accept_forwarded) added.
-    pub fn forget_forwarded(&mut self) -> Result<(), Refusal> {
-        if !self.nftables.has_chain(IPTABLES, FORWARD)? {
-            return Ok(());
+    pub fn forget_forwarded(&mut self, family: IpFamily) -> Result<(), Refusal> {
+        let there = self.accepting(family)?.unwrap_or_default();
+        self.nftables.commit(delete_accepting(family, &there))
+    }
+
+    /// The numbers of our rules in the chain `FORWARD`; `None` if there is no such chain.
+    fn accepting(&mut self, family: IpFamily) -> Result<Option<Vec<u64>>, Errno> {
+        if !self.nftables.has_chain(family, IPTABLES, FORWARD)? {
+            return Ok(None);
         }
-        let there = self
-            .nftables
-            .rules_with_comment(IPTABLES, FORWARD, COMMENT)?;
-        let changes = there.iter().fold(Transaction::new(IPTABLES), |all, rule| {
-            all.delete_rule(FORWARD, *rule)
-        });
-        self.nftables.commit(changes)
+        self.nftables
+            .rules_with_comment(family, IPTABLES, FORWARD, COMMENT)
+            .map(Some)
     }
 }
 
+fn delete_accepting(family: IpFamily, rules: &[u64]) -> Transaction {
+    let none = Transaction::new(family, IPTABLES);
+    rules
+        .iter()
+        .fold(none, |all, rule| all.delete_rule(FORWARD, *rule))
+}
+
 const R0: Register = Register(0);
-const R1: Register = Register(1);
-const R2: Register = Register(2);
-const LOOPBACK: u8 = 127;
 
 /// The chain that is written last.
 const LAST_CHAIN: &str = "input";
 
-fn fixed_part(name: &str, range: Range) -> Transaction {
+fn fixed_part(table: Transaction, range: Range) -> Transaction {
     use Field::{Address, Port, Protocol};
+    let family = range.family();
     let pod_port = Values::Fields(&[Address, Port]);
     let hook = |kind, point, priority| {
         Some(Hook {
@@ -240,19 +287,23 @@ fn fixed_part(name: &str, range: Range) -> Transaction {
         })
     };
     let jump = verdict(&Verdict::Jump("host_ports".to_owned()));
-    let to_host_ports = [&destination_is_local(R0)[..], &[jump]].concat();
-    let table = Transaction::new(name)
+    let to_host_ports = [destination_is_local(family, R0), vec![jump]].concat();
+    let translate = |set, address| {
+        [
+            port_key(address, R0).0,
+            vec![map(set, R0, R0), dnat(family, R0)],
+        ]
+        .concat()
+    };
+    let table = table
         .recreate_table()
         .add_set(PORTS, &[Protocol, Port], pod_port)
         .add_set(ADDRESS_PORTS, &[Address, Protocol, Port], pod_port)
         .add_set(ITSELF, &[Address, Address], Values::None)
         .add_set(CLOUD, &[Address], Values::None)
         .add_chain("host_ports", None)
-        .add_rule(
-            "host_ports",
-            &translate(ADDRESS_PORTS, &[payload(Part::Destination, R0)]),
-        )
-        .add_rule("host_ports", &translate(PORTS, &[]))
+        .add_rule("host_ports", &translate(ADDRESS_PORTS, Some(family)))
+        .add_rule("host_ports", &translate(PORTS, None))
         .add_chain("prerouting", hook("nat", Point::PreRouting, -100))
         .add_rule("prerouting", &to_host_ports)
         .add_chain("output", hook("nat", Point::Output, -100))
@@ -262,93 +313,107 @@ fn fixed_part(name: &str, range: Range) -> Transaction {
         .iter()
         .fold(table, |table, rule| table.add_rule("postrouting", rule))
         .add_chain("forward", hook("filter", Point::Forward, 0));
-    METADATA_SERVICES
-        .iter()
+    let table = METADATA_SERVICES
+        .into_iter()
+        .filter(|service| family.has(*service))
         .fold(table, |table, service| {
-            table.add_rule("forward", &drop_to_metadata(*service))
+            table.add_rule("forward", &drop_to_metadata(service))
         })
         .add_chain(LAST_CHAIN, hook("filter", Point::Input, 0))
-        .add_rule(LAST_CHAIN, &drop_foreign_loopback())
-        .add_rule(LAST_CHAIN, &drop_strangers(gateway(range)))
+        .add_rule(LAST_CHAIN, &guard_loopback(family))
+        .add_rule(LAST_CHAIN, &drop_strangers(gateway(range)));
+    match family {
+        IpFamily::V4 => table,
+        IpFamily::V6 => table
+            .add_chain("sources", hook("filter", Point::PreRouting, -300))
+            .add_rule("sources", &drop_forged()),
+    }
 }
 
-/// The rules for packets whose sender's address is replaced: those of a pod to itself, of the host's loopback to pods,
+/// The rules for packets whose sender's address is replaced: those of a pod to itself, of the host's 127.0.0.1 to pods,
 /// and of pods to the outside.
-fn masqueraded(range: Range) -> [Vec<Expression>; 3] {
-    let to_itself = vec![
-        payload(Part::Source, R0),
-        payload(Part::Destination, R1),
-        lookup(ITSELF, R0),
-        masquerade(),
-    ];
-    let from_localhost = [
-        &from_loopback(Part::Source)[..],
-        &leaves_to_pods(),
-        &[masquerade()],
+fn masqueraded(range: Range) -> Vec<Vec<Expression>> {
+    let family = range.family();
+    let to_itself = [
+        &both_addresses(family, R0)[..],
+        &[lookup(ITSELF, R0), masquerade()],
     ]
     .concat();
-    let to_outside = vec![
-        payload(Part::Source, R0),
-        bitwise(R0, range.mask().to_be_bytes(), [0; 4]),
-        equal(R0, &range.first().octets()),
-        meta(Meta::OutputDevice, R0),
-        differs(R0, DEVICES.as_bytes()),
-        masquerade(),
-    ];
-    [to_itself, from_localhost, to_outside]
+    let from = |range, to_pods: fn(Register, &[u8]) -> Expression| {
+        let leaves = [
+            meta(Meta::OutputDevice, R0),
+            to_pods(R0, DEVICES.as_bytes()),
+            masquerade(),
+        ];
+        [
+            compare_range(Part::Source(family), equal, range, R0),
+            leaves,
+        ]
+        .concat()
+    };
+    let from_localhost = (family == IpFamily::V4).then(|| from(family.loopback(), equal));
+    [Some(to_itself), from_localhost, Some(from(range, differs))]
+        .into_iter()
+        .flatten()
+        .collect()
 }
 
-/// A lookup of `first… . protocol . port` in a map of addresses and ports, and the connection is sent there.
-fn translate(set: &str, first: &[Expression]) -> Vec<Expression> {
-    let next = Register(first.len() as u32);
-    let port = Register(next.0 + 1);
-    let key = [
-        meta(Meta::Protocol, next),
-        payload(Part::DestinationPort, port),
-    ];
-    [first, &key, &[map(set, R0, R0), dnat(R0)]].concat()
-}
-
-fn from_loopback(part: Part) -> [Expression; 3] {
-    [
-        payload(part, R0),
-        bitwise(R0, [0xff, 0, 0, 0], [0; 4]),
-        equal(R0, &[LOOPBACK, 0, 0, 0]),
-    ]
-}
-
-fn leaves_to_pods() -> [Expression; 2] {
-    [meta(Meta::OutputDevice, R0), equal(R0, DEVICES.as_bytes())]
-}
-
-/// `route_localnet`, by which `localhost:PORT` works on the host, lets a pod send packets to the host's 127.0.0.1, where
+/// The rule for new connections to the host's loopback addresses.
+///
+/// IPv4: `route_localnet`, by which `localhost:PORT` works on the host, lets a pod send packets to the host's 127.0.0.1, where
 /// programs listen that trust whoever reaches them (CVE-2020-8558).
-fn drop_foreign_loopback() -> Vec<Expression> {
-    let from_pods = [meta(Meta::InputDevice, R0), equal(R0, DEVICES.as_bytes())];
+///
+/// IPv6: a host port cannot be reached at `::1`. The socket that holds it would take the connection, and never answer.
+fn guard_loopback(family: IpFamily) -> Vec<Expression> {
+    let to_loopback = compare_range(Part::Destination(family), equal, family.loopback(), R0);
+    let (which, end) = match family {
+        IpFamily::V4 => (
+            vec![meta(Meta::InputDevice, R0), equal(R0, DEVICES.as_bytes())],
+            verdict(&Verdict::Drop),
+        ),
+        IpFamily::V6 => (
+            [port_key(None, R0).0, vec![map(PORTS, R0, R0)]].concat(),
+            reject(family),
+        ),
+    };
+    [&which[..], &to_loopback, &is_new(R0), &[end]].concat()
+}
+
+/// A pod may send only from the address whose route leads to its device. A link-local address has no such route.
+fn drop_forged() -> Vec<Expression> {
+    let from_pod = [
+        meta(Meta::InputDevice, R0),
+        equal(R0, POD_DEVICES.as_bytes()),
+    ];
     [
-        &from_pods[..],
-        &from_loopback(Part::Destination),
-        &is_new(R2),
+        &from_pod[..],
+        &source_is_forged(R0),
         &[verdict(&Verdict::Drop)],
     ]
     .concat()
 }
 
-/// The clouds' metadata services: at the first address those of all clouds, at the second one more of Azure's.
-const METADATA_SERVICES: [[u8; 4]; 2] = [[169, 254, 169, 254], [168, 63, 129, 16]];
+/// The clouds' metadata services: those of all clouds, one more of Azure's, and those of AWS and Google by IPv6.
+const METADATA_SERVICES: [IpAddr; 4] = [
+    IpAddr::V4(Ipv4Addr::new(169, 254, 169, 254)),
+    IpAddr::V4(Ipv4Addr::new(168, 63, 129, 16)),
+    IpAddr::V6(Ipv6Addr::new(0xfd00, 0xec2, 0, 0, 0, 0, 0, 0x254)),
+    IpAddr::V6(Ipv6Addr::new(0xfd20, 0xce, 0, 0, 0, 0, 0, 0x254)),
+];
 
 /// Whoever asks a metadata service is the machine: he gets its identity, which may start and stop others, and its user data,
 /// which may have the cluster's secret. Other ports are name servers.
-fn drop_to_metadata(service: [u8; 4]) -> Vec<Expression> {
+fn drop_to_metadata(service: IpAddr) -> Vec<Expression> {
     const HTTP: u16 = 80;
+    let family = IpFamily::of(service);
     vec![
         meta(Meta::InputDevice, R0),
         equal(R0, DEVICES.as_bytes()),
-        payload(Part::Destination, R0),
-        equal(R0, &service),
+        payload(Part::Destination(family), R0),
+        equal(R0, &octets(service)),
         payload(Part::DestinationPort, R0),
         equal(R0, &HTTP.to_be_bytes()),
-        payload(Part::Source, R0),
+        payload(Part::Source(family), R0),
         lookup_absent(CLOUD, R0),
         verdict(&Verdict::Drop),
     ]
@@ -356,21 +421,39 @@ fn drop_to_metadata(service: [u8; 4]) -> Vec<Expression> {
 
 /// The node's address for its pods is on no device of the machine's own networks, but Linux answers for it there, too: whoever
 /// is on the same wire could use the pods' DNS server.
-fn drop_strangers(gateway: Ipv4Addr) -> Vec<Expression> {
+fn drop_strangers(gateway: IpAddr) -> Vec<Expression> {
     const LOOPBACK_DEVICE: &[u8; 16] = b"lo\0\0\0\0\0\0\0\0\0\0\0\0\0\0"; // a device's name has 16 bytes
     let others = [
-        payload(Part::Destination, R0),
-        equal(R0, &gateway.octets()),
+        payload(Part::Destination(IpFamily::of(gateway)), R0),
+        equal(R0, &octets(gateway)),
         meta(Meta::InputDevice, R0),
         differs(R0, DEVICES.as_bytes()),
         meta(Meta::InputDevice, R0),
         differs(R0, LOOPBACK_DEVICE),
     ];
-    [&others[..], &is_new(R2), &[verdict(&Verdict::Drop)]].concat()
+    [&others[..], &is_new(R0), &[verdict(&Verdict::Drop)]].concat()
 }
 
-fn alone(pod: Ipv4Addr) -> Element {
-    (pod.octets().to_vec(), Value::None)
+/// An element for each of these addresses that is of the family.
+pub fn elements<'a>(
+    family: IpFamily,
+    addresses: impl IntoIterator<Item = &'a IpAddr>,
+    element: fn(IpAddr) -> Element,
+) -> Vec<Element> {
+    let own = addresses
+        .into_iter()
+        .filter(|address| family.has(**address));
+    own.copied().map(element).collect()
+}
+
+/// An address as an element of a set.
+pub fn alone(address: IpAddr) -> Element {
+    (octets(address), Value::None)
+}
+
+/// A pod's address as sender and as receiver.
+pub fn itself(pod: IpAddr) -> Element {
+    (octets(pod).repeat(2), Value::None)
 }
 
 /// Pads a port to four bytes, in the network's order.
@@ -379,67 +462,55 @@ pub fn port_field(port: u16) -> [u8; 4] {
     [high, low, 0, 0]
 }
 
-fn itself(pod: Ipv4Addr) -> Element {
-    ([pod.octets(), pod.octets()].concat(), Value::None)
-}
-
-fn element_of(forwarding: &Forwarding) -> Element {
-    let binding = &forwarding.binding;
-    let address = binding
-        .address
-        .map(|address| address.octets().to_vec())
-        .unwrap_or_default();
-    let key = [
+/// The key that [`port_key`] reads from packets to this port.
+pub fn binding_key(binding: Binding) -> Vec<u8> {
+    let address = binding.address.map(octets).unwrap_or_default();
+    [
         &address[..],
         &[binding.protocol.number(), 0, 0, 0],
         &port_field(binding.port),
     ]
-    .concat();
-    (
-        key,
-        Value::Fields([forwarding.address.octets(), port_field(forwarding.port)].concat()),
-    )
+    .concat()
+}
+
+/// The address and port to which a map sends a connection.
+pub fn destination(address: IpAddr, port: u16) -> Value {
+    Value::Fields([&octets(address)[..], &port_field(port)].concat())
 }
 
 fn read_forwarding((key, value): &Element) -> Option<Forwarding> {
-    let (rest, address) = match key.len() {
-        8 => (&key[..], None),
-        12 => (&key[4..], Some(read_address(&key[..4])?)),
-        _ => return None,
-    };
     let Value::Fields(value) = value else {
         return None;
     };
-    let port = |field: &[u8]| Some(u16::from_be_bytes(field.get(..2)?.try_into().ok()?));
+    let (host, &[protocol, _, _, _, high, low, _, _]) = key.split_last_chunk()?;
     let binding = Binding {
-        address,
-        protocol: Protocol::from_number(rest[0])?,
-        port: port(&rest[4..])?,
+        address: read_address(host),
+        protocol: Protocol::from_number(protocol)?,
+        port: u16::from_be_bytes([high, low]),
     };
+    let (pod, &[high, low, _, _]) = value.split_last_chunk()?;
     Some(Forwarding {
         binding,
-        address: read_address(value.get(..4)?)?,
-        port: port(value.get(4..)?)?,
+        address: read_address(pod)?,
+        port: u16::from_be_bytes([high, low]),
     })
 }
 
-fn read_address(field: &[u8]) -> Option<Ipv4Addr> {
-    Some(Ipv4Addr::from(<[u8; 4]>::try_from(field).ok()?))
-}
-
-/// The elements for each of both maps.
-fn split(forwardings: &[Forwarding]) -> [(&'static str, Vec<Element>); 2] {
+/// The elements for each of both maps of a family.
+fn split(family: IpFamily, forwardings: &[Forwarding]) -> [(&'static str, Vec<Element>); 2] {
     let of = |named: bool| {
         let chosen = forwardings
             .iter()
-            .filter(|one| one.binding.address.is_some() == named);
-        chosen.map(element_of).collect()
+            .filter(|one| family.has(one.address) && one.binding.address.is_some() == named);
+        chosen
+            .map(|one| (binding_key(one.binding), destination(one.address, one.port)))
+            .collect()
     };
     [(PORTS, of(false)), (ADDRESS_PORTS, of(true))]
 }
 
 fn add_forwardings(changes: Transaction, forwardings: &[Forwarding]) -> Transaction {
-    split(forwardings)
+    split(changes.family(), forwardings)
         .iter()
         .fold(changes, |all, (map, elements)| {
             all.add_elements(map, elements)
@@ -447,7 +518,7 @@ fn add_forwardings(changes: Transaction, forwardings: &[Forwarding]) -> Transact
 }
 
 fn delete_forwardings(changes: Transaction, forwardings: &[Forwarding]) -> Transaction {
-    split(forwardings)
+    split(changes.family(), forwardings)
         .iter()
         .fold(changes, |all, (map, elements)| {
             all.delete_elements(map, elements)

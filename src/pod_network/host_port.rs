@@ -1,12 +1,14 @@
 //! Ports of the host that lead into pods, and the sockets that keep them from everybody else.
 
 use std::fmt;
-use std::net::{Ipv4Addr, SocketAddrV4};
+use std::net::{IpAddr, SocketAddr};
 use std::os::fd::OwnedFd;
 use std::time::Duration;
 
 use rustix::io::Errno;
 use rustix::net::{AddressFamily, Shutdown, SocketFlags, SocketType, ipproto, sockopt};
+
+use crate::address::IpFamily;
 
 /// What a port belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -44,7 +46,7 @@ impl Protocol {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Binding {
     /// The host's address (`hostIP`); all of them if none.
-    pub address: Option<Ipv4Addr>,
+    pub address: Option<IpAddr>,
     /// TCP, UDP or SCTP.
     pub protocol: Protocol,
     /// 1 to 65535 (`hostPort`).
@@ -90,33 +92,33 @@ impl Drop for HeldPort {
 const UDP_TRIES: usize = 10;
 const BETWEEN_TRIES: Duration = Duration::from_millis(5);
 
-/// Takes a port of the calling thread's namespace as a server would, so that no program of the host can listen there in
+/// Takes a port of the calling thread's namespace in one family, so that no program of the host can listen there in
 /// vain: its packets would go to the pod. No packet reaches this socket, nftables translates them before. None if the
 /// machine has no such protocol, and so nobody else to take the port.
 #[expect(
     clippy::disallowed_methods,
     reason = "for at most 50 ms, and the kernel has no event for it"
 )]
-pub fn hold(binding: Binding) -> Result<Option<HeldPort>, Errno> {
+pub fn hold(binding: Binding, family: IpFamily) -> Result<Option<HeldPort>, Errno> {
     for _ in 1..UDP_TRIES {
-        match hold_now(binding) {
+        match hold_now(binding, family) {
             Err(Errno::ADDRINUSE) if binding.protocol == Protocol::Udp => {
                 std::thread::sleep(BETWEEN_TRIES);
             }
             other => return other,
         }
     }
-    hold_now(binding)
+    hold_now(binding, family)
 }
 
-fn hold_now(binding: Binding) -> Result<Option<HeldPort>, Errno> {
+fn hold_now(binding: Binding, family: IpFamily) -> Result<Option<HeldPort>, Errno> {
     let (kind, protocol) = match binding.protocol {
         Protocol::Tcp => (SocketType::STREAM, ipproto::TCP),
         Protocol::Udp => (SocketType::DGRAM, ipproto::UDP),
         Protocol::Sctp => (SocketType::STREAM, ipproto::SCTP),
     };
     let socket = match rustix::net::socket_with(
-        AddressFamily::INET,
+        AddressFamily::from_raw(family.number().into()),
         kind,
         SocketFlags::CLOEXEC,
         Some(protocol),
@@ -127,13 +129,11 @@ fn hold_now(binding: Binding) -> Result<Option<HeldPort>, Errno> {
     if kind == SocketType::STREAM {
         sockopt::set_socket_reuseaddr(&socket, true)?; // else a server that has just ended would still be in the way
     }
-    rustix::net::bind(
-        &socket,
-        &SocketAddrV4::new(
-            binding.address.unwrap_or(Ipv4Addr::UNSPECIFIED),
-            binding.port,
-        ),
-    )?;
+    if family == IpFamily::V6 {
+        sockopt::set_ipv6_v6only(&socket, true)?; // IPv4 has a socket of its own, or is not the pod's
+    }
+    let address = binding.address.unwrap_or(family.address(0));
+    rustix::net::bind(&socket, &SocketAddr::new(address, binding.port))?;
     if kind == SocketType::STREAM {
         rustix::net::listen(&socket, 0)?;
     }

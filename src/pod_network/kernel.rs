@@ -1,25 +1,29 @@
 //! Changes the kernel settings (`sysctl`) that pods need for any connection, and logs each change.
 
-use std::fs;
+use std::path::Path;
+use std::{fs, io};
 
 use rustix::io::Errno;
 
-use crate::error::KernelError;
+use crate::address::{IpFamily, Ranges};
+use crate::error::{KernelError, OpenError, Step};
+use crate::firewall::DEVICES;
 
-const FORWARDING: &str = "/proc/sys/net/ipv4/ip_forward";
+/// Has a folder for each device of the calling thread's namespace, and `all` and `default`.
+const IPV6_DEVICES: &str = "/proc/sys/net/ipv6/conf";
 const CONNECTIONS_MAX: &str = "/proc/sys/net/netfilter/nf_conntrack_max";
 /// A machine of 512 MB has room for 4,096 by default, which one busy pod fills. Each takes some 300 bytes while it is there.
 const CONNECTIONS: u64 = 131_072;
 
-/// Enables IP forwarding, and raises the limit of tracked connections.
-pub fn prepare() -> Result<(), KernelError> {
-    let refused = |error: std::io::Error| KernelError {
-        step: "switch on net.ipv4.ip_forward",
-        reason: Errno::from_io_error(&error).unwrap_or(Errno::IO),
-    };
-    if fs::read_to_string(FORWARDING).map_err(refused)?.trim() != "1" {
-        fs::write(FORWARDING, "1").map_err(refused)?;
-        tracing::info!("net.ipv4.ip_forward is on now: pods need it");
+/// Enables IP forwarding in the families of these ranges, and raises the limit of tracked connections.
+pub fn prepare(ranges: Ranges) -> Result<(), OpenError> {
+    for family in ranges.families() {
+        match family {
+            IpFamily::V4 => {
+                switch_on("net.ipv4.ip_forward").step("switch on net.ipv4.ip_forward")?;
+            }
+            IpFamily::V6 => forward_ipv6()?,
+        }
     }
     // Absent in a kernel that has not tracked a connection yet, and read-only in a container: both work, only less.
     let room = fs::read_to_string(CONNECTIONS_MAX)
@@ -34,4 +38,87 @@ pub fn prepare() -> Result<(), KernelError> {
         }
     }
     Ok(())
+}
+
+/// The families that this kernel has, whether the machine uses them or not.
+pub fn families() -> Vec<IpFamily> {
+    let six = Path::new(IPV6_DEVICES).exists().then_some(IpFamily::V6);
+    std::iter::once(IpFamily::V4).chain(six).collect()
+}
+
+/// Keeps a pod from using IPv6 on its own terms. Call it for the host's end of the pod's veth, before that is switched on.
+///
+/// The device gets no link-local address, and the host does not take the pod for a router (CVE-2020-10749). If the pod has
+/// no IPv6 address, the device takes no IPv6 packet at all, because no rule would judge it.
+pub fn guard_pod_device(device: &str, has_ipv6: bool) -> Result<(), KernelError> {
+    const NO_LINK_LOCAL_ADDRESS: &str = "1";
+    let set = |name, value| fs::write(Path::new(IPV6_DEVICES).join(device).join(name), value);
+    if has_ipv6 {
+        let done = set("accept_ra", "0").and_then(|()| set("addr_gen_mode", NO_LINK_LOCAL_ADDRESS));
+        return done.map_err(errno).step("set up IPv6 on the pod's device");
+    }
+    // The file is absent in a kernel without IPv6, and read-only in a container. IPv4 works in both.
+    if let Err(error) = set("disable_ipv6", "1")
+        && error.kind() != io::ErrorKind::NotFound
+    {
+        tracing::warn!(device, %error, "cannot switch IPv6 off on a pod's device");
+    }
+    Ok(())
+}
+
+/// The number of an error of the system.
+pub fn errno(error: io::Error) -> Errno {
+    Errno::from_io_error(&error).unwrap_or(Errno::IO)
+}
+
+fn forward_ipv6() -> Result<(), OpenError> {
+    let is_on = |device| {
+        has(
+            &Path::new(IPV6_DEVICES).join(device).join("disable_ipv6"),
+            "0",
+        )
+    };
+    for device in ["default", "lo"] {
+        match is_on(device) {
+            Ok(false) | Err(Errno::NOENT) => return Err(OpenError::NoIpv6),
+            other => other.step("read net.ipv6.conf")?,
+        };
+    }
+    let devices = fs::read_dir(IPV6_DEVICES).and_then(Iterator::collect::<io::Result<Vec<_>>>);
+    for device in devices.map_err(errno).step("read net.ipv6.conf")? {
+        match keep_router_advertisements(&device) {
+            Err(Errno::NOENT) => {} // the device was removed just now
+            other => other.step("set net.ipv6.conf.DEVICE.accept_ra")?,
+        }
+    }
+    let switched = switch_on("net.ipv6.conf.all.forwarding");
+    Ok(switched.step("switch on net.ipv6.conf.all.forwarding")?)
+}
+
+/// When forwarding is switched on, the kernel removes the default routes that routers have advertised, and takes no new
+/// ones, except on devices with `accept_ra=2`. So each device that listens to routers now gets that value first.
+fn keep_router_advertisements(device: &fs::DirEntry) -> Result<(), Errno> {
+    let name = device.file_name().to_string_lossy().into_owned();
+    let accepts = device.path().join("accept_ra");
+    let listens = has(&accepts, "1")? && has(&device.path().join("forwarding"), "0")?;
+    if listens && name != "all" && name != "lo" && !name.starts_with(DEVICES) {
+        fs::write(accepts, "2").map_err(errno)?;
+        tracing::info!(
+            "net.ipv6.conf.{name}.accept_ra is 2 now: routers are still heard with forwarding on"
+        );
+    }
+    Ok(())
+}
+
+fn switch_on(setting: &str) -> Result<(), Errno> {
+    let file = Path::new("/proc/sys").join(setting.replace('.', "/"));
+    if !has(&file, "1")? {
+        fs::write(file, "1").map_err(errno)?;
+        tracing::info!("{setting} is on now: pods need it");
+    }
+    Ok(())
+}
+
+fn has(setting: &Path, value: &str) -> Result<bool, Errno> {
+    Ok(fs::read_to_string(setting).map_err(errno)?.trim() == value)
 }

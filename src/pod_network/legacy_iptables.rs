@@ -6,21 +6,22 @@
 use std::fs;
 use std::process::Command;
 
-const PROGRAM: &str = "iptables-legacy";
+use crate::address::IpFamily;
+
 /// How long to wait for the lock of iptables, which other programs hold only for a moment.
 const TURN_SECONDS: &str = "5";
 /// Packets from our devices, and to them.
 const RULES: [&str; 2] = ["-i", "-o"];
 
 /// Lets packets from and to our devices pass. If that fails, the log tells what to do.
-pub fn accept_forwarded() {
-    if !is_used() {
+pub fn accept_forwarded(family: IpFamily) {
+    if !is_used(family) {
         return;
     }
     for way in RULES {
-        let done = run("-C", way).or_else(|_| run("-I", way));
+        let done = run(family, "-C", way).or_else(|_| run(family, "-I", way));
         if let Err(reason) = done {
-            let command = format!("{PROGRAM} -I FORWARD {way} kg+ -j ACCEPT");
+            let command = format!("{} -I FORWARD {way} kg+ -j ACCEPT", program(family));
             tracing::warn!(
                 reason,
                 "pods may not reach anybody outside this node: run `{command}`"
@@ -30,32 +31,47 @@ pub fn accept_forwarded() {
 }
 
 /// Removes the rules.
-pub fn forget_forwarded() {
-    if !is_used() {
+pub fn forget_forwarded(family: IpFamily) {
+    if !is_used(family) {
         return;
     }
     for way in RULES {
-        while run("-D", way).is_ok() {}
+        while run(family, "-D", way).is_ok() {}
     }
 }
 
 /// Whether the calling thread's namespace has such rules. Reads `/proc`, because running the program would create its
 /// tables.
-fn is_used() -> bool {
-    let tables = fs::read_to_string("/proc/thread-self/net/ip_tables_names");
+fn is_used(family: IpFamily) -> bool {
+    let tables = fs::read_to_string(format!(
+        "/proc/thread-self/net/{}_tables_names",
+        name(family)
+    ));
     tables.is_ok_and(|tables| tables.lines().any(|table| table == "filter"))
 }
 
-fn run(action: &str, way: &str) -> Result<(), String> {
+fn name(family: IpFamily) -> &'static str {
+    match family {
+        IpFamily::V4 => "ip",
+        IpFamily::V6 => "ip6",
+    }
+}
+
+fn program(family: IpFamily) -> String {
+    format!("{}tables-legacy", name(family))
+}
+
+fn run(family: IpFamily, action: &str, way: &str) -> Result<(), String> {
+    let program = program(family);
     let comment = ["-m", "comment", "--comment", "kagero pods"];
-    let mut command = Command::new(PROGRAM);
+    let mut command = Command::new(&program);
     command
         .args(["-w", TURN_SECONDS, action, "FORWARD", way, "kg+"])
         .args(comment)
         .args(["-j", "ACCEPT"]);
     let output = command
         .output()
-        .map_err(|error| format!("{PROGRAM}: {error}"))?;
+        .map_err(|error| format!("{program}: {error}"))?;
     let said = String::from_utf8_lossy(&output.stderr).trim().to_owned();
     if output.status.success() {
         Ok(())

@@ -5,7 +5,7 @@
 //!
 //! | from the bottom | what |
 //! |---|---|
-//! | `address`, `slots` | ranges, and which address comes next; which endpoint a connection gets; pure |
+//! | `address`, `slots` | families and ranges, and which address comes next; which endpoint a connection gets; pure |
 //! | `netlink` | attributes, requests, nftables' transactions |
 //! | `links`, `conntrack`, `namespace`, `kernel` | devices and routes, tracked connections, network namespaces, settings of the kernel |
 //! | `host_port`, `firewall` | a node's nftables table |
@@ -18,9 +18,9 @@
 //! | `dns` | [`DnsServer`]: answers pods' questions for Kubernetes' names; independent of the other files, and the only one that needs tokio |
 //!
 //! ```no_run
-//! use kagero_pod_network::{Binding, HostPort, PodNetwork, Protocol};
+//! use kagero_pod_network::{Binding, HostPort, IpFamily, PodNetwork, Protocol};
 //!
-//! let network = PodNetwork::open("10.42.1.0/24".parse()?, "node-1")?;
+//! let network = PodNetwork::open("10.42.1.0/24".parse()?, "node-1", IpFamily::V4)?;
 //! let address = network.attach("/run/kagero/pods/web/net".as_ref(), "web", None)?;
 //! let host = Binding { address: None, protocol: Protocol::Tcp, port: 8080 };
 //! network.publish("web", &[HostPort { host, pod_port: 80 }])?;
@@ -29,7 +29,7 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! Deliberately absent: IPv6, bridges, CNI plug-ins.
+//! Deliberately absent: bridges, CNI plug-ins.
 
 mod address;
 mod conntrack;
@@ -51,7 +51,7 @@ mod slots;
 mod tests;
 mod wiring;
 
-pub use address::{Range, RangeError};
+pub use address::{IpFamily, Range, RangeError, Ranges};
 pub use dns::{
     BindError, DnsEndpoint, DnsPort, DnsRecords, DnsServer, DnsService, ServiceName, Upstream,
     ZoneError, resolv_conf,

@@ -3,15 +3,13 @@
 //! Everything here may be repeated: what is there already is overwritten or left. Only [`Links::create_veth`] refuses a
 //! name that exists.
 
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 use std::os::fd::{AsRawFd, BorrowedFd};
 
 use rustix::io::Errno;
 
-use crate::address::Range;
+use crate::address::{IpFamily, Range, octets, read_address};
 use crate::netlink::{Attributes, Family, Message, Refusal, Socket, body_and_attributes, flags};
-
-const AF_INET: u8 = 2;
 
 /// Kinds of messages.
 mod kind {
@@ -58,6 +56,7 @@ mod link {
 mod attribute {
     pub const ADDRESS: u16 = 1;
     pub const LOCAL: u16 = 2;
+    pub const ADDRESS_FLAGS: u16 = 8;
     pub const NEIGHBOUR: u16 = 1;
     pub const NEIGHBOUR_LINK_ADDRESS: u16 = 2;
     pub const DESTINATION: u16 = 1;
@@ -69,6 +68,9 @@ mod attribute {
     /// Within [`TUNNEL`]: the number in the tunnel's header, and the machine at its end.
     pub const TUNNEL_ID: u16 = 1;
     pub const TUNNEL_END: u16 = 2;
+    /// Within [`TUNNEL`]: this machine's address, and whether packets have a checksum.
+    pub const TUNNEL_START: u16 = 3;
+    pub const TUNNEL_FLAGS: u16 = 6;
 }
 
 /// `net.ipv4.conf.DEVICE.rp_filter` (`IPV4_DEVCONF_…` of linux/ip.h).
@@ -125,11 +127,13 @@ pub struct Route {
     /// Through which device.
     pub device: u32,
     /// By which neighbour; `None` if the destination itself is at the device.
-    pub gateway: Option<Ipv4Addr>,
+    pub gateway: Option<IpAddr>,
     /// The sender's address, if it has not chosen one.
-    pub source: Option<Ipv4Addr>,
+    pub source: Option<IpAddr>,
     /// Through a tunnel: the machine at its other end.
-    pub tunnel_end: Option<Ipv4Addr>,
+    pub tunnel_end: Option<IpAddr>,
+    /// Through a tunnel: this machine's address, if the kernel shall not choose one.
+    pub tunnel_start: Option<IpAddr>,
 }
 
 impl Route {
@@ -141,6 +145,7 @@ impl Route {
             gateway: None,
             source: None,
             tunnel_end: None,
+            tunnel_start: None,
         }
     }
 }
@@ -184,19 +189,19 @@ impl Links {
         }
     }
 
-    /// All routes of the main table that lead to a device.
-    pub fn routes(&mut self) -> Result<Vec<Route>, Errno> {
+    /// All routes of a family in the main table that lead to a device.
+    pub fn routes(&mut self, family: IpFamily) -> Result<Vec<Route>, Errno> {
         let all = Message::new(
             kind::GET_ROUTE,
             flags::DUMP,
-            &route_body(0, 0),
+            &route_body(Range::all(family), 0),
             &Attributes::new(),
         );
         Ok(self
             .0
             .ask(&all)?
             .iter()
-            .filter_map(|answer| read_route(answer))
+            .filter_map(|answer| read_route(family, answer))
             .collect())
     }
 
@@ -245,7 +250,7 @@ impl Links {
             let ipv4 = Attributes::new().nested(link::SETTINGS, &values);
             wanted = wanted.nested(
                 link::PROTOCOLS,
-                &Attributes::new().nested(AF_INET.into(), &ipv4),
+                &Attributes::new().nested(IpFamily::V4.number().into(), &ipv4),
             );
         }
         self.0.perform(&[Message::new(
@@ -295,7 +300,7 @@ impl Links {
     }
 
     /// Gives a device an address of its own, without a network around it. False if it has the address already.
-    pub fn add_address(&mut self, device: u32, address: Ipv4Addr) -> Result<bool, Refusal> {
+    pub fn add_address(&mut self, device: u32, address: IpAddr) -> Result<bool, Refusal> {
         let how = flags::CREATE | flags::EXCLUSIVE | flags::ACK;
         let added = self
             .0
@@ -307,7 +312,7 @@ impl Links {
     }
 
     /// Takes an address from a device. It is no error if the device has not got it.
-    pub fn remove_address(&mut self, device: u32, address: Ipv4Addr) -> Result<(), Refusal> {
+    pub fn remove_address(&mut self, device: u32, address: IpAddr) -> Result<(), Refusal> {
         let removed = self.0.perform(&[address_message(
             kind::DELETE_ADDRESS,
             flags::ACK,
@@ -321,16 +326,16 @@ impl Links {
     pub fn add_neighbour(
         &mut self,
         device: u32,
-        address: Ipv4Addr,
+        address: IpAddr,
         link: LinkAddress,
     ) -> Result<(), Refusal> {
         const PERMANENT: u16 = 0x80;
         let mut body = [0; 12];
-        body[0] = AF_INET;
+        body[0] = IpFamily::of(address).number();
         body[4..8].copy_from_slice(&device.to_ne_bytes());
         body[8..10].copy_from_slice(&PERMANENT.to_ne_bytes());
         let wanted = Attributes::new()
-            .bytes(attribute::NEIGHBOUR, &address.octets())
+            .bytes(attribute::NEIGHBOUR, &octets(address))
             .bytes(attribute::NEIGHBOUR_LINK_ADDRESS, &link);
         let how = flags::CREATE | flags::REPLACE | flags::ACK;
         self.0
@@ -399,40 +404,51 @@ impl Links {
 
 fn route_message(kind: u16, flags: u16, route: &Route) -> Message {
     const SCOPE_LINK: u8 = 253;
-    const TUNNEL_IN_IPV4: u16 = 2;
     let scope = if route.gateway.is_some() {
         0
     } else {
         SCOPE_LINK
     };
     let mut wanted = Attributes::new()
-        .bytes(attribute::DESTINATION, &route.destination.first().octets())
+        .bytes(attribute::DESTINATION, &octets(route.destination.first()))
         .number(attribute::DEVICE, route.device);
     if let Some(gateway) = route.gateway {
-        wanted = wanted.bytes(attribute::GATEWAY, &gateway.octets());
+        wanted = wanted.bytes(attribute::GATEWAY, &octets(gateway));
     }
     if let Some(source) = route.source {
-        wanted = wanted.bytes(attribute::SOURCE, &source.octets());
+        wanted = wanted.bytes(attribute::SOURCE, &octets(source));
     }
     if let Some(end) = route.tunnel_end {
-        let id = Attributes::new().bytes(attribute::TUNNEL_ID, &TUNNEL_NUMBER.to_be_bytes());
-        let tunnel = id.bytes(attribute::TUNNEL_END, &end.octets());
-        wanted = wanted.bytes(attribute::TUNNEL_KIND, &TUNNEL_IN_IPV4.to_ne_bytes());
-        wanted = wanted.nested(attribute::TUNNEL, &tunnel);
+        wanted = with_tunnel(wanted, route.tunnel_start, end);
     }
-    Message::new(
-        kind,
-        flags,
-        &route_body(route.destination.prefix(), scope),
-        &wanted,
-    )
+    Message::new(kind, flags, &route_body(route.destination, scope), &wanted)
+}
+
+fn with_tunnel(route: Attributes, start: Option<IpAddr>, end: IpAddr) -> Attributes {
+    const IN_IPV4: u16 = 2;
+    const IN_IPV6: u16 = 4;
+    const CHECKSUM: u16 = 1;
+    let mut tunnel = Attributes::new()
+        .bytes(attribute::TUNNEL_ID, &TUNNEL_NUMBER.to_be_bytes())
+        .bytes(attribute::TUNNEL_END, &octets(end));
+    if let Some(start) = start {
+        tunnel = tunnel.bytes(attribute::TUNNEL_START, &octets(start));
+    }
+    if end.is_ipv6() {
+        // The other machine drops every UDP packet in IPv6 that has no checksum.
+        tunnel = tunnel.bytes(attribute::TUNNEL_FLAGS, &CHECKSUM.to_be_bytes());
+    }
+    let kind = if end.is_ipv6() { IN_IPV6 } else { IN_IPV4 };
+    route
+        .bytes(attribute::TUNNEL_KIND, &kind.to_ne_bytes())
+        .nested(attribute::TUNNEL, &tunnel)
 }
 
 fn refusal_message(kind: u16, flags: u16, range: Range) -> Message {
     const UNREACHABLE: u8 = 7;
-    let mut body = route_body(range.prefix(), 0);
+    let mut body = route_body(range, 0);
     body[7] = UNREACHABLE;
-    let wanted = Attributes::new().bytes(attribute::DESTINATION, &range.first().octets());
+    let wanted = Attributes::new().bytes(attribute::DESTINATION, &octets(range.first()));
     Message::new(kind, flags, &body, &wanted)
 }
 
@@ -472,11 +488,18 @@ const ROUTE_BODY: usize = 12;
 const TABLE_MAIN: u8 = 254;
 const UNICAST: u8 = 1;
 
-fn read_route(answer: &[u8]) -> Option<Route> {
+fn read_route(family: IpFamily, answer: &[u8]) -> Option<Route> {
+    /// What the kernel has learned about one address, such as the MTU of the way there.
+    const LEARNED: u32 = 0x200;
     let (body, attributes) = body_and_attributes(answer, ROUTE_BODY);
-    let is_meant = *body.get(4)? == TABLE_MAIN && *body.get(7)? == UNICAST;
-    let address = |bytes: Option<&[u8]>| Some(Ipv4Addr::from(<[u8; 4]>::try_from(bytes?).ok()?));
-    let first = address(attributes.get(attribute::DESTINATION)).unwrap_or(Ipv4Addr::UNSPECIFIED);
+    let flags = u32::from_ne_bytes(body.get(8..)?.try_into().ok()?);
+    // A kernel that does not have the family lists the routes of all others.
+    let is_meant = body[0] == family.number()
+        && body[4] == TABLE_MAIN
+        && body[7] == UNICAST
+        && flags & LEARNED == 0;
+    let address = |bytes: Option<&[u8]>| read_address(bytes?);
+    let first = address(attributes.get(attribute::DESTINATION)).unwrap_or(family.address(0));
     let tunnel = attributes.inner(attribute::TUNNEL);
     is_meant.then_some(Route {
         destination: Range::new(first, body[1])?,
@@ -484,15 +507,17 @@ fn read_route(answer: &[u8]) -> Option<Route> {
         gateway: address(attributes.get(attribute::GATEWAY)),
         source: address(attributes.get(attribute::SOURCE)),
         tunnel_end: address(tunnel.get(attribute::TUNNEL_END)),
+        tunnel_start: address(tunnel.get(attribute::TUNNEL_START))
+            .filter(|start| !start.is_unspecified()),
     })
 }
 
 /// `struct rtmsg`: a route of the main table.
-fn route_body(prefix: u8, scope: u8) -> [u8; ROUTE_BODY] {
+fn route_body(destination: Range, scope: u8) -> [u8; ROUTE_BODY] {
     const BY_AN_ADMINISTRATOR: u8 = 4;
     [
-        AF_INET,
-        prefix,
+        destination.family().number(),
+        destination.prefix(),
         0,
         0,
         TABLE_MAIN,
@@ -507,12 +532,18 @@ fn route_body(prefix: u8, scope: u8) -> [u8; ROUTE_BODY] {
 }
 
 /// `struct ifaddrmsg` and the address.
-fn address_message(kind: u16, flags: u16, device: u32, address: Ipv4Addr) -> Message {
-    let mut body = [AF_INET, 32, 0, 0, 0, 0, 0, 0];
+fn address_message(kind: u16, flags: u16, device: u32, address: IpAddr) -> Message {
+    const NO_DUPLICATE_DETECTION: u32 = 0x2;
+    const NO_ROUTE: u32 = 0x200;
+    let own = Range::one(address);
+    let mut body = [own.family().number(), own.prefix(), 0, 0, 0, 0, 0, 0];
     body[4..].copy_from_slice(&device.to_ne_bytes());
-    let octets = address.octets();
-    let wanted = Attributes::new()
-        .bytes(attribute::LOCAL, &octets)
-        .bytes(attribute::ADDRESS, &octets);
+    let mut wanted = Attributes::new()
+        .bytes(attribute::LOCAL, &octets(address))
+        .bytes(attribute::ADDRESS, &octets(address));
+    if address.is_ipv6() {
+        // Else it could not be used for a second, while the kernel asks whether a neighbour has it.
+        wanted = wanted.number(attribute::ADDRESS_FLAGS, NO_DUPLICATE_DETECTION | NO_ROUTE);
+    }
     Message::new(kind, flags, &body, &wanted)
 }

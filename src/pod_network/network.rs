@@ -5,23 +5,23 @@
 //! cannot find.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv6Addr};
 use std::path::Path;
 use std::sync::{Mutex, MutexGuard};
 
 use rustix::io::Errno;
 
-use crate::address::{FreeAddresses, LONGEST_PREFIX, Range, SHORTEST_PREFIX, gateway};
+use crate::address::{FreeAddresses, IpFamily, Ranges, gateway, node_prefixes};
 use crate::conntrack::Conntrack;
 use crate::error::{
     AttachError, KernelError, NODE_NAME_BYTES_MAX, OpenError, POD_ID_BYTES_MAX, PublishError, Step,
 };
 use crate::firewall::{Firewall, Forwarding};
 use crate::host_port::{Binding, HeldPort, HostPort, Protocol, hold};
-use crate::links::{LOOPBACK_INDEX, Links};
+use crate::kernel::errno;
+use crate::links::{LOOPBACK_INDEX, Link, Links};
 use crate::namespace::Namespace;
-use crate::wiring::{Wiring, address_of_device, device_name, find_pods, look_at_routes};
+use crate::wiring::{Wiring, address_of_device, device_name, find_pods, pod_mtu, refuse_overlap};
 use crate::{kernel, legacy_iptables, overlay, policies, services};
 
 /// The pods' network of one node.
@@ -29,12 +29,12 @@ use crate::{kernel, legacy_iptables, overlay, policies, services};
 /// It works in the network namespace of the thread that opened it, whichever thread calls later. Several nodes may share a
 /// machine, each with a name and a range of its own; two processes with the same name may not.
 ///
+/// A pod has an address in each of the node's ranges. Where one address stands for the pod, it is that in the first range.
+///
 /// Invariants: every address is either free or exactly one pod's; every host port of a living pod is held by a socket.
 #[derive(Debug)]
 pub struct PodNetwork {
-    range: Range,
     wiring: Wiring,
-    host: Namespace,
     state: Mutex<State>,
     /// Pods that the next thread with the lock on `state` detaches.
     leaving: Mutex<BTreeSet<String>>,
@@ -42,14 +42,15 @@ pub struct PodNetwork {
 
 #[derive(Debug)]
 struct State {
+    ranges: Ranges,
     links: Links,
     firewall: Firewall,
     conntrack: Conntrack,
     free: FreeAddresses,
     /// Each pod's address by its id.
-    pods: BTreeMap<String, Ipv4Addr>,
+    pods: BTreeMap<String, IpAddr>,
     /// The addresses of those that may ask the cloud's metadata service.
-    cloud: BTreeSet<Ipv4Addr>,
+    cloud: BTreeSet<IpAddr>,
     /// Host ports with the sockets that hold them.
     forwardings: BTreeMap<Forwarding, Option<HeldPort>>,
     /// Of nftables, when it was last seen complete.
@@ -59,75 +60,91 @@ struct State {
 impl PodNetwork {
     /// Makes the machine ready for the pods of a node, and finds those that an earlier process attached.
     ///
-    /// `range` is the node's `podCIDR`; its second address becomes the host's own, the pods' gateway. `node` tells several
-    /// nodes on one machine apart.
-    pub fn open(range: Range, node: &str) -> Result<Self, OpenError> {
+    /// `ranges` are the node's `podCIDRs`; the second address of each becomes the host's own, the pods' gateway. `node` tells
+    /// several nodes on one machine apart. `underlay` is the family of the packets between machines, whose headers need room.
+    pub fn open(ranges: Ranges, node: &str, underlay: IpFamily) -> Result<Self, OpenError> {
         if !is_word(node, NODE_NAME_BYTES_MAX) {
             return Err(OpenError::Name(node.to_owned()));
         }
-        if !(SHORTEST_PREFIX..=LONGEST_PREFIX).contains(&range.prefix()) {
-            return Err(OpenError::Range(range));
+        for range in ranges.all() {
+            let (shortest, longest) = node_prefixes(range.family());
+            if !(shortest..=longest).contains(&range.prefix()) {
+                return Err(OpenError::Range(range));
+            }
         }
-        kernel::prepare()?;
+        kernel::prepare(ranges)?;
         let host = Namespace::current()
             .map_err(errno)
             .step("find the network namespace")?;
         let mut links = Links::open().step("open netlink")?;
-        let mtu = look_at_routes(&mut links, range)?;
-        links
-            .add_address(LOOPBACK_INDEX, gateway(range))
-            .step("take the gateway's address")?;
-        // Without this route, packets for a deleted pod would be sent to the internet, and their sender would get no
-        // error.
-        links.refuse(range).step("refuse addresses without a pod")?;
-        let pods = find_pods(&mut links, range, node)?;
+        for range in ranges.all() {
+            refuse_overlap(&mut links, range)?;
+        }
+        let wiring = Wiring {
+            node: node.to_owned(),
+            ranges,
+            host,
+            mtu: pod_mtu(&mut links, ranges, underlay)?,
+        };
+        wiring.add_gateways(&mut links)?;
+        for range in ranges.all() {
+            // Without this route, packets for a deleted pod would be sent to the internet, and their sender would get no
+            // error.
+            links.refuse(range).step("refuse addresses without a pod")?;
+        }
+        let pods = find_pods(&mut links, ranges, node)?;
         let addresses: Vec<_> = pods.values().copied().collect();
 
-        let mut firewall = Firewall::open(node).step("open nftables")?;
+        let mut firewall = Firewall::open(node, ranges).step("open nftables")?;
         let mut forwardings = firewall.forwardings().step("read nftables")?;
-        forwardings.retain(|forwarding| addresses.contains(&forwarding.address));
+        let all: Vec<_> = addresses
+            .iter()
+            .flat_map(|pod| ranges.addresses(*pod))
+            .collect();
+        forwardings.retain(|forwarding| all.contains(&forwarding.address));
         let mut cloud = firewall.cloud().step("read nftables")?;
         cloud.retain(|pod| addresses.contains(pod));
         firewall
-            .load(range, (&addresses, &cloud), &forwardings)
+            .load((&addresses, &cloud), &forwardings)
             .step("write nftables")?;
         firewall
             .accept_forwarded()
             .step("accept pods in iptables' chain FORWARD")?;
-        legacy_iptables::accept_forwarded();
+        ranges
+            .families()
+            .for_each(legacy_iptables::accept_forwarded);
         let generation = firewall.generation().step("read nftables")?;
         let state = State {
+            ranges,
             links,
             firewall,
             conntrack: Conntrack::open().step("open connection tracking")?,
-            free: FreeAddresses::new(range, &addresses),
+            free: FreeAddresses::new(ranges.for_pods(), &addresses),
             pods,
             cloud: cloud.into_iter().collect(),
             forwardings: forwardings.into_iter().map(hold_again).collect(),
             generation,
         };
-        let wiring = Wiring {
-            node: node.to_owned(),
-            gateway: gateway(range),
-            mtu,
-        };
         Ok(Self {
-            range,
             wiring,
-            host,
             state: Mutex::new(state),
             leaving: Mutex::default(),
         })
     }
 
-    /// The range of the pods' addresses.
-    pub fn range(&self) -> Range {
-        self.range
+    /// The ranges of the pods' addresses.
+    pub fn ranges(&self) -> Ranges {
+        self.wiring.ranges
     }
 
-    /// The node's own address in its pods' range: their gateway, and where a DNS server for them may listen.
-    pub fn gateway(&self) -> Ipv4Addr {
-        self.wiring.gateway
+    /// The node's own address in its pods' first range: their gateway, and where a DNS server for them may listen.
+    pub fn gateway(&self) -> IpAddr {
+        gateway(self.ranges().first())
+    }
+
+    /// All addresses of the pod or gateway that has this one, in the order of the ranges.
+    pub fn addresses(&self, first: IpAddr) -> Vec<IpAddr> {
+        self.ranges().addresses(first).collect()
     }
 
     /// The longest packet that pods send, in bytes: what the node's own network carries, less the overlay's headers.
@@ -135,13 +152,14 @@ impl PodNetwork {
         self.wiring.mtu
     }
 
-    /// All attached pods by id with their addresses, those that an earlier process attached among them. The caller
+    /// All attached pods by id with their first addresses, those of an earlier process among them. The caller
     /// [detaches](Self::detach) whichever no longer lives.
-    pub fn pods(&self) -> BTreeMap<String, Ipv4Addr> {
+    pub fn pods(&self) -> BTreeMap<String, IpAddr> {
         self.state().pods.clone()
     }
 
-    /// Connects a pod: afterwards its network namespace has loopback, `eth0` with the address returned, and routes.
+    /// Connects a pod: afterwards its network namespace has loopback, `eth0` with its addresses, and routes. Returns the
+    /// first address.
     ///
     /// `namespace` is a file such as `/proc/PID/ns/net`, or where one is mounted. A fixed address must be free. To attach a
     /// pod again is no error: it keeps its address, also if its namespace is a new one.
@@ -149,8 +167,8 @@ impl PodNetwork {
         &self,
         namespace: &Path,
         pod: &str,
-        fixed: Option<Ipv4Addr>,
-    ) -> Result<Ipv4Addr, AttachError> {
+        fixed: Option<IpAddr>,
+    ) -> Result<IpAddr, AttachError> {
         if !is_word(pod, POD_ID_BYTES_MAX) {
             return Err(AttachError::Id(pod.to_owned()));
         }
@@ -159,7 +177,7 @@ impl PodNetwork {
             source,
         };
         let inside = Namespace::open(namespace).map_err(wrong)?;
-        if inside.is(&self.host).map_err(wrong)? {
+        if inside.is(&self.wiring.host).map_err(wrong)? {
             return Err(AttachError::HostNamespace(namespace.to_owned()));
         }
         let mut pod_links = inside
@@ -168,7 +186,7 @@ impl PodNetwork {
             .step("open netlink in the pod")?;
 
         let mut state = self.state();
-        state.load_if_missing(self.range)?;
+        state.load_if_missing()?;
         let known = state.pods.get(pod).copied();
         if let Some(address) = known.filter(|known| fixed.is_none_or(|fixed| fixed == *known)) {
             self.wiring
@@ -176,7 +194,7 @@ impl PodNetwork {
             return Ok(address);
         }
         if known.is_some() {
-            state.forget(self.range, &BTreeSet::from([pod.to_owned()]))?;
+            state.forget(&BTreeSet::from([pod.to_owned()]))?;
         }
         let address = self.connect_anywhere(&mut state, &inside, &mut pod_links, pod, fixed)?;
         state.pods.insert(pod.to_owned(), address);
@@ -190,37 +208,32 @@ impl PodNetwork {
         inside: &Namespace,
         pod_links: &mut Links,
         pod: &str,
-        fixed: Option<Ipv4Addr>,
-    ) -> Result<Ipv4Addr, AttachError> {
+        fixed: Option<IpAddr>,
+    ) -> Result<IpAddr, AttachError> {
+        let range = self.ranges().for_pods();
         let mut foreign = Vec::new();
         let address = loop {
             let address = match fixed {
                 Some(address) if state.free.take_this(address) => address,
                 Some(address) => {
-                    break Err(AttachError::NotFree {
-                        address,
-                        range: self.range,
-                    });
+                    break Err(AttachError::NotFree { address, range });
                 }
                 None => match state.free.take() {
                     Some(address) => address,
-                    None => break Err(AttachError::Full(self.range)),
+                    None => break Err(AttachError::Full(range)),
                 },
             };
             // An earlier node may have had this range, and its pods may still run.
             let taken = state
                 .links
-                .find(&device_name(address))
+                .find(&device_name(self.ranges(), address))
                 .step("look for the pod's device")?;
             if taken.is_none() {
                 break Ok(address);
             }
             foreign.push(address);
             if fixed.is_some() {
-                break Err(AttachError::NotFree {
-                    address,
-                    range: self.range,
-                });
+                break Err(AttachError::NotFree { address, range });
             }
         };
         for address in foreign {
@@ -228,10 +241,7 @@ impl PodNetwork {
         }
         let address = address?;
         // Another cluster's node with the same range may have taken it along.
-        state
-            .links
-            .add_address(LOOPBACK_INDEX, self.gateway())
-            .step("take the gateway's address")?;
+        self.wiring.add_gateways(&mut state.links)?;
         let connected = state
             .firewall
             .add_pod(address)
@@ -255,7 +265,7 @@ impl PodNetwork {
         let Some(address) = address.filter(|address| state.cloud.contains(address) != may) else {
             return Ok(());
         };
-        state.load_if_missing(self.range)?;
+        state.load_if_missing()?;
         let changed = state.firewall.set_cloud(address, may);
         changed.step("write nftables")?;
         if may {
@@ -273,13 +283,8 @@ impl PodNetwork {
             .pods
             .get(pod)
             .ok_or_else(|| PublishError::NotAttached(pod.to_owned()))?;
-        state.load_if_missing(self.range)?;
-        let wanted = ports.iter().map(|port| Forwarding {
-            binding: port.host,
-            address,
-            port: port.pod_port,
-        });
-        let wanted: BTreeSet<_> = wanted.collect();
+        state.load_if_missing()?;
+        let wanted = forwardings(ports, &self.addresses(address))?;
         let had: Vec<_> = state.forwardings_of(address);
         let removed: Vec<_> = had
             .iter()
@@ -293,13 +298,13 @@ impl PodNetwork {
             .collect();
 
         // A port that only leads elsewhere in the pod now is held already.
-        let is_held = |binding| removed.iter().any(|old| old.binding == binding);
+        let is_held = |new: &Forwarding| removed.iter().any(|old| old.place() == new.place());
         let mut held = BTreeMap::new();
         for forwarding in &added {
-            let socket = if is_held(forwarding.binding) {
+            let socket = if is_held(forwarding) {
                 None
             } else {
-                self.hold(forwarding.binding)?
+                self.hold(forwarding.place())?
             };
             held.insert(*forwarding, socket);
         }
@@ -309,7 +314,7 @@ impl PodNetwork {
             .step("write nftables")?;
         for old in &removed {
             let socket = state.forwardings.remove(old).flatten();
-            let heir = held.iter_mut().find(|(new, _)| new.binding == old.binding);
+            let heir = held.iter_mut().find(|(new, _)| new.place() == old.place());
             if let Some((_, place)) = heir {
                 *place = socket;
             }
@@ -320,10 +325,14 @@ impl PodNetwork {
     }
 
     /// Holds a port on the host, from whichever namespace the caller's thread is in.
-    fn hold(&self, binding: Binding) -> Result<Option<HeldPort>, PublishError> {
+    fn hold(
+        &self,
+        (binding, family): (Binding, IpFamily),
+    ) -> Result<Option<HeldPort>, PublishError> {
         let held = self
+            .wiring
             .host
-            .inside(|| hold(binding))
+            .inside(|| hold(binding, family))
             .map_err(errno)
             .and_then(|held| held);
         held.map_err(|reason| match reason {
@@ -346,12 +355,12 @@ impl PodNetwork {
         self.leaving().insert(pod.to_owned());
         let mut state = self.state();
         let together = std::mem::take(&mut *self.leaving());
-        let detached = state.forget(self.range, &together);
+        let detached = state.forget(&together);
         if together.len() == 1 && together.contains(pod) {
             return detached;
         }
         // If one of several could not be detached, each thread learns here whether that was its own.
-        state.forget(self.range, &BTreeSet::from([pod.to_owned()]))
+        state.forget(&BTreeSet::from([pod.to_owned()]))
     }
 
     /// Looks whether another program has flushed our rules or taken the gateway's address away, and restores them. True if
@@ -362,11 +371,11 @@ impl PodNetwork {
     pub fn repair(&self) -> Result<bool, KernelError> {
         let state = &mut *self.state();
         let pods = state.pods.values().copied();
-        let had_no_gateway = self.wiring.restore_gateway(&mut state.links, pods)?;
+        let had_no_gateway = self.wiring.restore_gateways(&mut state.links, pods)?;
         if state.firewall.generation().step("read nftables")? == state.generation {
             return Ok(had_no_gateway);
         }
-        let was_missing = state.load_if_missing(self.range)?;
+        let was_missing = state.load_if_missing()?;
         let was_refused = state
             .firewall
             .accept_forwarded()
@@ -378,47 +387,58 @@ impl PodNetwork {
     /// Removes everything of this node's from the machine: for a node that will not return.
     pub fn remove(self) -> Result<(), KernelError> {
         let state = &mut *self.state();
-        let devices: Vec<_> = state.pods.values().copied().map(device_name).collect();
+        let devices: Vec<_> = state
+            .pods
+            .values()
+            .map(|pod| device_name(state.ranges, *pod))
+            .collect();
         state
             .links
             .remove_all(&devices)
             .step("remove the pods' devices")?;
         // A node of another cluster may have the same range on this machine.
         let links = state.links.list().step("list devices")?;
-        let mut others = links
-            .iter()
-            .filter_map(|link| address_of_device(&link.name));
-        if !others.any(|address| self.range.contains(address)) {
-            state
-                .links
-                .remove_address(LOOPBACK_INDEX, self.gateway())
-                .step("give the gateway's address back")?;
-            state
-                .links
-                .stop_refusing(self.range)
-                .step("remove the range's route")?;
+        let is_in_range = |link: &Link| address_of_device(self.ranges(), &link.name).is_some();
+        if !links.iter().any(is_in_range) {
+            for range in self.ranges().all() {
+                let removed = state.links.remove_address(LOOPBACK_INDEX, gateway(range));
+                removed.step("give the gateway's address back")?;
+                state
+                    .links
+                    .stop_refusing(range)
+                    .step("remove the range's route")?;
+            }
         }
         state.firewall.remove().step("write nftables")?;
         let others = state.firewall.other_nodes().step("read nftables")?;
         if others {
             return Ok(());
         }
-        // The kernel has removed the route to Services with the address.
-        for table in [services::TABLE, overlay::TABLE, policies::TABLE] {
-            state.firewall.remove_table(table).step("write nftables")?;
+        // The kernel removes the route to Services with the address (IPv4) or the device (IPv6).
+        for device in [overlay::DEVICE, services::DEVICE] {
+            state
+                .links
+                .remove(device)
+                .step("remove a device that all nodes share")?;
         }
-        state
-            .links
-            .remove(overlay::DEVICE)
-            .step("remove the overlay's device")?;
-        self.host
-            .inside(legacy_iptables::forget_forwarded)
-            .map_err(errno)
-            .step("enter the host's network namespace")?;
-        state
-            .firewall
-            .forget_forwarded()
-            .step("restore iptables' chain FORWARD")
+        for family in kernel::families() {
+            for table in [services::TABLE, overlay::TABLE, policies::TABLE] {
+                state
+                    .firewall
+                    .remove_table(family, table)
+                    .step("write nftables")?;
+            }
+            let forgotten = self
+                .wiring
+                .host
+                .inside(|| legacy_iptables::forget_forwarded(family));
+            forgotten
+                .map_err(errno)
+                .step("enter the host's network namespace")?;
+            let restored = state.firewall.forget_forwarded(family);
+            restored.step("restore iptables' chain FORWARD")?;
+        }
+        Ok(())
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -432,7 +452,7 @@ impl PodNetwork {
 
 impl State {
     /// Loads the node's table if another program has flushed it. True if so.
-    fn load_if_missing(&mut self, range: Range) -> Result<bool, KernelError> {
+    fn load_if_missing(&mut self) -> Result<bool, KernelError> {
         if self.firewall.is_loaded().step("read nftables")? {
             return Ok(false);
         }
@@ -440,13 +460,13 @@ impl State {
         let forwardings: Vec<_> = self.forwardings.keys().copied().collect();
         let cloud: Vec<_> = self.cloud.iter().copied().collect();
         self.firewall
-            .load(range, (&pods, &cloud), &forwardings)
+            .load((&pods, &cloud), &forwardings)
             .step("write nftables")?;
         Ok(true)
     }
 
     /// Removes everything that pods have; those that are not there are none.
-    fn forget(&mut self, range: Range, pods: &BTreeSet<String>) -> Result<(), KernelError> {
+    fn forget(&mut self, pods: &BTreeSet<String>) -> Result<(), KernelError> {
         let addresses: Vec<_> = pods
             .iter()
             .filter_map(|pod| self.pods.get(pod).copied())
@@ -454,8 +474,11 @@ impl State {
         if addresses.is_empty() {
             return Ok(());
         }
-        self.load_if_missing(range)?;
-        let devices: Vec<_> = addresses.iter().copied().map(device_name).collect();
+        self.load_if_missing()?;
+        let devices: Vec<_> = addresses
+            .iter()
+            .map(|pod| device_name(self.ranges, *pod))
+            .collect();
         self.links
             .remove_all(&devices)
             .step("remove the pod's device")?;
@@ -499,10 +522,10 @@ impl State {
     }
 
     /// Undoes a connection that failed half-way; says so in the log if that fails too.
-    fn clean_up(&mut self, address: Ipv4Addr) {
+    fn clean_up(&mut self, address: IpAddr) {
         let device = self
             .links
-            .remove(&device_name(address))
+            .remove(&device_name(self.ranges, address))
             .step("remove the pod's device");
         let element = self
             .firewall
@@ -514,20 +537,49 @@ impl State {
         self.free.give_back(address);
     }
 
-    fn forwardings_of(&self, address: Ipv4Addr) -> Vec<Forwarding> {
+    fn forwardings_of(&self, address: IpAddr) -> Vec<Forwarding> {
         self.forwardings
             .keys()
-            .filter(|one| one.address == address)
+            .filter(|one| self.ranges.addresses(address).any(|own| own == one.address))
             .copied()
             .collect()
     }
 }
 
+/// Leads each port to those addresses of a pod that can be reached from the host's address: all, if it names none.
+/// `0.0.0.0` and `::` stand for all addresses of one family.
+fn forwardings(ports: &[HostPort], pod: &[IpAddr]) -> Result<BTreeSet<Forwarding>, PublishError> {
+    let mut all = BTreeSet::new();
+    for &HostPort { host, pod_port } in ports {
+        let fits = |own: &&IpAddr| {
+            host.address
+                .is_none_or(|host| IpFamily::of(host).has(**own))
+        };
+        if !pod.iter().any(|own| fits(&own)) {
+            return Err(PublishError::OtherFamily(host));
+        }
+        if host.address == Some(Ipv6Addr::LOCALHOST.into()) {
+            return Err(PublishError::Ipv6Loopback(host));
+        }
+        let binding = Binding {
+            address: host.address.filter(|address| !address.is_unspecified()),
+            ..host
+        };
+        all.extend(pod.iter().filter(fits).map(|&address| Forwarding {
+            binding,
+            address,
+            port: pod_port,
+        }));
+    }
+    Ok(all)
+}
+
 /// What a process that has ended held is held again. If the port was taken in between, the pod keeps it all the same.
 fn hold_again(forwarding: Forwarding) -> (Forwarding, Option<HeldPort>) {
-    let held = hold(forwarding.binding);
+    let (binding, family) = forwarding.place();
+    let held = hold(binding, family);
     if let Err(error) = &held {
-        tracing::warn!(port = %forwarding.binding, %error, "a pod's host port is also used by a program of the host, which gets no packets");
+        tracing::warn!(port = %binding, %error, "a pod's host port is also used by a program of the host, which gets no packets");
     }
     (forwarding, held.ok().flatten())
 }
@@ -535,8 +587,4 @@ fn hold_again(forwarding: Forwarding) -> (Forwarding, Option<HeldPort>) {
 fn is_word(text: &str, bytes_max: usize) -> bool {
     let allowed = |byte: u8| byte.is_ascii_alphanumeric() || b".-_".contains(&byte);
     (1..=bytes_max).contains(&text.len()) && text.bytes().all(allowed)
-}
-
-fn errno(error: io::Error) -> Errno {
-    Errno::from_io_error(&error).unwrap_or(Errno::IO)
 }

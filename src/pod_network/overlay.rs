@@ -2,22 +2,24 @@
 //!
 //! Clouds drop packets whose sender is no address of the machine, so plain routes do not work there; this needs one open UDP
 //! port. One device, and one route for each other node. Nothing is encrypted, and a sender's address can be forged on
-//! the open internet: between public addresses use WireGuard beneath. Deliberately absent: nodes that speak IPv6 only.
+//! the open internet: between public addresses use WireGuard beneath.
+//!
+//! The pods' families do not depend on the nodes': IPv4 and IPv6 both travel in either.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv6Addr};
 
-use rustix::io::Errno;
-
-use crate::address::Range;
+use crate::address::{IpFamily, Range};
 use crate::error::{KernelError, Step};
-use crate::firewall::{DEVICES, port_field};
+use crate::firewall::{DEVICES, alone, elements, port_field};
 use crate::host_port::Protocol;
+use crate::kernel;
 use crate::links::{Link, Links, ROUTE_LOCALNET, Route};
 use crate::netlink::expression::{
-    Meta, Part, Register, Verdict, equal, lookup, lookup_absent, meta, payload, verdict,
+    Meta, Part, Register, Verdict, differs, equal, lookup, lookup_absent, meta, payload, verdict,
 };
-use crate::netlink::nftables::{Element, Field, Hook, Nftables, Point, Transaction, Value, Values};
+use crate::netlink::nftables::{Field, Hook, Nftables, Point, Transaction, Values};
+use crate::wiring::index;
 
 /// One for all nodes of the machine, as the table.
 pub const DEVICE: &str = "kg0";
@@ -31,20 +33,30 @@ pub struct Overlay {
     links: Links,
     nftables: Nftables,
     device: u32,
-    gateway: Ipv4Addr,
+    gateways: Vec<IpAddr>,
+    own: Option<Ipv6Addr>,
     port: u16,
     /// The address of the node that has a range.
-    peers: BTreeMap<Range, Ipv4Addr>,
+    peers: BTreeMap<Range, IpAddr>,
 }
 
 impl Overlay {
     /// Makes the device, or takes that of an earlier process with its routes. All nodes use the same UDP port.
     ///
-    /// `gateway` and `mtu` are those of the machine's [`PodNetwork`](crate::PodNetwork). Until the first
+    /// `gateways` and `mtu` are those of the machine's [`PodNetwork`](crate::PodNetwork). Until the first
     /// [`set_peers`](Self::set_peers) nobody new is let in.
-    pub fn open(gateway: Ipv4Addr, mtu: u32, port: u16) -> Result<Self, KernelError> {
+    ///
+    /// `own` is the IPv6 address by which the other nodes know this machine. A machine often has several, and the others would
+    /// drop packets from one that they do not know.
+    pub fn open(
+        gateways: &[IpAddr],
+        mtu: u32,
+        port: u16,
+        own: Option<Ipv6Addr>,
+    ) -> Result<Self, KernelError> {
         let mut links = Links::open().step("open netlink")?;
-        let alias = format!("kagero overlay at UDP port {port}");
+        let of_own = own.map(|own| format!(" of {own}")).unwrap_or_default();
+        let alias = format!("kagero overlay at UDP port {port}{of_own}");
         let fits = |link: &Link| link.alias.as_ref() == Some(&alias) && link.mtu == mtu;
         let earlier = links.find(DEVICE).step("find the overlay's device")?;
         if !earlier.as_ref().is_some_and(fits) {
@@ -55,34 +67,36 @@ impl Overlay {
                 .create_vxlan(DEVICE, port, mtu)
                 .step("create the overlay's device")?;
         }
-        let found = links.find(DEVICE).and_then(|link| link.ok_or(Errno::NODEV));
-        let device = found.step("find the overlay's device")?.index;
+        let device = index(&mut links, DEVICE)?;
         // Lets `localhost:NODEPORT` lead to other machines.
         links
             .set_up(device, Some(&alias), &[(ROUTE_LOCALNET, 1)])
             .step("switch the overlay on")?;
-        let routes = links.routes().step("list routes")?;
-        let tunnels = routes.iter().filter(|route| route.device == device);
-        let peers = tunnels
-            .filter_map(|route| Some((route.destination, route.tunnel_end?)))
-            .collect();
         let nftables = Nftables::open().step("open nftables")?;
         let mut overlay = Self {
             links,
             nftables,
             device,
-            gateway,
+            gateways: gateways.to_vec(),
+            own,
             port,
-            peers,
+            peers: BTreeMap::new(),
         };
+        let routes = overlay.routes()?.into_iter();
+        overlay.peers = routes
+            .filter_map(|route| Some((route.destination, route.tunnel_end?)))
+            .collect();
         overlay.load()?;
         Ok(overlay)
     }
 
     /// Makes these the other nodes: the range of each one's pods, and its address. Only differences are written.
-    pub fn set_peers(&mut self, wanted: &BTreeMap<Range, Ipv4Addr>) -> Result<(), KernelError> {
+    /// Ranges of a family in which this node has no pods are left out.
+    pub fn set_peers(&mut self, wanted: &BTreeMap<Range, IpAddr>) -> Result<(), KernelError> {
+        let mut wanted = wanted.clone();
+        wanted.retain(|range, _| self.gateway(*range).is_some());
         let earlier = std::mem::replace(&mut self.peers, wanted.clone());
-        if earlier == *wanted {
+        if earlier == wanted {
             return Ok(());
         }
         self.load()?; // first: who is no node any more is shut out, who is one now is let in
@@ -100,19 +114,44 @@ impl Overlay {
         Ok(())
     }
 
-    fn add_route(&mut self, range: Range, node: Ipv4Addr) -> Result<(), KernelError> {
+    fn gateway(&self, range: Range) -> Option<IpAddr> {
+        self.gateways
+            .iter()
+            .copied()
+            .find(|gateway| range.family().has(*gateway))
+    }
+
+    /// The routes through the device that the kernel has.
+    fn routes(&mut self) -> Result<Vec<Route>, KernelError> {
+        let mut all = Vec::new();
+        for gateway in &self.gateways {
+            all.extend(
+                self.links
+                    .routes(IpFamily::of(*gateway))
+                    .step("list routes")?,
+            );
+        }
+        all.retain(|route| route.device == self.device);
+        Ok(all)
+    }
+
+    fn add_route(&mut self, range: Range, node: IpAddr) -> Result<(), KernelError> {
         let route = Route {
-            source: Some(self.gateway),
+            source: self.gateway(range),
             tunnel_end: Some(node),
+            tunnel_start: self.own.filter(|_| node.is_ipv6()).map(IpAddr::V6),
             ..Route::direct(range, self.device)
         };
         self.links.add_route(&route).step("add the route to a node")
     }
 
-    /// Adds the routes again that are missing: the kernel removes them together with the gateway's address.
+    /// Restores the routes after the gateway's address was taken away. The kernel then removes those of IPv4, and leaves those
+    /// of IPv6 without a source.
     pub fn repair(&mut self) -> Result<(), KernelError> {
-        let routes = self.links.routes().step("list routes")?;
-        let there = routes.iter().filter(|route| route.device == self.device);
+        let there = self
+            .routes()?
+            .into_iter()
+            .filter(|route| route.source.is_some());
         let there: BTreeSet<Range> = there.map(|route| route.destination).collect();
         for (range, node) in self.peers.clone() {
             if !there.contains(&range) {
@@ -127,14 +166,24 @@ impl Overlay {
         self.links
             .remove(DEVICE)
             .step("remove the overlay's device")?;
+        let deleted = |family| Transaction::new(family, TABLE).delete_table();
         self.nftables
-            .commit(Transaction::new(TABLE).delete_table())
+            .commit_all(kernel::families().into_iter().map(deleted))
             .step("write nftables")
+    }
+
+    /// Writes the table of each family that the kernel has: the device listens in all, whichever the cluster uses.
+    fn load(&mut self) -> Result<(), KernelError> {
+        let tables: Vec<_> = kernel::families()
+            .into_iter()
+            .map(|family| self.table(family))
+            .collect();
+        self.nftables.commit_all(tables).step("write nftables")
     }
 
     /// Only nodes may send to the overlay's port: it has no authentication, and leads right to the pods. Their pods may not, although
     /// their packets leave with the node's address: a pod could speak to others as any pod.
-    fn load(&mut self) -> Result<(), KernelError> {
+    fn table(&self, family: IpFamily) -> Transaction {
         const R0: Register = Register(0);
         let [high, low, ..] = port_field(self.port);
         let to_overlay = [
@@ -145,8 +194,8 @@ impl Overlay {
         ];
         let from_pod = [meta(Meta::InputDevice, R0), equal(R0, DEVICES.as_bytes())];
         let drop = [verdict(&Verdict::Drop)];
-        let stranger = [payload(Part::Source, R0), lookup_absent(NODES, R0)];
-        let to_node = [payload(Part::Destination, R0), lookup(NODES, R0)];
+        let stranger = [payload(Part::Source(family), R0), lookup_absent(NODES, R0)];
+        let to_node = [payload(Part::Destination(family), R0), lookup(NODES, R0)];
         let hook = |point| {
             Some(Hook {
                 kind: "filter",
@@ -154,15 +203,11 @@ impl Overlay {
                 priority: 0,
             })
         };
-        let nodes: std::collections::BTreeSet<_> = self.peers.values().collect();
-        let nodes: Vec<Element> = nodes
-            .iter()
-            .map(|node| (node.octets().to_vec(), Value::None))
-            .collect();
-        let table = Transaction::new(TABLE)
+        let nodes: BTreeSet<_> = self.peers.values().collect();
+        let table = Transaction::new(family, TABLE)
             .recreate_table()
             .add_set(NODES, &[Field::Address], Values::None)
-            .add_elements(NODES, &nodes)
+            .add_elements(NODES, &elements(family, nodes, alone))
             .add_chain("input", hook(Point::Input))
             .add_rule("input", &[&to_overlay[..], &stranger, &drop].concat())
             .add_rule("input", &[&to_overlay[..], &from_pod, &drop].concat())
@@ -171,6 +216,14 @@ impl Overlay {
                 "forward",
                 &[&to_overlay[..], &from_pod, &to_node, &drop].concat(),
             );
-        self.nftables.commit(table).step("write nftables")
+        let Some(own) = self.own.filter(|_| family == IpFamily::V6) else {
+            return table;
+        };
+        // Other nodes keep their pods only from the address that they know.
+        let elsewhere = [
+            payload(Part::Destination(family), R0),
+            differs(R0, &own.octets()),
+        ];
+        table.add_rule("input", &[&to_overlay[..], &elsewhere, &drop].concat())
     }
 }

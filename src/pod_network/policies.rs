@@ -19,18 +19,20 @@
 //! Connections are judged after Services have translated them, so a policy speaks of pods. A new pod has no connections
 //! until its rules are loaded, so there is no gap. Without any policy there is no table. The node itself always reaches
 //! its pods, and they it, its DNS server included: that traffic is not forwarded.
+//!
+//! IPv6 has the same table in the family `ip6`. Link-local addresses need no rule: no two pods share a link.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 use std::sync::Arc;
 
-use crate::address::Range;
+use crate::address::{IpFamily, Range, octets};
 use crate::error::{KernelError, Step};
-use crate::firewall::POD_DEVICES;
+use crate::firewall::{POD_DEVICES, alone, elements, itself};
 use crate::host_port::Protocol;
 use crate::netlink::expression::{
-    Expression, Meta, Part, Register, Verdict, at_least, at_most, bitwise, differs, equal, is_new,
-    lookup, lookup_absent, meta, payload, verdict, verdict_map,
+    Expression, Meta, Part, Register, Verdict, at_least, at_most, both_addresses, compare_range,
+    differs, equal, is_new, lookup, lookup_absent, meta, payload, verdict, verdict_map,
 };
 use crate::netlink::nftables::{Element, Field, Hook, Nftables, Point, Transaction, Value, Values};
 
@@ -43,7 +45,6 @@ const ITSELF: &str = "itself";
 const LAST_CHAIN: &str = "forward";
 
 const R0: Register = Register(0);
-const R1: Register = Register(1);
 
 /// What one pod may do.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -69,7 +70,7 @@ pub enum Peers {
     /// Everybody.
     All,
     /// These pods.
-    Pods(Arc<BTreeSet<Ipv4Addr>>),
+    Pods(Arc<BTreeSet<IpAddr>>),
     /// A range of addresses without some parts of it.
     Block {
         /// All of it.
@@ -90,19 +91,21 @@ pub struct Ports {
     pub last: u16,
 }
 
-/// The policies of one machine's pods. If several nodes share it, one of them keeps those of all.
+/// The policies of one machine's pods in one family. If several nodes share it, one of them keeps those of all.
 #[derive(Debug)]
 pub struct Policies {
+    family: IpFamily,
     nftables: Nftables,
     /// What the kernel has; `None` until the first [`replace`](Self::replace).
-    pods: Option<BTreeMap<Ipv4Addr, PodPolicy>>,
+    pods: Option<BTreeMap<IpAddr, PodPolicy>>,
     generation: u32,
 }
 
 impl Policies {
     /// Opens the calling thread's namespace. What an earlier process wrote stays until the first [`replace`](Self::replace).
-    pub fn open() -> Result<Self, KernelError> {
+    pub fn open(family: IpFamily) -> Result<Self, KernelError> {
         Ok(Self {
+            family,
             nftables: Nftables::open().step("open nftables")?,
             pods: None,
             generation: 0,
@@ -110,8 +113,8 @@ impl Policies {
     }
 
     /// Makes these the rules of this machine's pods, all at once. Every pod of the machine must be there, also one that may do
-    /// everything. Without any pod there are no rules.
-    pub fn replace(&mut self, pods: BTreeMap<Ipv4Addr, PodPolicy>) -> Result<(), KernelError> {
+    /// everything. Without any pod there are no rules. Addresses of the other family are left out.
+    pub fn replace(&mut self, pods: BTreeMap<IpAddr, PodPolicy>) -> Result<(), KernelError> {
         if self.pods.as_ref() == Some(&pods) {
             return Ok(());
         }
@@ -130,16 +133,13 @@ impl Policies {
         looked
     }
 
-    fn load_if_missing(
-        &mut self,
-        pods: &BTreeMap<Ipv4Addr, PodPolicy>,
-    ) -> Result<bool, KernelError> {
+    fn load_if_missing(&mut self, pods: &BTreeMap<IpAddr, PodPolicy>) -> Result<bool, KernelError> {
         let generation = self.nftables.generation().step("read nftables")?;
         if generation == self.generation {
             return Ok(false);
         }
         self.generation = generation;
-        let there = self.nftables.has_chain(TABLE, LAST_CHAIN);
+        let there = self.nftables.has_chain(self.family, TABLE, LAST_CHAIN);
         if there.step("read nftables")? {
             return Ok(false);
         }
@@ -147,11 +147,11 @@ impl Policies {
         Ok(true)
     }
 
-    fn load(&mut self, pods: &BTreeMap<Ipv4Addr, PodPolicy>) -> Result<(), KernelError> {
+    fn load(&mut self, pods: &BTreeMap<IpAddr, PodPolicy>) -> Result<(), KernelError> {
         let table = if pods.is_empty() {
-            Transaction::new(TABLE).delete_table()
+            Transaction::new(self.family, TABLE).delete_table()
         } else {
-            table(pods)
+            table(self.family, pods)
         };
         let written = self.nftables.commit(table);
         written.step("write NetworkPolicies to nftables")?;
@@ -181,40 +181,29 @@ impl<'a, T: Ord> Named<'a, T> {
 }
 
 /// The whole table.
-fn table(pods: &BTreeMap<Ipv4Addr, PodPolicy>) -> Transaction {
+fn table(family: IpFamily, pods: &BTreeMap<IpAddr, PodPolicy>) -> Transaction {
     let (mut sets, mut from_chains, mut to_chains) =
         (Named::new("peers"), Named::new("from"), Named::new("to"));
     let (mut from, mut to) = (Vec::new(), Vec::new());
-    let jump = |address: Ipv4Addr, chain: String| -> Element {
-        (
-            address.octets().to_vec(),
-            Value::Verdict(Verdict::Jump(chain)),
-        )
+    let jump = |address: IpAddr, chain: String| -> Element {
+        (octets(address), Value::Verdict(Verdict::Jump(chain)))
     };
-    for (address, policy) in pods {
+    for (address, policy) in pods.iter().filter(|(pod, _)| family.has(**pod)) {
         let egress = policy.egress.as_ref();
         from.extend(egress.map(|rules| jump(*address, from_chains.name(rules))));
         let ingress = policy.ingress.as_ref();
         to.extend(ingress.map(|rules| jump(*address, to_chains.name(rules))));
     }
-    let known: Vec<Element> = pods
-        .keys()
-        .map(|pod| (pod.octets().to_vec(), Value::None))
-        .collect();
-    let itself: Vec<Element> = pods
-        .keys()
-        .map(|pod| ([pod.octets(), pod.octets()].concat(), Value::None))
-        .collect();
 
-    let mut table = Transaction::new(TABLE)
+    let mut table = Transaction::new(family, TABLE)
         .recreate_table()
         .add_set(KNOWN, &[Field::Address], Values::None)
-        .add_elements(KNOWN, &known)
+        .add_elements(KNOWN, &elements(family, pods.keys(), alone))
         .add_set(ITSELF, &[Field::Address, Field::Address], Values::None)
-        .add_elements(ITSELF, &itself);
+        .add_elements(ITSELF, &elements(family, pods.keys(), itself));
     for (chains, peer) in [
-        (&from_chains, Part::Destination),
-        (&to_chains, Part::Source),
+        (&from_chains, Part::Destination(family)),
+        (&to_chains, Part::Source(family)),
     ] {
         for (rules, chain) in &chains.names {
             for allowed in *rules {
@@ -222,15 +211,14 @@ fn table(pods: &BTreeMap<Ipv4Addr, PodPolicy>) -> Transaction {
                     && !sets.names.contains_key(&**pods)
                 {
                     let set = sets.name(pods);
-                    let elements = pods.iter().map(|pod| (pod.octets().to_vec(), Value::None));
                     table = table
                         .add_set(&set, &[Field::Address], Values::None)
-                        .add_elements(&set, &elements.collect::<Vec<_>>());
+                        .add_elements(&set, &elements(family, pods.iter(), alone));
                 }
             }
             table = table.add_chain(chain, None);
             for allowed in *rules {
-                for rule in rules_of(allowed, peer, &sets.names) {
+                for rule in rules_of(allowed, (family, peer), &sets.names) {
                     table = table.add_rule(chain, &rule);
                 }
             }
@@ -246,6 +234,7 @@ fn table(pods: &BTreeMap<Ipv4Addr, PodPolicy>) -> Transaction {
 }
 
 fn add_forward(table: Transaction) -> Transaction {
+    let family = table.family();
     let hook = Hook {
         kind: "filter",
         point: Point::Forward,
@@ -260,12 +249,8 @@ fn add_forward(table: Transaction) -> Transaction {
             verdict(&Verdict::Drop),
         ]
     };
-    let to_itself = [
-        payload(Part::Source, R0),
-        payload(Part::Destination, R1),
-        lookup(ITSELF, R0),
-        verdict(&Verdict::Accept),
-    ];
+    let accept = [lookup(ITSELF, R0), verdict(&Verdict::Accept)];
+    let to_itself = [both_addresses(family, R0), accept].concat();
     let new = [
         &is_new(R0)[..],
         &[verdict(&Verdict::Jump("new".to_owned()))],
@@ -274,12 +259,18 @@ fn add_forward(table: Transaction) -> Transaction {
     table
         .add_chain("new", None)
         .add_rule("new", &to_itself)
-        .add_rule("new", &unjudged(Meta::InputDevice, Part::Source))
-        .add_rule("new", &unjudged(Meta::OutputDevice, Part::Destination))
-        .add_rule("new", &[payload(Part::Source, R0), verdict_map(FROM, R0)])
+        .add_rule("new", &unjudged(Meta::InputDevice, Part::Source(family)))
         .add_rule(
             "new",
-            &[payload(Part::Destination, R0), verdict_map(TO, R0)],
+            &unjudged(Meta::OutputDevice, Part::Destination(family)),
+        )
+        .add_rule(
+            "new",
+            &[payload(Part::Source(family), R0), verdict_map(FROM, R0)],
+        )
+        .add_rule(
+            "new",
+            &[payload(Part::Destination(family), R0), verdict_map(TO, R0)],
         )
         .add_chain(LAST_CHAIN, Some(hook))
         .add_rule(LAST_CHAIN, &new)
@@ -288,28 +279,18 @@ fn add_forward(table: Transaction) -> Transaction {
 /// The rules that let these connections go on: one for each range of ports.
 fn rules_of(
     allowed: &Allowed,
-    peer: Part,
-    sets: &BTreeMap<&BTreeSet<Ipv4Addr>, String>,
+    (family, peer): (IpFamily, Part),
+    sets: &BTreeMap<&BTreeSet<IpAddr>, String>,
 ) -> Vec<Vec<Expression>> {
-    let is_in = |range: Range| {
-        [
-            payload(peer, R0),
-            bitwise(R0, range.mask().to_be_bytes(), [0; 4]),
-        ]
-    };
     let peers = match &allowed.peers {
         Peers::All => Vec::new(),
         Peers::Pods(pods) => vec![payload(peer, R0), lookup(&sets[&**pods], R0)],
+        Peers::Block { range, .. } if range.family() != family => return Vec::new(),
         Peers::Block { range, except } => {
-            let inside = is_in(*range)
-                .into_iter()
-                .chain([equal(R0, &range.first().octets())]);
-            let outside = except.iter().flat_map(|part| {
-                is_in(*part)
-                    .into_iter()
-                    .chain([differs(R0, &part.first().octets())])
-            });
-            inside.chain(outside).collect()
+            let except = except.iter().filter(|part| part.family() == family);
+            let outside = except.flat_map(|part| compare_range(peer, differs, *part, R0));
+            let inside = compare_range(peer, equal, *range, R0);
+            inside.into_iter().chain(outside).collect()
         }
     };
     let goes_on = verdict(&Verdict::Return);

@@ -16,23 +16,28 @@
 //! There is a chain for each *number* of slots, none for a Service: so one endpoint more among 10,000 Services is one or two
 //! elements, and kube-proxy's minutes (kubernetes#139513) do not come. A Service without endpoints has no elements, and the
 //! chain `nobody` refuses its connections at once.
+//!
+//! IPv6 has the same table in the family `ip6`.
+
+mod chains;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
+use std::os::fd::AsFd;
 
-use crate::address::Range;
+use self::chains::{AddressKind, LAST_CHAIN, chain_name, fixed_part};
+use crate::address::{IpFamily, Range};
 use crate::conntrack::{Conntrack, Flow};
 use crate::error::{KernelError, OpenError, Step};
-use crate::firewall::{POD_DEVICES, port_field};
+use crate::firewall::{binding_key, destination};
 use crate::host_port::{Binding, Protocol};
-use crate::links::{LOOPBACK_INDEX, Links, Route};
-use crate::netlink::expression::{
-    Expression, Meta, Part, Register, Verdict, bitwise, destination_is_local, differs, dnat, equal,
-    hash, map, masquerade, meta, payload, random, reject, reset, set_mark, verdict, verdict_map,
-};
-use crate::netlink::nftables::{Element, Field, Hook, Nftables, Point, Transaction, Value, Values};
-use crate::slots::{EXACT_MAX, Endpoint, SLOTS_MAX, STICKY_MIN, fill_evenly, fill_sticky};
-use crate::wiring::look_at_routes;
+use crate::kernel::errno;
+use crate::links::{LOOPBACK_INDEX, Links, Route, Veth};
+use crate::namespace::Namespace;
+use crate::netlink::expression::Verdict;
+use crate::netlink::nftables::{Element, Nftables, Transaction, Value};
+use crate::slots::{Endpoint, fill_evenly, fill_sticky};
+use crate::wiring::{index, refuse_overlap};
 
 /// The nftables table of Services. All nodes of the machine share it.
 pub const TABLE: &str = "kagero_services";
@@ -40,11 +45,10 @@ const SERVICES: &str = "services";
 const ENDPOINTS: &str = "endpoints";
 const NODE_PORTS: &str = "node_ports";
 const NODE_ENDPOINTS: &str = "node_endpoints";
-/// The chain that is written last.
-const LAST_CHAIN: &str = "output_nobody";
-/// Marks packets that came by a node port, because their answers must come back through this node. kube-proxy uses the
-/// same bit, so software that works with kube-proxy also works here.
-const THROUGH_US: u32 = 0x4000;
+/// Where the route to Services of IPv6 leads, because a route to loopback refuses everything in that family. It is a veth, which
+/// every machine with pods can make. No packet passes it: each one is translated or refused before.
+pub const DEVICE: &str = "kgs0";
+const DEVICE_PEER: &str = "kgs1";
 
 /// The endpoints that answer at a Service's address and port.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -62,10 +66,10 @@ struct Row {
     sticky: bool,
 }
 
-/// The Services of one machine. If several nodes share it, one of them serves for all.
+/// The Services of one machine in one family. If several nodes share it, one of them serves for all.
 ///
 /// A [`Binding`] with an address is a ClusterIP, an external IP or a load balancer's; without one it is a port on all
-/// addresses of the machine.
+/// addresses of the machine. Addresses and endpoints of the other family are left out.
 #[derive(Debug)]
 pub struct Services {
     links: Links,
@@ -84,12 +88,16 @@ impl Services {
     ///
     /// What an earlier process wrote goes on until the first [`replace`](Self::replace). The host's own programs ask Services
     /// with the address `gateway`, a node's own among its pods', which pods of all nodes can answer.
-    pub fn open(range: Range, gateway: Ipv4Addr) -> Result<Self, OpenError> {
+    pub fn open(range: Range, gateway: IpAddr) -> Result<Self, OpenError> {
         let mut links = Links::open().step("open netlink")?;
-        look_at_routes(&mut links, range)?;
+        refuse_overlap(&mut links, range)?;
+        let device = match range.family() {
+            IpFamily::V4 => LOOPBACK_INDEX,
+            IpFamily::V6 => ipv6_device(&mut links)?,
+        };
         let route = Route {
             source: Some(gateway),
-            ..Route::direct(range, LOOPBACK_INDEX)
+            ..Route::direct(range, device)
         };
         links.add_route(&route).step("add the route to Services")?;
         Ok(Self {
@@ -122,7 +130,7 @@ impl Services {
         }
         self.rows = changes
             .iter()
-            .filter_map(|(binding, backends)| Some((*binding, row(None, backends)?)))
+            .filter_map(|(binding, backends)| Some((*binding, self.row(*binding, backends)?)))
             .collect();
         self.load()?;
         self.forget_flows(|_| true)
@@ -140,7 +148,7 @@ impl Services {
         let mut transaction = Difference::default();
         for (binding, backends) in changes {
             let earlier = self.rows.get(binding);
-            let row = row(earlier, backends);
+            let row = self.row(*binding, backends);
             if earlier != row.as_ref() {
                 let place = self.place(*binding);
                 transaction.change((*binding, place), earlier, row.as_ref());
@@ -150,7 +158,9 @@ impl Services {
         if written.is_empty() {
             return Ok(());
         }
-        let committed = self.nftables.commit(transaction.into_transaction());
+        let committed = self
+            .nftables
+            .commit(transaction.into_transaction(self.range.family()));
         let is_udp = written
             .keys()
             .any(|binding| binding.protocol == Protocol::Udp);
@@ -187,7 +197,7 @@ impl Services {
         self.generation = Some(generation);
         if self
             .nftables
-            .has_chain(TABLE, LAST_CHAIN)
+            .has_chain(self.range.family(), TABLE, LAST_CHAIN)
             .step("read nftables")?
         {
             return Ok(false);
@@ -198,13 +208,29 @@ impl Services {
 
     /// Removes all Services from the machine.
     pub fn remove(mut self) -> Result<(), KernelError> {
-        let mut links = Links::open().step("open netlink")?;
-        links
-            .remove_route(&Route::direct(self.range, LOOPBACK_INDEX))
+        let route = Route::direct(self.range, self.route.device);
+        self.links
+            .remove_route(&route)
             .step("remove the route to Services")?;
+        if self.range.family() == IpFamily::V6 {
+            self.links
+                .remove(DEVICE)
+                .step("remove the device of Services")?;
+        }
         self.nftables
-            .commit(Transaction::new(TABLE).delete_table())
+            .commit(Transaction::new(self.range.family(), TABLE).delete_table())
             .step("write nftables")
+    }
+
+    /// What the kernel shall have for a Service port; `None` if it has no endpoints in this family.
+    fn row(&self, binding: Binding, backends: &Backends) -> Option<Row> {
+        let family = self.range.family();
+        if binding.address.is_some_and(|address| !family.has(address)) {
+            return None;
+        }
+        let mut own = backends.clone();
+        own.endpoints.retain(|(address, _)| family.has(*address));
+        row(self.rows.get(&binding), &own)
     }
 
     fn place(&self, binding: Binding) -> AddressKind {
@@ -231,7 +257,10 @@ impl Services {
     /// Deletes UDP flows to endpoints that no longer serve. A flow stays with its endpoint as long as packets come, whatever
     /// the rules say (kubernetes#139628).
     fn forget_flows(&mut self, changed: impl Fn(&Binding) -> bool) -> Result<(), KernelError> {
-        let flows = self.conntrack.udp_flows(None).step("list UDP flows")?;
+        let flows = self
+            .conntrack
+            .udp_flows(self.range.family())
+            .step("list UDP flows")?;
         let is_stale = |flow: &&Flow| {
             let (address, port) = flow.asked;
             let own = Binding {
@@ -259,6 +288,36 @@ impl Services {
             .delete(stale)
             .step("end UDP flows to lost endpoints")
     }
+}
+
+/// Creates [`DEVICE`] if it is missing. Returns its number.
+fn ipv6_device(links: &mut Links) -> Result<u32, KernelError> {
+    if links
+        .find(DEVICE)
+        .step("look for the device of Services")?
+        .is_none()
+    {
+        let own = Namespace::current().map_err(errno);
+        let own = own.step("find the network namespace")?;
+        let veth = Veth {
+            name: DEVICE,
+            address: [0x0a, 0x58, 0, 0, 0, 2],
+            peer_name: DEVICE_PEER,
+            peer_address: [0x0a, 0x58, 0, 0, 0, 3],
+            peer_namespace: own.file().as_fd(),
+            mtu: 1_500,
+        };
+        links
+            .create_veth(&veth)
+            .step("create the device of Services")?;
+    }
+    for name in [DEVICE_PEER, DEVICE] {
+        let end = index(links, name)?;
+        links
+            .set_up(end, None, &[])
+            .step("switch the device of Services on")?;
+    }
+    index(links, DEVICE)
 }
 
 fn row(earlier: Option<&Row>, backends: &Backends) -> Option<Row> {
@@ -304,8 +363,8 @@ impl Difference {
     }
 
     /// Deletions come first: an element whose value changes is deleted and added.
-    fn into_transaction(self) -> Transaction {
-        let start = Transaction::new(TABLE);
+    fn into_transaction(self, family: IpFamily) -> Transaction {
+        let start = Transaction::new(family, TABLE);
         let deleted = self.deleted.iter().fold(start, |all, (map, elements)| {
             all.delete_elements(map, elements)
         });
@@ -319,29 +378,9 @@ impl Difference {
     }
 }
 
-/// The kind of address at which a Service is reached. It decides the chain of rules.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum AddressKind {
-    /// A ClusterIP. Only nodes and pods connect to it.
-    Inside,
-    /// An external IP or a load balancer's address. Answers to clients outside must come back through this node.
-    Outside,
-    /// A node port, at all addresses of the machine. Answers must come back through this node, too.
-    Node,
-}
-
 /// The elements of one Service port, with the maps that they belong to.
 fn elements((binding, place): (Binding, AddressKind), row: &Row) -> Vec<(&'static str, Element)> {
-    let address = binding
-        .address
-        .map(|address| address.octets().to_vec())
-        .unwrap_or_default();
-    let key = [
-        &address[..],
-        &[binding.protocol.number(), 0, 0, 0],
-        &port_field(binding.port),
-    ]
-    .concat();
+    let key = binding_key(binding);
     let (services, endpoints) = if place == AddressKind::Node {
         (NODE_PORTS, NODE_ENDPOINTS)
     } else {
@@ -354,168 +393,19 @@ fn elements((binding, place): (Binding, AddressKind), row: &Row) -> Vec<(&'stati
     )];
     all.extend(row.slots.iter().enumerate().map(|(slot, (address, port))| {
         let key = [&key[..], &(slot as u32).to_ne_bytes()].concat();
-        (
-            endpoints,
-            (
-                key,
-                Value::Fields([address.octets(), port_field(*port)].concat()),
-            ),
-        )
+        (endpoints, (key, destination(*address, *port)))
     }));
     all
 }
 
-fn chain_name(slots: usize, sticky: bool, place: AddressKind) -> String {
-    let place = match place {
-        AddressKind::Inside => "",
-        AddressKind::Outside => "outside-",
-        AddressKind::Node => "node-",
-    };
-    let how = if sticky { "stick" } else { "pick" };
-    format!("{place}{how}-{slots}")
-}
-
-const R0: Register = Register(0);
-const R1: Register = Register(1);
-const R2: Register = Register(2);
-const R3: Register = Register(3);
-
-fn fixed_part(range: Range) -> Transaction {
-    use Field::{Address, Mark, Port, Protocol};
-    let endpoint = Values::Fields(&[Address, Port]);
-    let mut table = Transaction::new(TABLE)
-        .recreate_table()
-        .add_set(SERVICES, &[Address, Protocol, Port], Values::Verdicts)
-        .add_set(ENDPOINTS, &[Address, Protocol, Port, Mark], endpoint)
-        .add_set(NODE_PORTS, &[Protocol, Port], Values::Verdicts)
-        .add_set(NODE_ENDPOINTS, &[Protocol, Port, Mark], endpoint);
-    let several = || {
-        std::iter::successors(Some(2 * EXACT_MAX), |slots| {
-            Some(slots * 2).filter(|slots| *slots <= SLOTS_MAX)
-        })
-    };
-    for place in [AddressKind::Inside, AddressKind::Outside, AddressKind::Node] {
-        for slots in (1..=EXACT_MAX).chain(several()) {
-            table = add_chain(table, slots, false, place);
-        }
-        for slots in several().filter(|slots| *slots >= STICKY_MIN) {
-            table = add_chain(table, slots, true, place);
-        }
-    }
-    add_hooks(table, range)
-}
-
-/// The chain for a number of slots.
-fn add_chain(table: Transaction, slots: usize, sticky: bool, place: AddressKind) -> Transaction {
-    let name = chain_name(slots, sticky, place);
-    let mut table = table.add_chain(&name, None);
-    if place != AddressKind::Inside {
-        let marked = bitwise(R0, (!THROUGH_US).to_ne_bytes(), THROUGH_US.to_ne_bytes());
-        table = table.add_rule(&name, &[meta(Meta::Mark, R0), marked, set_mark(R0)]);
-    }
-    if place == AddressKind::Outside {
-        let inside = chain_name(slots, sticky, AddressKind::Inside);
-        return table.add_rule(&name, &[verdict(&Verdict::Goto(inside))]);
-    }
-    let is_node_port = place == AddressKind::Node;
-    let address = if is_node_port {
-        &[][..]
-    } else {
-        &[payload(Part::Destination, R0)]
-    };
-    let protocol = Register(address.len() as u32);
-    let [port, slot] = [Register(protocol.0 + 1), Register(protocol.0 + 2)];
-    let draw = if sticky {
-        vec![payload(Part::Source, slot), hash(slot, slots as u32, slot)]
-    } else {
-        vec![random(slots as u32, slot)]
-    };
-    let key = [
-        address,
-        &[
-            meta(Meta::Protocol, protocol),
-            payload(Part::DestinationPort, port),
-        ],
-        &draw,
-    ]
-    .concat();
-    let endpoints = if is_node_port {
-        NODE_ENDPOINTS
-    } else {
-        ENDPOINTS
-    };
-    table.add_rule(
-        &name,
-        &[&key[..], &[map(endpoints, R0, R0), dnat(R0)]].concat(),
-    )
-}
-
-fn add_hooks(table: Transaction, range: Range) -> Transaction {
-    let hook = |kind, point, priority| {
-        Some(Hook {
-            kind,
-            point,
-            priority,
-        })
-    };
-    let service = [
-        payload(Part::Destination, R0),
-        meta(Meta::Protocol, R1),
-        payload(Part::DestinationPort, R2),
-        verdict_map(SERVICES, R0),
-    ];
-    let node_port = [
-        &destination_is_local(R0)[..],
-        &[
-            meta(Meta::Protocol, R0),
-            payload(Part::DestinationPort, R1),
-            verdict_map(NODE_PORTS, R0),
-        ],
-    ]
-    .concat();
-    let is_marked = [
-        meta(Meta::Mark, R0),
-        bitwise(R0, THROUGH_US.to_ne_bytes(), [0; 4]),
-        differs(R0, &[0; 4]),
-    ];
-    let leaves_machine = [
-        meta(Meta::OutputDevice, R3),
-        differs(R3, POD_DEVICES.as_bytes()),
-    ];
-    let masqueraded = [&is_marked[..], &leaves_machine, &[masquerade()]].concat();
-    let to_nobody = [
-        payload(Part::Destination, R0),
-        bitwise(R0, range.mask().to_be_bytes(), [0; 4]),
-        equal(R0, &range.first().octets()),
-        verdict(&Verdict::Goto("nobody".to_owned())),
-    ];
-    let is_tcp = equal(R0, &[Protocol::Tcp.number()]);
-    let jump: [Expression; 1] = [verdict(&Verdict::Jump("serve".to_owned()))];
-    table
-        .add_chain("serve", None)
-        .add_rule("serve", &service)
-        .add_rule("serve", &node_port)
-        .add_chain("prerouting", hook("nat", Point::PreRouting, -100))
-        .add_rule("prerouting", &jump)
-        .add_chain("output", hook("nat", Point::Output, -100))
-        .add_rule("output", &jump)
-        .add_chain("postrouting", hook("nat", Point::PostRouting, 100))
-        .add_rule("postrouting", &masqueraded)
-        .add_chain("nobody", None)
-        .add_rule("nobody", &[meta(Meta::Protocol, R0), is_tcp, reset()])
-        .add_rule("nobody", &[reject()])
-        .add_chain("forward_nobody", hook("filter", Point::Forward, 0))
-        .add_rule("forward_nobody", &to_nobody)
-        .add_chain(LAST_CHAIN, hook("filter", Point::Output, 0))
-        .add_rule(LAST_CHAIN, &to_nobody)
-}
-
 #[cfg(test)]
 mod tests {
+    use std::net::Ipv4Addr;
+
     use super::*;
 
     const WEB: Binding = Binding {
-        address: Some(Ipv4Addr::new(10, 43, 0, 20)),
+        address: Some(IpAddr::V4(Ipv4Addr::new(10, 43, 0, 20))),
         protocol: Protocol::Tcp,
         port: 80,
     };
@@ -524,7 +414,7 @@ mod tests {
     fn count_changes(earlier: std::ops::Range<u8>, wanted: std::ops::Range<u8>) -> (usize, usize) {
         let backends = |endpoints: std::ops::Range<u8>| Backends {
             endpoints: endpoints
-                .map(|last| (Ipv4Addr::new(10, 42, 1, last), 80))
+                .map(|last| (IpAddr::V4(Ipv4Addr::new(10, 42, 1, last)), 80))
                 .collect(),
             sticky: false,
         };

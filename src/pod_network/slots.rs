@@ -4,10 +4,12 @@
 //! Deliberately unknown here: health. Whoever lists the endpoints leaves out those that are not ready.
 
 use std::collections::BTreeSet;
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
+
+use crate::address::bits;
 
 /// A pod's address and port.
-pub type Endpoint = (Ipv4Addr, u16);
+pub type Endpoint = (IpAddr, u16);
 
 /// Up to this number of endpoints, each endpoint has one slot. With more, or for sticky clients, each has several.
 pub const EXACT_MAX: usize = 8;
@@ -91,7 +93,9 @@ fn weight(slot: usize, (address, port): Endpoint) -> u64 {
         let bits = (bits ^ bits >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
         bits ^ bits >> 31
     };
-    let endpoint = u64::from(address.to_bits()) << 16 | u64::from(port);
+    // `mix(0)` is 0, so only the lowest part counts for an IPv4 address.
+    let [high, middle, low] = [96, 48, 0].map(|shift| (bits(address) >> shift) as u64);
+    let endpoint = mix(mix(high) ^ middle) ^ (low << 16 | u64::from(port));
     mix(mix(endpoint.wrapping_add(0x9e37_79b9_7f4a_7c15)) ^ slot as u64)
 }
 
@@ -104,7 +108,7 @@ mod tests {
     fn endpoints(numbers: impl IntoIterator<Item = u8>) -> BTreeSet<Endpoint> {
         numbers
             .into_iter()
-            .map(|last| (Ipv4Addr::new(10, 42, 1, last), 80))
+            .map(|last| (IpAddr::from([10, 42, 1, last]), 80))
             .collect()
     }
 
@@ -154,7 +158,7 @@ mod tests {
             .zip(&after)
             .filter(|(before, after)| before != after)
             .count();
-        let of_the_lost = counts(&before)[&(Ipv4Addr::new(10, 42, 1, 1), 80)];
+        let of_the_lost = counts(&before)[&(IpAddr::from([10, 42, 1, 1]), 80)];
         assert_eq!(changed, of_the_lost);
     }
 
@@ -164,7 +168,7 @@ mod tests {
         let after = fill_sticky(&endpoints([1, 2, 4]));
         for (before, after) in before.iter().zip(&after) {
             assert!(
-                before == after || before.0.octets()[3] == 3,
+                before == after || before.0 == IpAddr::from([10, 42, 1, 3]),
                 "{before:?} became {after:?}"
             );
         }
@@ -179,7 +183,9 @@ mod tests {
 
     #[test]
     fn more_endpoints_than_slots_are_no_harm() {
-        let many: BTreeSet<_> = (0..3000).map(|port| (Ipv4Addr::LOCALHOST, port)).collect();
+        let many: BTreeSet<_> = (0..3000)
+            .map(|port| (IpAddr::from([127, 0, 0, 1]), port))
+            .collect();
         assert_eq!(counts(&fill_evenly(&[], &many)).len(), SLOTS_MAX);
         assert_eq!(fill_sticky(&many).len(), SLOTS_MAX);
     }

@@ -1,17 +1,20 @@
 //! One pod's wire: a veth between its namespace and the host, with addresses and routes at both ends.
 //!
-//! There is no bridge: each pod has a /32 and a route, so a connection between two pods of a node passes the same rules as any
-//! other. The host's end tells whose it is: the address is in its name, node and pod are in its alias.
+//! There is no bridge: each pod has a route to each of its addresses, so a connection between two pods of a node passes the
+//! same rules as any other. The host's end tells whose it is: the address is in its name, node and pod are in its alias.
+//!
+//! Here a pod is known by its first address, see [`Ranges`].
 
 use std::collections::BTreeMap;
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 use std::os::fd::AsFd;
 
 use rustix::io::Errno;
 
-use crate::address::Range;
+use crate::address::{IpFamily, Range, Ranges, bits, gateway, octets};
 use crate::error::{AttachError, KernelError, OpenError, Step};
 use crate::firewall::{DEVICES, POD_DEVICES};
+use crate::kernel::{errno, guard_pod_device};
 use crate::links::{
     LOOPBACK_INDEX, Link, LinkAddress, Links, ROUTE_LOCALNET, RP_FILTER, Route, Veth,
 };
@@ -19,22 +22,24 @@ use crate::namespace::Namespace;
 
 /// The pod's own device.
 const INSIDE: &str = "eth0";
-/// What the overlay between nodes puts around each packet: IPv4 20, UDP 8, VXLAN 8 bytes.
-const OVERLAY_BYTES: u32 = 36;
 /// Longer packets on a node's own network do not get through every cloud's gateways.
 const UNDERLAY_MTU_MAX: u32 = 1500;
 /// Every IPv4 network carries as much (RFC 791).
 const IPV4_MTU_MIN: u32 = 576;
+/// A device with less has no IPv6 (RFC 8200).
+const IPV6_MTU_MIN: u32 = 1280;
 /// The Ethernet address of each pod's gateway. One for all: no two of them share a wire.
 const GATEWAY_LINK_ADDRESS: LinkAddress = [0x0a, 0x58, 0, 0, 0, 1];
 
 /// What all pods of a node have in common.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Debug)]
 pub struct Wiring {
     /// The node's name, to be left on each device.
     pub node: String,
-    /// The node's own address in its pods' range.
-    pub gateway: Ipv4Addr,
+    /// The addresses of its pods.
+    pub ranges: Ranges,
+    /// The node's own network namespace.
+    pub host: Namespace,
     /// The longest packet that pods send, in bytes.
     pub mtu: u32,
 }
@@ -47,9 +52,9 @@ impl Wiring {
         inside: &Namespace,
         pod_links: &mut Links,
         pod: &str,
-        address: Ipv4Addr,
+        address: IpAddr,
     ) -> Result<(), AttachError> {
-        let name = device_name(address);
+        let name = device_name(self.ranges, address);
         let there = host.find(&name).step("look for the pod's device")?;
         let eth0 = pod_links.find(INSIDE).step("look for eth0")?;
         let joined = there
@@ -67,6 +72,11 @@ impl Wiring {
             };
             host.create_veth(&veth).step("create the pod's device")?;
         }
+        let has_ipv6 = self.ranges.of(IpFamily::V6).is_some();
+        let guarded = self.host.inside(|| guard_pod_device(&name, has_ipv6));
+        guarded
+            .map_err(errno)
+            .step("enter the host's network namespace")??;
         self.set_up_host_end(host, &name, pod, address)?;
         self.set_up_inside(pod_links, address)?;
         Ok(())
@@ -77,90 +87,103 @@ impl Wiring {
         host: &mut Links,
         name: &str,
         pod: &str,
-        address: Ipv4Addr,
+        address: IpAddr,
     ) -> Result<(), KernelError> {
         let device = index(host, name)?;
         let alias = format!("kagero {} {pod}", self.node);
-        // Strict: a pod cannot send in another's name. The second lets `localhost:PORT` on the host lead to it.
+        // Strict: a pod cannot send in another's name; for IPv6 `firewall` has a rule.
+        // The second lets `localhost:PORT` on the host lead to it.
         let settings = [(RP_FILTER, 1), (ROUTE_LOCALNET, 1)];
         host.set_up(device, Some(&alias), &settings)
             .step("switch the pod's device on")?;
-        self.add_route(host, device, address)
+        self.add_routes(host, device, address)
     }
 
-    fn add_route(
-        &self,
-        host: &mut Links,
-        device: u32,
-        address: Ipv4Addr,
-    ) -> Result<(), KernelError> {
-        let route = Route {
-            source: Some(self.gateway),
-            ..Route::direct(Range::one(address), device)
-        };
-        host.add_route(&route).step("add the route to the pod")
+    /// Each range's gateway, with the pod's address in that range.
+    fn ends(&self, pod: IpAddr) -> impl Iterator<Item = (IpAddr, IpAddr)> {
+        self.ranges
+            .all()
+            .map(gateway)
+            .zip(self.ranges.addresses(pod))
     }
 
-    /// Gives the host the gateway's address again, and the routes to these pods, which the kernel removed together with it.
-    /// False if the address was there.
-    pub fn restore_gateway(
+    fn add_routes(&self, host: &mut Links, device: u32, pod: IpAddr) -> Result<(), KernelError> {
+        for (gateway, address) in self.ends(pod) {
+            if address.is_ipv6() {
+                // The host cannot ask for it: that needs a link-local address, and the device has none.
+                host.add_neighbour(device, address, pod_link_address(pod))
+                    .step("tell the host the pod's Ethernet address")?;
+            }
+            let route = Route {
+                source: Some(gateway),
+                ..Route::direct(Range::one(address), device)
+            };
+            host.add_route(&route).step("add the route to the pod")?;
+        }
+        Ok(())
+    }
+
+    /// Gives the host the gateways' addresses. False if it had them all.
+    pub fn add_gateways(&self, host: &mut Links) -> Result<bool, KernelError> {
+        let mut was_missing = false;
+        for range in self.ranges.all() {
+            let added = host.add_address(LOOPBACK_INDEX, gateway(range));
+            was_missing |= added.step("take the gateway's address")?;
+        }
+        Ok(was_missing)
+    }
+
+    /// Gives the host the gateways' addresses again, and the routes to these pods, which the kernel removed or changed together
+    /// with them. False if the addresses were there.
+    pub fn restore_gateways(
         &self,
         host: &mut Links,
-        pods: impl Iterator<Item = Ipv4Addr>,
+        pods: impl Iterator<Item = IpAddr>,
     ) -> Result<bool, KernelError> {
-        let added = host.add_address(LOOPBACK_INDEX, self.gateway);
-        if !added.step("take the gateway's address")? {
+        if !self.add_gateways(host)? {
             return Ok(false);
         }
         for address in pods {
-            let device = host.find(&device_name(address));
+            let device = host.find(&device_name(self.ranges, address));
             // Without a device the pod is gone, and will be detached.
             if let Some(device) = device.step("look for the pod's device")? {
-                self.add_route(host, device.index, address)?;
+                self.add_routes(host, device.index, address)?;
             }
         }
         Ok(true)
     }
 
-    fn set_up_inside(&self, pod: &mut Links, address: Ipv4Addr) -> Result<(), KernelError> {
+    fn set_up_inside(&self, pod: &mut Links, first: IpAddr) -> Result<(), KernelError> {
         pod.set_up(LOOPBACK_INDEX, None, &[])
             .step("switch the pod's loopback on")?;
         let device = index(pod, INSIDE)?;
-        pod.add_address(device, address)
-            .step("give the pod its address")?;
         pod.set_up(device, None, &[]).step("switch eth0 on")?;
-        let gateway = self.gateway;
-        // The host would not answer for an address of its loopback where `arp_ignore` is set.
-        pod.add_neighbour(device, gateway, GATEWAY_LINK_ADDRESS)
-            .step("tell the pod its gateway")?;
-        pod.add_route(&Route::direct(Range::one(gateway), device))
-            .step("add the pod's route to its gateway")?;
-        let route = Route {
-            gateway: Some(gateway),
-            ..Route::direct(Range::ALL, device)
-        };
-        pod.add_route(&route).step("add the pod's default route")
+        for (gateway, address) in self.ends(first) {
+            pod.add_address(device, address)
+                .step("give the pod its address")?;
+            // The host would not answer for an address of its loopback: never in IPv6, and in IPv4 where `arp_ignore` is set.
+            pod.add_neighbour(device, gateway, GATEWAY_LINK_ADDRESS)
+                .step("tell the pod its gateway")?;
+            pod.add_route(&Route::direct(Range::one(gateway), device))
+                .step("add the pod's route to its gateway")?;
+            let route = Route {
+                gateway: Some(gateway),
+                ..Route::direct(Range::all(IpFamily::of(gateway)), device)
+            };
+            pod.add_route(&route).step("add the pod's default route")?;
+        }
+        Ok(())
     }
 }
 
-/// Refuses a range that the machine reaches elsewhere. Returns the longest packet, in bytes, that pods may send:
-/// what passes on the way to the internet, less the overlay's headers.
-pub fn look_at_routes(links: &mut Links, range: Range) -> Result<u32, OpenError> {
-    let devices = links.list().step("list devices")?;
-    let mut mtu = UNDERLAY_MTU_MAX;
-    for route in links.routes().step("list routes")? {
-        let Some(device) = devices.iter().find(|device| device.index == route.device) else {
-            continue;
-        };
-        if is_default(route.destination) {
-            mtu = mtu.min(device.mtu);
-            continue;
-        }
+/// Refuses a range that the machine reaches elsewhere.
+pub fn refuse_overlap(links: &mut Links, range: Range) -> Result<(), OpenError> {
+    for (route, device) in routes_with_devices(links, range.family())? {
         // Those of earlier processes, Services' on loopback among them.
-        let is_ours = device.name.starts_with(DEVICES)
-            || (device.index == LOOPBACK_INDEX && route.destination == range);
-        if route.destination.overlaps(range) && !is_ours {
-            let (route, device) = (route.destination, device.name.clone());
+        let is_ours =
+            device.name.starts_with(DEVICES) || (device.index == LOOPBACK_INDEX && route == range);
+        if route.overlaps(range) && !is_default(route) && !is_ours {
+            let device = device.name;
             return Err(OpenError::Overlaps {
                 range,
                 route,
@@ -168,7 +191,41 @@ pub fn look_at_routes(links: &mut Links, range: Range) -> Result<u32, OpenError>
             });
         }
     }
-    Ok(mtu.max(IPV4_MTU_MIN) - OVERLAY_BYTES)
+    Ok(())
+}
+
+/// The longest packet, in bytes, that pods may send: what passes on the way to the internet, less the overlay's headers.
+pub fn pod_mtu(links: &mut Links, ranges: Ranges, underlay: IpFamily) -> Result<u32, OpenError> {
+    // IP, then 8 bytes each for UDP and VXLAN.
+    let headers = match underlay {
+        IpFamily::V4 => 20 + 16,
+        IpFamily::V6 => 40 + 16,
+    };
+    let mut found = UNDERLAY_MTU_MAX;
+    for family in ranges.families().chain([underlay]) {
+        let routes = routes_with_devices(links, family)?;
+        let defaults = routes.iter().filter(|(route, _)| is_default(*route));
+        found = defaults.map(|(_, device)| device.mtu).fold(found, u32::min);
+    }
+    let needed = IPV6_MTU_MIN + headers;
+    if ranges.of(IpFamily::V6).is_some() && found < needed {
+        return Err(OpenError::Mtu { found, needed });
+    }
+    Ok(found.max(IPV4_MTU_MIN) - headers)
+}
+
+/// The destination of each route, with the device through which it leads.
+fn routes_with_devices(
+    links: &mut Links,
+    family: IpFamily,
+) -> Result<Vec<(Range, Link)>, KernelError> {
+    let devices = links.list().step("list devices")?;
+    let routes = links.routes(family).step("list routes")?;
+    let with_device = |route: &Route| {
+        let device = devices.iter().find(|device| device.index == route.device)?;
+        Some((route.destination, device.clone()))
+    };
+    Ok(routes.iter().filter_map(with_device).collect())
 }
 
 /// Whether a route leads to the internet. VPNs cover the default route with one for each half of all addresses.
@@ -180,25 +237,25 @@ fn is_default(destination: Range) -> bool {
 /// one that the node made when it had another range: the address may be another node's pod's now.
 pub fn find_pods(
     links: &mut Links,
-    range: Range,
+    ranges: Ranges,
     node: &str,
-) -> Result<BTreeMap<String, Ipv4Addr>, KernelError> {
+) -> Result<BTreeMap<String, IpAddr>, KernelError> {
     let mut pods = BTreeMap::new();
     for Link { name, alias, .. } in links.list().step("list devices")? {
-        let Some(address) = address_of_device(&name) else {
+        if !name.starts_with(POD_DEVICES) {
             continue;
-        };
+        }
         let owner = alias
             .as_deref()
             .and_then(|alias| alias.strip_prefix("kagero ")?.split_once(' '));
-        match owner {
-            Some((owner, pod)) if owner == node && range.contains(address) => {
+        match (owner, address_of_device(ranges, &name)) {
+            (Some((owner, pod)), Some(address)) if owner == node => {
                 pods.insert(pod.to_owned(), address);
             }
-            Some((owner, _)) if owner == node => {
+            (Some((owner, _)), None) if owner == node => {
                 links.remove(&name).step("remove an earlier pod's device")?;
             }
-            None if range.contains(address) => {
+            (None, Some(_)) => {
                 links.remove(&name).step("remove a half-made device")?;
             }
             _ => {} // another node's
@@ -208,27 +265,33 @@ pub fn find_pods(
 }
 
 /// The host's end of a pod's veth, e.g. `kgp0a2a0102` for 10.42.1.2. Two pods cannot have one address: the name is taken.
-pub fn device_name(address: Ipv4Addr) -> String {
-    format!("{POD_DEVICES}{:08x}", address.to_bits())
+///
+/// An IPv6 address is too long for a name. A pod that has no other is named by a hash of it (FNV-1a) and its last 16 bits.
+pub fn device_name(ranges: Ranges, pod: IpAddr) -> String {
+    if let Some(four) = ranges.addresses(pod).find(IpAddr::is_ipv4) {
+        return format!("{POD_DEVICES}{:08x}", bits(four));
+    }
+    let mix = |hash: u32, byte: u8| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
+    let hash = octets(pod).into_iter().fold(0x811c_9dc5, mix);
+    format!("{POD_DEVICES}{hash:08x}{:04x}", bits(pod) as u16)
 }
 
-/// The address in such a name.
-pub fn address_of_device(name: &str) -> Option<Ipv4Addr> {
-    let digits = name
-        .strip_prefix(POD_DEVICES)
-        .filter(|digits| digits.len() == 8)?;
-    u32::from_str_radix(digits, 16)
-        .ok()
-        .map(Ipv4Addr::from_bits)
+/// The pod of these ranges whose device has this name.
+pub fn address_of_device(ranges: Ranges, name: &str) -> Option<IpAddr> {
+    let digits = u128::from_str_radix(name.strip_prefix(POD_DEVICES)?, 16).ok()?;
+    let pod = ranges.for_pods().at(digits);
+    (device_name(ranges, pod) == name).then_some(pod)
 }
 
 /// A locally administered address, as CNI's plugins make them: a pod that is made anew keeps it with its IP.
-fn pod_link_address(address: Ipv4Addr) -> LinkAddress {
-    let [a, b, c, d] = address.octets();
+fn pod_link_address(address: IpAddr) -> LinkAddress {
+    let [a, b, c, d] = (bits(address) as u32).to_be_bytes();
     [0x0a, 0x58, a, b, c, d]
 }
 
-fn index(links: &mut Links, name: &str) -> Result<u32, KernelError> {
+/// The number of a device that must exist.
+pub fn index(links: &mut Links, name: &str) -> Result<u32, KernelError> {
     let link = links.find(name).and_then(|link| link.ok_or(Errno::NODEV));
-    link.map(|link| link.index).step("find the pod's device")
+    link.map(|link| link.index)
+        .step("find a device of the pods' network")
 }

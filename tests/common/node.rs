@@ -138,6 +138,7 @@ impl Node {
                     program: Program::static_file(BUSYBOX),
                     pause_args: vec!["sleep".to_owned(), "1000000".to_owned()],
                     own_network: self.kind == Kind::Docker,
+                    over_ipv6: false,
                 };
                 let runtime = DockerRuntime::connect(options).await;
                 import_image();
@@ -155,6 +156,7 @@ impl Node {
                     image_dir: self.path("images"),
                     registry_mirrors: std::collections::BTreeMap::new(),
                     oci_runtime: (self.kind == Kind::Runc).then(|| "/usr/sbin/runc".into()),
+                    over_ipv6: false,
                 };
                 let kagero = env!("CARGO_BIN_EXE_kagero").into();
                 let runtime = NativeRuntime::open_with(kagero, options, clock).await;

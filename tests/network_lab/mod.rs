@@ -320,6 +320,7 @@ impl Lab {
             image_dir: self.files.path().join("images"),
             registry_mirrors: std::collections::BTreeMap::new(),
             oci_runtime: None,
+            over_ipv6: false,
         }
     }
 

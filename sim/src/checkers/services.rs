@@ -5,7 +5,7 @@
 //! rules.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 use std::time::Duration;
 
 use kagero::raft::Term;
@@ -34,7 +34,7 @@ struct Wrong {
     node: String,
     /// A new leader may need the whole time again.
     term: Term,
-    pod: Ipv4Addr,
+    pod: IpAddr,
     /// The pod is gone and connections are sent there; otherwise it is ready and gets none.
     gone: bool,
 }
@@ -46,7 +46,7 @@ pub struct Outdated {
     /// The node.
     pub node: String,
     /// The pod's address.
-    pub pod: Ipv4Addr,
+    pub pod: IpAddr,
     /// True if the pod is gone; false if it is ready and gets no connections.
     pub gone: bool,
     /// For how long.
@@ -73,7 +73,7 @@ impl Services {
             .collect();
         let wanted: BTreeSet<_> = ready(&leader.view)
             .into_iter()
-            .filter(|pod| living.contains(&IpAddr::V4(*pod)))
+            .filter(|pod| living.contains(pod))
             .collect();
         let (mut wrong, mut right) = (BTreeSet::new(), 0);
         for (node, known) in &known {
@@ -83,11 +83,9 @@ impl Services {
                 continue;
             }
             let served = machine.endpoints();
-            let gone = served
-                .iter()
-                .filter(|pod| !living.contains(&IpAddr::V4(**pod)));
+            let gone = served.iter().filter(|pod| !living.contains(*pod));
             let missing = wanted.difference(&served);
-            let one = |pod: &Ipv4Addr, gone| Wrong {
+            let one = |pod: &IpAddr, gone| Wrong {
                 node: node.clone(),
                 term,
                 pod: *pod,
@@ -121,7 +119,7 @@ impl Services {
 }
 
 /// The addresses of all ready pods behind Services.
-fn ready(view: &View) -> BTreeSet<Ipv4Addr> {
+fn ready(view: &View) -> BTreeSet<IpAddr> {
     let slices = view.range("endpointslices.discovery.k8s.io/");
     let slices =
         slices.filter_map(|(_, record)| serde_json::from_slice::<Value>(&record.value).ok());
@@ -130,7 +128,7 @@ fn ready(view: &View) -> BTreeSet<Ipv4Addr> {
         let endpoints = slice["endpoints"].as_array().into_iter().flatten();
         let ready = endpoints
             .filter(|one| one["conditions"]["ready"] != false && one["targetRef"]["kind"] == "Pod");
-        pods.extend(ready.filter_map(|one| one["addresses"][0].as_str()?.parse::<Ipv4Addr>().ok()));
+        pods.extend(ready.filter_map(|one| one["addresses"][0].as_str()?.parse::<IpAddr>().ok()));
     }
     pods
 }
@@ -143,7 +141,7 @@ mod tests {
     fn a_dead_pod_may_be_served_for_a_while_only() {
         let mut services = Services::default();
         let wrong = |term, gone| {
-            let pod = Ipv4Addr::new(10, 42, 0, 2);
+            let pod = IpAddr::from([10, 42, 0, 2]);
             let node = "n1".to_owned();
             BTreeSet::from([Wrong {
                 node,

@@ -148,7 +148,7 @@ impl Machine {
     }
 
     /// The addresses of all pods to which Services lead from here.
-    pub fn endpoints(&self) -> BTreeSet<Ipv4Addr> {
+    pub fn endpoints(&self) -> BTreeSet<IpAddr> {
         self.with(|contents| {
             let all = contents.services.values();
             let endpoints = all.flat_map(|backends| &backends.endpoints);

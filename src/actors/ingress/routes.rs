@@ -244,8 +244,19 @@ impl<'a> Rules<'a> {
         let port = port.name.clone().unwrap_or_default();
         let mut known = self.endpoints.borrow_mut();
         let found = known.entry((service.clone(), port));
-        let find =
-            |(service, port): &(ObjectKey, String)| endpoints(&self.services.slices(service), port);
+        let find = |(service, port): &(ObjectKey, String)| {
+            let mut slices = self.services.slices(service);
+            // A pod is in a slice of each family of its Service. It is asked in the first.
+            let own = self.services.service(service);
+            let first = own
+                .as_ref()
+                .and_then(|own| own.spec.as_ref()?.ip_families.as_ref()?.first());
+            let is_first = |slice: &Arc<EndpointSlice>| Some(&slice.address_type) == first;
+            if slices.iter().any(is_first) {
+                slices.retain(is_first);
+            }
+            endpoints(&slices, port)
+        };
         found.or_insert_with_key(find).clone()
     }
 

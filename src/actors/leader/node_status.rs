@@ -41,13 +41,15 @@ pub(super) fn node_status(
         .iter()
         .map(|ip| json!({ "type": "InternalIP", "address": ip.to_string() }));
     let host_name = json!({ "type": "Hostname", "address": name });
+    // A patch merges addresses by their type, which would make one of two.
+    let whole = (description.addresses.len() > 1).then(|| json!({ "$patch": "replace" }));
     let pressures = Resource::ALL.map(|resource| pressure(resource, description));
     let conditions = [ready_condition(description)].into_iter().chain(pressures);
     let conditions: Value = conditions.chain(clock.condition()).collect();
     json!({
         "capacity": resources,
         "allocatable": resources,
-        "addresses": addresses.chain([host_name]).collect::<Vec<_>>(),
+        "addresses": addresses.chain([host_name]).chain(whole).collect::<Vec<_>>(),
         "conditions": conditions,
         "nodeInfo": {
             "architecture": if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" },

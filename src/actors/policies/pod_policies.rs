@@ -1,7 +1,7 @@
 //! Computes from all NetworkPolicies which connections each pod of one machine may have. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use k8s_openapi::api::networking::v1::{NetworkPolicy, NetworkPolicyPeer, NetworkPolicyPort};
@@ -58,6 +58,14 @@ pub(super) struct PodStatus {
     phase: Option<String>,
     #[serde(rename = "podIP")]
     ip: Option<String>,
+    #[serde(rename = "podIPs")]
+    ips: Option<Vec<PodIp>>,
+}
+
+#[derive(Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(default)]
+struct PodIp {
+    ip: String,
 }
 
 /// A namespace.
@@ -68,11 +76,17 @@ pub(super) struct Namespace {
 }
 
 impl Pod {
-    /// The pod's address; `None` if the pod has ended or uses its node's network.
-    fn address(&self) -> Option<Ipv4Addr> {
+    /// The pod's addresses; none if the pod has ended or uses its node's network.
+    fn addresses(&self) -> impl Iterator<Item = IpAddr> {
         let ended = matches!(self.status.phase.as_deref(), Some("Succeeded" | "Failed"));
-        let address = self.status.ip.as_ref()?.parse().ok()?;
-        (!ended && self.spec.host_network != Some(true)).then_some(address)
+        let has_own = !ended && self.spec.host_network != Some(true);
+        let first = self.status.ip.as_ref();
+        let listed = self.status.ips.iter().flatten().map(|one| &one.ip);
+        let all = first
+            .into_iter()
+            .chain(listed.filter(move |one| Some(*one) != first));
+        all.filter(move |_| has_own)
+            .filter_map(|text| text.parse().ok())
     }
 
     /// The number of the port with this name.
@@ -107,12 +121,12 @@ const ADDRESSES_MAX: usize = 4_000_000;
 /// Sets of addresses. Equal sets are stored once, because a thousand policies may have the same selector.
 #[derive(Default)]
 struct Sets {
-    known: BTreeSet<Arc<BTreeSet<Ipv4Addr>>>,
+    known: BTreeSet<Arc<BTreeSet<IpAddr>>>,
     addresses: usize,
 }
 
 impl Sets {
-    fn share(&mut self, set: BTreeSet<Ipv4Addr>) -> Arc<BTreeSet<Ipv4Addr>> {
+    fn share(&mut self, set: BTreeSet<IpAddr>) -> Arc<BTreeSet<IpAddr>> {
         if let Some(known) = self.known.get(&set) {
             return known.clone();
         }
@@ -140,7 +154,7 @@ struct Rule {
 }
 
 enum Peer {
-    Pods(Vec<(Ipv4Addr, Arc<Pod>)>),
+    Pods(Vec<(IpAddr, Arc<Pod>)>),
     Block(Peers),
 }
 
@@ -154,7 +168,7 @@ pub(super) fn pod_policies(cluster: &Cluster) -> PodPolicies {
         node.is_some_and(|node| cluster.nodes.contains(node))
     });
     let here: Vec<_> = here
-        .filter_map(|(key, pod)| Some((key, pod, pod.address()?)))
+        .flat_map(|(key, pod)| pod.addresses().map(move |address| (key, pod, address)))
         .collect();
     let mut judged: PodPolicies = here
         .iter()
@@ -243,7 +257,7 @@ impl Cluster {
                     range,
                     except: except.filter_map(|part| part.parse().ok()).collect(),
                 },
-                // A range of IPv6, which pods do not have.
+                // It allows nobody: cut off is better than open by mistake.
                 Err(_) => Peers::Pods(Arc::default()),
             });
         }
@@ -267,7 +281,7 @@ impl Cluster {
         let found = self.pods.iter().filter(matches);
         Peer::Pods(
             found
-                .filter_map(|(_, pod)| Some((pod.address()?, pod.clone())))
+                .flat_map(|(_, pod)| pod.addresses().map(|address| (address, pod.clone())))
                 .collect(),
         )
     }
@@ -306,7 +320,7 @@ impl Rule {
             };
             all.extend(self.addresses.iter().cloned().map(allowed));
         }
-        let mut by_name: BTreeMap<Ports, BTreeSet<Ipv4Addr>> = BTreeMap::new();
+        let mut by_name: BTreeMap<Ports, BTreeSet<IpAddr>> = BTreeMap::new();
         let names = self
             .ports
             .iter()
@@ -412,8 +426,8 @@ mod tests {
         })
     }
 
-    fn address(last: u8) -> Ipv4Addr {
-        Ipv4Addr::new(10, 42, 1, last)
+    fn address(last: u8) -> IpAddr {
+        IpAddr::from([10, 42, 1, last])
     }
 
     fn pods<const N: usize>(last: [u8; N]) -> Peers {

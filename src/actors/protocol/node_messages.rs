@@ -162,7 +162,7 @@ pub struct HeldPod {
 #[derive(Message, Clone, Debug, Default, Serialize, Deserialize)]
 #[rtype(result = "NodeDescription")]
 pub struct DescribeNode {
-    /// The range of the pods' addresses, from the Node object; `None` if it has none.
+    /// The ranges of the pods' addresses, from the Node object, with a comma between two; `None` if it has none.
     pub pod_range: Option<String>,
 }
 

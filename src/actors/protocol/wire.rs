@@ -2,7 +2,7 @@
 //! answers.
 
 use std::collections::BTreeMap;
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -43,19 +43,19 @@ pub struct Contact {
     /// Bytes of the cluster's state that the node has room for; 0 from versions that do not send it.
     #[serde(default)]
     pub state_quota: u64,
-    /// The range out of which the node's pods get theirs (`--pod-cidr`). The plan of the Node's registration reads it.
+    /// The ranges out of which the node's pods get theirs (`--pod-cidr`). The plan of the Node's registration reads it.
     #[serde(default)]
     pub pod_cidr: Option<String>,
     /// The node's own address among the pods that it has from earlier. It gets that range again, unless another node has it.
     #[serde(default)]
-    pub pod_gateway: Option<Ipv4Addr>,
+    pub pod_gateway: Option<IpAddr>,
     /// The name of the token with which it joined; none if it has the cluster's secret. Members write it, not the node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub token: Option<String>,
     /// Which of the processes that were given this name by their tokens it is, as its certificate says.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub process: Option<String>,
-    /// `api` is on loopback, and pods reach the same port at their gateway.
+    /// `api` is on loopback, or not of the pods' first family, and pods reach the same port at their gateway.
     #[serde(default)]
     pub api_at_gateway: bool,
 }

@@ -4,6 +4,7 @@
 //! Anybody can ask, so slow clients must not block others.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,7 +32,7 @@ pub(super) struct HealthChecks {
 }
 
 struct Open {
-    port: u16,
+    port: SocketAddr,
     /// How many pods are here. The port is closed when this is dropped.
     pods: watch::Sender<usize>,
 }
@@ -45,7 +46,7 @@ impl HealthChecks {
     }
 
     /// Sets a Service's port, and how many ready pods this machine has; `None` closes it.
-    pub(super) fn set(&mut self, service: &ObjectKey, wanted: Option<(u16, usize)>) {
+    pub(super) fn set(&mut self, service: &ObjectKey, wanted: Option<(SocketAddr, usize)>) {
         let Some((port, pods)) = wanted else {
             self.open.remove(service);
             return;
@@ -69,17 +70,17 @@ impl HealthChecks {
 async fn serve(
     network: Rc<dyn Network>,
     service: ObjectKey,
-    port: u16,
+    port: SocketAddr,
     pods: watch::Receiver<usize>,
 ) {
     let mut told = pods.clone();
     let closed = async { while told.changed().await.is_ok() {} };
     let answering = async {
         loop {
-            match network.listen(&format!("0.0.0.0:{port}")).await {
+            match network.listen(&port.to_string()).await {
                 Ok(listener) => accept(listener, &service, &pods).await,
                 Err(error) => {
-                    tracing::debug!(%service, port, %error, "cannot listen for health checks");
+                    tracing::debug!(%service, %port, %error, "cannot listen for health checks");
                 }
             }
             sleep(AGAIN).await;
@@ -163,7 +164,7 @@ mod tests {
         let mut checks = HealthChecks::new(Rc::new(Tcp));
         let service = ObjectKey::new("default", "web");
         for (pods, code) in [(2, "200"), (0, "503")] {
-            checks.set(&service, Some((port, pods)));
+            checks.set(&service, Some((([0, 0, 0, 0], port).into(), pods)));
             let answer = loop {
                 match ask(port).await {
                     Ok(answer) => break answer,

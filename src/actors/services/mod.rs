@@ -12,7 +12,7 @@ mod table;
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{Ipv4Addr, SocketAddrV4};
+use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
 
 use actix::Recipient;
@@ -69,7 +69,7 @@ pub struct ServiceProxy {
     slices: Objects<Slice>,
     nodes: Objects<Node>,
     /// What [`reserved`] says of each node, because it takes long to read for all whenever one changes.
-    reserved: BTreeMap<ObjectKey, Vec<(Ipv4Addr, u16)>>,
+    reserved: BTreeMap<ObjectKey, Vec<(IpAddr, u16)>>,
     slices_of: SlicesOf,
     place: NodeLocation,
     table: ServiceTable,
@@ -241,19 +241,19 @@ impl ServiceProxy {
 /// The addresses and ports of a node that no Service may take: where its process listens for other nodes and for
 /// clients, where people log in, and Ingresses' ports while it serves them. Otherwise anybody who may write a Service
 /// of type `LoadBalancer` could take these ports on all nodes, and the cluster would fall apart.
-fn reserved(node: &Node) -> Vec<(Ipv4Addr, u16)> {
+fn reserved(node: &Node) -> Vec<(IpAddr, u16)> {
     const SSH: u16 = 22;
     const HTTP: [u16; 2] = [80, 443];
     let contact = registered(node).map(|(_, contact)| [contact.address, contact.api]);
     let contact = contact.into_iter().flatten();
-    let listens: Vec<SocketAddrV4> = contact.filter_map(|place| place.parse().ok()).collect();
+    let listens: Vec<SocketAddr> = contact.filter_map(|place| place.parse().ok()).collect();
     let named = node
         .status
         .iter()
         .flat_map(|status| status.addresses.iter().flatten());
     let named = named.filter_map(|address| address.address.parse().ok());
-    let addresses = named.chain(listens.iter().map(|place| *place.ip()));
-    let mut ports: Vec<u16> = listens.iter().map(SocketAddrV4::port).collect();
+    let addresses = named.chain(listens.iter().map(SocketAddr::ip));
+    let mut ports: Vec<u16> = listens.iter().map(SocketAddr::port).collect();
     ports.push(SSH);
     if serves(&node.metadata) {
         ports.extend(HTTP);

@@ -2,16 +2,16 @@
 //!
 //! As kube-proxy and CoreDNS do it, with these differences: `sessionAffinity` has no time-out, and with
 //! `externalTrafficPolicy: Local` a pod that connects to an outside address of the Service is treated like a client
-//! outside of the cluster. Deliberately absent: IPv6, and the hints of topology-aware routing, because
+//! outside of the cluster. Deliberately absent: the hints of topology-aware routing, because
 //! `trafficDistribution` works without them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{ServicePort, ServiceSpec, ServiceStatus};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointPort};
-use kagero_pod_network::{Backends, Binding, DnsEndpoint, DnsPort, DnsService, Protocol};
+use kagero_pod_network::{Backends, Binding, DnsEndpoint, DnsPort, DnsService, IpFamily, Protocol};
 use serde::Deserialize;
 
 use crate::resource::cache::SERVICE_NAME;
@@ -53,6 +53,15 @@ struct SliceMetadata {
 }
 
 impl Slice {
+    /// The family of its addresses; `None` if they are names.
+    fn family(&self) -> Option<IpFamily> {
+        match &*self.address_type {
+            "IPv4" => Some(IpFamily::V4),
+            "IPv6" => Some(IpFamily::V6),
+            _ => None,
+        }
+    }
+
     /// The Service, of the same namespace, whose endpoints these are.
     pub(super) fn service(&self) -> Option<&str> {
         self.metadata.labels.get(SERVICE_NAME).map(String::as_str)
@@ -67,7 +76,7 @@ pub(super) struct NodeLocation {
     /// The zone, if the node has one.
     pub(super) zone: Option<String>,
     /// Where the cluster's own processes listen. A Service with such an outside address would cut them off from each other.
-    pub(super) reserved: BTreeSet<(Ipv4Addr, u16)>,
+    pub(super) reserved: BTreeSet<(IpAddr, u16)>,
 }
 
 impl NodeLocation {
@@ -84,7 +93,7 @@ pub(super) struct Routes {
     /// Those without endpoints are left out.
     pub(super) bindings: BTreeMap<Binding, Backends>,
     /// The addresses that the cluster gave the Service. All others it has only asked for.
-    pub(super) own: BTreeSet<Ipv4Addr>,
+    pub(super) own: BTreeSet<IpAddr>,
     pub(super) name: Option<DnsService>,
     /// Endpoints that get no connections, because there are too many.
     pub(super) left_out: usize,
@@ -109,68 +118,94 @@ pub(super) fn routes(service: &Service, slices: &[&Slice], place: &NodeLocation)
             ..Routes::default()
         };
     }
-    let slices: Vec<_> = slices
-        .iter()
-        .copied()
-        .filter(|slice| slice.address_type == "IPv4")
-        .collect();
+    let mut slices = slices.to_vec();
+    slices.retain(|slice| slice.family().is_some());
     if spec.cluster_ip.as_deref() == Some(HEADLESS) {
         return Routes {
             name: Some(DnsService::Headless(headless(&slices))),
             ..Routes::default()
         };
     }
-    let mut bindings = BTreeMap::new();
-    let node_ports = 1;
-    let addresses_max = addresses(spec).count() + outside_addresses(service).count() + node_ports;
+    let own: Vec<_> = addresses(spec).collect();
+    // Each family has lists of its own, and the endpoints of its own slices.
+    let (mut bindings, mut left_out) = (BTreeMap::<Binding, Backends>::new(), 0);
+    let (own_max, node_ports) = (2, 1);
+    let addresses_max = own_max + outside_addresses(service).count() + node_ports;
     let lists = addresses_max * spec.ports.iter().flatten().count().max(1);
-    let (groups, left_out) = groups(&slices, BACKENDS_MAX / lists, place);
-    for port in spec.ports.iter().flatten() {
-        bindings.extend(bindings_of(service, port, &groups, place));
+    for family in families(spec) {
+        let mut slices = slices.clone();
+        slices.retain(|slice| slice.family() == Some(family));
+        let (groups, too_many) = groups(&slices, BACKENDS_MAX / lists, place);
+        left_out += too_many;
+        let ports = spec.ports.iter().flatten();
+        let of_family: BTreeMap<_, _> = ports
+            .flat_map(|port| bindings_of(service, port, &groups, place))
+            .filter(|(binding, _)| binding.address.is_none_or(|address| family.has(address)))
+            .collect();
+        for (binding, mut backends) in of_family {
+            // A node port has the endpoints of both families.
+            let all = bindings.entry(binding).or_default();
+            all.sticky = backends.sticky;
+            all.endpoints.append(&mut backends.endpoints);
+        }
     }
     bindings.retain(|_, backends: &mut Backends| !backends.endpoints.is_empty());
     let ports = spec.ports.iter().flatten().filter_map(|port| {
         let name = port.name.as_deref();
         dns_port(name, port.protocol.as_deref(), port.port)
     });
-    let name = addresses(spec).next().map(|address| DnsService::ClusterIp {
-        address,
+    let name = (!own.is_empty()).then(|| DnsService::ClusterIp {
+        addresses: own.clone(),
         ports: ports.collect(),
     });
     Routes {
         bindings,
-        own: addresses(spec).collect(),
+        own: own.into_iter().collect(),
         name,
         left_out,
     }
 }
 
-/// The port at which load balancers ask whether this machine has pods of the Service, and how many are ready here.
+/// Where load balancers ask whether this machine has pods of the Service, and how many are ready here.
 pub(super) fn health(
     service: &Service,
     slices: &[&Slice],
     place: &NodeLocation,
-) -> Option<(u16, usize)> {
+) -> Option<(SocketAddr, usize)> {
     let port = u16::try_from(service.spec.health_check_node_port?).ok()?;
-    let endpoints = slices
-        .iter()
-        .flat_map(|slice| slice.endpoints.iter().flatten());
+    // A pod is in a slice of each family, and counts once.
+    let first = families(&service.spec).next();
+    let slices = slices.iter().filter(|slice| slice.family() == first);
+    let endpoints = slices.flat_map(|slice| slice.endpoints.iter().flatten());
     let here = endpoints.filter(|endpoint| is_ready(endpoint) && place.has(endpoint));
     let pods: BTreeSet<_> = here
         .filter_map(|endpoint| endpoint.addresses.first())
         .collect();
-    (port != 0).then_some((port, pods.len()))
+    // `::` takes connections of both families.
+    let all = if addresses(&service.spec).any(|own| own.is_ipv6()) {
+        IpAddr::from([0_u16; 8])
+    } else {
+        IpAddr::from([0_u8; 4])
+    };
+    (port != 0).then_some((SocketAddr::new(all, port), pods.len()))
+}
+
+/// The families of the Service's own addresses; IPv4 if it has none.
+fn families(spec: &ServiceSpec) -> impl Iterator<Item = IpFamily> {
+    let mut own = addresses(spec).map(IpFamily::of);
+    std::iter::once(own.next().unwrap_or(IpFamily::V4)).chain(own)
 }
 
 /// The Service's own addresses.
-fn addresses(spec: &ServiceSpec) -> impl Iterator<Item = Ipv4Addr> {
+fn addresses(spec: &ServiceSpec) -> impl Iterator<Item = IpAddr> {
     let several = spec.cluster_ips.iter().flatten();
-    let texts = several.chain(&spec.cluster_ip);
+    let is_other = |text: &&String| Some(*text) != spec.cluster_ip.as_ref();
+    let texts = spec.cluster_ip.iter().chain(several.filter(is_other));
     texts.filter_map(|text| text.parse().ok())
 }
 
 /// The addresses outside of the cluster's own range that a Service asks for.
-pub(super) fn outside_addresses(service: &Service) -> impl Iterator<Item = Ipv4Addr> {
+pub(super) fn outside_addresses(service: &Service) -> impl Iterator<Item = IpAddr> {
     let external = service.spec.external_ips.iter().flatten();
     let texts = external.chain(balanced(service));
     texts.filter_map(|text| text.parse().ok())
@@ -200,7 +235,7 @@ fn bindings_of(
     let inside = backends(spec.internal_traffic_policy.as_ref());
     let outside = backends(spec.external_traffic_policy.as_ref());
     let own = addresses(spec).map(|address| (Some(address), port.port, &inside));
-    let is_free = |address: &Ipv4Addr| {
+    let is_free = |address: &IpAddr| {
         let port = u16::try_from(port.port).unwrap_or_default();
         !place.reserved.contains(&(*address, port))
     };
@@ -228,7 +263,7 @@ fn balanced(service: &Service) -> impl Iterator<Item = &String> {
 /// The endpoints of a slice, with their addresses.
 struct Group<'a> {
     slice: &'a Slice,
-    endpoints: Vec<(Ipv4Addr, &'a Endpoint)>,
+    endpoints: Vec<(IpAddr, &'a Endpoint)>,
 }
 
 /// The endpoints of a Service that may get connections: at most `most` of this machine, and as many of others. Also returns how
@@ -261,7 +296,7 @@ fn groups<'a>(slices: &[&'a Slice], most: usize, place: &NodeLocation) -> (Vec<G
 
 /// An endpoint that may get connections.
 struct Candidate<'a> {
-    endpoint: (Ipv4Addr, u16),
+    endpoint: (IpAddr, u16),
     of: &'a Endpoint,
 }
 
@@ -295,7 +330,7 @@ fn choose(
     spec: &ServiceSpec,
     policy: Option<&String>,
     place: &NodeLocation,
-) -> BTreeSet<(Ipv4Addr, u16)> {
+) -> BTreeSet<(IpAddr, u16)> {
     let only_local = policy.is_some_and(|policy| policy == "Local");
     let allowed: Vec<_> = candidates
         .iter()
@@ -337,7 +372,7 @@ fn still_serves(endpoint: &Endpoint) -> bool {
 
 /// The ready endpoints, each with its named ports.
 fn headless(slices: &[&Slice]) -> Vec<DnsEndpoint> {
-    let mut all = BTreeMap::<(Ipv4Addr, Option<String>), Vec<Arc<[DnsPort]>>>::new();
+    let mut all = BTreeMap::<(IpAddr, Option<String>), Vec<Arc<[DnsPort]>>>::new();
     for slice in slices {
         let ports = slice.ports.iter().flatten();
         let ports = ports.filter_map(|port| {

@@ -217,7 +217,7 @@ fn load_balancers_hear_of_ready_pods_of_this_machine() {
     let found = |more| health(&service(more), &[&slice(&endpoints)], &place());
     assert_eq!(
         found(json!({"healthCheckNodePort": 31000})),
-        Some((31000, 1))
+        Some((([0, 0, 0, 0], 31000).into(), 1))
     );
     assert_eq!(found(json!({})), None);
 }
@@ -242,7 +242,7 @@ fn dns_externalname_and_the_names_of_other_services() {
     };
     let name = |service: Service, state| routes(&service, &[&slice(&[(1, 2, state)])], &place());
     let own = DnsService::ClusterIp {
-        address: [10, 43, 0, 20].into(),
+        addresses: vec![[10, 43, 0, 20].into()],
         ports: vec![port(80)],
     };
     assert_eq!(name(service(json!({})), "starting").name, Some(own));
@@ -335,4 +335,32 @@ fn no_service_takes_the_address_of_another_or_of_the_cluster() {
             "10.43.0.20:6443 10.42.1.2:8080"
         ]
     );
+}
+
+#[test]
+fn each_family_of_a_service_leads_to_the_endpoints_of_that_family() {
+    let six = json!({"addressType": "IPv6", "ports": [{"name": "http", "port": 8080}],
+        "endpoints": [{"addresses": ["fd42::2"], "nodeName": "n1"}]});
+    let slices = [
+        &slice(&[(1, 2, "ready")]),
+        &serde_json::from_value(six).unwrap(),
+    ];
+    let with = |addresses: Value| {
+        service(
+            json!({"clusterIPs": addresses, "externalIPs": ["2001:db8::1"], "healthCheckNodePort": 31000,
+            "ports": [{"name": "http", "port": 80, "nodePort": 30080}]}),
+        )
+    };
+    let both = with(json!(["10.43.0.20", "fd43::20"]));
+    let expected = [
+        "*:30080 10.42.1.2:8080 fd42::2:8080",
+        "10.43.0.20:80 10.42.1.2:8080",
+        "2001:db8::1:80 fd42::2:8080",
+        "fd43::20:80 fd42::2:8080",
+    ];
+    assert_eq!(lines(&routes(&both, &slices, &place())), expected);
+    let asked_at = "[::]:31000".parse().unwrap();
+    assert_eq!(health(&both, &slices, &place()), Some((asked_at, 1)));
+    let four = routes(&with(json!(["10.43.0.20"])), &slices, &place());
+    assert_eq!(lines(&four), ["*:30080 10.42.1.2:8080", expected[1]]);
 }

@@ -81,6 +81,7 @@ pub(crate) fn options(number: u16) -> Options {
         memory_bytes: 1 << 30,
         pods_max: 110,
         pod_cidr: "10.42.0.0/16".into(),
+        node_ips: Vec::new(),
         machines: MachineOptions::default(),
         auto_recover: false,
         snapshot_interval: Duration::from_secs(10),

@@ -1,13 +1,13 @@
 //! Tells a node's data plane where pods of other machines are, from the Node objects in the node's own replica.
 //!
-//! A node's pods are in its `spec.podCIDR`, and it is reached at its first `InternalIP`. Nodes with the same address share a
+//! A node's pods are in its `spec.podCIDRs`, and it is reached at an `InternalIP`. Nodes with the same address share a
 //! machine, where each pod has a route of its own. A node that is silent keeps its place: its pods may live.
 
 use std::collections::BTreeMap;
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 use std::rc::Rc;
 
-use kagero_pod_network::Range;
+use kagero_pod_network::{IpFamily, Range};
 use serde::Deserialize;
 
 use crate::actors::replica::{Objects, Replica};
@@ -26,6 +26,8 @@ struct RoutedNode {
 struct Spec {
     #[serde(rename = "podCIDR")]
     pod_cidr: Option<String>,
+    #[serde(rename = "podCIDRs")]
+    pod_cidrs: Option<Vec<String>>,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -41,14 +43,32 @@ struct Address {
 }
 
 impl RoutedNode {
-    fn range(&self) -> Option<Range> {
-        self.spec.pod_cidr.as_deref()?.parse().ok()
+    fn ranges(&self) -> impl Iterator<Item = Range> {
+        let all = self
+            .spec
+            .pod_cidr
+            .iter()
+            .chain(self.spec.pod_cidrs.iter().flatten());
+        all.filter_map(|range| range.parse().ok())
     }
 
-    fn address(&self) -> Option<Ipv4Addr> {
+    /// The first is the one by which nodes talk to it.
+    fn addresses(&self) -> impl Iterator<Item = IpAddr> {
         let addresses = self.status.addresses.iter();
-        let mut internal = addresses.filter(|address| address.r#type == "InternalIP");
-        internal.find_map(|address| address.address.parse().ok())
+        let internal = addresses.filter(|address| address.r#type == "InternalIP");
+        internal.filter_map(|address| address.address.parse().ok())
+    }
+
+    /// The address at which another machine reaches this one. Both choose the same family: that of their first addresses if
+    /// these agree, otherwise one that both have.
+    fn address_for(&self, other: &Self) -> Option<IpAddr> {
+        let first = |node: &Self| node.addresses().next().map(IpFamily::of);
+        let agreed = first(self).filter(|own| Some(*own) == first(other));
+        let mut families = agreed.into_iter().chain([IpFamily::V4, IpFamily::V6]);
+        families.find_map(|family| {
+            let of = |node: &Self| node.addresses().find(|address| family.has(*address));
+            of(other).and(of(self))
+        })
     }
 }
 
@@ -67,18 +87,18 @@ pub async fn keep_routes(mut replica: Replica, own: String, data_plane: Rc<dyn D
         let Some(here) = places.get(own.as_str()) else {
             continue;
         };
-        let Some(address) = here.address() else {
+        if here.addresses().next().is_none() {
             // The address is written a moment after the first registration.
             if !complained && !here.status.addresses.is_empty() {
                 complained = true;
                 tracing::warn!(
-                    "this node has no IPv4 address, so pods on other machines and its own do not reach each other: \
-                     set --listen or --advertise to one"
+                    "this node has no IP address, so pods on other machines and its own do not reach each other: \
+                     set --listen or --advertise to one, or set --node-ip"
                 );
             }
             continue;
-        };
-        let machines = others(address, places.values().copied());
+        }
+        let machines = others(here, places.values().copied());
         if told.as_ref() != Some(&machines) {
             data_plane.reach(machines.clone()).await;
             told = Some(machines);
@@ -86,10 +106,13 @@ pub async fn keep_routes(mut replica: Replica, own: String, data_plane: Rc<dyn D
     }
 }
 
-/// The ranges of all machines but the one at this address.
-fn others<'a>(here: Ipv4Addr, places: impl Iterator<Item = &'a RoutedNode>) -> Machines {
-    let places = places.filter_map(|place| Some((place.range()?, place.address()?)));
-    places.filter(|(_, address)| *address != here).collect()
+/// The ranges of all machines but that of this node.
+fn others<'a>(here: &RoutedNode, places: impl Iterator<Item = &'a RoutedNode>) -> Machines {
+    let places = places.filter_map(|place| Some((place, place.address_for(here)?)));
+    let elsewhere = places.filter(|(_, address)| here.addresses().all(|own| own != *address));
+    elsewhere
+        .flat_map(|(place, address)| place.ranges().map(move |range| (range, address)))
+        .collect()
 }
 
 #[cfg(test)]
@@ -115,9 +138,12 @@ mod tests {
             node(Value::Null, &["192.0.2.4"]),
         ];
         let two = ("10.42.2.0/24".parse().unwrap(), [192, 0, 2, 2].into());
-        assert_eq!(
-            others([192, 0, 2, 1].into(), places.iter()),
-            Machines::from([two])
-        );
+        assert_eq!(others(&places[0], places.iter()), Machines::from([two]));
+        let reached = |from| {
+            let machines = others(from, places.iter());
+            machines.values().map(IpAddr::to_string).collect::<Vec<_>>()
+        };
+        assert_eq!(reached(&places[2]), ["192.0.2.1", "192.0.2.1", "fd00::3"]);
+        assert_eq!(reached(&places[3]), ["fd00::2"]);
     }
 }

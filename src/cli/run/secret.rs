@@ -184,13 +184,14 @@ impl RunArgs {
     fn server_names(&self) -> ServerNames {
         let own = [Some(&self.api), Some(&self.listen), self.advertise.as_ref()];
         let own: Vec<_> = own.into_iter().flatten().collect();
-        let services = self.service_cidr.iter();
+        let services = self.network.service_cidr.iter();
         let services = services.filter_map(|range| first_service_address(Some(range)));
         let loopback = [Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()];
         let addresses = own.iter().filter_map(|address| ip(address));
         let mut addresses: Vec<IpAddr> = loopback
             .into_iter()
             .chain(addresses)
+            .chain(self.network.node_ip.iter().copied())
             .chain(services)
             .collect();
         addresses.retain(|address| !address.is_unspecified());

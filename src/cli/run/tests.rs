@@ -32,6 +32,11 @@ fn a_refusal_names_the_flag_and_the_value() {
         ("--reserved-memory lots", "'lots'"),
         ("--state-quota 15Mi", "'15Mi'"),
         ("--runtime podman", "'podman'"),
+        ("--pod-cidr 10.42.0.0/16,fd00::/80", "'fd00::/80'"),
+        ("--pod-cidr fe80::/56", "'fe80::/56'"),
+        ("--service-cidr fd00::1/112", "'fd00::1/112'"),
+        ("--service-cidr fd00::/126", "'fd00::/126'"),
+        ("--node-ip ::1", "'::1'"),
         ("--snapshots /var/k", "'/var/k'"),
         ("--snapshots http://b/p", "'http://b/p'"),
         ("--snapshot-interval 0s", "'0s'"),
@@ -85,6 +90,40 @@ fn only_loopback_is_listened_at_without_a_secret() {
     }
     let shut = "--init --api localhost:1 --listen [::1]:0";
     assert_eq!(parsed(shut).unwrap().check(), Ok(()));
+}
+
+#[test]
+fn ranges_and_addresses_fit_together() {
+    let check = |flags: &str| {
+        parsed(&format!("--init --secret s {flags}"))
+            .unwrap()
+            .check()
+    };
+    for flags in [
+        "--pod-cidr fd00:42::/56 --service-cidr fd00:43::/112",
+        "--pod-cidr fd00:42::/56,10.42.0.0/16 --service-cidr fd00:43::/112,10.43.0.0/16",
+        "--node-ip 10.0.0.1,fd00::1 --listen 10.0.0.1:7443",
+    ] {
+        assert_eq!(check(flags), Ok(()), "{flags}");
+    }
+    for (flags, why) in [
+        (
+            "--pod-cidr 10.42.0.0/16,10.44.0.0/16",
+            "two ranges of one family",
+        ),
+        ("--pod-cidr fd00:42::/56", "same families"),
+        (
+            "--service-cidr fd00:43::/112,10.43.0.0/16 --pod-cidr 10.42.0.0/16,fd00:42::/56",
+            "same order",
+        ),
+        ("--pod-cidr fd00::/56 --service-cidr fd00::/112", "overlaps"),
+        ("--node-ip 10.0.0.2 --listen 10.0.0.1:7443", "has 10.0.0.1"),
+        ("--node-ip fd00::1,fd00::2", "has fd00::2"),
+    ] {
+        let problem = check(flags).unwrap_err();
+        let flag = flags.split(' ').next().unwrap();
+        assert!(problem.contains(flag) && problem.contains(why), "{problem}");
+    }
 }
 
 #[test]

@@ -4,7 +4,7 @@
 //! ([`Turn`]). When it dies, the next one takes over within [`NEXT_TURN`]; until then the kernel goes on with what it has.
 
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::sync::{Arc, PoisonError, RwLock};
 use std::thread;
@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use kagero_pod_network::{
-    Backends, Binding, DnsPort, DnsRecords, DnsServer, DnsService, Overlay, Policies, Protocol,
-    Range, ServiceName, Services, Upstream,
+    Backends, Binding, DnsPort, DnsRecords, DnsServer, DnsService, IpFamily, Overlay, Policies,
+    Protocol, Ranges, ServiceName, Services, Upstream,
 };
 use tokio::sync::{oneshot, watch};
 use tracing::{info, warn};
@@ -33,15 +33,17 @@ const LISTEN_AGAIN: Duration = Duration::from_secs(5);
 const DNS_PORT: u16 = 53;
 /// Where many programs expect the cluster's DNS server: the address with this number among those of Services, which other
 /// distributions give to a Service `kube-system/kube-dns`. Here each machine answers itself.
-const DNS_NUMBER: u32 = 10;
+const DNS_NUMBER: u128 = 10;
 
 /// How a node's data plane works.
 #[derive(Clone, Debug)]
 pub struct KernelOptions {
     /// The addresses of Services.
-    pub services: Range,
+    pub services: Ranges,
     /// The UDP port between machines, the same on all of them.
     pub overlay_port: u16,
+    /// The IPv6 address by which other machines know this one, if it is one of its own.
+    pub own_ipv6: Option<Ipv6Addr>,
     /// Answers for names outside the cluster.
     pub upstream: Upstream,
 }
@@ -144,26 +146,26 @@ impl DataPlane for KernelDataPlane {
     }
 }
 
-fn dns_address(services: Range) -> Ipv4Addr {
-    Ipv4Addr::from_bits(services.first().to_bits() + DNS_NUMBER)
+fn dns_address(services: Ranges) -> IpAddr {
+    services.first().at(DNS_NUMBER)
 }
 
 /// The name of the node's DNS server.
-fn dns_service(services: Range) -> (ServiceName, DnsService) {
+fn dns_service(services: Ranges) -> (ServiceName, DnsService) {
     let port = |name: &str, protocol| DnsPort {
         name: name.to_owned(),
         protocol,
         port: DNS_PORT,
     };
     let service = DnsService::ClusterIp {
-        address: dns_address(services),
+        addresses: vec![dns_address(services)],
         ports: vec![port("dns", Protocol::Udp), port("dns-tcp", Protocol::Tcp)],
     };
     (ServiceName::new("kube-system", "kube-dns"), service)
 }
 
 /// Adds the way to the node's DNS server, unless a Service has its address.
-fn with_dns(wanted: &ServiceChanges, services: Range, gateway: Gateway) -> ServiceChanges {
+fn with_dns(wanted: &ServiceChanges, services: Ranges, gateway: Gateway) -> ServiceChanges {
     let mut all = wanted.clone();
     for protocol in [Protocol::Udp, Protocol::Tcp] {
         let binding = Binding {
@@ -255,12 +257,13 @@ struct Writer {
     problems: watch::Sender<Problems>,
 }
 
-/// What this process keeps up to date in the kernel. Each part is `None` until it is known what is wanted.
+/// What this process keeps up to date in the kernel. Each part is `None` until it is known what is wanted. Lists have one
+/// member for each family of the pods.
 struct Rules {
     gateway: Gateway,
-    services: Option<Services>,
+    services: Option<Vec<Services>>,
     overlay: Option<Overlay>,
-    policies: Option<Policies>,
+    policies: Option<Vec<Policies>>,
     _turn: Turn,
 }
 
@@ -297,8 +300,8 @@ impl Writer {
                 }
                 let rules = self.rules.as_mut();
                 if let Some(services) = rules.and_then(|rules| rules.services.as_mut()) {
-                    let updated = services.update(&changes).map_err(|error| error.to_string());
-                    return self.judge("services", updated);
+                    let updated = services.iter_mut().try_for_each(|one| one.update(&changes));
+                    return self.judge("services", updated.map_err(|error| error.to_string()));
                 }
             }
             Order::Reach(machines) => {
@@ -313,7 +316,9 @@ impl Writer {
             Order::Limit(pods) => {
                 let rules = self.rules.as_mut();
                 if let Some(policies) = rules.and_then(|rules| rules.policies.as_mut()) {
-                    let set = policies.replace(pods.clone());
+                    let set = policies
+                        .iter_mut()
+                        .try_for_each(|one| one.replace(pods.clone()));
                     self.policies = Some(pods);
                     return self.judge("policies", set.map_err(|error| error.to_string()));
                 }
@@ -363,7 +368,7 @@ impl Writer {
         self.judge("services", served);
         let reached = self.tend_machines(gateway);
         self.judge("machines", reached);
-        let limited = self.tend_policies();
+        let limited = self.tend_policies(gateway);
         self.judge("policies", limited);
     }
 
@@ -371,18 +376,38 @@ impl Writer {
         let (Some(rules), Some(wanted)) = (&mut self.rules, &self.services) else {
             return Ok(());
         };
-        if let Some(services) = &mut rules.services {
-            if services.repair().map_err(|error| error.to_string())? {
-                warn!("another program removed the rules of Services; they are loaded again");
+        if let Some(all) = &mut rules.services {
+            for services in all {
+                if services.repair().map_err(|error| error.to_string())? {
+                    warn!("another program removed the rules of Services; they are loaded again");
+                }
             }
             return Ok(());
         }
-        let opened = Services::open(self.options.services, gateway.address);
-        let mut services = opened.map_err(|error| error.to_string())?;
-        services
-            .replace(&with_dns(wanted, self.options.services, gateway))
-            .map_err(|error| error.to_string())?;
-        rules.services = Some(services);
+        let families = gateway.addresses().map(IpFamily::of);
+        if !families.eq(self.options.services.families()) {
+            warn!(
+                "this node's pods have other families than --pod-cidr says: a Node keeps the ranges that it got when it joined"
+            );
+        }
+        let wanted = with_dns(wanted, self.options.services, gateway);
+        let open = |gateway| {
+            let family = IpFamily::of(gateway);
+            let range = self.options.services.of(family).ok_or_else(|| {
+                format!("this node's pods have {family} addresses, but --service-cidr has no such range: give all nodes the same --pod-cidr and --service-cidr")
+            })?;
+            let mut services = Services::open(range, gateway).map_err(|error| error.to_string())?;
+            services
+                .replace(&wanted)
+                .map_err(|error| error.to_string())?;
+            Ok(services)
+        };
+        rules.services = Some(
+            gateway
+                .addresses()
+                .map(open)
+                .collect::<Result<_, String>>()?,
+        );
         Ok(())
     }
 
@@ -396,7 +421,9 @@ impl Writer {
         if wanted.is_empty() {
             return Ok(());
         }
-        let opened = Overlay::open(gateway.address, gateway.mtu, self.options.overlay_port);
+        let gateways: Vec<_> = gateway.addresses().collect();
+        let (port, own) = (self.options.overlay_port, self.options.own_ipv6);
+        let opened = Overlay::open(&gateways, gateway.mtu, port, own);
         let mut overlay = opened.map_err(|error| error.to_string())?;
         overlay
             .set_peers(wanted)
@@ -405,22 +432,26 @@ impl Writer {
         Ok(())
     }
 
-    fn tend_policies(&mut self) -> Result<(), String> {
+    fn tend_policies(&mut self, gateway: Gateway) -> Result<(), String> {
         let (Some(rules), Some(wanted)) = (&mut self.rules, &self.policies) else {
             return Ok(());
         };
-        if let Some(policies) = &mut rules.policies {
-            if policies.repair().map_err(|error| error.to_string())? {
-                warn!(
-                    "another program removed the rules of NetworkPolicies; they are loaded again"
-                );
+        if let Some(all) = &mut rules.policies {
+            for policies in all {
+                if policies.repair().map_err(|error| error.to_string())? {
+                    warn!(
+                        "another program removed the rules of NetworkPolicies; they are loaded again"
+                    );
+                }
             }
             return Ok(());
         }
-        let mut policies = Policies::open().map_err(|error| error.to_string())?;
-        let set = policies.replace(wanted.clone());
-        set.map_err(|error| error.to_string())?;
-        rules.policies = Some(policies);
+        let open = |gateway| {
+            let mut policies = Policies::open(IpFamily::of(gateway))?;
+            policies.replace(wanted.clone()).map(|()| policies)
+        };
+        let opened: Result<_, _> = gateway.addresses().map(open).collect();
+        rules.policies = Some(opened.map_err(|error| error.to_string())?);
         Ok(())
     }
 

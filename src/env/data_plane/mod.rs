@@ -8,7 +8,7 @@ mod kernel;
 mod turn;
 
 use std::collections::BTreeMap;
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 
 use async_trait::async_trait;
 use kagero_pod_network::{DnsService, Range, ServiceName};
@@ -21,10 +21,10 @@ pub use kernel::{KernelDataPlane, KernelOptions};
 pub type ServiceChanges = BTreeMap<Binding, Backends>;
 /// What names stand for now; none if there is no such Service any more.
 pub type NameChanges = BTreeMap<ServiceName, Option<DnsService>>;
-/// The machines to which pods' packets go: the range of each one's pods, and its own address.
-pub type Machines = BTreeMap<Range, Ipv4Addr>;
+/// The machines to which pods' packets go: each range of their pods, and the machine's own address.
+pub type Machines = BTreeMap<Range, IpAddr>;
 /// Who may connect to each pod of this machine, and to whom it may; empty if the cluster has no NetworkPolicy.
-pub type PodPolicies = BTreeMap<Ipv4Addr, PodPolicy>;
+pub type PodPolicies = BTreeMap<IpAddr, PodPolicy>;
 /// The present problems by the affected part: `services`, `names`, `machines` or `policies`. Each text says what to do.
 pub type Problems = BTreeMap<&'static str, String>;
 

@@ -23,8 +23,7 @@ mod usage;
 pub use image::Program;
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, Ipv4Addr};
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -83,6 +82,8 @@ pub struct DockerOptions {
     pub pause_args: Vec<String>,
     /// Pods get addresses of the node's range, and not of the engine's bridge.
     pub own_network: bool,
+    /// As in [`RuntimeOptions`](super::runtime::RuntimeOptions).
+    pub over_ipv6: bool,
 }
 
 impl DockerOptions {
@@ -95,6 +96,7 @@ impl DockerOptions {
             program: Program::current()?,
             pause_args: vec!["pause".to_owned()],
             own_network: network::is_possible(),
+            over_ipv6: false,
         })
     }
 }
@@ -244,7 +246,7 @@ impl DockerRuntime {
     async fn found(
         &self,
         summary: &ContainerSummary,
-        attached: &BTreeMap<String, Ipv4Addr>,
+        attached: &network::Attached,
         until: Instant,
     ) -> Option<Found> {
         let labels = summary.labels.as_ref();
@@ -383,17 +385,6 @@ fn state_of(state: &bollard::models::ContainerState) -> ContainerState {
         reason: (state.oom_killed == Some(true)).then(|| "OOMKilled".to_owned()),
         message: state.error.clone().unwrap_or_default(),
     })
-}
-
-/// A container's addresses on all its networks.
-fn addresses(summary: &ContainerSummary) -> Vec<IpAddr> {
-    let settings = summary.network_settings.as_ref();
-    let networks = settings.and_then(|settings| settings.networks.as_ref());
-    let endpoints = networks.into_iter().flatten().map(|(_, endpoint)| endpoint);
-    let texts = endpoints.flat_map(|e| [e.ip_address.clone(), e.global_ipv6_address.clone()]);
-    let mut ips: Vec<IpAddr> = texts.flatten().filter_map(|ip| ip.parse().ok()).collect();
-    ips.sort();
-    ips
 }
 
 #[async_trait(?Send)]

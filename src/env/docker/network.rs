@@ -5,20 +5,23 @@
 //! processes are this machine's. Where that is not so, pods have the engine's bridge.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use bollard::models::{ContainerCreateBody, ContainerSummary};
 use kagero_containers::MountSource;
 
-use super::{DockerOptions, DockerRuntime, addresses, create, errors};
+use super::{DockerOptions, DockerRuntime, create, errors};
 use crate::agent::render::fingerprint;
 use crate::agent::{ContainerSpec, SandboxSpec};
 use crate::env::native::pod_files;
 use crate::env::node_network::NodeNetwork;
 use crate::env::runtime::{ListError, SandboxError};
 use crate::env::volumes::aside;
+
+/// The addresses of pods, by their pause containers.
+pub(super) type Attached = BTreeMap<String, Vec<IpAddr>>;
 
 /// Whether pods can have a network of their own.
 pub(super) fn is_possible() -> bool {
@@ -36,9 +39,9 @@ pub(super) async fn open(options: &DockerOptions) -> Option<Arc<NodeNetwork>> {
         );
         return None;
     }
-    let run_dir = options.run_dir.clone();
+    let (run_dir, over_ipv6) = (options.run_dir.clone(), options.over_ipv6);
     let node = format!("{:016x}", fingerprint(&run_dir));
-    let opened = aside(move || NodeNetwork::open(&run_dir, &node)).await;
+    let opened = aside(move || NodeNetwork::open(&run_dir, &node, over_ipv6)).await;
     Some(Arc::new(opened))
 }
 
@@ -82,10 +85,10 @@ impl DockerRuntime {
         let pod_dir = self.volumes.pod_dir(&spec.pod.uid);
         let connected = aside(move || {
             let namespace = PathBuf::from(format!("/proc/{pid}/ns/net"));
-            let address = network.connect(&namespace, &id, &spec)?;
-            let written = pod_files::write(&pod_dir, &spec, Some(address), network.address());
+            let ips = network.connect(&namespace, &id, &spec)?;
+            let written = pod_files::write(&pod_dir, &spec, &ips, network.address());
             written.map_err(|error| SandboxError::Engine(error.to_string()))?;
-            Ok(vec![address])
+            Ok(ips)
         });
         connected.await
     }
@@ -109,7 +112,7 @@ impl DockerRuntime {
     }
 
     /// The addresses of the pods in the network, by their pause containers.
-    pub(super) async fn attached(&self) -> Result<BTreeMap<String, Ipv4Addr>, ListError> {
+    pub(super) async fn attached(&self) -> Result<Attached, ListError> {
         let Some(network) = self.network.clone() else {
             return Ok(BTreeMap::new());
         };
@@ -118,11 +121,7 @@ impl DockerRuntime {
     }
 
     /// Frees the addresses of pause containers that somebody else removed. `attached` was read before the containers were.
-    pub(super) async fn forget_lost(
-        &self,
-        attached: &BTreeMap<String, Ipv4Addr>,
-        containers: &BTreeSet<&String>,
-    ) {
+    pub(super) async fn forget_lost(&self, attached: &Attached, containers: &BTreeSet<&String>) {
         // Others are of the node's time with another runtime.
         let is_engines = |id: &&String| id.len() == 64 && id.bytes().all(|b| b.is_ascii_hexdigit());
         let lost = attached.keys().filter(is_engines);
@@ -147,16 +146,24 @@ impl DockerRuntime {
 /// range now.
 pub(super) fn connection(
     summary: &ContainerSummary,
-    attached: Option<&Ipv4Addr>,
+    attached: Option<&Vec<IpAddr>>,
 ) -> (Vec<IpAddr>, bool) {
-    let ips = match attached {
-        Some(address) => vec![IpAddr::V4(*address)],
-        None => addresses(summary),
-    };
+    let ips = attached.cloned().unwrap_or_else(|| addresses(summary));
     let mode = summary
         .host_config
         .as_ref()
         .and_then(|host| host.network_mode.as_deref());
     let connected = !ips.is_empty() || mode == Some("host");
     (ips, connected)
+}
+
+/// A container's addresses on all its networks.
+fn addresses(summary: &ContainerSummary) -> Vec<IpAddr> {
+    let settings = summary.network_settings.as_ref();
+    let networks = settings.and_then(|settings| settings.networks.as_ref());
+    let endpoints = networks.into_iter().flatten().map(|(_, endpoint)| endpoint);
+    let texts = endpoints.flat_map(|e| [e.ip_address.clone(), e.global_ipv6_address.clone()]);
+    let mut ips: Vec<IpAddr> = texts.flatten().filter_map(|ip| ip.parse().ok()).collect();
+    ips.sort();
+    ips
 }

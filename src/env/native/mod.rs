@@ -14,7 +14,6 @@ mod users;
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::Ipv4Addr;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -165,7 +164,11 @@ impl Parts {
         };
         let images = ImageStore::open(&options.image_dir, choice);
         let parts = Self {
-            network: Arc::new(NodeNetwork::open(&options.run_dir, &node)),
+            network: Arc::new(NodeNetwork::open(
+                &options.run_dir,
+                &node,
+                options.over_ipv6,
+            )),
             containers,
             settings,
             images: images.map_err(io::Error::other)?,
@@ -214,15 +217,15 @@ impl Parts {
         let containers = self.containers.list().map_err(io::Error::other)?;
         let record = |sandbox: &kagero_containers::Sandbox| {
             let identity = Identity::parse(&sandbox.description.labels)?;
-            let address = addresses.get(&sandbox.id).copied().map(Ipv4Addr::into);
+            let ips = addresses.get(&sandbox.id).cloned().unwrap_or_default();
             Some(SandboxRecord {
                 id: sandbox.id.clone(),
                 pod: identity.pod,
                 attempt: identity.attempt,
                 // Without an address, the node has another range now.
-                running: (address.is_some() || sandbox.description.host_network)
+                running: (!ips.is_empty() || sandbox.description.host_network)
                     && sandbox.is_alive(),
-                ips: address.into_iter().collect(),
+                ips,
                 created_at: identity.created_at,
                 grace_seconds: identity.grace_seconds,
             })

@@ -25,22 +25,22 @@ fn directory(pod_dir: &Path) -> PathBuf {
     pod_dir.join("etc")
 }
 
-/// Writes a pod's files. `address` is the pod's own; none on the host's network. `node` answers for the cluster's names.
+/// Writes a pod's files. `addresses` are the pod's own; none on the host's network. `node` answers for the cluster's names.
 pub(in crate::env) fn write(
     pod_dir: &Path,
     spec: &SandboxSpec,
-    address: Option<IpAddr>,
+    addresses: &[IpAddr],
     node: Option<IpAddr>,
 ) -> io::Result<()> {
     let directory = directory(pod_dir);
     fs::create_dir_all(&directory)?;
-    let mut hosts = match address {
-        Some(address) => format!(
-            "127.0.0.1\tlocalhost\n::1\tlocalhost ip6-localhost ip6-loopback\n{address}\t{}\n",
-            own_names(spec)
-        ),
-        None => fs::read_to_string("/etc/hosts").unwrap_or_default(),
+    let mut hosts = match addresses {
+        [] => fs::read_to_string("/etc/hosts").unwrap_or_default(),
+        _ => "127.0.0.1\tlocalhost\n::1\tlocalhost ip6-localhost ip6-loopback\n".to_owned(),
     };
+    for address in addresses {
+        writeln!(hosts, "{address}\t{}", own_names(spec)).expect("a string takes everything");
+    }
     for (address, names) in &spec.host_aliases {
         writeln!(hosts, "{address}\t{}", names.join("\t")).expect("a string takes everything");
     }

@@ -52,17 +52,14 @@ impl Parts {
             self.give_back_users(&description);
         }
         let sandbox = created.map_err(engine)?;
-        let started = self.connect(&sandbox, spec).and_then(|address| {
+        let started = self.connect(&sandbox, spec).and_then(|ips| {
             let pod_dir = self.volumes.pod_dir(&spec.pod.uid);
             let node = self.network.address();
-            pod_files::write(&pod_dir, spec, address, node).map_err(engine)?;
-            Ok(address)
+            pod_files::write(&pod_dir, spec, &ips, node).map_err(engine)?;
+            Ok(ips)
         });
         match started {
-            Ok(address) => Ok(StartedSandbox {
-                id,
-                ips: address.into_iter().collect(),
-            }),
+            Ok(ips) => Ok(StartedSandbox { id, ips }),
             Err(error) => {
                 // If this fails too, the agent finds the sandbox at its next listing.
                 let _ = self.remove_sandbox(&id);
@@ -71,17 +68,12 @@ impl Parts {
         }
     }
 
-    /// Gives a sandbox its address and its ports on the host; none on the host's network.
-    fn connect(
-        &self,
-        sandbox: &Sandbox,
-        spec: &SandboxSpec,
-    ) -> Result<Option<IpAddr>, SandboxError> {
+    /// Gives a sandbox its addresses and its ports on the host; none on the host's network.
+    fn connect(&self, sandbox: &Sandbox, spec: &SandboxSpec) -> Result<Vec<IpAddr>, SandboxError> {
         let Some(namespace) = sandbox.network() else {
-            return Ok(None);
+            return Ok(Vec::new());
         };
-        let connected = self.network.connect(&namespace, &sandbox.id, spec);
-        connected.map(Some)
+        self.network.connect(&namespace, &sandbox.id, spec)
     }
 
     pub(super) fn remove_sandbox(&self, id: &str) -> Result<(), io::Error> {

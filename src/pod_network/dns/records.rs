@@ -4,11 +4,11 @@
 //! readiness. Whoever lists a headless Service's endpoints leaves out those that are not ready.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv6Addr};
 use std::sync::Arc;
 
 use hickory_proto::op::{Edns, Message, Metadata, OpCode, Query, ResponseCode};
-use hickory_proto::rr::rdata::{A, CNAME, PTR, SOA, SRV, TXT};
+use hickory_proto::rr::rdata::{A, AAAA, CNAME, PTR, SOA, SRV, TXT};
 use hickory_proto::rr::{Name, RData, Record, RecordType};
 
 use crate::host_port::Protocol;
@@ -48,8 +48,8 @@ impl ServiceName {
 pub enum DnsService {
     /// It has an address of its own.
     ClusterIp {
-        /// `clusterIP`.
-        address: Ipv4Addr,
+        /// `clusterIPs`: one, or one of each family.
+        addresses: Vec<IpAddr>,
         /// Its named ports.
         ports: Vec<DnsPort>,
     },
@@ -70,12 +70,12 @@ pub struct DnsPort {
     pub port: u16,
 }
 
-/// A pod behind a headless Service.
+/// A pod behind a headless Service. One with two addresses is there twice.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DnsEndpoint {
     /// The pod's address.
-    pub address: Ipv4Addr,
-    /// The endpoint's `hostname`: `db-0` of a StatefulSet. None: named by its address, `10-42-1-2`.
+    pub address: IpAddr,
+    /// The endpoint's `hostname`: `db-0` of a StatefulSet. None: named by its address, `10-42-1-2` or `fd00-42--2`.
     pub hostname: Option<String>,
     /// The pod's ports that the Service names. Endpoints share these lists, because a thousand may have a hundred ports
     /// each.
@@ -84,7 +84,7 @@ pub struct DnsEndpoint {
 
 impl DnsEndpoint {
     fn host(&self) -> String {
-        let by_address = || self.address.to_string().replace('.', "-");
+        let by_address = || self.address.to_string().replace(['.', ':'], "-");
         self.hostname.clone().unwrap_or_else(by_address)
     }
 }
@@ -97,7 +97,7 @@ pub struct DnsRecords {
     zone: Name,
     services: BTreeMap<ServiceName, DnsService>,
     /// Each address with the names that it has, without the zone.
-    reverse: BTreeSet<(Ipv4Addr, String)>,
+    reverse: BTreeSet<(IpAddr, String)>,
 }
 
 /// What this node knows of a question.
@@ -269,7 +269,8 @@ impl DnsRecords {
             )]),
             ["svc" | "pod"] => Some(Vec::new()),
             [address, _, "pod"] => {
-                Some(vec![RData::A(A(address.replace('-', ".").parse().ok()?))])
+                let read = |separator| address.replace('-', separator).parse().ok();
+                Some(vec![address_record(read(".").or_else(|| read(":"))?)])
             }
             [namespace, "svc"] => {
                 let first = ServiceName::new(namespace, "");
@@ -291,7 +292,9 @@ impl DnsRecords {
         rest: &[&str],
     ) -> Option<Vec<RData>> {
         let data = match (service, rest) {
-            (DnsService::ClusterIp { address, .. }, []) => vec![RData::A(A(*address))],
+            (DnsService::ClusterIp { addresses, .. }, []) => {
+                addresses.iter().copied().map(address_record).collect()
+            }
             (DnsService::ExternalName(target), []) => {
                 let mut target = Name::from_str_relaxed(target).ok()?;
                 target.set_fqdn(true);
@@ -299,7 +302,7 @@ impl DnsRecords {
             }
             (DnsService::Headless(endpoints), []) => endpoints
                 .iter()
-                .map(|endpoint| RData::A(A(endpoint.address)))
+                .map(|endpoint| address_record(endpoint.address))
                 .collect(),
             (_, [port, protocol]) => {
                 self.find_ports(name, service, port.strip_prefix('_')?, protocol)
@@ -307,7 +310,7 @@ impl DnsRecords {
             (DnsService::Headless(endpoints), [host]) => {
                 let named = endpoints.iter().filter(|endpoint| endpoint.host() == *host);
                 named
-                    .map(|endpoint| RData::A(A(endpoint.address)))
+                    .map(|endpoint| address_record(endpoint.address))
                     .collect()
             }
             _ => return None,
@@ -338,7 +341,12 @@ impl DnsRecords {
                     let number = endpoint.ports.iter().find_map(|list| number(list));
                     (format!("{}.{own}", endpoint.host()), number)
                 };
-                endpoints.iter().map(of).collect()
+                let mut seen = BTreeSet::new();
+                endpoints
+                    .iter()
+                    .map(of)
+                    .filter(|host| seen.insert(host.clone()))
+                    .collect()
             }
         };
         let record = |(host, number): (String, Option<u16>)| {
@@ -349,7 +357,7 @@ impl DnsRecords {
     }
 
     /// The names of an address.
-    fn hosts(&self, address: Ipv4Addr) -> Vec<RData> {
+    fn hosts(&self, address: IpAddr) -> Vec<RData> {
         let from_address = self.reverse.range((address, String::new())..);
         let hosts = from_address.take_while(|(found, _)| *found == address);
         hosts
@@ -407,10 +415,13 @@ fn label_of(protocol: Protocol) -> &'static str {
 }
 
 /// The addresses that have a name by a Service, each with this name.
-fn addresses(name: &ServiceName, service: &DnsService) -> Vec<(Ipv4Addr, String)> {
+fn addresses(name: &ServiceName, service: &DnsService) -> Vec<(IpAddr, String)> {
     let own = host_of(name);
     match service {
-        DnsService::ClusterIp { address, .. } => vec![(*address, own)],
+        DnsService::ClusterIp { addresses, .. } => addresses
+            .iter()
+            .map(|address| (*address, own.clone()))
+            .collect(),
         DnsService::ExternalName(_) => Vec::new(),
         DnsService::Headless(endpoints) => {
             let host =
@@ -420,179 +431,29 @@ fn addresses(name: &ServiceName, service: &DnsService) -> Vec<(Ipv4Addr, String)
     }
 }
 
-/// `2.1.42.10.in-addr.arpa` asks for the names of 10.42.1.2.
-fn address_of_reverse_name(labels: &[&str]) -> Option<Ipv4Addr> {
-    let [d, c, b, a, "in-addr", "arpa"] = labels else {
-        return None;
-    };
-    format!("{a}.{b}.{c}.{d}").parse().ok()
+fn address_record(address: IpAddr) -> RData {
+    match address {
+        IpAddr::V4(address) => RData::A(A(address)),
+        IpAddr::V6(address) => RData::AAAA(AAAA(address)),
+    }
+}
+
+/// `2.1.42.10.in-addr.arpa` asks for the names of 10.42.1.2. Below `ip6.arpa` each of the 32 hex digits is a label.
+fn address_of_reverse_name(labels: &[&str]) -> Option<IpAddr> {
+    match labels {
+        [d, c, b, a, "in-addr", "arpa"] => {
+            Some(IpAddr::V4(format!("{a}.{b}.{c}.{d}").parse().ok()?))
+        }
+        [digits @ .., "ip6", "arpa"] if digits.len() == 32 => {
+            let bits = digits.iter().try_rfold(0, |bits: u128, label| {
+                let digit = label.parse::<char>().ok()?.to_digit(16)?;
+                Some(bits << 4 | u128::from(digit))
+            });
+            Some(Ipv6Addr::from_bits(bits?).into())
+        }
+        _ => None,
+    }
 }
 
 #[cfg(test)]
-mod tests {
-    use hickory_proto::op::MessageType;
-
-    use super::*;
-
-    fn port(name: &str, port: u16) -> DnsPort {
-        DnsPort {
-            name: name.to_owned(),
-            protocol: Protocol::Tcp,
-            port,
-        }
-    }
-
-    fn endpoint(last: u8, hostname: Option<&str>) -> DnsEndpoint {
-        let hostname = hostname.map(str::to_owned);
-        DnsEndpoint {
-            address: [10, 42, 1, last].into(),
-            hostname,
-            ports: vec![[port("mysql", 3306)].into()],
-        }
-    }
-
-    fn records() -> DnsRecords {
-        let mut records = DnsRecords::new("Cluster.Local").unwrap();
-        let web = DnsService::ClusterIp {
-            address: [10, 43, 0, 20].into(),
-            ports: vec![port("http", 80)],
-        };
-        let alias = |target: &str| DnsService::ExternalName(target.to_owned());
-        for (name, service) in [
-            ("web", web),
-            (
-                "db",
-                DnsService::Headless(vec![endpoint(2, Some("db-0")), endpoint(3, None)]),
-            ),
-            ("idle", DnsService::Headless(Vec::new())),
-            ("outside", alias("www.example.org")),
-            ("inside", alias("web.default.svc.cluster.local")),
-            ("circle", alias("circle.default.svc.cluster.local")),
-        ] {
-            records.set(&ServiceName::new("default", name), Some(service));
-        }
-        records
-    }
-
-    /// The answer as `dig +short` would write it, or why there is none.
-    fn ask(records: &DnsRecords, name: &str, kind: RecordType) -> String {
-        let mut query = Message::new(0, MessageType::Query, OpCode::Query);
-        query.add_query(Query::query(Name::from_ascii(name).unwrap(), kind));
-        match records.answer(&query) {
-            Answer::Outside { aliases, name } => format!("{} aliases, then {name}", aliases.len()),
-            Answer::Complete(reply) if reply.answers.is_empty() => {
-                assert_eq!(
-                    reply.authorities.len(),
-                    usize::from(reply.metadata.response_code != ResponseCode::ServFail)
-                );
-                format!("{:?}", reply.metadata.response_code)
-            }
-            Answer::Complete(reply) => {
-                let data: Vec<_> = reply
-                    .answers
-                    .iter()
-                    .map(|record| record.data.to_string())
-                    .collect();
-                data.join(", ")
-            }
-        }
-    }
-
-    #[test]
-    fn dns_services_dns_pod_hostname_and_dns_pod_subdomain() {
-        use RecordType::{A, AAAA, CNAME, PTR, SRV, TXT};
-        let records = records();
-        let cases = [
-            ("web.default.svc.cluster.local.", A, "10.43.0.20"),
-            ("WEB.default.SVC.cluster.local.", A, "10.43.0.20"),
-            ("web.default.svc.cluster.local.", AAAA, "NoError"),
-            ("web.other.svc.cluster.local.", A, "NXDomain"),
-            ("default.svc.cluster.local.", A, "NoError"),
-            ("other.svc.cluster.local.", A, "NXDomain"),
-            (
-                "_http._tcp.web.default.svc.cluster.local.",
-                SRV,
-                "0 100 80 web.default.svc.cluster.local.",
-            ),
-            ("_http._udp.web.default.svc.cluster.local.", SRV, "NXDomain"),
-            ("db.default.svc.cluster.local.", A, "10.42.1.2, 10.42.1.3"),
-            ("db-0.db.default.svc.cluster.local.", A, "10.42.1.2"),
-            ("10-42-1-3.db.default.svc.cluster.local.", A, "10.42.1.3"),
-            ("db-1.db.default.svc.cluster.local.", A, "NXDomain"),
-            (
-                "_mysql._tcp.db.default.svc.cluster.local.",
-                SRV,
-                "0 100 3306 db-0.db.default.svc.cluster.local., 0 100 3306 10-42-1-3.db.default.svc.cluster.local.",
-            ),
-            ("idle.default.svc.cluster.local.", A, "NXDomain"),
-            ("10-42-7-9.default.pod.cluster.local.", A, "10.42.7.9"),
-            ("10-42-7.default.pod.cluster.local.", A, "NXDomain"),
-            ("dns-version.cluster.local.", TXT, "1.0.1"),
-            (
-                "20.0.43.10.in-addr.arpa.",
-                PTR,
-                "web.default.svc.cluster.local.",
-            ),
-            (
-                "2.1.42.10.in-addr.arpa.",
-                PTR,
-                "db-0.db.default.svc.cluster.local.",
-            ),
-            (
-                "1.1.1.1.in-addr.arpa.",
-                PTR,
-                "0 aliases, then 1.1.1.1.in-addr.arpa.",
-            ),
-            (
-                "inside.default.svc.cluster.local.",
-                A,
-                "web.default.svc.cluster.local., 10.43.0.20",
-            ),
-            (
-                "inside.default.svc.cluster.local.",
-                CNAME,
-                "web.default.svc.cluster.local.",
-            ),
-            (
-                "outside.default.svc.cluster.local.",
-                A,
-                "1 aliases, then www.example.org.",
-            ),
-            ("circle.default.svc.cluster.local.", A, "ServFail"),
-            ("notcluster.local.", A, "0 aliases, then notcluster.local."),
-        ];
-        for (name, kind, expected) in cases {
-            assert_eq!(ask(&records, name, kind), expected, "{name} {kind}");
-        }
-    }
-
-    #[test]
-    fn removed_endpoint_has_no_records() {
-        let mut records = records();
-        records.set(
-            &ServiceName::new("default", "db"),
-            Some(DnsService::Headless(vec![endpoint(4, None)])),
-        );
-        assert_eq!(
-            ask(&records, "2.1.42.10.in-addr.arpa.", RecordType::PTR),
-            "0 aliases, then 2.1.42.10.in-addr.arpa."
-        );
-        assert_eq!(
-            ask(&records, "4.1.42.10.in-addr.arpa.", RecordType::PTR),
-            "10-42-1-4.db.default.svc.cluster.local."
-        );
-        records.replace(BTreeMap::new());
-        assert_eq!(
-            ask(&records, "db.default.svc.cluster.local.", RecordType::A),
-            "NXDomain"
-        );
-        assert!(records.reverse.is_empty());
-    }
-
-    #[test]
-    fn a_cluster_has_a_domain() {
-        for wrong in ["", ".", "a..b"] {
-            assert!(DnsRecords::new(wrong).is_err(), "{wrong:?}");
-        }
-    }
-}
+mod tests;

@@ -1,9 +1,10 @@
 //! What an nftables rule is made of. Each function is one instruction, named as `nft --debug=netlink` prints it.
 //!
 //! Instructions work on registers of four bytes, 0 to 15. Fields that follow each other in a key lie in registers that do.
+//! An IPv6 address takes four registers.
 
 use super::Attributes;
-use super::nftables::IPV4;
+use crate::address::{IpFamily, Range, octets};
 
 /// One instruction of a rule.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,6 +26,11 @@ impl Expression {
 pub struct Register(pub u32);
 
 impl Register {
+    /// The register behind an address that begins in this one.
+    pub fn after_address(self, family: IpFamily) -> Self {
+        Self(self.0 + u32::from(family.bytes()) / 4)
+    }
+
     /// `NFT_REG32_00`.
     fn number(self) -> u32 {
         8 + self.0
@@ -49,10 +55,10 @@ pub enum Verdict {
 /// A part of a packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Part {
-    /// The sender's IPv4 address.
-    Source,
-    /// The receiver's IPv4 address.
-    Destination,
+    /// The sender's address.
+    Source(IpFamily),
+    /// The receiver's address.
+    Destination(IpFamily),
     /// The receiver's port.
     DestinationPort,
 }
@@ -75,8 +81,10 @@ pub fn payload(part: Part, to: Register) -> Expression {
     const NETWORK: u32 = 1;
     const TRANSPORT: u32 = 2;
     let (base, offset, length) = match part {
-        Part::Source => (NETWORK, 12, 4),
-        Part::Destination => (NETWORK, 16, 4),
+        Part::Source(IpFamily::V4) => (NETWORK, 12, 4),
+        Part::Destination(IpFamily::V4) => (NETWORK, 16, 4),
+        Part::Source(IpFamily::V6) => (NETWORK, 8, 16),
+        Part::Destination(IpFamily::V6) => (NETWORK, 24, 16),
         Part::DestinationPort => (TRANSPORT, 2, 2),
     };
     let data = Attributes::new()
@@ -84,6 +92,39 @@ pub fn payload(part: Part, to: Register) -> Expression {
         .big_endian(2, base)
         .big_endian(3, offset);
     Expression::new("payload", &data.big_endian(4, length))
+}
+
+/// Reads the sender's address, and the receiver's behind it.
+pub fn both_addresses(family: IpFamily, to: Register) -> [Expression; 2] {
+    [
+        payload(Part::Source(family), to),
+        payload(Part::Destination(family), to.after_address(family)),
+    ]
+}
+
+/// Reads the key of a port: the receiver's address if a family is given, the protocol, and the receiver's port. Also returns
+/// the register behind them.
+pub fn port_key(address: Option<IpFamily>, to: Register) -> (Vec<Expression>, Register) {
+    let protocol = address.map_or(to, |family| to.after_address(family));
+    let mut key = Vec::from_iter(address.map(|family| payload(Part::Destination(family), to)));
+    key.push(meta(Meta::Protocol, protocol));
+    key.push(payload(Part::DestinationPort, Register(protocol.0 + 1)));
+    (key, Register(protocol.0 + 2))
+}
+
+/// Compares the range's part of an address with the range, by [`equal`] or [`differs`].
+pub fn compare_range(
+    address: Part,
+    how: fn(Register, &[u8]) -> Expression,
+    range: Range,
+    scratch: Register,
+) -> [Expression; 3] {
+    let mask = octets(range.mask());
+    [
+        payload(address, scratch),
+        bitwise(scratch, &mask, &vec![0; mask.len()]),
+        how(scratch, &octets(range.first())),
+    ]
 }
 
 /// Reads what is known of the packet.
@@ -134,13 +175,13 @@ fn compare(register: Register, how: u32, bytes: &[u8]) -> Expression {
     Expression::new("cmp", &data.nested(3, &value))
 }
 
-/// `register = (register & mask) ^ flipped`, on four bytes.
-pub fn bitwise(register: Register, mask: [u8; 4], flipped: [u8; 4]) -> Expression {
-    let value = |bytes: [u8; 4]| Attributes::new().bytes(1, &bytes);
+/// `register = (register & mask) ^ flipped`, on as many bytes as both have.
+pub fn bitwise(register: Register, mask: &[u8], flipped: &[u8]) -> Expression {
+    let value = |bytes| Attributes::new().bytes(1, bytes);
     let data = Attributes::new()
         .big_endian(1, register.number())
         .big_endian(2, register.number())
-        .big_endian(3, 4);
+        .big_endian(3, mask.len() as u32);
     Expression::new(
         "bitwise",
         &data.nested(4, &value(mask)).nested(5, &value(flipped)),
@@ -156,25 +197,28 @@ pub fn random(below: u32, to: Register) -> Expression {
     Expression::new("numgen", &data.big_endian(3, RANDOM))
 }
 
-/// A number below a bound, computed from four bytes. It is the same on every node.
-pub fn hash(from: Register, below: u32, to: Register) -> Expression {
+/// A number below a bound, computed from an address. It is the same on every node.
+pub fn hash(family: IpFamily, from: Register, below: u32, to: Register) -> Expression {
     const SEED: u32 = 0x6b61; // any: without one, each load of the rules would draw another
     let data = Attributes::new()
         .big_endian(1, from.number())
         .big_endian(2, to.number())
-        .big_endian(3, 4);
+        .big_endian(3, family.bytes().into());
     Expression::new("hash", &data.big_endian(4, below).big_endian(5, SEED))
 }
 
 /// Refuses the packet by ICMP, so that the sender gets an error at once.
-pub fn reject() -> Expression {
+pub fn reject(family: IpFamily) -> Expression {
     const ICMP: u32 = 0;
-    const PORT_UNREACHABLE: u8 = 3;
+    let port_unreachable = match family {
+        IpFamily::V4 => 3,
+        IpFamily::V6 => 4,
+    };
     Expression::new(
         "reject",
         &Attributes::new()
             .big_endian(1, ICMP)
-            .bytes(2, &[PORT_UNREACHABLE]),
+            .bytes(2, &[port_unreachable]),
     )
 }
 
@@ -222,13 +266,13 @@ pub fn verdict_map(set: &str, key: Register) -> Expression {
     )
 }
 
-/// Sends the connection to the address in one register and the port in the next.
-pub fn dnat(address: Register) -> Expression {
+/// Sends the connection to the address that begins in a register, and the port behind it.
+pub fn dnat(family: IpFamily, address: Register) -> Expression {
     const DESTINATION: u32 = 1;
-    let port = Register(address.0 + 1);
+    let port = address.after_address(family);
     let data = Attributes::new()
         .big_endian(1, DESTINATION)
-        .big_endian(2, IPV4.into());
+        .big_endian(2, family.number().into());
     Expression::new(
         "nat",
         &data
@@ -246,19 +290,44 @@ pub fn masquerade() -> Expression {
     Expression::new("masq", &Attributes::new().big_endian(1, FULLY_RANDOM))
 }
 
-/// Goes on only if the packet's destination is an address of this machine.
-pub fn destination_is_local(scratch: Register) -> [Expression; 2] {
+/// Goes on only if the packet's destination is an address of this machine from which it can be sent on to a pod. `::1` is
+/// none, because IPv6 has nothing like `route_localnet`.
+pub fn destination_is_local(family: IpFamily, scratch: Register) -> Vec<Expression> {
     const TYPE: u32 = 3;
     const OF_DESTINATION: u32 = 2;
     const LOCAL: u32 = 2;
-    let data = Attributes::new()
-        .big_endian(1, scratch.number())
-        .big_endian(3, OF_DESTINATION)
-        .big_endian(2, TYPE);
-    [
-        Expression::new("fib", &data),
+    let mut rule = vec![
+        fib(TYPE, OF_DESTINATION, scratch),
         equal(scratch, &LOCAL.to_ne_bytes()),
+    ];
+    if family == IpFamily::V6 {
+        rule.extend(compare_range(
+            Part::Destination(family),
+            differs,
+            family.loopback(),
+            scratch,
+        ));
+    }
+    rule
+}
+
+/// Goes on only if the route to the packet's sender does not lead through the device by which it came.
+pub fn source_is_forged(scratch: Register) -> [Expression; 2] {
+    const DEVICE: u32 = 1;
+    const OF_SOURCE: u32 = 1;
+    const THROUGH_INPUT_DEVICE: u32 = 8;
+    [
+        fib(DEVICE, OF_SOURCE | THROUGH_INPUT_DEVICE, scratch),
+        equal(scratch, &[0; 4]),
     ]
+}
+
+/// Looks an address of the packet up among the routes.
+fn fib(result: u32, flags: u32, to: Register) -> Expression {
+    let data = Attributes::new()
+        .big_endian(1, to.number())
+        .big_endian(3, flags);
+    Expression::new("fib", &data.big_endian(2, result))
 }
 
 /// Goes on only if the packet belongs to no connection that an accepted one has begun.
@@ -268,7 +337,7 @@ pub fn is_new(scratch: Register) -> [Expression; 3] {
     let data = Attributes::new()
         .big_endian(2, STATE)
         .big_endian(1, scratch.number());
-    let masked = bitwise(scratch, ESTABLISHED_OR_RELATED.to_ne_bytes(), [0; 4]);
+    let masked = bitwise(scratch, &ESTABLISHED_OR_RELATED.to_ne_bytes(), &[0; 4]);
     [
         Expression::new("ct", &data),
         masked,

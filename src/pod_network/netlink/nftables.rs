@@ -1,18 +1,17 @@
 //! nftables without `nft`: tables, chains, rules, sets and their elements, changed in transactions
 //! (linux/netfilter/nf_tables.h). All or nothing of a transaction holds, and no packet meets half of it.
 //!
-//! Only family `ip` so far, hence no rule asks for a packet's family. What a rule is made of is in [`super::expression`].
+//! A table is of family `ip` or `ip6`, so no rule asks for a packet's family. What a rule is made of is in [`super::expression`].
 
 use rustix::io::Errno;
 
 use super::expression::{Expression, Verdict, verdict_data};
 use super::{Attributes, Family, Found, Message, Refusal, Socket, body_and_attributes, flags};
+use crate::address::IpFamily;
 
 const NFTABLES: u16 = 10;
 const BATCH_BEGIN: u16 = 16;
 const BATCH_END: u16 = 17;
-/// `NFPROTO_IPV4`.
-pub const IPV4: u8 = 2;
 
 mod kind {
     pub const NEW_TABLE: u16 = 0;
@@ -97,17 +96,17 @@ pub enum Point {
     PostRouting = 4,
 }
 
-/// What a field of a key or value is: `nft` shows elements by it. Each takes four bytes.
+/// What a field of a key or value is: `nft` shows elements by it. Each takes four bytes, an IPv6 address sixteen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Field {
-    /// An IPv4 address.
-    Address = 7,
+    /// An address of the table's family.
+    Address,
     /// TCP, UDP or SCTP.
-    Protocol = 12,
+    Protocol,
     /// A port.
-    Port = 13,
+    Port,
     /// A number in the machine's byte order; `nft` knows no other such type that has a length.
-    Mark = 19,
+    Mark,
 }
 
 /// What a set maps its keys to.
@@ -138,26 +137,47 @@ pub type Element = (Vec<u8>, Value);
 /// Changes to one table that hold together or not at all.
 #[derive(Clone, Debug)]
 pub struct Transaction {
+    family: IpFamily,
     table: String,
     messages: Vec<Message>,
 }
 
-fn message(kind: u16, flags: u16, attributes: &Attributes) -> Message {
-    Message::new(NFTABLES << 8 | kind, flags, &[IPV4, 0, 0, 0], attributes)
+fn message(family: IpFamily, kind: u16, flags: u16, attributes: &Attributes) -> Message {
+    Message::new(
+        NFTABLES << 8 | kind,
+        flags,
+        &[family.number(), 0, 0, 0],
+        attributes,
+    )
 }
 
-/// Types are numbers of six bits, one behind the other.
-fn type_of(fields: &[Field]) -> u32 {
-    fields.iter().fold(0, |all, field| all << 6 | *field as u32)
+/// The type of some fields, and their length in bytes. Types are numbers of six bits, one behind the other.
+fn type_of(family: IpFamily, fields: &[Field]) -> (u32, u32) {
+    fields.iter().fold((0, 0), |(all, length), field| {
+        let (own, bytes) = match (field, family) {
+            (Field::Address, IpFamily::V4) => (7, 4),
+            (Field::Address, IpFamily::V6) => (8, 16),
+            (Field::Protocol, _) => (12, 4),
+            (Field::Port, _) => (13, 4),
+            (Field::Mark, _) => (19, 4),
+        };
+        (all << 6 | own, length + bytes)
+    })
 }
 
 impl Transaction {
-    /// Nothing yet, for a table of family `ip`.
-    pub fn new(table: &str) -> Self {
+    /// Nothing yet. Each family has its own table of this name.
+    pub fn new(family: IpFamily, table: &str) -> Self {
         Self {
+            family,
             table: table.to_owned(),
             messages: Vec::new(),
         }
+    }
+
+    /// The table's family.
+    pub fn family(&self) -> IpFamily {
+        self.family
     }
 
     fn named(&self) -> Attributes {
@@ -168,8 +188,12 @@ impl Transaction {
     #[must_use]
     pub fn recreate_table(mut self) -> Self {
         self = self.delete_table();
-        self.messages
-            .push(message(kind::NEW_TABLE, flags::CREATE, &self.named()));
+        self.messages.push(message(
+            self.family,
+            kind::NEW_TABLE,
+            flags::CREATE,
+            &self.named(),
+        ));
         self
     }
 
@@ -177,10 +201,14 @@ impl Transaction {
     #[must_use]
     pub fn delete_table(mut self) -> Self {
         // Creating one that exists is no error, deleting one that does not exist is.
+        self.messages.push(message(
+            self.family,
+            kind::NEW_TABLE,
+            flags::CREATE,
+            &self.named(),
+        ));
         self.messages
-            .push(message(kind::NEW_TABLE, flags::CREATE, &self.named()));
-        self.messages
-            .push(message(kind::DELETE_TABLE, 0, &self.named()));
+            .push(message(self.family, kind::DELETE_TABLE, 0, &self.named()));
         self
     }
 
@@ -196,8 +224,12 @@ impl Transaction {
                 .nested(chain::HOOK, &place)
                 .text(chain::TYPE, hook.kind);
         }
-        self.messages
-            .push(message(kind::NEW_CHAIN, flags::CREATE, &wanted));
+        self.messages.push(message(
+            self.family,
+            kind::NEW_CHAIN,
+            flags::CREATE,
+            &wanted,
+        ));
         self
     }
 
@@ -230,8 +262,12 @@ impl Transaction {
         if let Some(comment) = comment {
             wanted = wanted.bytes(rule::USERDATA, &comment_userdata(comment));
         }
-        self.messages
-            .push(message(kind::NEW_RULE, flags::CREATE | place, &wanted));
+        self.messages.push(message(
+            self.family,
+            kind::NEW_RULE,
+            flags::CREATE | place,
+            &wanted,
+        ));
         self
     }
 
@@ -242,7 +278,8 @@ impl Transaction {
             .named()
             .text(NAME, chain)
             .bytes(rule::HANDLE, &handle.to_be_bytes());
-        self.messages.push(message(kind::DELETE_RULE, 0, &which));
+        self.messages
+            .push(message(self.family, kind::DELETE_RULE, 0, &which));
         self
     }
 
@@ -252,15 +289,16 @@ impl Transaction {
         let id = self.messages.len() as u32 + 1; // any number that is new in this transaction
         let is_map = if values == Values::None { 0 } else { set::MAP };
         let mut wanted = self.named().text(NAME, name).big_endian(set::FLAGS, is_map);
+        let (kind, length) = type_of(self.family, key);
         wanted = wanted
-            .big_endian(set::KEY_TYPE, type_of(key))
-            .big_endian(set::KEY_LENGTH, 4 * key.len() as u32);
+            .big_endian(set::KEY_TYPE, kind)
+            .big_endian(set::KEY_LENGTH, length);
         match values {
             Values::None => {}
             Values::Fields(fields) => {
-                let length = 4 * fields.len() as u32;
+                let (kind, length) = type_of(self.family, fields);
                 wanted = wanted
-                    .big_endian(set::DATA_TYPE, type_of(fields))
+                    .big_endian(set::DATA_TYPE, kind)
                     .big_endian(set::DATA_LENGTH, length);
             }
             Values::Verdicts => {
@@ -270,6 +308,7 @@ impl Transaction {
             }
         }
         self.messages.push(message(
+            self.family,
             kind::NEW_SET,
             flags::CREATE,
             &wanted.big_endian(set::ID, id),
@@ -314,7 +353,8 @@ impl Transaction {
                 .named()
                 .text(NAME, set)
                 .nested(element::ELEMENTS, &list);
-            self.messages.push(message(kind, flags, &wanted));
+            self.messages
+                .push(message(self.family, kind, flags, &wanted));
         }
     }
 }
@@ -337,16 +377,27 @@ impl Nftables {
 
     /// Makes all of a transaction's changes, or none.
     pub fn commit(&mut self, transaction: Transaction) -> Result<(), Refusal> {
+        self.commit_all([transaction])
+    }
+
+    /// Makes all changes of several transactions, or none.
+    pub fn commit_all(
+        &mut self,
+        transactions: impl IntoIterator<Item = Transaction>,
+    ) -> Result<(), Refusal> {
         let edge = |kind| {
             let [high, low] = NFTABLES.to_be_bytes();
             Message::new(kind, 0, &[0, 0, high, low], &Attributes::new())
         };
-        let Some((last, before)) = transaction.messages.split_last() else {
+        let mut messages: Vec<_> = transactions
+            .into_iter()
+            .flat_map(|one| one.messages)
+            .collect();
+        let Some(last) = messages.pop() else {
             return Ok(());
         };
-        let mut messages = vec![edge(BATCH_BEGIN)];
-        messages.extend_from_slice(before);
-        messages.push(last.clone().acknowledged());
+        messages.insert(0, edge(BATCH_BEGIN));
+        messages.push(last.acknowledged());
         messages.push(edge(BATCH_END));
         self.0.perform(&messages)
     }
@@ -354,6 +405,7 @@ impl Nftables {
     /// A number that changes whenever anybody changed any nftables rule.
     pub fn generation(&mut self) -> Result<u32, Errno> {
         let answers = self.0.ask(&message(
+            IpFamily::V4, // any: all families have the same number
             kind::GET_GENERATION,
             flags::ACK,
             &Attributes::new(),
@@ -364,11 +416,14 @@ impl Nftables {
         generation.ok_or(Errno::NODATA)
     }
 
-    /// The names of all tables of family `ip`.
-    pub fn tables(&mut self) -> Result<Vec<String>, Errno> {
-        let answers = self
-            .0
-            .ask(&message(kind::GET_TABLE, flags::DUMP, &Attributes::new()))?;
+    /// The names of all tables of a family.
+    pub fn tables(&mut self, family: IpFamily) -> Result<Vec<String>, Errno> {
+        let answers = self.0.ask(&message(
+            family,
+            kind::GET_TABLE,
+            flags::DUMP,
+            &Attributes::new(),
+        ))?;
         let name = |answer: &Vec<u8>| {
             body_and_attributes(answer, 4)
                 .1
@@ -379,9 +434,12 @@ impl Nftables {
     }
 
     /// Whether a table has a chain. It is no error if the table is not there.
-    pub fn has_chain(&mut self, table: &str, name: &str) -> Result<bool, Errno> {
+    pub fn has_chain(&mut self, family: IpFamily, table: &str, name: &str) -> Result<bool, Errno> {
         let which = Attributes::new().text(TABLE, table).text(chain::NAME, name);
-        match self.0.ask(&message(kind::GET_CHAIN, flags::ACK, &which)) {
+        match self
+            .0
+            .ask(&message(family, kind::GET_CHAIN, flags::ACK, &which))
+        {
             Ok(answers) => Ok(!answers.is_empty()),
             Err(Errno::NOENT) => Ok(false),
             Err(other) => Err(other),
@@ -391,12 +449,15 @@ impl Nftables {
     /// The numbers of a chain's rules that have this comment.
     pub fn rules_with_comment(
         &mut self,
+        family: IpFamily,
         table: &str,
         chain: &str,
         comment: &str,
     ) -> Result<Vec<u64>, Errno> {
         let which = Attributes::new().text(TABLE, table).text(NAME, chain);
-        let answers = self.0.ask(&message(kind::GET_RULE, flags::DUMP, &which))?;
+        let answers = self
+            .0
+            .ask(&message(family, kind::GET_RULE, flags::DUMP, &which))?;
         let handle = |answer: &Vec<u8>| {
             let (_, found) = body_and_attributes(answer, 4);
             let ours = found.get(rule::USERDATA) == Some(&comment_userdata(comment)[..]);
@@ -407,9 +468,17 @@ impl Nftables {
     }
 
     /// A map's elements; none if the map or its table is not there.
-    pub fn elements(&mut self, table: &str, set: &str) -> Result<Vec<Element>, Errno> {
+    pub fn elements(
+        &mut self,
+        family: IpFamily,
+        table: &str,
+        set: &str,
+    ) -> Result<Vec<Element>, Errno> {
         let which = Attributes::new().text(TABLE, table).text(NAME, set);
-        let answers = match self.0.ask(&message(kind::GET_ELEMENT, flags::DUMP, &which)) {
+        let answers = match self
+            .0
+            .ask(&message(family, kind::GET_ELEMENT, flags::DUMP, &which))
+        {
             Ok(answers) => answers,
             Err(Errno::NOENT) => return Ok(Vec::new()),
             Err(other) => return Err(other),

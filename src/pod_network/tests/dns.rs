@@ -167,7 +167,7 @@ fn by_tcp(client: &Machine, server: &str, query: &Message) -> Message {
 
 fn cluster_ip(address: [u8; 4]) -> DnsService {
     DnsService::ClusterIp {
-        address: address.into(),
+        addresses: vec![address.into()],
         ports: Vec::new(),
     }
 }

@@ -102,7 +102,7 @@ fn figures_of_throughput() {
 
 fn binding(number: u32) -> Binding {
     Binding {
-        address: Some((0x0a2b_0000 + number).into()),
+        address: Some((0x0a2b_0000 + number).to_be_bytes().into()),
         protocol: Protocol::Tcp,
         port: 80,
     }

@@ -7,7 +7,7 @@
 )]
 
 use std::io::ErrorKind;
-use std::net::{Ipv4Addr, TcpListener};
+use std::net::{IpAddr, TcpListener};
 
 use super::lab::{Machine, ask_udp};
 use crate::{Binding, HostPort, Protocol, PublishError};
@@ -98,7 +98,7 @@ fn a_port_may_belong_to_one_address_of_the_host() {
     one.serve("0.0.0.0:80", "one");
     two.serve("0.0.0.0:80", "two");
     let at = |last| {
-        let address = Some(Ipv4Addr::new(198, 51, 100, last));
+        let address = Some(IpAddr::from([198, 51, 100, last]));
         HostPort {
             host: Binding {
                 address,

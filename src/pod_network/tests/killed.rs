@@ -26,7 +26,8 @@ fn victim() {
         return;
     };
     let pods: Vec<_> = std::env::split_paths(&pods).collect();
-    let network = PodNetwork::open("10.42.1.0/24".parse().unwrap(), "a").unwrap();
+    let network =
+        PodNetwork::open("10.42.1.0/24".parse().unwrap(), "a", crate::IpFamily::V4).unwrap();
     loop {
         work(&network, &pods);
     }

@@ -14,7 +14,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use crate::namespace::Namespace;
-use crate::{PodNetwork, Range};
+use crate::{IpFamily, PodNetwork};
 
 /// A server that has not answered by then counts as silent. On an idle machine an answer takes some 0.1 ms.
 const ANSWER: Duration = Duration::from_secs(5);
@@ -104,8 +104,8 @@ impl Machine {
 
     /// Opens a node's network here.
     pub fn open(&self, range: &str, node: &str) -> PodNetwork {
-        let range: Range = range.parse().unwrap();
-        self.run(|| PodNetwork::open(range, node)).unwrap()
+        self.run(|| PodNetwork::open(range.parse().unwrap(), node, IpFamily::V4))
+            .unwrap()
     }
 
     /// Answers each TCP connection with `name saw ADDRESS`, until the tests end.

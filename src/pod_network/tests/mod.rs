@@ -5,6 +5,7 @@
 mod dns;
 mod figures;
 mod host_ports;
+mod ipv6;
 mod killed;
 mod lab;
 mod overlay;

@@ -3,7 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
 
 use std::collections::BTreeMap;
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 
 use super::lab::Machine;
 use crate::{Backends, Binding, KernelError, Overlay, PodNetwork, Protocol, Range, Services};
@@ -19,11 +19,11 @@ pub struct Node {
 }
 
 fn open(network: &PodNetwork, port: u16) -> Result<Overlay, KernelError> {
-    Overlay::open(network.gateway(), network.mtu(), port)
+    Overlay::open(&[network.gateway()], network.mtu(), port, None)
 }
 
 impl Node {
-    fn new(machine: Machine, range: &str, peers: &BTreeMap<Range, Ipv4Addr>) -> Self {
+    fn new(machine: Machine, range: &str, peers: &BTreeMap<Range, IpAddr>) -> Self {
         machine.sh("nft add table ip cloud; nft add chain ip cloud c '{ type filter hook prerouting priority -300; }'");
         machine.sh("nft add rule ip cloud c iifname eth0 ip saddr != 198.51.100.0/24 drop");
         let network = machine.open(range, "node");
@@ -87,7 +87,7 @@ fn pods_of_two_machines_reach_each_other() {
 }
 
 /// A packet to the overlay's port, with one of a pod 10.42.1.9 to 10.42.2.2 in it (VXLAN-GPE, IPv4, UDP to port 99).
-fn forged() -> Vec<u8> {
+pub fn forged() -> Vec<u8> {
     let mut packet = vec![0x0c, 0, 0, 1, 0, 0, 0, 0];
     let mut head = vec![0x45, 0, 0, 32, 0, 1, 0, 0, 64, 17, 0, 0];
     head.extend([10, 42, 1, 9, 10, 42, 2, 2]);

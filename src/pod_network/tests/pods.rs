@@ -3,7 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
 
 use std::collections::BTreeMap;
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 use std::path::Path;
 
 use super::lab::Machine;
@@ -16,11 +16,11 @@ fn a_pod_reaches_host_pods_and_the_outside() {
     let (one, two) = (Machine::new(), Machine::new());
     assert_eq!(
         network.attach(&one.path(), "one", None).unwrap(),
-        Ipv4Addr::new(10, 42, 1, 2)
+        IpAddr::from([10, 42, 1, 2])
     );
     assert_eq!(
         network.attach(&two.path(), "two", None).unwrap(),
-        Ipv4Addr::new(10, 42, 1, 3)
+        IpAddr::from([10, 42, 1, 3])
     );
     node.serve("0.0.0.0:80", "node");
     outside.serve("0.0.0.0:80", "outside");
@@ -72,7 +72,7 @@ fn only_allowed_pods_reach_the_clouds_metadata_service() {
     network.detach("two").unwrap();
     let three = Machine::new();
     let again = network.attach(&three.path(), "three", Some([10, 42, 1, 3].into()));
-    assert_eq!(again.unwrap(), Ipv4Addr::new(10, 42, 1, 3));
+    assert_eq!(again.unwrap(), IpAddr::from([10, 42, 1, 3]));
     assert!(three.hears_nothing_from(CLOUD), "it is another pod");
 }
 
@@ -95,7 +95,7 @@ fn addresses_are_given_as_asked_for() {
     let (node, _outside) = Machine::node_and_outside();
     let network = node.open("10.42.1.0/29", "a");
     let pods: Vec<_> = (0..5).map(|_| Machine::new()).collect();
-    let fixed = Ipv4Addr::new(10, 42, 1, 4);
+    let fixed = IpAddr::from([10, 42, 1, 4]);
     assert_eq!(
         network.attach(&pods[0].path(), "0", Some(fixed)).unwrap(),
         fixed
@@ -112,7 +112,7 @@ fn addresses_are_given_as_asked_for() {
             .attach(
                 &pods[1].path(),
                 "1",
-                Some(Ipv4Addr::new(10, 42, 1, nobodys)),
+                Some(IpAddr::from([10, 42, 1, nobodys])),
             )
             .unwrap_err();
         assert!(
@@ -125,10 +125,12 @@ fn addresses_are_given_as_asked_for() {
             network
                 .attach(&pods[pod].path(), &pod.to_string(), None)
                 .unwrap()
-                .octets()[3]
         })
         .collect();
-    assert_eq!(given, [2, 3, 5, 6]);
+    assert_eq!(
+        given,
+        [2, 3, 5, 6].map(|last| IpAddr::from([10, 42, 1, last]))
+    );
     let full = network
         .attach(&Machine::new().path(), "5", None)
         .unwrap_err();
@@ -137,7 +139,7 @@ fn addresses_are_given_as_asked_for() {
     network.detach("3").unwrap();
     assert_eq!(
         network.attach(&Machine::new().path(), "5", None).unwrap(),
-        Ipv4Addr::new(10, 42, 1, 5)
+        IpAddr::from([10, 42, 1, 5])
     );
 }
 
@@ -147,7 +149,7 @@ fn a_pod_keeps_its_address_and_connections_over_a_restart() {
     let network = node.open("10.42.1.0/24", "a");
     let (pod, dead) = (Machine::new(), Machine::new());
     let address = network
-        .attach(&pod.path(), "pod", Some(Ipv4Addr::new(10, 42, 1, 9)))
+        .attach(&pod.path(), "pod", Some(IpAddr::from([10, 42, 1, 9])))
         .unwrap();
     network.attach(&dead.path(), "dead", None).unwrap();
     pod.serve_udp("0.0.0.0:53", "pod");
@@ -157,7 +159,7 @@ fn a_pod_keeps_its_address_and_connections_over_a_restart() {
     let network = node.open("10.42.1.0/24", "a");
     let found = BTreeMap::from([
         ("pod".to_owned(), address),
-        ("dead".to_owned(), Ipv4Addr::new(10, 42, 1, 2)),
+        ("dead".to_owned(), IpAddr::from([10, 42, 1, 2])),
     ]);
     assert_eq!(network.pods(), found);
     assert_eq!(super::lab::ask_udp(&flow).unwrap(), "pod saw 10.42.1.1");
@@ -176,7 +178,7 @@ fn a_pod_keeps_its_address_and_connections_over_a_restart() {
         network
             .attach(&Machine::new().path(), "next", None)
             .unwrap(),
-        Ipv4Addr::new(10, 42, 1, 10)
+        IpAddr::from([10, 42, 1, 10])
     );
 }
 
@@ -240,7 +242,7 @@ fn wrong_namespaces_are_refused() {
     assert_eq!(node.sh("ip route"), routes);
     assert_eq!(
         network.attach(&Machine::new().path(), "pod", None).unwrap(),
-        Ipv4Addr::new(10, 42, 1, 2)
+        IpAddr::from([10, 42, 1, 2])
     );
 }
 

@@ -3,12 +3,12 @@
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::lab::Machine;
-use crate::{Allowed, Peers, PodNetwork, PodPolicy, Policies, Ports, Protocol};
+use crate::{Allowed, IpFamily, Peers, PodNetwork, PodPolicy, Policies, Ports, Protocol};
 
 /// A node with the pods 10.42.1.2, .3 and .4, which answer at the ports 80 and 81, and a machine outside of it.
 struct Node {
@@ -19,8 +19,8 @@ struct Node {
     _network: PodNetwork,
 }
 
-fn pod(last: u8) -> Ipv4Addr {
-    Ipv4Addr::new(10, 42, 1, last)
+fn pod(last: u8) -> IpAddr {
+    IpAddr::from([10, 42, 1, last])
 }
 
 impl Node {
@@ -35,7 +35,7 @@ impl Node {
             pod.serve("0.0.0.0:81", name);
             pod
         });
-        let policies = machine.run(Policies::open).unwrap();
+        let policies = machine.run(|| Policies::open(IpFamily::V4)).unwrap();
         Self {
             machine,
             outside,

@@ -181,7 +181,7 @@ fn a_range_that_the_machine_reaches_elsewhere_is_refused() {
     machine.sh("ip route add 10.42.0.0/16 via 198.51.100.2"); // a company's VPN, say
     let before = machine.sh("ip addr; ip route");
     let refused = machine
-        .run(|| PodNetwork::open("10.42.1.0/24".parse().unwrap(), "a"))
+        .run(|| PodNetwork::open("10.42.1.0/24".parse().unwrap(), "a", crate::IpFamily::V4))
         .unwrap_err();
     let expected = "range 10.42.1.0/24 overlaps 10.42.0.0/16, which this machine reaches by eth0: choose another one";
     assert_eq!(refused.to_string(), expected);
@@ -217,7 +217,7 @@ fn addresses_of_another_nodes_pods_are_not_given() {
     drop(gone);
     let network = machine.open("10.42.1.0/24", "a");
     let address = network.attach(&Machine::new().path(), "pod", None).unwrap();
-    assert_eq!(address.octets()[3], 3);
+    assert_eq!(address.to_string(), "10.42.1.3");
     let taken = network
         .attach(&Machine::new().path(), "other", Some([10, 42, 1, 2].into()))
         .unwrap_err();

@@ -131,7 +131,7 @@ async fn keeps(
     while world.elapsed() < until {
         for name in world.others(lost) {
             let endpoints = world.machine(&name).endpoints();
-            if endpoints.iter().any(|pod| left.contains(&IpAddr::V4(*pod))) {
+            if endpoints.iter().any(|pod| left.contains(pod)) {
                 return Err(format!("{name} still sends connections to {lost}").into());
             }
         }

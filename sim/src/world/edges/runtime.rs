@@ -82,7 +82,8 @@ impl FakeRuntime {
 
 fn as_gateway(address: Ipv4Addr) -> Gateway {
     Gateway {
-        address,
+        address: address.into(),
+        second: None,
         mtu: 1_464,
     }
 }

@@ -72,7 +72,7 @@ impl Dispatcher {
         };
         let node = leading.cache.get::<Node>(&ObjectKey::new("", &name));
         let wanted = node.and_then(|node| registered(node));
-        let pod_range = node.and_then(|node| node.spec.as_ref()?.pod_cidr.clone());
+        let pod_range = node.and_then(|node| pod_ranges(node));
         let ready = calls_ready(&leading.cache, &name);
         if let Some(line) = leading.lines.get_mut(&name) {
             let fits = |(id, contact): &(PeerId, Contact)| {
@@ -124,4 +124,11 @@ impl Dispatcher {
         };
         leading.lines.insert(name, line);
     }
+}
+
+/// The ranges of a node's pods, with a comma between two.
+fn pod_ranges(node: &Node) -> Option<String> {
+    let spec = node.spec.as_ref()?;
+    let all = spec.pod_cidrs.as_ref().map(|all| all.join(","));
+    all.or_else(|| spec.pod_cidr.clone())
 }

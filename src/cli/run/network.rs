@@ -1,0 +1,166 @@
+//! The flags of `kagero run` about the addresses of pods, of Services and of the node itself.
+
+use std::net::{IpAddr, Ipv6Addr};
+
+use clap::Args;
+use kagero_pod_network::{IpFamily, Range, RangeError, Ranges};
+
+use crate::env::node_network::default_address;
+use crate::resource::plan::SERVICE_RANGE;
+
+/// The cluster's ranges, and the node's addresses.
+#[derive(Args, Clone, Debug)]
+pub struct NetworkArgs {
+    /// Where pods get their addresses from: one range, or one of IPv4 and one of IPv6. Each node takes a /24 or a /64 of
+    /// it. All nodes need the same value
+    #[arg(long, env = "KAGERO_POD_CIDR", value_name = "RANGE,…", value_delimiter = ',', default_value = "10.42.0.0/16", value_parser = pod_range)]
+    pub pod_cidr: Vec<String>,
+    /// Addresses for Services: a range for each one of --pod-cidr, in the same order. All nodes need the same value, from
+    /// the cluster's beginning on
+    #[arg(long, env = "KAGERO_SERVICE_CIDR", value_name = "RANGE,…", value_delimiter = ',', default_value = SERVICE_RANGE, value_parser = service_range)]
+    pub service_cidr: Vec<String>,
+    /// The node's addresses, at most one of each family [default: that of --advertise or --listen; if the pods have
+    /// another family, also that of the default route]
+    #[arg(long, env = "KAGERO_NODE_IP", value_name = "ADDRESS,…", value_delimiter = ',', value_parser = node_address)]
+    pub node_ip: Vec<IpAddr>,
+}
+
+impl NetworkArgs {
+    /// Checks that the flags fit together. `dialled` is the address to which other nodes connect, unless that is a name.
+    pub(super) fn check(&self, dialled: Option<IpAddr>) -> Result<(), String> {
+        let (pods, services) = (self.pods()?, self.services()?);
+        if !pods.families().eq(services.families()) {
+            return Err(format!(
+                "--pod-cidr {pods} and --service-cidr {services} need the same families in the same order, for example \
+                 --pod-cidr 10.42.0.0/16,fd00:42::/56 --service-cidr 10.43.0.0/16,fd00:43::/112"
+            ));
+        }
+        let mut pairs = pods.all().zip(services.all());
+        if let Some((pods, services)) = pairs.find(|(pods, services)| pods.overlaps(*services)) {
+            return Err(format!(
+                "--pod-cidr {pods} overlaps --service-cidr {services}"
+            ));
+        }
+        let own: Vec<_> = dialled.iter().chain(&self.node_ip).collect();
+        for given in &self.node_ip {
+            let is_rival =
+                |other: &&&IpAddr| **other != given && other.is_ipv4() == given.is_ipv4();
+            if let Some(other) = own.iter().find(is_rival) {
+                return Err(format!(
+                    "--node-ip {given}: a node has one address of each family, and this one has {other} by --advertise, --listen or --node-ip"
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    fn pods(&self) -> Result<Ranges, String> {
+        ranges("--pod-cidr", &self.pod_cidr)
+    }
+
+    /// The ranges of Services.
+    pub(super) fn services(&self) -> Result<Ranges, String> {
+        ranges("--service-cidr", &self.service_cidr)
+    }
+
+    /// The node's addresses beside the dialled one: those of `--node-ip`, and one in each family that only its pods have so far.
+    pub(super) fn other_addresses(&self, dialled: Option<IpAddr>) -> Vec<IpAddr> {
+        let mut others = self.node_ip.clone();
+        others.retain(|address| Some(*address) != dialled);
+        others.dedup();
+        // A node on loopback is not meant to be reached from other machines.
+        let Some(dialled) = dialled.filter(|address| is_usable(*address)) else {
+            return others;
+        };
+        for pods in self.pods().into_iter().flat_map(Ranges::all) {
+            let family = pods.family();
+            if others.iter().chain([&dialled]).any(|own| family.has(*own)) {
+                continue;
+            }
+            match default_address(family) {
+                Ok(address) if is_usable(address) && !pods.contains(address) => {
+                    others.push(address);
+                }
+                found => tracing::warn!(
+                    ?found,
+                    "this node has no {family} address, so LoadBalancers and Ingresses name none; --node-ip sets one"
+                ),
+            }
+        }
+        others
+    }
+}
+
+/// The first of these addresses that other machines can reach by IPv6.
+pub(super) fn ipv6_among<'a>(mut addresses: impl Iterator<Item = &'a IpAddr>) -> Option<Ipv6Addr> {
+    addresses.find_map(|address| match address {
+        IpAddr::V6(six) if is_usable(*address) => Some(*six),
+        _ => None,
+    })
+}
+
+fn ranges(flag: &str, texts: &[String]) -> Result<Ranges, String> {
+    texts
+        .join(",")
+        .parse()
+        .map_err(|error| format!("{flag}: {error}"))
+}
+
+/// Whether packets to an address can pass from one machine to another.
+fn is_usable(address: IpAddr) -> bool {
+    let is_special = match address {
+        IpAddr::V4(_) => false,
+        IpAddr::V6(six) => six.is_unicast_link_local() || six.to_ipv4_mapped().is_some(),
+    };
+    !(is_special || address.is_unspecified() || address.is_loopback() || address.is_multicast())
+}
+
+/// Parses a range, and checks the length of its prefix.
+fn range(text: &str, prefixes: fn(IpFamily) -> (u8, u8), why: &str) -> Result<String, String> {
+    let range: Range = text
+        .parse()
+        .map_err(|error: RangeError| error.to_string())?;
+    let (shortest, longest) = prefixes(range.family());
+    if !(shortest..=longest).contains(&range.prefix()) {
+        return Err(format!(
+            "expected a prefix from /{shortest} to /{longest}, because {why}"
+        ));
+    }
+    if !is_usable(range.first()) {
+        return Err(
+            "such addresses cannot be routed: take a part of 10.0.0.0/8 or fd00::/8".to_owned(),
+        );
+    }
+    Ok(range.to_string())
+}
+
+/// Checks a range of addresses that has room for nodes.
+fn pod_range(text: &str) -> Result<String, String> {
+    let prefixes = |family| match family {
+        IpFamily::V4 => (8, 24),
+        IpFamily::V6 => (48, 64),
+    };
+    range(
+        text,
+        prefixes,
+        "each node takes a /24 of IPv4 or a /64 of IPv6",
+    )
+}
+
+/// Checks a range of addresses for Services.
+fn service_range(text: &str) -> Result<String, String> {
+    let prefixes = |family| match family {
+        IpFamily::V4 => (1, 28),
+        IpFamily::V6 => (1, 124),
+    };
+    range(
+        text,
+        prefixes,
+        "the tenth address is that of the DNS server",
+    )
+}
+
+fn node_address(text: &str) -> Result<IpAddr, String> {
+    let address = text.parse().ok().filter(|address| is_usable(*address));
+    address.ok_or_else(|| format!("`{text}` is not an IP address that other machines can reach"))
+}

@@ -1,0 +1,227 @@
+//! Questions for the names of a cluster, and their answers.
+
+use hickory_proto::op::MessageType;
+
+use super::*;
+
+fn port(name: &str, port: u16) -> DnsPort {
+    DnsPort {
+        name: name.to_owned(),
+        protocol: Protocol::Tcp,
+        port,
+    }
+}
+
+fn endpoint(last: u8, hostname: Option<&str>) -> DnsEndpoint {
+    let hostname = hostname.map(str::to_owned);
+    DnsEndpoint {
+        address: [10, 42, 1, last].into(),
+        hostname,
+        ports: vec![[port("mysql", 3306)].into()],
+    }
+}
+
+fn records() -> DnsRecords {
+    let mut records = DnsRecords::new("Cluster.Local").unwrap();
+    let web = DnsService::ClusterIp {
+        addresses: vec![[10, 43, 0, 20].into()],
+        ports: vec![port("http", 80)],
+    };
+    let alias = |target: &str| DnsService::ExternalName(target.to_owned());
+    for (name, service) in [
+        ("web", web),
+        (
+            "db",
+            DnsService::Headless(vec![endpoint(2, Some("db-0")), endpoint(3, None)]),
+        ),
+        ("idle", DnsService::Headless(Vec::new())),
+        ("outside", alias("www.example.org")),
+        ("inside", alias("web.default.svc.cluster.local")),
+        ("circle", alias("circle.default.svc.cluster.local")),
+    ] {
+        records.set(&ServiceName::new("default", name), Some(service));
+    }
+    records
+}
+
+/// The answer as `dig +short` would write it, or why there is none.
+fn ask(records: &DnsRecords, name: &str, kind: RecordType) -> String {
+    let mut query = Message::new(0, MessageType::Query, OpCode::Query);
+    query.add_query(Query::query(Name::from_ascii(name).unwrap(), kind));
+    match records.answer(&query) {
+        Answer::Outside { aliases, name } => format!("{} aliases, then {name}", aliases.len()),
+        Answer::Complete(reply) if reply.answers.is_empty() => {
+            assert_eq!(
+                reply.authorities.len(),
+                usize::from(reply.metadata.response_code != ResponseCode::ServFail)
+            );
+            format!("{:?}", reply.metadata.response_code)
+        }
+        Answer::Complete(reply) => {
+            let data: Vec<_> = reply
+                .answers
+                .iter()
+                .map(|record| record.data.to_string())
+                .collect();
+            data.join(", ")
+        }
+    }
+}
+
+#[test]
+fn dns_services_dns_pod_hostname_and_dns_pod_subdomain() {
+    use RecordType::{A, AAAA, CNAME, PTR, SRV, TXT};
+    let records = records();
+    let cases = [
+        ("web.default.svc.cluster.local.", A, "10.43.0.20"),
+        ("WEB.default.SVC.cluster.local.", A, "10.43.0.20"),
+        ("web.default.svc.cluster.local.", AAAA, "NoError"),
+        ("web.other.svc.cluster.local.", A, "NXDomain"),
+        ("default.svc.cluster.local.", A, "NoError"),
+        ("other.svc.cluster.local.", A, "NXDomain"),
+        (
+            "_http._tcp.web.default.svc.cluster.local.",
+            SRV,
+            "0 100 80 web.default.svc.cluster.local.",
+        ),
+        ("_http._udp.web.default.svc.cluster.local.", SRV, "NXDomain"),
+        ("db.default.svc.cluster.local.", A, "10.42.1.2, 10.42.1.3"),
+        ("db-0.db.default.svc.cluster.local.", A, "10.42.1.2"),
+        ("10-42-1-3.db.default.svc.cluster.local.", A, "10.42.1.3"),
+        ("db-1.db.default.svc.cluster.local.", A, "NXDomain"),
+        (
+            "_mysql._tcp.db.default.svc.cluster.local.",
+            SRV,
+            "0 100 3306 db-0.db.default.svc.cluster.local., 0 100 3306 10-42-1-3.db.default.svc.cluster.local.",
+        ),
+        ("idle.default.svc.cluster.local.", A, "NXDomain"),
+        ("10-42-7-9.default.pod.cluster.local.", A, "10.42.7.9"),
+        ("10-42-7.default.pod.cluster.local.", A, "NXDomain"),
+        ("dns-version.cluster.local.", TXT, "1.0.1"),
+        (
+            "20.0.43.10.in-addr.arpa.",
+            PTR,
+            "web.default.svc.cluster.local.",
+        ),
+        (
+            "2.1.42.10.in-addr.arpa.",
+            PTR,
+            "db-0.db.default.svc.cluster.local.",
+        ),
+        (
+            "1.1.1.1.in-addr.arpa.",
+            PTR,
+            "0 aliases, then 1.1.1.1.in-addr.arpa.",
+        ),
+        (
+            "inside.default.svc.cluster.local.",
+            A,
+            "web.default.svc.cluster.local., 10.43.0.20",
+        ),
+        (
+            "inside.default.svc.cluster.local.",
+            CNAME,
+            "web.default.svc.cluster.local.",
+        ),
+        (
+            "outside.default.svc.cluster.local.",
+            A,
+            "1 aliases, then www.example.org.",
+        ),
+        ("circle.default.svc.cluster.local.", A, "ServFail"),
+        ("notcluster.local.", A, "0 aliases, then notcluster.local."),
+    ];
+    for (name, kind, expected) in cases {
+        assert_eq!(ask(&records, name, kind), expected, "{name} {kind}");
+    }
+}
+
+#[test]
+fn names_have_addresses_of_both_families() {
+    use RecordType::{A, AAAA, PTR, SRV};
+    let mut records = records();
+    let six = |text: &str| text.parse::<IpAddr>().unwrap();
+    let web = DnsService::ClusterIp {
+        addresses: vec![[10, 43, 0, 20].into(), six("fd00:43::14")],
+        ports: Vec::new(),
+    };
+    let named = endpoint(2, Some("db-0"));
+    let again = DnsEndpoint {
+        address: six("fd00:42::2"),
+        ..named.clone()
+    };
+    let unnamed = DnsEndpoint {
+        address: six("fd00:42::3"),
+        hostname: None,
+        ports: Vec::new(),
+    };
+    let db = DnsService::Headless(vec![named, again, unnamed]);
+    records.set(&ServiceName::new("default", "web"), Some(web));
+    records.set(&ServiceName::new("default", "db"), Some(db));
+    let reverse = |text| Name::from(six(text)).to_string();
+    for (name, kind, expected) in [
+        ("web.default.svc.cluster.local.", A, "10.43.0.20"),
+        ("web.default.svc.cluster.local.", AAAA, "fd00:43::14"),
+        (
+            "db.default.svc.cluster.local.",
+            AAAA,
+            "fd00:42::2, fd00:42::3",
+        ),
+        ("db-0.db.default.svc.cluster.local.", AAAA, "fd00:42::2"),
+        (
+            "fd00-42--3.db.default.svc.cluster.local.",
+            AAAA,
+            "fd00:42::3",
+        ),
+        ("fd00-42--3.db.default.svc.cluster.local.", A, "NoError"),
+        (
+            "_mysql._tcp.db.default.svc.cluster.local.",
+            SRV,
+            "0 100 3306 db-0.db.default.svc.cluster.local.",
+        ),
+        ("fd00-42--9.default.pod.cluster.local.", AAAA, "fd00:42::9"),
+        (
+            &reverse("fd00:43::14"),
+            PTR,
+            "web.default.svc.cluster.local.",
+        ),
+        (
+            &reverse("fd00:42::2"),
+            PTR,
+            "db-0.db.default.svc.cluster.local.",
+        ),
+        ("d.f.ip6.arpa.", PTR, "0 aliases, then d.f.ip6.arpa."),
+    ] {
+        assert_eq!(ask(&records, name, kind), expected, "{name} {kind}");
+    }
+}
+
+#[test]
+fn removed_endpoint_has_no_records() {
+    let mut records = records();
+    records.set(
+        &ServiceName::new("default", "db"),
+        Some(DnsService::Headless(vec![endpoint(4, None)])),
+    );
+    assert_eq!(
+        ask(&records, "2.1.42.10.in-addr.arpa.", RecordType::PTR),
+        "0 aliases, then 2.1.42.10.in-addr.arpa."
+    );
+    assert_eq!(
+        ask(&records, "4.1.42.10.in-addr.arpa.", RecordType::PTR),
+        "10-42-1-4.db.default.svc.cluster.local."
+    );
+    records.replace(BTreeMap::new());
+    assert_eq!(
+        ask(&records, "db.default.svc.cluster.local.", RecordType::A),
+        "NXDomain"
+    );
+    assert!(records.reverse.is_empty());
+}
+
+#[test]
+fn a_cluster_has_a_domain() {
+    for wrong in ["", ".", "a..b"] {
+        assert!(DnsRecords::new(wrong).is_err(), "{wrong:?}");
+    }
+}

@@ -1,0 +1,158 @@
+//! The part of the table of Services that never changes: its maps, without elements, and the chains that read them.
+
+use super::{ENDPOINTS, NODE_ENDPOINTS, NODE_PORTS, SERVICES, TABLE};
+use crate::address::Range;
+use crate::firewall::POD_DEVICES;
+use crate::host_port::Protocol;
+use crate::netlink::expression::{
+    Expression, Meta, Part, Register, Verdict, bitwise, compare_range, destination_is_local,
+    differs, dnat, equal, hash, map, masquerade, meta, payload, port_key, random, reject, reset,
+    set_mark, verdict, verdict_map,
+};
+use crate::netlink::nftables::{Field, Hook, Point, Transaction, Values};
+use crate::slots::{EXACT_MAX, SLOTS_MAX, STICKY_MIN};
+
+/// The chain that is written last.
+pub const LAST_CHAIN: &str = "output_nobody";
+/// Marks packets that came by a node port, because their answers must come back through this node. kube-proxy uses the
+/// same bit, so software that works with kube-proxy also works here.
+const THROUGH_US: u32 = 0x4000;
+
+/// The kind of address at which a Service is reached. It decides the chain of rules.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AddressKind {
+    /// A ClusterIP. Only nodes and pods connect to it.
+    Inside,
+    /// An external IP or a load balancer's address. Answers to clients outside must come back through this node.
+    Outside,
+    /// A node port, at all addresses of the machine. Answers must come back through this node, too.
+    Node,
+}
+
+/// The chain that chooses among so many slots.
+pub fn chain_name(slots: usize, sticky: bool, place: AddressKind) -> String {
+    let place = match place {
+        AddressKind::Inside => "",
+        AddressKind::Outside => "outside-",
+        AddressKind::Node => "node-",
+    };
+    let how = if sticky { "stick" } else { "pick" };
+    format!("{place}{how}-{slots}")
+}
+
+const R0: Register = Register(0);
+
+/// The whole table, without any Service.
+pub fn fixed_part(range: Range) -> Transaction {
+    use Field::{Address, Mark, Port, Protocol};
+    let endpoint = Values::Fields(&[Address, Port]);
+    let mut table = Transaction::new(range.family(), TABLE)
+        .recreate_table()
+        .add_set(SERVICES, &[Address, Protocol, Port], Values::Verdicts)
+        .add_set(ENDPOINTS, &[Address, Protocol, Port, Mark], endpoint)
+        .add_set(NODE_PORTS, &[Protocol, Port], Values::Verdicts)
+        .add_set(NODE_ENDPOINTS, &[Protocol, Port, Mark], endpoint);
+    let several = || {
+        std::iter::successors(Some(2 * EXACT_MAX), |slots| {
+            Some(slots * 2).filter(|slots| *slots <= SLOTS_MAX)
+        })
+    };
+    for place in [AddressKind::Inside, AddressKind::Outside, AddressKind::Node] {
+        for slots in (1..=EXACT_MAX).chain(several()) {
+            table = add_chain(table, slots, false, place);
+        }
+        for slots in several().filter(|slots| *slots >= STICKY_MIN) {
+            table = add_chain(table, slots, true, place);
+        }
+    }
+    add_hooks(table, range)
+}
+
+/// The chain for a number of slots.
+fn add_chain(table: Transaction, slots: usize, sticky: bool, place: AddressKind) -> Transaction {
+    let name = chain_name(slots, sticky, place);
+    let mut table = table.add_chain(&name, None);
+    if place != AddressKind::Inside {
+        table = table.add_rule(&name, &mark(THROUGH_US));
+    }
+    if place == AddressKind::Outside {
+        let inside = chain_name(slots, sticky, AddressKind::Inside);
+        return table.add_rule(&name, &[verdict(&Verdict::Goto(inside))]);
+    }
+    let is_node_port = place == AddressKind::Node;
+    let family = table.family();
+    let (mut key, slot) = port_key((!is_node_port).then_some(family), R0);
+    if sticky {
+        key.extend([
+            payload(Part::Source(family), slot),
+            hash(family, slot, slots as u32, slot),
+        ]);
+    } else {
+        key.push(random(slots as u32, slot));
+    }
+    let endpoints = if is_node_port {
+        NODE_ENDPOINTS
+    } else {
+        ENDPOINTS
+    };
+    table.add_rule(
+        &name,
+        &[&key[..], &[map(endpoints, R0, R0), dnat(family, R0)]].concat(),
+    )
+}
+
+/// Sets the bit [`THROUGH_US`] of a packet's mark to that of this number.
+fn mark(bit: u32) -> [Expression; 3] {
+    let changed = bitwise(R0, &(!THROUGH_US).to_ne_bytes(), &bit.to_ne_bytes());
+    [meta(Meta::Mark, R0), changed, set_mark(R0)]
+}
+
+fn add_hooks(table: Transaction, range: Range) -> Transaction {
+    let family = range.family();
+    let hook = |kind, point, priority| {
+        Some(Hook {
+            kind,
+            point,
+            priority,
+        })
+    };
+    let serve = |set, address| [port_key(address, R0).0, vec![verdict_map(set, R0)]].concat();
+    let service = serve(SERVICES, Some(family));
+    let node_port = [destination_is_local(family, R0), serve(NODE_PORTS, None)].concat();
+    let is_marked = [
+        meta(Meta::Mark, R0),
+        bitwise(R0, &THROUGH_US.to_ne_bytes(), &[0; 4]),
+        differs(R0, &[0; 4]),
+    ];
+    let leaves_machine = [
+        meta(Meta::OutputDevice, R0),
+        differs(R0, POD_DEVICES.as_bytes()),
+    ];
+    // The mark is removed, or the overlay's packet around this one would have it, and get another source address too.
+    let masqueraded = [&is_marked[..], &leaves_machine, &mark(0), &[masquerade()]].concat();
+    let to_range = compare_range(Part::Destination(family), equal, range, R0);
+    let to_nobody = [
+        &to_range[..],
+        &[verdict(&Verdict::Goto("nobody".to_owned()))],
+    ]
+    .concat();
+    let is_tcp = equal(R0, &[Protocol::Tcp.number()]);
+    let jump: [Expression; 1] = [verdict(&Verdict::Jump("serve".to_owned()))];
+    table
+        .add_chain("serve", None)
+        .add_rule("serve", &service)
+        .add_rule("serve", &node_port)
+        .add_chain("prerouting", hook("nat", Point::PreRouting, -100))
+        .add_rule("prerouting", &jump)
+        .add_chain("output", hook("nat", Point::Output, -100))
+        .add_rule("output", &jump)
+        .add_chain("postrouting", hook("nat", Point::PostRouting, 100))
+        .add_rule("postrouting", &masqueraded)
+        .add_chain("nobody", None)
+        .add_rule("nobody", &[meta(Meta::Protocol, R0), is_tcp, reset()])
+        .add_rule("nobody", &[reject(family)])
+        .add_chain("forward_nobody", hook("filter", Point::Forward, 0))
+        .add_rule("forward_nobody", &to_nobody)
+        .add_chain(LAST_CHAIN, hook("filter", Point::Output, 0))
+        .add_rule(LAST_CHAIN, &to_nobody)
+}

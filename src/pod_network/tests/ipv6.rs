@@ -1,0 +1,412 @@
+//! Pods with IPv6 addresses, alone and beside IPv4.
+
+#![allow(clippy::unwrap_used, reason = "all of this is test code")]
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::ErrorKind;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+
+use super::lab::{Machine, ask_udp};
+use crate::{
+    Allowed, Backends, Binding, HostPort, IpFamily, Overlay, Peers, PodNetwork, PodPolicy,
+    Policies, Protocol, Services,
+};
+
+const SIX: &str = "fd42:0:0:1::/64";
+const BOTH: &str = "10.42.1.0/24,fd42:0:0:1::/64";
+
+fn ip(text: &str) -> IpAddr {
+    text.parse().unwrap()
+}
+
+/// A node and the machine outside of it, which also have 2001:db8::1 and 2001:db8::2.
+fn machines() -> (Machine, Machine) {
+    let (node, outside) = Machine::node_and_outside();
+    node.sh("ip addr add 2001:db8::1/64 dev eth0 nodad; ip route add default via 2001:db8::2");
+    outside.sh("ip addr add 2001:db8::2/64 dev eth0 nodad");
+    // A machine that forwards asks for its neighbours from its link-local address, which can be used only after a second.
+    node.sh("ip addr add fe80::1/64 dev eth0 nodad");
+    outside.sh("ip addr add fe80::2/64 dev eth0 nodad");
+    (node, outside)
+}
+
+/// A new pod that answers at port 80, by TCP and UDP and in both families.
+fn pod(network: &PodNetwork, name: &'static str) -> Machine {
+    let pod = Machine::new();
+    network.attach(&pod.path(), name, None).unwrap();
+    pod.serve("[::]:80", name);
+    pod.serve_udp("[::]:80", name);
+    pod
+}
+
+fn at(address: Option<&str>, protocol: Protocol, port: u16) -> Binding {
+    Binding {
+        address: address.map(ip),
+        protocol,
+        port,
+    }
+}
+
+fn is_refused(client: &Machine, server: &str) -> bool {
+    client
+        .ask(server)
+        .is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused)
+}
+
+#[test]
+fn a_pod_reaches_host_pods_and_the_outside_and_is_found_again() {
+    for ranges in [SIX, BOTH, "fd42:0:0:1::/64,10.42.1.0/24"] {
+        let (node, outside) = machines();
+        node.sh("ip6tables -P FORWARD DROP");
+        let network = node.open(ranges, "a");
+        let (one, _two) = (pod(&network, "one"), pod(&network, "two"));
+        node.serve("[::]:80", "node");
+        outside.serve("[::]:80", "outside");
+        let pods = network.pods();
+        drop(network);
+        let network = node.open(ranges, "a");
+        assert_eq!(network.pods(), pods);
+        for (server, answer) in [
+            ("[fd42:0:0:1::1]:80", "node saw fd42:0:0:1::2"),
+            ("[fd42:0:0:1::3]:80", "two saw fd42:0:0:1::2"),
+            ("[2001:db8::2]:80", "outside saw 2001:db8::1"),
+        ] {
+            assert_eq!(one.ask(server).unwrap(), answer, "{ranges}");
+        }
+        assert_eq!(one.ask("10.42.1.3:80").is_ok(), ranges != SIX);
+        let services = || Services::open("fd43::/112".parse().unwrap(), ip("fd42:0:0:1::1"));
+        node.run(services)
+            .unwrap()
+            .replace(&BTreeMap::new())
+            .unwrap();
+        network.remove().unwrap();
+        let left = node.sh("ip -o link; ip -o addr; ip -6 route; nft list ruleset");
+        assert!(!left.contains("kg") && !left.contains("fd4"), "{left}");
+    }
+}
+
+#[test]
+fn a_pod_cannot_forge_its_address_or_ask_the_cloud() {
+    let (node, outside) = machines();
+    let network = node.open(BOTH, "a");
+    let (liar, other) = (pod(&network, "liar"), pod(&network, "other"));
+    liar.sh("ip addr add fd42:0:0:1::77 dev eth0 nodad; ip addr add fe80::77 dev eth0 nodad");
+    let device = liar.sh("ip -o link show eth0");
+    let link_local = format!("[fe80::77%{}]:0", device.split(':').next().unwrap());
+    for (machine, server) in [
+        (&other, "[fd42:0:0:1::3]:53"),
+        (&node, "[fd42:0:0:1::1]:53"),
+    ] {
+        let listener = machine.listen_udp("[::]:53");
+        for own in ["[fd42:0:0:1::77]:0", &link_local, "[fd42:0:0:1::2]:0"] {
+            liar.udp_from(own, server).send(b"?").unwrap();
+        }
+        let (_, first) = listener.recv_from(&mut [0]).unwrap();
+        assert_eq!(
+            first.ip(),
+            ip("fd42:0:0:1::2"),
+            "packets on one wire keep their order"
+        );
+    }
+
+    outside.sh("ip addr add fd00:ec2::254 dev lo");
+    outside.serve("[::]:80", "cloud");
+    assert!(other.hears_nothing_from("[fd00:ec2::254]:80"));
+    network.let_ask_cloud("other", true).unwrap();
+    assert_eq!(
+        other.ask("[fd00:ec2::254]:80").unwrap(),
+        "cloud saw 2001:db8::1"
+    );
+}
+
+#[test]
+fn a_pod_without_an_ipv6_address_cannot_give_itself_one() {
+    let (node, outside) = machines();
+    node.sh("echo 1 >/proc/sys/net/ipv6/conf/all/forwarding");
+    let network = node.open("10.42.1.0/24", "a");
+    let pod = pod(&network, "pod");
+    pod.sh("ip addr add fd99::1 dev eth0 nodad; ip route add default via fe80::1 dev eth0");
+    pod.sh("ip neigh add fe80::1 lladdr 0a:58:00:00:00:01 dev eth0");
+    let listener = outside.listen_udp("[::]:53");
+    node.udp_from("[::]:0", "[2001:db8::2]:53")
+        .send(b"?")
+        .unwrap();
+    listener.recv(&mut [0]).unwrap(); // now the node knows its neighbour, and no packet has to wait
+    pod.udp_from("[::]:0", "[2001:db8::2]:53")
+        .send(b"?")
+        .unwrap();
+    node.udp_from("[::]:0", "[2001:db8::2]:53")
+        .send(b"?")
+        .unwrap();
+    assert_eq!(
+        listener.recv_from(&mut [0]).unwrap().1.ip(),
+        ip("2001:db8::1")
+    );
+}
+
+/// Sends one router advertisement to all neighbours: "I am your router for half an hour".
+const ADVERTISE: &str = r#"perl -MSocket=:all -e '
+    socket my $raw, AF_INET6, SOCK_RAW, 58 or die $!;
+    setsockopt $raw, IPPROTO_IPV6, IPV6_MULTICAST_HOPS, 255 or die $!;
+    my $all = pack_sockaddr_in6(0, inet_pton(AF_INET6, "ff02::1"), $ARGV[0]);
+    send $raw, pack("CCnCCnNN", 134, 0, 0, 64, 0, 1800, 0, 0), 0, $all or die $!
+    ' $(ip -o link show eth0 | cut -d: -f1)"#;
+
+#[test]
+fn a_route_from_a_routers_advertisement_stays() {
+    let (node, outside) = machines();
+    node.sh("ip -6 route del default");
+    outside.serve("[::]:80", "outside");
+    let advertise = || {
+        outside.sh(ADVERTISE);
+        node.ask("[2001:db8::2]:80").unwrap(); // the answer comes behind the advertisement
+    };
+    let has_route = || node.sh("ip -6 route show default").contains("proto ra");
+    advertise();
+    assert!(has_route());
+    let _network = node.open(SIX, "a");
+    assert!(has_route(), "the kernel has not removed it");
+    node.sh("ip -6 route del default");
+    advertise();
+    assert!(has_route(), "and takes a new one");
+}
+
+#[test]
+fn what_does_not_fit_the_machine_is_refused() {
+    let (node, _outside) = machines();
+    let refusal = || {
+        let opened = node.run(|| PodNetwork::open(BOTH.parse().unwrap(), "a", IpFamily::V6));
+        opened.unwrap_err().to_string()
+    };
+    node.sh("ip link set eth0 mtu 1300");
+    assert!(refusal().contains("MTU of 1336"), "{}", refusal());
+    node.sh("ip route add fd42::/48 via 2001:db8::2");
+    assert!(
+        refusal().contains("fd42:0:0:1::/64 overlaps fd42::/48"),
+        "{}",
+        refusal()
+    );
+    node.sh("echo 1 >/proc/sys/net/ipv6/conf/all/disable_ipv6");
+    assert!(refusal().contains("IPv6 is switched off"), "{}", refusal());
+}
+
+#[test]
+fn host_ports_lead_to_a_pod_in_each_family() {
+    let (node, outside) = machines();
+    let network = node.open(BOTH, "a");
+    let web = pod(&network, "web");
+    let port = |address, port| HostPort {
+        host: at(address, Protocol::Tcp, port),
+        pod_port: 80,
+    };
+    let ports = [
+        port(None, 8080),
+        port(Some("2001:db8::1"), 8081),
+        port(Some("0.0.0.0"), 8082),
+    ];
+    network.publish("web", &ports).unwrap();
+    drop(network);
+    let network = node.open(BOTH, "a");
+    for server in ["[2001:db8::1]:8080", "[2001:db8::1]:8081"] {
+        assert_eq!(outside.ask(server).unwrap(), "web saw 2001:db8::2");
+        assert_eq!(web.ask(server).unwrap(), "web saw fd42:0:0:1::1");
+    }
+    assert!(outside.ask("198.51.100.1:8080").is_ok());
+    assert!(is_refused(&outside, "198.51.100.1:8081"));
+    assert!(outside.ask("198.51.100.1:8082").is_ok());
+    assert!(is_refused(&outside, "[2001:db8::1]:8082"));
+    assert!(
+        is_refused(&node, "[::1]:8080"),
+        "so localhost means 127.0.0.1"
+    );
+    let refused = network.publish("web", &[port(Some("::1"), 8080)]);
+    assert!(refused.unwrap_err().to_string().contains("use 127.0.0.1"));
+    network.detach("web").unwrap();
+    assert!(is_refused(&outside, "[2001:db8::1]:8080"));
+}
+
+#[test]
+fn services_follow_their_endpoints() {
+    let (node, outside) = machines();
+    let network = node.open(BOTH, "a");
+    let pods = ["2", "3", "4"].map(|name| pod(&network, name));
+    let open = || Services::open("fd43::/112".parse().unwrap(), ip("fd42:0:0:1::1"));
+    let mut services = node.run(open).unwrap();
+    let mut lead_to = |last: &[u8], sticky| {
+        let addresses = last
+            .iter()
+            .flat_map(|last| network.addresses([10, 42, 1, *last].into()));
+        let backends = Backends {
+            endpoints: addresses.map(|address| (address, 80)).collect(),
+            sticky,
+        };
+        let bindings = [
+            at(Some("fd43::20"), Protocol::Tcp, 80),
+            at(Some("fd43::20"), Protocol::Udp, 80),
+            at(Some("10.43.0.20"), Protocol::Tcp, 80),
+            at(None, Protocol::Tcp, 30080),
+        ];
+        services
+            .replace(&bindings.map(|binding| (binding, backends.clone())).into())
+            .unwrap();
+    };
+    let (client, web) = (&pods[0], "[fd43::20]:80");
+    let answers = || {
+        let said = (0..40).map(|_| client.ask(web).unwrap());
+        said.collect::<BTreeSet<_>>().len()
+    };
+    lead_to(&[2, 3, 4], false);
+    assert_eq!(answers(), 3);
+    lead_to(&[2, 3, 4], true);
+    assert_eq!(answers(), 1);
+    lead_to(&[3], false);
+    assert_eq!(node.ask(web).unwrap(), "3 saw fd42:0:0:1::1");
+    assert_eq!(
+        outside.ask("[2001:db8::1]:30080").unwrap(),
+        "3 saw 2001:db8::2"
+    );
+    assert!(is_refused(&node, "[::1]:30080"));
+    let flow = client.udp_from("[::]:0", web);
+    assert_eq!(ask_udp(&flow).unwrap(), "3 saw fd42:0:0:1::2");
+    lead_to(&[4], false);
+    assert_eq!(ask_udp(&flow).unwrap(), "4 saw fd42:0:0:1::2");
+    lead_to(&[], false);
+    assert!(is_refused(client, web) && is_refused(&node, web));
+    assert_eq!(
+        ask_udp(&flow).unwrap_err().kind(),
+        ErrorKind::ConnectionRefused
+    );
+}
+
+#[test]
+fn a_policy_holds_in_both_families() {
+    let (node, _outside) = machines();
+    let network = node.open(BOTH, "a");
+    let [_server, friend, stranger] = ["2", "3", "4"].map(|name| pod(&network, name));
+    let addresses = |last| network.addresses([10, 42, 1, last].into());
+    let allow = |peers| {
+        let free = (3..=4)
+            .flat_map(addresses)
+            .map(|pod| (pod, PodPolicy::default()));
+        let allowed = Allowed {
+            peers,
+            ports: BTreeSet::new(),
+        };
+        let limited = PodPolicy {
+            ingress: Some([allowed].into()),
+            egress: None,
+        };
+        let limited = addresses(2).into_iter().map(|pod| (pod, limited.clone()));
+        let all: BTreeMap<_, _> = free.chain(limited).collect();
+        for family in network.ranges().families() {
+            node.run(|| Policies::open(family))
+                .unwrap()
+                .replace(all.clone())
+                .unwrap();
+        }
+    };
+    let [four, six] = ["10.42.1.2:80", "[fd42:0:0:1::2]:80"];
+    allow(Peers::Pods(Arc::new(addresses(3).into_iter().collect())));
+    for server in [four, six] {
+        assert!(friend.ask(server).is_ok() && stranger.hears_nothing_from(server));
+    }
+    allow(Peers::Block {
+        range: "::/0".parse().unwrap(),
+        except: ["fd42:0:0:1::4/128".parse().unwrap()].into(),
+    });
+    assert!(friend.ask(six).is_ok());
+    assert!(friend.hears_nothing_from(four) && stranger.hears_nothing_from(six));
+}
+
+/// One of two machines, by its number, with a pod of both families.
+fn join(machine: &Machine, own: u8, underlay: IpFamily) -> (PodNetwork, Overlay, Machine) {
+    let ranges = |number| {
+        format!("10.42.{number}.0/24,fd42:0:0:{number}::/64")
+            .parse()
+            .unwrap()
+    };
+    let address = |number| match underlay {
+        IpFamily::V4 => format!("198.51.100.{number}"),
+        IpFamily::V6 => format!("2001:db8::{number}"),
+    };
+    // The kernel would choose this one as the source, and the other machine does not know it.
+    machine.sh(&format!("ip addr add 2001:db8::{own}0/64 dev eth0 nodad"));
+    let network = machine
+        .run(|| PodNetwork::open(ranges(own), "a", underlay))
+        .unwrap();
+    let gateways = network.addresses(network.gateway());
+    let open = || Overlay::open(&gateways, network.mtu(), 7443, address(own).parse().ok());
+    let mut overlay = machine.run(open).unwrap();
+    let peers = ranges(3 - own)
+        .all()
+        .map(|range| (range, ip(&address(3 - own))));
+    overlay.set_peers(&peers.collect()).unwrap();
+    let pod = pod(&network, "pod");
+    (network, overlay, pod)
+}
+
+#[test]
+fn both_families_travel_in_either() {
+    for (underlay, mtu) in [(IpFamily::V4, 1464), (IpFamily::V6, 1444)] {
+        let (one, two) = machines();
+        let (network, mut overlay, client) = join(&one, 1, underlay);
+        let (other, _, server) = join(&two, 2, underlay);
+        assert_eq!(network.mtu(), mtu);
+        let text = "x".repeat(1_000_000).leak();
+        server.serve("[::]:81", text);
+        for address in other.addresses(ip("10.42.2.2")) {
+            let answer = client.ask(&SocketAddr::new(address, 81).to_string());
+            assert!(
+                answer.unwrap().len() > text.len(),
+                "{address} in {underlay}"
+            );
+        }
+        let counts = two.sh("nstat -as IpFragCreates Ip6FragCreates Ip6FragFails");
+        assert!(!counts.contains("Frag"), "{counts}");
+
+        let open = || Services::open("fd43::/112".parse().unwrap(), ip("fd42:0:0:1::1"));
+        let backends = Backends {
+            endpoints: [(ip("fd42:0:0:2::2"), 80)].into(),
+            sticky: false,
+        };
+        let node_port = BTreeMap::from([(at(None, Protocol::Tcp, 30080), backends)]);
+        one.run(open).unwrap().replace(&node_port).unwrap();
+        assert_eq!(
+            two.ask("[2001:db8::1]:30080").unwrap(),
+            "pod saw fd42:0:0:1::1"
+        );
+
+        let routes = || one.sh("ip -6 route | grep fd42 | sort");
+        let before = routes();
+        one.sh("ip addr del fd42:0:0:1::1/128 dev lo");
+        assert!(network.repair().unwrap());
+        overlay.repair().unwrap();
+        one.run(open).unwrap();
+        assert_eq!(routes(), before);
+    }
+}
+
+/// The device listens in both families, and at all addresses of the machine.
+#[test]
+fn the_overlay_takes_packets_only_between_the_nodes_known_addresses() {
+    for (underlay, sender, port) in [
+        (IpFamily::V4, "[2001:db8::1]:0", "[2001:db8::2]:7443"),
+        (IpFamily::V6, "198.51.100.1:0", "198.51.100.2:7443"),
+        (IpFamily::V6, "[2001:db8::10]:0", "[2001:db8::2]:7443"),
+        (IpFamily::V6, "[2001:db8::1]:0", "[2001:db8::20]:7443"),
+    ] {
+        let (one, two) = machines();
+        let (_, _, client) = join(&one, 1, underlay);
+        let (_, _, server) = join(&two, 2, underlay);
+        let listener = server.listen_udp("0.0.0.0:99");
+        two.serve("[::]:7443", "node");
+        one.ask(port).unwrap(); // now it knows its neighbour, and no packet has to wait
+        one.udp_from(sender, port)
+            .send(&super::overlay::forged())
+            .unwrap();
+        client.udp("10.42.2.2:99").send(b"true").unwrap();
+        let (_, first) = listener.recv_from(&mut [0; 4]).unwrap();
+        assert_eq!(first.ip(), ip("10.42.1.2"), "from {sender} to {port}");
+    }
+}
