@@ -7,6 +7,8 @@
 
 #[path = "dev/mod.rs"]
 mod dev;
+#[path = "e2e_network/families.rs"]
+mod families;
 #[path = "network_lab/mod.rs"]
 mod network_lab;
 #[path = "e2e_network/pods.rs"]
@@ -15,16 +17,17 @@ mod pods;
 mod workloads;
 
 use std::collections::BTreeSet;
+use std::net::SocketAddr;
 
 use dev::{FORMED_WITHIN, SOON, until};
-use network_lab::{IMAGE, Lab, ROUTER, ask_by_udp};
+use network_lab::{IMAGE, Lab, ROUTER, Setup, ask_by_udp};
 use serde_json::{Value, json};
 
 const NODES: usize = 3;
 const PODS: [&str; NODES] = ["pod-1", "pod-2", "pod-3"];
 
 /// The ranges of all nodes' pods, once all nodes are ready.
-fn ranges(lab: &Lab) -> Vec<String> {
+fn ranges(lab: &Lab) -> Vec<Value> {
     until("all nodes are ready", FORMED_WITHIN, || {
         let nodes = lab.get(1, "nodes")?;
         let ready = |node: &&Value| {
@@ -34,8 +37,8 @@ fn ranges(lab: &Lab) -> Vec<String> {
         };
         let nodes = nodes["items"].as_array().unwrap();
         let ready = nodes.iter().filter(ready);
-        let ranges: Vec<String> = ready
-            .filter_map(|node| Some(node["spec"]["podCIDR"].as_str()?.to_owned()))
+        let ranges: Vec<Value> = ready
+            .filter_map(|node| node["spec"].get("podCIDRs").cloned())
             .collect();
         (ranges.len() == NODES)
             .then_some(ranges)
@@ -43,17 +46,34 @@ fn ranges(lab: &Lab) -> Vec<String> {
     })
 }
 
-/// A cluster with a pod on each machine, and the pods' addresses.
-fn cluster() -> (Lab, Vec<String>) {
-    let mut lab = Lab::new(NODES);
+/// A cluster with a pod on each machine.
+fn cluster(setup: Setup) -> Lab {
+    let mut lab = Lab::new(NODES, setup);
     (1..=NODES).for_each(|number| lab.start(number));
     ranges(&lab);
-    let pod = |(name, number): (&str, usize)| {
+    for (name, number) in PODS.into_iter().zip(1..) {
         let names = json!({"hostname": name, "subdomain": "peers"});
-        lab.serve(name, number, &json!({"app": "web"}), &names)
-    };
-    let pods = PODS.into_iter().zip(1..).map(pod).collect();
-    (lab, pods)
+        lab.serve(name, number, &json!({"app": "web"}), &names);
+    }
+    lab
+}
+
+/// The `ip` of each member of a list.
+fn ips(list: &Value) -> Vec<String> {
+    let members = list.as_array().into_iter().flatten();
+    members
+        .map(|one| one["ip"].as_str().unwrap().to_owned())
+        .collect()
+}
+
+/// All addresses of a pod.
+fn addresses(lab: &Lab, pod: &str) -> Vec<String> {
+    ips(&lab.get(1, &format!("pod {pod}")).unwrap()["status"]["podIPs"])
+}
+
+/// Port 80 of an address, for a URL.
+fn http(address: &str) -> String {
+    SocketAddr::new(address.parse().unwrap(), 80).to_string()
 }
 
 /// Makes a test of checks that share a cluster.
@@ -68,14 +88,23 @@ macro_rules! in_one_cluster {
     };
 }
 
-/// Every pod, and one on the host's network, asks every pod by its address.
-fn all_reach_all(lab: &Lab, pods: &[String]) {
-    let both = |pod: &String| format!("curl -sS -m 5 http://{pod}/\n{}\n", ask_by_udp(pod));
-    let script: String = pods.iter().map(both).collect();
+/// Every pod, and one on the host's network, asks every pod at each of its addresses.
+fn all_reach_all(lab: &Lab) {
+    let both = |pod: String| {
+        format!(
+            "curl -sS -m 5 http://{}/\n{}\n",
+            http(&pod),
+            ask_by_udp(&pod)
+        )
+    };
+    let pods = PODS.into_iter().flat_map(|pod| addresses(lab, pod));
+    let script: String = pods.map(both).collect();
     for from in PODS.into_iter().chain(["host"]) {
         let said = until("all answer", SOON, || lab.run_in(from, &script));
         let said: Vec<_> = said.lines().collect();
-        let all = PODS.into_iter().flat_map(|pod| [pod, pod]);
+        let all = PODS
+            .into_iter()
+            .flat_map(|pod| vec![pod; 2 * lab.setup.pods.len()]);
         assert_eq!(said, all.collect::<Vec<_>>(), "{from}");
     }
 }
@@ -84,22 +113,39 @@ fn all_reach_all(lab: &Lab, pods: &[String]) {
 fn serve_on_host(lab: &Lab) {
     let command = json!({"name": "c", "image": IMAGE, "command": ["/bin/sleep", "1000"]});
     let host = json!({"hostNetwork": true, "containers": [command]});
-    assert_eq!(lab.serve("host", 1, &json!({}), &host), "10.77.1.2");
+    lab.serve("host", 1, &json!({}), &host);
+    let own = lab
+        .setup
+        .machines
+        .iter()
+        .map(|family| family.at(1, 0).ip().to_string());
+    assert_eq!(addresses(lab, "host"), own.collect::<Vec<_>>());
 }
 
 #[test]
 fn pods_reach_each_other_whatever_becomes_of_their_nodes_process() {
-    let (mut lab, pods) = cluster();
-    let given = ranges(&lab);
-    for (pod, range) in pods.iter().zip(&given) {
-        let network = range.strip_suffix(".0/24").unwrap();
-        assert!(pod.starts_with(&format!("{network}.")), "{pod} in {range}");
+    pods_reach_each_other(&mut cluster(Setup::IPV4));
+}
+
+fn pods_reach_each_other(lab: &mut Lab) {
+    let given = ranges(lab);
+    let pods = PODS.map(|pod| addresses(lab, pod));
+    for (pod, ranges) in pods.iter().zip(&given) {
+        assert_eq!(pod.len(), lab.setup.pods.len(), "{pod:?}");
+        for (address, range) in pod.iter().zip(ranges.as_array().unwrap()) {
+            let range = range.as_str().unwrap();
+            let network = range.strip_suffix("0/24").or(range.strip_suffix("/64"));
+            assert!(
+                address.starts_with(network.unwrap()),
+                "{address} in {range}"
+            );
+        }
     }
-    serve_on_host(&lab);
-    all_reach_all(&lab, &pods);
+    serve_on_host(lab);
+    all_reach_all(lab);
 
     lab.kill(3);
-    let answer = lab.ask_from("pod-1", &pods[2]);
+    let answer = lab.ask_from("pod-1", &http(&pods[2][0]));
     assert_eq!(answer.unwrap(), "pod-3", "a pod needs no agent");
     let registered = lab.get(1, "node n3").unwrap()["metadata"]["annotations"].clone();
     lab.start(3);
@@ -109,11 +155,12 @@ fn pods_reach_each_other_whatever_becomes_of_their_nodes_process() {
             .then_some(())
             .ok_or_else(|| now.to_string())
     });
-    assert_eq!(ranges(&lab), given);
+    assert_eq!(ranges(lab), given);
     let after = lab.get(3, "pod pod-3").unwrap()["status"].clone();
-    assert_eq!(after["podIP"], pods[2].as_str());
+    assert_eq!(after["podIP"], pods[2][0].as_str());
+    assert_eq!(ips(&after["podIPs"]), pods[2]);
     assert_eq!(after["containerStatuses"][0]["restartCount"], 0);
-    all_reach_all(&lab, &pods);
+    all_reach_all(lab);
     assert_eq!(
         lab.dropped(),
         0,
@@ -127,7 +174,7 @@ fn service(name: &str, spec: Value) -> Value {
 
 /// Who answers at this address, asked twenty times by a pod, or by the router, which is outside of the cluster.
 fn answering(lab: &Lab, from: &str, address: &str) -> BTreeSet<String> {
-    let script = format!("for i in $(seq 20); do curl -sS -m 5 http://{address}/; done");
+    let script = format!("curl -sS -m 5 --fail-early 'http://{address}/[1-20]'");
     let said = until(&format!("{address} answers {from}"), SOON, || match from {
         ROUTER => lab.try_on(ROUTER, &script),
         pod => lab.run_in(pod, &script),
@@ -260,9 +307,7 @@ fn dns_externalname(lab: &Lab) {
 
 fn pod_to_pod_http_and_pod_to_pod_udp_and_node_to_pod_http_and_node_to_pod_udp(lab: &Lab) {
     serve_on_host(lab);
-    let address = |pod: &str| lab.get(1, &format!("pod {pod}")).unwrap()["status"]["podIP"].clone();
-    let pods = PODS.map(|pod| address(pod).as_str().unwrap().to_owned());
-    all_reach_all(lab, &pods);
+    all_reach_all(lab);
 }
 
 fn service_nodeport(lab: &Lab) {
@@ -318,7 +363,7 @@ fn service_endpoint_latency(lab: &Lab) {
 
 /// A cluster with three pods and the Services before them.
 fn services() -> Lab {
-    let (lab, _) = cluster();
+    let lab = cluster(Setup::IPV4);
     let selector = json!({"app": "web"});
     let http = json!({"name": "http", "port": 80});
     let ports = json!([http, {"name": "udp", "port": 80, "protocol": "UDP"}]);

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use crate::dev::{SOON, until};
 use crate::in_one_cluster;
-use crate::network_lab::{IMAGE, Lab};
+use crate::network_lab::{IMAGE, Lab, Setup};
 use crate::workloads::{
     kubectl_guestbook, rc_serves_and_kubectl_rc_create_and_kubectl_rc_scale, replicaset_serves,
 };
@@ -34,7 +34,7 @@ fn change(lab: &Lab, how: &str, path: &str, body: &Value) -> Value {
     answer
 }
 
-fn serviceaccount_files_mounted(lab: &Lab) {
+pub fn serviceaccount_files_mounted(lab: &Lab) {
     let ask = format!(
         r#"cat {FILES}/namespace; echo
 get -X POST -H 'Content-Type: application/json' -d '{{"apiVersion": "authentication.k8s.io/v1", "kind": "SelfSubjectReview"}}' \
@@ -250,7 +250,7 @@ fn pod_level_resources_and_resize_pod_level(lab: &Lab) {
 
 /// A cluster whose pods may do everything with the API.
 fn trusting() -> Lab {
-    let (lab, _) = crate::cluster();
+    let lab = crate::cluster(Setup::IPV4);
     let account = "--clusterrole=cluster-admin --serviceaccount=default:default";
     let bound = lab.kubectl(1, &format!("create clusterrolebinding pods {account}"));
     bound.unwrap();

@@ -12,6 +12,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::net::{IpAddr, SocketAddr};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
@@ -37,10 +38,11 @@ pub const IMAGE: &str = "kagero.test/network:1";
 const BUSYBOX: &str = "/bin/busybox";
 /// Answers each HTTP request at port 80, and each UDP packet there, with the pod's name.
 const SERVER: &str = r#"
-use IO::Socket::INET;
+use IO::Socket::IP;
 chomp(my $name = `hostname`);
-my $udp = IO::Socket::INET->new(Proto => "udp", LocalPort => 80) or die $!;
-my $tcp = IO::Socket::INET->new(LocalPort => 80, Listen => 99, ReuseAddr => 1) or die $!;
+my @everywhere = (LocalHost => "::", LocalPort => 80, V6Only => 0, GetAddrInfoFlags => 0);
+my $udp = IO::Socket::IP->new(@everywhere, Proto => "udp") or die $!;
+my $tcp = IO::Socket::IP->new(@everywhere, Listen => 99, ReuseAddr => 1) or die $!;
 if (!fork) {
     while (1) { $udp->recv(my $asked, 99); $udp->send($name) }
 }
@@ -52,12 +54,12 @@ while (my $client = $tcp->accept) {
 /// A shell command that sends a UDP packet to port 80 of an address, and prints the answer.
 pub fn ask_by_udp(address: &str) -> String {
     let program = r#"
-        my $server = IO::Socket::INET->new(Proto => "udp", PeerAddr => $ARGV[0], PeerPort => 80) or die $!;
+        my $server = IO::Socket::IP->new(Proto => "udp", PeerAddr => $ARGV[0], PeerPort => 80) or die $!;
         alarm 3;
         $server->send("?");
         $server->recv(my $answer, 99) // die $!;
         print "$answer\n""#;
-    format!("perl -MIO::Socket::INET -e '{program}' {address}")
+    format!("perl -MIO::Socket::IP -e '{program}' {address}")
 }
 
 /// This machine's programs and the libraries that they need, as a tar archive.
@@ -88,8 +90,60 @@ fn image_files() -> Vec<u8> {
     tar.into_inner().unwrap()
 }
 
+/// IPv4 or IPv6, with the lab's addresses in it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Family {
+    V4,
+    V6,
+}
+
+impl Family {
+    /// An address on the wire between a machine and the router: 1 is the router's, 2 the machine's.
+    fn on_wire(self, machine: usize, end: u8) -> IpAddr {
+        let text = match self {
+            Self::V4 => format!("10.77.{machine}.{end}"),
+            Self::V6 => format!("fd77:{machine}::{end}"),
+        };
+        text.parse().unwrap()
+    }
+
+    /// A port of a machine.
+    pub fn at(self, machine: usize, port: u16) -> SocketAddr {
+        SocketAddr::new(self.on_wire(machine, 2), port)
+    }
+
+    /// The ranges of pods and of Services.
+    fn ranges(self) -> [&'static str; 2] {
+        match self {
+            Self::V4 => ["10.42.0.0/16", "10.43.0.0/16"],
+            Self::V6 => ["fd00:42::/56", "fd00:43::/112"],
+        }
+    }
+}
+
+/// What a lab is made of.
+#[derive(Clone, Copy, Debug)]
+pub struct Setup {
+    /// The families of the machines. Nodes listen in the first.
+    pub machines: &'static [Family],
+    /// The families of pods and Services, in order.
+    pub pods: &'static [Family],
+    /// The machine whose pods run in Docker.
+    pub docker: Option<usize>,
+}
+
+impl Setup {
+    /// The cluster that one gets without any flag.
+    pub const IPV4: Self = Self {
+        machines: &[Family::V4],
+        pods: &[Family::V4],
+        docker: None,
+    };
+}
+
 /// The machines, numbered from 1. Dropping it removes them with their pods.
 pub struct Lab {
+    pub setup: Setup,
     files: TempDir,
     /// The processes of the nodes that run.
     nodes: Vec<Option<Child>>,
@@ -97,8 +151,9 @@ pub struct Lab {
 
 impl Lab {
     /// Machines without nodes. Needs root.
-    pub fn new(machines: usize) -> Self {
+    pub fn new(machines: usize, setup: Setup) -> Self {
         let lab = Self {
+            setup,
             files: tempfile::tempdir().unwrap(),
             nodes: (0..machines).map(|_| None).collect(),
         };
@@ -106,35 +161,24 @@ impl Lab {
         fs::write(&secret, run(Command::new(KAGERO).arg("secret"))).unwrap();
         let mut administrator = Command::new(KAGERO);
         administrator
-            .args(["kubeconfig", "--server", "10.77.1.2:6443", "--secret"])
+            .args(["kubeconfig", "--server", &lab.at(1, 6443), "--secret"])
             .arg(&secret);
         fs::write(lab.files.path().join("kubeconfig"), run(&mut administrator)).unwrap();
         Self::host(&format!("ip netns add {}", Self::name(ROUTER)));
         lab.on(
             ROUTER,
-            "echo 1 >/proc/sys/net/ipv4/ip_forward; nft add table ip cloud",
+            "cd /proc/sys/net; echo 1 >ipv4/ip_forward; echo 1 >ipv6/conf/all/forwarding",
         );
-        lab.on(
-            ROUTER,
-            "nft add chain ip cloud c '{ type filter hook forward priority 0; }'",
-        );
-        for number in 1..=machines {
-            let machine = Self::name(&format!("n{number}"));
-            let router = Self::name(ROUTER);
-            Self::host(&format!("ip netns add {machine}"));
-            let wire = format!(
-                "ip link add r{number} netns {router} type veth peer name eth0 netns {machine}"
-            );
-            Self::host(&wire);
-            let rule = format!(
-                "nft add rule ip cloud c iifname r{number} ip saddr != 10.77.{number}.2 counter drop"
-            );
-            lab.on(ROUTER, &format!("ip addr add 10.77.{number}.1/24 dev r{number}; ip link set r{number} up; {rule}"));
-            let own = format!(
-                "ip addr add 10.77.{number}.2/24 dev eth0; ip link set eth0 up; ip link set lo up"
-            );
-            let way = format!("ip route add default via 10.77.{number}.1");
-            lab.on(&format!("n{number}"), &format!("{own}; {way}"));
+        lab.on(ROUTER, "nft add table inet cloud; nft add chain inet cloud c '{ type filter hook forward priority 0; }'");
+        (1..=machines).for_each(|number| lab.wire(number));
+        if setup.docker.is_some() {
+            let file = lab.files.path().join("image.tar");
+            fs::write(&file, image_files()).unwrap();
+            let command = format!("CMD {}", json!(["/usr/bin/perl", "-e", SERVER]));
+            run(Command::new("docker")
+                .args(["import", "--change", &command])
+                .arg(file)
+                .arg(IMAGE));
         }
         lab.in_runtime(0, async |runtime| {
             let config = json!({"Cmd": ["/usr/bin/perl", "-e", SERVER]});
@@ -143,6 +187,67 @@ impl Lab {
             imported.unwrap();
         });
         lab
+    }
+
+    /// Makes a machine, and connects it to the router.
+    fn wire(&self, number: usize) {
+        let name = format!("n{number}");
+        let (machine, router) = (Self::name(&name), Self::name(ROUTER));
+        Self::host(&format!("ip netns add {machine}"));
+        // Without it, IPv6 addresses can be used only after a second.
+        for end in [&name, ROUTER] {
+            self.on(end, "echo 0 >/proc/sys/net/ipv6/conf/default/accept_dad");
+        }
+        Self::host(&format!(
+            "ip link add r{number} netns {router} type veth peer name eth0 netns {machine}"
+        ));
+        self.on(ROUTER, &format!("ip link set r{number} up"));
+        self.on(&name, "ip link set eth0 up; ip link set lo up");
+        for family in self.setup.machines {
+            let [way, own] = [1, 2].map(|end| family.on_wire(number, end));
+            let (ip, bits) = if own.is_ipv4() {
+                ("ip", 24)
+            } else {
+                ("ip6", 64)
+            };
+            let rule = format!("iifname r{number} {ip} saddr != {own} counter drop");
+            self.on(
+                ROUTER,
+                &format!(
+                    "ip addr add {way}/{bits} dev r{number}; nft add rule inet cloud c {rule}"
+                ),
+            );
+            self.on(
+                &name,
+                &format!("ip addr add {own}/{bits} dev eth0; ip route add default via {way}"),
+            );
+        }
+    }
+
+    /// A port of a machine, at the address at which its node listens.
+    fn at(&self, number: usize, port: u16) -> String {
+        self.setup.machines[0].at(number, port).to_string()
+    }
+
+    /// The flags for the ranges of pods and Services; none if the defaults are right.
+    fn range_flags(&self) -> Vec<String> {
+        if self.setup.pods == Setup::IPV4.pods {
+            return Vec::new();
+        }
+        let flag = |(place, name): (usize, &str)| {
+            let ranges: Vec<_> = self
+                .setup
+                .pods
+                .iter()
+                .map(|family| family.ranges()[place])
+                .collect();
+            format!("--{name}-cidr={}", ranges.join(","))
+        };
+        ["pod", "service"]
+            .into_iter()
+            .enumerate()
+            .map(flag)
+            .collect()
     }
 
     /// The namespace of a machine, e.g. `n1`. No other lab has it.
@@ -169,7 +274,7 @@ impl Lab {
 
     /// How many packets the router has dropped.
     pub fn dropped(&self) -> u64 {
-        let rules = self.on(ROUTER, "nft list chain ip cloud c");
+        let rules = self.on(ROUTER, "nft list chain inet cloud c");
         let counts = rules.split("counter packets ").skip(1);
         let count = |text: &str| text.split(' ').next().unwrap().parse::<u64>().unwrap();
         counts.map(count).sum()
@@ -178,7 +283,7 @@ impl Lab {
     /// Starts the node of a machine.
     pub fn start(&mut self, number: usize) {
         let name = format!("n{number}");
-        let seeds = (1..=self.nodes.len()).map(|seed| format!("10.77.{seed}.2:7443"));
+        let seeds = (1..=self.nodes.len()).map(|seed| self.at(seed, 7443));
         let seeds = seeds.collect::<Vec<_>>().join(",");
         let log = fs::File::options()
             .create(true)
@@ -191,7 +296,11 @@ impl Lab {
                 KAGERO,
                 "run",
                 "--runtime",
-                "kagero",
+                if self.setup.docker == Some(number) {
+                    "docker"
+                } else {
+                    "kagero"
+                },
                 "--die-with-parent",
                 "--pod-security=privileged",
                 "--secret",
@@ -200,10 +309,11 @@ impl Lab {
             .args(["--name", &name, "--machine-id", &name, "--seeds", &seeds])
             .args([
                 "--listen",
-                &format!("10.77.{number}.2:7443"),
+                &self.at(number, 7443),
                 "--api",
-                &format!("10.77.{number}.2:6443"),
+                &self.at(number, 6443),
             ])
+            .args(self.range_flags())
             .arg("--run-dir")
             .arg(options.run_dir)
             .arg("--data-dir")
@@ -232,7 +342,7 @@ impl Lab {
 
     fn kubectl_command(&self, number: usize) -> Command {
         let namespace = format!("--net=/run/netns/{}", Self::name(ROUTER));
-        let server = format!("https://10.77.{number}.2:6443");
+        let server = format!("https://{}", self.at(number, 6443));
         let mut command = Command::new("nsenter");
         command
             .args([&namespace, "kubectl", "--server", &server])
@@ -297,6 +407,16 @@ impl Lab {
 
     /// Removes a machine's containers.
     fn clear(&self, number: usize) {
+        if self.setup.docker == Some(number) {
+            let scope = self.options(number).run_dir;
+            let own = format!(
+                "docker ps -aq --filter label=kagero.dev/scope={}",
+                scope.display()
+            );
+            Self::host(&format!(
+                "{own} | xargs -r docker rm -f; docker rmi {IMAGE}"
+            ));
+        }
         self.in_runtime(number, async |runtime| {
             for container in runtime.list().await.unwrap().containers {
                 runtime.remove_container(&container.id).await.unwrap();

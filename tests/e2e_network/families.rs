@@ -1,0 +1,187 @@
+//! Clusters with IPv6 alone, and with both families. Each check asks in all families of its cluster.
+
+use serde_json::{Value, json};
+
+use crate::dev::{SOON, until};
+use crate::network_lab::Family::{V4, V6};
+use crate::network_lab::{IMAGE, Lab, ROUTER, Setup, ask_by_udp};
+use crate::pods::serviceaccount_files_mounted;
+use crate::{
+    NODES, PODS, addresses, all, all_answer, cluster,
+    dns_pod_hostname_and_dns_pod_subdomain_and_dns_etc_hosts, http, ips, node_port,
+    pods_reach_each_other, records, service,
+};
+
+#[test]
+fn a_cluster_works_with_ipv6_alone() {
+    check(Setup {
+        machines: &[V6],
+        pods: &[V6],
+        docker: None,
+    });
+}
+
+#[test]
+fn a_cluster_works_with_both_families_and_both_runtimes() {
+    check(Setup {
+        machines: &[V4, V6],
+        pods: &[V4, V6],
+        docker: Some(3),
+    });
+}
+
+/// Pods ask for the API by IPv6, and the machines have only IPv4.
+#[test]
+fn nodes_may_talk_in_another_family_than_pods() {
+    let lab = cluster(Setup {
+        pods: &[V6],
+        ..Setup::IPV4
+    });
+    let far = http(&addresses(&lab, "pod-3")[0]);
+    assert_eq!(
+        until("pod-3 answers", SOON, || lab.ask_from("pod-1", &far)),
+        "pod-3"
+    );
+    pods_reach_the_api(&lab);
+}
+
+fn check(setup: Setup) {
+    let mut lab = cluster(setup);
+    pods_reach_each_other(&mut lab);
+    pods_reach_the_api(&lab);
+    services_and_their_names(&lab);
+    clients_outside_reach_services_and_ingresses(&lab);
+    pods_reach_the_outside_and_are_reached_at_host_ports(&lab);
+    a_policy_lets_in_only_whom_it_names(&lab);
+    a_service_without_endpoints_refuses(&lab);
+    assert_eq!(
+        lab.dropped(),
+        0,
+        "each packet had the address of its machine"
+    );
+}
+
+fn pods_reach_the_api(lab: &Lab) {
+    let script = "curl -sSk -m 5 https://${KUBERNETES_PORT#tcp://}/version";
+    until("the API answers", SOON, || lab.run_in("pod-1", script));
+    serviceaccount_files_mounted(lab);
+}
+
+fn cluster_ips(lab: &Lab) -> Vec<String> {
+    let web = lab.get(1, "service web").unwrap();
+    serde_json::from_value(web["spec"]["clusterIPs"].clone()).unwrap()
+}
+
+fn services_and_their_names(lab: &Lab) {
+    let spec = |mut spec: Value, port: u16| {
+        let ports = ["TCP", "UDP"].map(|protocol| {
+            json!({"name": protocol.to_lowercase(), "protocol": protocol, "port": port, "targetPort": 80})
+        });
+        let common = json!({"ipFamilyPolicy": "PreferDualStack", "selector": {"app": "web"}, "ports": ports});
+        json_patch::merge(&mut spec, &common);
+        spec
+    };
+    lab.apply(&[
+        service("web", spec(json!({"type": "NodePort"}), 80)),
+        service("peers", spec(json!({"clusterIP": "None"}), 80)),
+        service("balanced", spec(json!({"type": "LoadBalancer"}), 8080)),
+    ]);
+    let own = cluster_ips(lab);
+    assert_eq!(own.len(), lab.setup.pods.len(), "{own:?}");
+    for (address, family) in own.iter().zip(lab.setup.pods) {
+        for from in ["pod-3", "host"] {
+            all_answer(lab, from, &http(address));
+        }
+        let by_udp = lab.run_in("pod-1", &ask_by_udp(address)).unwrap();
+        assert!(all().contains(by_udp.trim()), "{by_udp}");
+        let said = records(lab, if *family == V6 { "aaaa" } else { "a" }, "web");
+        assert!(said.contains(address), "{said}");
+        let said = lab.run_in("pod-1", &format!("nslookup {address}")).unwrap();
+        assert!(said.contains("web.default.svc.cluster.local"), "{said}");
+    }
+    let script = "nslookup web.default.svc.cluster.local kube-dns.kube-system.svc.cluster.local";
+    let said = lab.run_in("pod-1", script).unwrap();
+    assert!(said.contains(&own[0]), "{said}");
+    dns_pod_hostname_and_dns_pod_subdomain_and_dns_etc_hosts(lab);
+}
+
+fn clients_outside_reach_services_and_ingresses(lab: &Lab) {
+    let backend = json!({"service": {"name": "web", "port": {"name": "tcp"}}});
+    lab.apply(&[
+        json!({"apiVersion": "networking.k8s.io/v1", "kind": "Ingress",
+        "metadata": {"name": "web"}, "spec": {"defaultBackend": backend}}),
+    ]);
+    let families = lab.setup.pods;
+    let nodes = families
+        .iter()
+        .flat_map(|family| (1..=NODES).map(|number| family.at(number, 0)));
+    let nodes: Vec<_> = nodes.map(|node| node.ip().to_string()).collect();
+    for object in ["service balanced", "ingress web"] {
+        until(&format!("{object} has all nodes' addresses"), SOON, || {
+            let told = ips(&lab.get(1, object)?["status"]["loadBalancer"]["ingress"]);
+            (told == nodes)
+                .then_some(())
+                .ok_or_else(|| format!("{told:?}"))
+        });
+    }
+    for port in [node_port(lab).parse().unwrap(), 8080, 80] {
+        for family in families {
+            all_answer(lab, ROUTER, &family.at(2, port).to_string());
+        }
+    }
+}
+
+fn pods_reach_the_outside_and_are_reached_at_host_ports(lab: &Lab) {
+    let container = json!({
+        "name": "c", "image": IMAGE, "imagePullPolicy": "Never", "ports": [{"containerPort": 80, "hostPort": 8081}],
+    });
+    lab.serve(
+        "published",
+        3,
+        &json!({}),
+        &json!({"containers": [container]}),
+    );
+    for family in lab.setup.pods {
+        // The way there leads through the router.
+        let answer = lab.ask_from("pod-1", &family.at(3, 8081).to_string());
+        assert_eq!(answer.unwrap(), "published");
+    }
+}
+
+fn a_policy_lets_in_only_whom_it_names(lab: &Lab) {
+    for pod in PODS {
+        lab.kubectl(1, &format!("label pod {pod} name={pod}"))
+            .unwrap();
+    }
+    let named = |pod| json!({"matchLabels": {"name": pod}});
+    let spec = json!({"podSelector": named("pod-3"), "ingress": [{"from": [{"podSelector": named("pod-1")}]}]});
+    lab.apply(&[
+        json!({"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy",
+        "metadata": {"name": "one"}, "spec": spec}),
+    ]);
+    for address in addresses(lab, "pod-3") {
+        let script = format!("curl -sS -m 1 http://{}/", http(&address));
+        until("pod-2 is shut out", SOON, || {
+            match lab.run_in("pod-2", &script) {
+                Err(error) if error.contains("(28)") => Ok(()), // curl's number for a time-out
+                other => Err(format!("{other:?}")),
+            }
+        });
+        let answer = until("pod-1 is let in", SOON, || lab.run_in("pod-1", &script));
+        assert_eq!(answer, "pod-3\n");
+    }
+}
+
+fn a_service_without_endpoints_refuses(lab: &Lab) {
+    lab.kubectl(1, "label pods -l app=web app-").unwrap();
+    for address in cluster_ips(lab) {
+        for from in ["pod-1", "host"] {
+            until("nobody answers", SOON, || {
+                match lab.ask_from(from, &http(&address)) {
+                    Err(error) if error.contains("Couldn't connect") => Ok(()),
+                    other => Err(format!("{other:?}")),
+                }
+            });
+        }
+    }
+}
