@@ -145,9 +145,18 @@ impl Overlay {
         self.links.add_route(&route).step("add the route to a node")
     }
 
-    /// Restores the routes after the gateway's address was taken away. The kernel then removes those of IPv4, and leaves those
-    /// of IPv6 without a source.
+    /// Restores the rules after another program has flushed them, and the routes after the gateway's address was taken away.
+    /// The kernel then removes those of IPv4, and leaves those of IPv6 without a source.
     pub fn repair(&mut self) -> Result<(), KernelError> {
+        for family in kernel::families() {
+            if !self
+                .nftables
+                .has_chain(family, TABLE, "input")
+                .step("read nftables")?
+            {
+                self.load()?;
+            }
+        }
         let there = self
             .routes()?
             .into_iter()

@@ -122,6 +122,19 @@ fn a_pod_cannot_use_the_overlay_itself() {
 }
 
 #[test]
+fn the_rules_for_the_overlays_port_come_back() {
+    let (mut one, _two) = Node::pair();
+    let rules = |node: &Node| {
+        node.machine
+            .sh("nft list table ip kagero_overlay; nft list table ip6 kagero_overlay")
+    };
+    let before = rules(&one);
+    one.machine.sh("nft flush ruleset");
+    one.overlay.repair().unwrap();
+    assert_eq!(rules(&one), before);
+}
+
+#[test]
 fn services_lead_to_pods_of_other_machines() {
     let (one, two) = Node::pair();
     two.pod.serve("0.0.0.0:80", "server");
