@@ -229,6 +229,8 @@ fn host_ports_lead_to_a_pod_in_each_family() {
 #[test]
 fn services_follow_their_endpoints() {
     let (node, outside) = machines();
+    // UDP is refused by ICMP. The kernel's rate limit for it was seen to drop even the first message.
+    node.sh("echo >/proc/sys/net/ipv6/icmp/ratemask");
     let network = node.open(BOTH, "a");
     let pods = ["2", "3", "4"].map(|name| pod(&network, name));
     let open = || Services::open("fd43::/112".parse().unwrap(), ip("fd42:0:0:1::1"));
