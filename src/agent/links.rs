@@ -9,7 +9,7 @@ use imbl::OrdMap;
 
 use crate::resource::ObjectKey;
 
-/// Its Service leads to the API; every pod knows it.
+/// Namespace and name of the API's Service. Every pod gets its variables.
 const API: (&str, &str) = ("default", "kubernetes");
 
 /// The Services that have an address. Cheap to clone.
@@ -49,8 +49,8 @@ impl ServiceLinks {
         true
     }
 
-    /// The variables for a pod of this namespace. `all`: not only of the API (`enableServiceLinks`). Each Service's are made
-    /// when they are asked for: all together may take more memory than the node has.
+    /// The variables for a pod of this namespace. Without `all` (`enableServiceLinks`) it gets only those of the API. They are
+    /// made lazily, one Service at a time: all together may take more memory than the node has.
     pub(super) fn variables(
         &self,
         namespace: &str,
@@ -60,9 +60,9 @@ impl ServiceLinks {
         let own = self.0.range(first..);
         let own = own.take_while(move |(key, _)| all && key.namespace == namespace);
         let (default, api) = API;
-        let is_hidden = |key: &ObjectKey| !all || namespace != default || key.name != api;
+        let is_not_among_own = |key: &ObjectKey| !all || namespace != default || key.name != api;
         let api = self.0.get_key_value(&ObjectKey::new(default, api));
-        let api = api.filter(|(key, _)| is_hidden(key));
+        let api = api.filter(|(key, _)| is_not_among_own(key));
         let links = api.into_iter().chain(own);
         links.flat_map(|(key, link)| link.describe(&key.name))
     }

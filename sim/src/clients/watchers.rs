@@ -4,6 +4,8 @@
 //!
 //! They record the events that they receive; `checkers/watches.rs` judges them. A watcher has no cache: it remembers
 //! only its revision.
+//!
+//! A chain is one watch that is continued over several connections. A leg is one of these connections.
 
 use std::time::Duration;
 

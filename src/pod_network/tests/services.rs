@@ -70,7 +70,7 @@ fn at(address: &str, protocol: Protocol) -> Binding {
     }
 }
 
-/// The servers that answered, over so many connections.
+/// Connects many times, and returns the servers that answered.
 fn answering(client: &Machine, server: &str) -> BTreeSet<String> {
     let name = |answer: String| answer.split(' ').next().unwrap().to_owned();
     (0..40).map(|_| name(client.ask(server).unwrap())).collect()
@@ -185,7 +185,7 @@ fn service_affinity_clusterip_and_service_affinity_nodeport() {
     assert_eq!(
         answering(&node.pods[0], WEB),
         before,
-        "another's end is not theirs"
+        "removing another endpoint does not move a sticky client"
     );
 }
 
@@ -259,7 +259,7 @@ fn clients_of_an_outside_address_are_answered() {
 }
 
 #[test]
-fn the_last_node_takes_services_along() {
+fn removing_the_last_node_removes_the_rules_and_routes_of_services() {
     let mut node = Node::new();
     node.set(at(WEB, Protocol::Tcp), &[2], false);
     drop(node.services);

@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_count_as_they_are_and_not_as_they_are_written() {
+    fn the_size_limit_applies_to_decoded_bytes() {
         use base64::Engine as _;
         let encoded =
             |bytes: usize| base64::engine::general_purpose::STANDARD.encode(vec![7; bytes]);

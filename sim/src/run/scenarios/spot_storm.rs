@@ -19,11 +19,11 @@ use crate::world::{Plan, Storm, World};
 const PODS: usize = 6;
 const MACHINES: (u64, u64) = (5, 10);
 /// Time limit of a run. Forming the cluster takes at most 20 s. The faults take a minute, and at most half a minute
-/// more to end. Then the cluster has a minute to become complete, and its pods have one.
+/// more to end. Then the cluster has a minute to regain all members, and the pods another minute to run.
 const LIMIT: Duration = Duration::from_secs(300);
 /// A separate random stream for the bounds.
 const BOUNDS_STREAM: u64 = 0xb0d5_5a11;
-/// The small bound of uncommitted bytes: many times what a storm's clients and controllers have in flight.
+/// The limit on uncommitted bytes in runs with small bounds: many times what a storm's clients and controllers have in flight.
 const UNCOMMITTED_BYTES_MAX: usize = 64 << 10;
 
 /// Coverage counters that must not be zero after a batch of runs.

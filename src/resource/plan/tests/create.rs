@@ -220,8 +220,8 @@ fn unsupported_field_is_warned_of_on_create_update_and_patch() {
     let patch = json!({"spec": {"template": {"spec": strict}}});
     let refused = cluster.send(&merge("deployments", "d", patch)).unwrap_err();
     assert_eq!(refused.code, 422);
-    let path = "spec.template.spec.securityContext.supplementalGroupsPolicy";
-    assert!(refused.message.contains(path));
+    let field = "spec.template.spec.securityContext.supplementalGroupsPolicy";
+    assert!(refused.message.contains(field));
     let label = json!({"metadata": {"labels": {"a": "b"}}});
     let reply = cluster.send(&merge("deployments", "d", label)).unwrap();
     assert_eq!(reply.warnings, [""; 0]);

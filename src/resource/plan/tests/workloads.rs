@@ -1,5 +1,5 @@
-//! What clients may do with each kind of workload. The tests are those of Kubernetes' conformance suite whose id is in
-//! their name; `control` has those about pods.
+//! What clients may do with each kind of workload. Each test is named after the conformance test of Kubernetes that it
+//! mirrors. Tests about a workload's pods are in `control`.
 
 use super::*;
 
@@ -78,7 +78,7 @@ fn scales(plural: &str) {
     assert_eq!(cluster.get(plural, "x").unwrap()["spec"]["replicas"], 4);
 }
 
-/// It is patched, and removed by deletecollection with its label, and nothing else is.
+/// Patches a label onto an object, and checks that deletecollection removes only the object with that label.
 fn is_deleted_by_label(plural: &str) {
     let mut cluster = Cluster::new();
     cluster.create(plural, object(plural, "x"));
@@ -149,7 +149,7 @@ fn pdb_crud() {
     assert_eq!(cluster.get(plural, "x"), None);
 }
 
-/// As in Kubernetes, the oldest controllers leave their pods when a client does not say what shall become of them.
+/// As in Kubernetes, deleting a Job or a ReplicationController without a `propagationPolicy` orphans its pods.
 #[test]
 fn a_job_leaves_its_pods_unless_told_otherwise() {
     let mut cluster = Cluster::new();
