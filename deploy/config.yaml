@@ -89,6 +89,10 @@ seeds:
 # another family, also the address of the default route in that family.
 #node-ip: 2001:db8::1
 
+# How pods' packets travel between machines: wireguard (encrypted, UDP port 7444), overlay (VXLAN, UDP port 7443), direct (plain
+# routes, if all machines are on one network), or auto: wireguard where one of two machines has a public address, otherwise overlay.
+#pod-network: auto
+
 # What pods may do in namespaces that do not say it by the label pod-security.kubernetes.io/enforce: privileged (everything),
 # baseline or restricted. The same on all nodes. Whoever may create a privileged pod owns the machine. A pod that needs more than
 # baseline is refused with the command that allows it for its namespace.

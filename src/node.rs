@@ -255,7 +255,7 @@ pub async fn start(env: Env, options: Options) -> Result<Node, StartError> {
     );
     let mut contact = contact(&options, peer_address, api_address);
     let (api, at_gateway) = for_pods(&env, api, &contact)?;
-    contact.api_at_gateway = at_gateway;
+    (contact.api_at_gateway, contact.pod_network) = (at_gateway, env.data_plane.info());
     tracing::info!(name = options.name, %id, address = contact.address, "incarnation starts");
 
     let registry = Registry::new();

@@ -9,7 +9,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use anyhow::Context;
-use kagero_pod_network::{DnsRecords, Ranges, Upstream};
+use kagero_pod_network::{DnsRecords, Ranges, RouteOptions, Upstream, WireGuardKey};
 use serde_json::{Value, json};
 use tracing::info;
 
@@ -20,6 +20,7 @@ use crate::env::Env;
 use crate::env::checkpoint::FileCheckpoint;
 use crate::env::clock::SystemClock;
 use crate::env::cloud::NoCloud;
+use crate::env::data_plane::mode::PodNetworkMode;
 use crate::env::data_plane::{DataPlane, KernelDataPlane, KernelOptions, NoDataPlane};
 use crate::env::docker::{DockerOptions, DockerRuntime, Program};
 use crate::env::entropy::Entropy;
@@ -51,6 +52,8 @@ pub const IMAGE_DIR: &str = "/var/lib/kagero/images";
 
 /// The UDP port on which machines pass on pods' packets.
 pub(super) const OVERLAY_PORT: u16 = 7443;
+/// The same for encrypted packets. WireGuard's usual port is left to the machine's owner.
+pub(super) const WIREGUARD_PORT: u16 = 7444;
 /// Names the host's own name servers.
 const RESOLV_CONF: &str = "/etc/resolv.conf";
 
@@ -61,6 +64,8 @@ pub struct NetworkOptions {
     pub services: Ranges,
     /// The IPv6 address by which other nodes know this one.
     pub ipv6: Option<Ipv6Addr>,
+    /// `--pod-network`; `None` if other machines cannot reach this node.
+    pub mode: Option<PodNetworkMode>,
     /// Name servers for names outside the cluster; the host's own if empty.
     pub dns_upstream: Vec<SocketAddr>,
 }
@@ -180,16 +185,40 @@ fn data_plane(
         [] => Upstream::ResolvConf(RESOLV_CONF.into()),
         servers => Upstream::Servers(servers.to_vec()),
     };
+    let mode = options.mode.unwrap_or_default();
     let kernel = KernelOptions {
         services: options.services,
-        overlay_port: OVERLAY_PORT,
-        // With address translation it is not the machine's own.
-        own_ipv6: options.ipv6.filter(|address| is_of_machine(*address)),
+        routes: RouteOptions {
+            overlay_port: OVERLAY_PORT,
+            wireguard_port: WIREGUARD_PORT,
+            key: wireguard_key(mode)?,
+            // With address translation it is not the machine's own.
+            own_ipv6: options.ipv6.filter(|address| is_of_machine(*address)),
+        },
+        mode,
         upstream,
     };
     let records = DnsRecords::new(CLUSTER_DOMAIN)?;
     let started = KernelDataPlane::start(kernel, runtime.gateway(), records);
     Ok(Rc::new(started.context("starting the pods' network")?))
+}
+
+/// The machine's key, if this mode may need one. `auto` does without as long as all addresses are private.
+fn wireguard_key(mode: PodNetworkMode) -> anyhow::Result<Option<WireGuardKey>> {
+    let key = || {
+        let key = WireGuardKey::of_machine().context("cannot make WireGuard's device and key")?;
+        key.context("this kernel has no WireGuard; most have it from Linux 5.6 on")
+    };
+    match mode {
+        PodNetworkMode::WireGuard => key().map(Some).context("--pod-network wireguard"),
+        PodNetworkMode::Auto => {
+            let tell = |error: &anyhow::Error| {
+                info!("pods reach only machines with private addresses: {error:#}");
+            };
+            Ok(key().inspect_err(tell).ok())
+        }
+        PodNetworkMode::Direct | PodNetworkMode::Overlay => Ok(None),
+    }
 }
 
 /// Resolves `auto` for `dev` and `demo`: Kagero's own containers, where they do not work Docker's, and where no engine

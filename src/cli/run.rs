@@ -306,6 +306,7 @@ impl RunArgs {
         let network = edges::NetworkOptions {
             services: self.network.services().map_err(anyhow::Error::msg)?,
             ipv6: network::ipv6_among(dialled.iter().chain(&node_ips)),
+            mode: self.network.mode(dialled),
             dns_upstream: self.dns_upstream.clone(),
         };
         let mut directories = self.directories(&name)?;

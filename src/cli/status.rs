@@ -2,7 +2,9 @@
 //!
 //! It only uses the public API.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod ways;
+
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use anyhow::{Context, bail};
@@ -18,7 +20,7 @@ use serde_json::Value;
 use super::access::{Access, NO_CREDENTIALS};
 use super::client::{Client, ClientError};
 use super::secret_source::SecretSource;
-use super::{cost, edges, kubeconfig};
+use super::{cost, kubeconfig};
 use crate::actors::protocol::messages::{
     ClusterStatus, RecoveryRecord, RestoreRecord, SnapshotStatus, StateQuotaStatus,
 };
@@ -74,9 +76,9 @@ struct Overview {
     nodes: Vec<NodeLine>,
     /// The number of pods in each phase.
     pods: BTreeMap<String, u64>,
-    /// On how many addresses the nodes are; several nodes may share a machine.
+    /// Lines that say how pods' packets travel between machines.
     #[serde(skip)]
-    machines: usize,
+    ways: String,
 }
 
 /// A node, and how many pods it has.
@@ -224,17 +226,8 @@ fn summarise(cluster: ClusterStatus, nodes: &[Value], pods: &[Value]) -> Overvie
         let phase = pod["status"]["phase"].as_str().unwrap_or("Unknown");
         *phases.entry(phase.to_owned()).or_default() += 1;
     }
-    let addresses = nodes
-        .iter()
-        .filter_map(|node| node["status"]["addresses"].as_array());
-    let mut addresses: Vec<&Value> = addresses.flatten().collect();
-    addresses.retain(|address| address["type"] == "InternalIP");
-    let machines: BTreeSet<_> = addresses
-        .iter()
-        .filter_map(|a| a["address"].as_str())
-        .collect();
     Overview {
-        machines: machines.len(),
+        ways: ways::describe(nodes),
         cluster,
         nodes: nodes.iter().map(line).collect(),
         pods: phases,
@@ -311,16 +304,7 @@ fn render(overview: &Overview) -> String {
         text.push_str(&table.trim_fmt());
         text.push_str("\n\n");
     }
-    text + between(overview.machines).as_str() + &format!("pods: {pods}\n")
-}
-
-/// The line about the way between machines, if there are several.
-fn between(machines: usize) -> String {
-    let port = edges::OVERLAY_PORT;
-    let line = format!(
-        "between machines: pods' packets go by UDP port {port}, not encrypted; firewalls must let it through\n"
-    );
-    if machines > 1 { line } else { String::new() }
+    text + overview.ways.as_str() + &format!("pods: {pods}\n")
 }
 
 /// The line about the last recovery from a lost majority.

@@ -83,6 +83,7 @@ pub(super) fn contact(options: &Options, peer: SocketAddr, api: SocketAddr) -> C
         token: None,
         process: None,
         api_at_gateway: false,
+        pod_network: crate::env::data_plane::mode::PodNetworkInfo::default(),
     }
 }
 

@@ -111,6 +111,12 @@ pub fn hold(binding: Binding, family: IpFamily) -> Result<Option<HeldPort>, Errn
     hold_now(binding, family)
 }
 
+/// Whether a program of the calling thread's namespace listens at this port in this family.
+pub fn is_port_taken(binding: Binding, family: IpFamily) -> bool {
+    let is_of_family = binding.address.is_none_or(|address| family.has(address));
+    is_of_family && matches!(hold_now(binding, family), Err(Errno::ADDRINUSE))
+}
+
 fn hold_now(binding: Binding, family: IpFamily) -> Result<Option<HeldPort>, Errno> {
     let (kind, protocol) = match binding.protocol {
         Protocol::Tcp => (SocketType::STREAM, ipproto::TCP),

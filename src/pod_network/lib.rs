@@ -14,7 +14,8 @@
 //! | `network` | [`PodNetwork`]: the pods of one node |
 //! | `services` | [`Services`]: connections to a ClusterIP or node port go to one of the endpoints |
 //! | `policies` | [`Policies`]: who may connect to whom |
-//! | `overlay` | [`Overlay`]: the way to pods on other machines |
+//! | `overlay`, `wireguard` | the tunnels to pods on other machines: VXLAN, and the encrypted one |
+//! | `node_routes` | [`NodeRoutes`]: the route to each other machine's pods, through a tunnel or plain |
 //! | `dns` | [`DnsServer`]: answers pods' questions for Kubernetes' names; independent of the other files, and the only one that needs tokio |
 //!
 //! ```no_run
@@ -43,12 +44,14 @@ mod links;
 mod namespace;
 mod netlink;
 mod network;
+mod node_routes;
 mod overlay;
 mod policies;
 mod services;
 mod slots;
 #[cfg(test)]
 mod tests;
+mod wireguard;
 mod wiring;
 
 pub use address::{IpFamily, Range, RangeError, Ranges};
@@ -57,9 +60,11 @@ pub use dns::{
     ZoneError, resolv_conf,
 };
 pub use error::{AttachError, KernelError, OpenError, PublishError};
-pub use host_port::{Binding, HostPort, Protocol};
+pub use host_port::{Binding, HostPort, Protocol, is_port_taken};
 pub use network::PodNetwork;
+pub use node_routes::{NodeRoutes, PeerRanges, RouteOptions, Way};
 pub use overlay::Overlay;
 pub use policies::{Allowed, Peers, PodPolicy, Policies, Ports};
 pub use services::{Backends, Services};
 pub use slots::Endpoint;
+pub use wireguard::{PublicKey, WireGuardKey};

@@ -375,6 +375,27 @@ impl Links {
         ignore(removed, Errno::SRCH)
     }
 
+    /// Sets a device's longest packet, in bytes.
+    pub fn set_mtu(&mut self, device: u32, mtu: u32) -> Result<(), Refusal> {
+        let (body, wanted) = (
+            link_body(device, 0, 0),
+            Attributes::new().number(link::MTU, mtu),
+        );
+        self.0
+            .perform(&[Message::new(kind::SET_LINK, flags::ACK, &body, &wanted)])
+    }
+
+    /// Creates a WireGuard device, down, unless it exists. Refused with `EOPNOTSUPP` if the kernel has no WireGuard.
+    pub fn create_wireguard(&mut self, name: &str) -> Result<(), Refusal> {
+        let info = Attributes::new().text(link::INFO_KIND, "wireguard");
+        let wanted = Attributes::new()
+            .text(link::NAME, name)
+            .nested(link::INFO, &info);
+        let how = flags::CREATE | flags::EXCLUSIVE | flags::ACK;
+        let message = Message::new(kind::NEW_LINK, how, &link_body(0, 0, 0), &wanted);
+        ignore(self.0.perform(&[message]), Errno::EXIST)
+    }
+
     /// Creates a device for packets between machines in UDP, which learns the other end from each packet's route.
     ///
     /// It carries bare IP packets (VXLAN-GPE): no Ethernet addresses, nothing to learn, nobody to ask.

@@ -23,6 +23,7 @@ use crate::links::{LOOPBACK_INDEX, Link, Links};
 use crate::namespace::Namespace;
 use crate::wiring::{Wiring, address_of_device, device_name, find_pods, pod_mtu, refuse_overlap};
 use crate::{kernel, legacy_iptables, overlay, policies, services};
+use crate::{node_routes, wireguard};
 
 /// The pods' network of one node.
 ///
@@ -401,6 +402,7 @@ impl PodNetwork {
         let is_in_range = |link: &Link| address_of_device(self.ranges(), &link.name).is_some();
         if !links.iter().any(is_in_range) {
             for range in self.ranges().all() {
+                node_routes::remove_plain(&mut state.links, gateway(range))?;
                 let removed = state.links.remove_address(LOOPBACK_INDEX, gateway(range));
                 removed.step("give the gateway's address back")?;
                 state
@@ -415,14 +417,19 @@ impl PodNetwork {
             return Ok(());
         }
         // The kernel removes the route to Services with the address (IPv4) or the device (IPv6).
-        for device in [overlay::DEVICE, services::DEVICE] {
+        for device in [overlay::DEVICE, wireguard::DEVICE, services::DEVICE] {
             state
                 .links
                 .remove(device)
                 .step("remove a device that all nodes share")?;
         }
         for family in kernel::families() {
-            for table in [services::TABLE, overlay::TABLE, policies::TABLE] {
+            for table in [
+                services::TABLE,
+                overlay::TABLE,
+                node_routes::TABLE,
+                policies::TABLE,
+            ] {
                 state
                     .firewall
                     .remove_table(family, table)

@@ -2,7 +2,7 @@
 //!
 //! Clouds drop packets whose sender is no address of the machine, so plain routes do not work there; this needs one open UDP
 //! port. One device, and one route for each other node. Nothing is encrypted, and a sender's address can be forged on
-//! the open internet: between public addresses use WireGuard beneath.
+//! the open internet: between public addresses, `wireguard` is the way.
 //!
 //! The pods' families do not depend on the nodes': IPv4 and IPv6 both travel in either.
 
@@ -145,15 +145,12 @@ impl Overlay {
         self.links.add_route(&route).step("add the route to a node")
     }
 
-    /// Restores the rules after another program has flushed them, and the routes after the gateway's address was taken away.
-    /// The kernel then removes those of IPv4, and leaves those of IPv6 without a source.
+    /// Restores the rules after a flush, and the routes after the gateway's address was taken away. The kernel then removes
+    /// the routes of IPv4, and leaves those of IPv6 without a source.
     pub fn repair(&mut self) -> Result<(), KernelError> {
         for family in kernel::families() {
-            if !self
-                .nftables
-                .has_chain(family, TABLE, "input")
-                .step("read nftables")?
-            {
+            let is_loaded = self.nftables.has_chain(family, TABLE, "forward");
+            if !is_loaded.step("read nftables")? {
                 self.load()?;
             }
         }

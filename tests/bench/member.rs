@@ -145,6 +145,7 @@ fn configuration(contacts: &[String]) -> Configuration {
         token: None,
         process: None,
         api_at_gateway: false,
+        pod_network: kagero::env::data_plane::mode::PodNetworkInfo::default(),
     };
     let ids = (1..).map(PeerId);
     let voters: BTreeSet<PeerId> = ids.clone().take(contacts.len()).collect();

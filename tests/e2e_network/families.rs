@@ -51,6 +51,7 @@ fn check(setup: Setup) {
     pods_reach_the_api(&lab);
     services_and_their_names(&lab);
     clients_outside_reach_services_and_ingresses(&lab);
+    a_service_gets_a_taken_port_only_when_it_is_free(&lab);
     pods_reach_the_outside_and_are_reached_at_host_ports(&lab);
     a_policy_lets_in_only_whom_it_names(&lab);
     a_service_without_endpoints_refuses(&lab);
@@ -129,6 +130,30 @@ fn clients_outside_reach_services_and_ingresses(lab: &Lab) {
             all_answer(lab, ROUTER, &family.at(2, port).to_string());
         }
     }
+}
+
+fn a_service_gets_a_taken_port_only_when_it_is_free(lab: &Lab) {
+    // It answers one connection, and ends.
+    let program = r#"$server = IO::Socket::IP->new(LocalHost => "::", LocalPort => 8082, Listen => 1, ReuseAddr => 1, V6Only => 0) or die $!;
+        exit if fork; close STDOUT; close STDERR; alarm 120;
+        $client = $server->accept; sysread $client, $request, 999; print $client "HTTP/1.0 200 OK\r\n\r\nowner""#;
+    lab.on("n2", &format!("perl -MIO::Socket::IP -e '{program}'"));
+    let spec = json!({"type": "LoadBalancer", "selector": {"app": "web"}, "ports": [{"port": 8082, "targetPort": 80}]});
+    lab.apply(&[service("rival", spec)]);
+    let taken = lab.setup.pods[0].at(2, 8082);
+    until("an Event names the port", SOON, || {
+        let events = lab.kubectl(1, "get events --field-selector involvedObject.name=n2")?;
+        let is_named = events.contains(&format!("listens at TCP port 8082 of {}", taken.ip()));
+        is_named.then_some(()).ok_or(events)
+    });
+    assert_eq!(
+        lab.on(
+            ROUTER,
+            &format!("curl -sS -m 5 --noproxy '*' http://{taken}/")
+        ),
+        "owner"
+    );
+    all_answer(lab, ROUTER, &taken.to_string());
 }
 
 fn pods_reach_the_outside_and_are_reached_at_host_ports(lab: &Lab) {

@@ -14,6 +14,7 @@ use super::node_messages::{HeldPod, NodeDescription, PodNote, PodReport, WireAss
 use super::recovery::{BeginEpoch, MakePromise};
 use super::streams::{FromPod, ToPod};
 use super::workers::{CertificateRequest, IssuedCertificate, NewsPart, PodName};
+use crate::env::data_plane::mode::PodNetworkInfo;
 use crate::raft::{ClusterId, Configuration, Envelope, PeerId, Position, RecoveryReport};
 use crate::resource::Status;
 use crate::resource::cache::usage::NodeUsage;
@@ -58,6 +59,9 @@ pub struct Contact {
     /// `api` is on loopback, or not of the pods' first family, and pods reach the same port at their gateway.
     #[serde(default)]
     pub api_at_gateway: bool,
+    /// How its pods are reached from other machines.
+    #[serde(default, skip_serializing_if = "PodNetworkInfo::is_default")]
+    pub pod_network: PodNetworkInfo,
 }
 
 impl Contact {

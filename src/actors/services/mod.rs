@@ -209,7 +209,7 @@ impl ServiceProxy {
     /// Reports what does not work.
     fn report(&mut self, problems: &Problems) {
         for (part, problem) in problems {
-            tracing::warn!(part, "the pods' network does not work: {problem}");
+            tracing::warn!(part, "a part of the pods' network does not work: {problem}");
         }
         if problems.is_empty() {
             tracing::info!("the pods' network works again");

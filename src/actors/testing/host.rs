@@ -60,6 +60,7 @@ pub(crate) fn contact(number: u16) -> Contact {
         token: None,
         process: None,
         api_at_gateway: false,
+        pod_network: crate::env::data_plane::mode::PodNetworkInfo::default(),
     }
 }
 

@@ -2,24 +2,65 @@
 //!
 //! A node's pods are in its `spec.podCIDRs`, and it is reached at an `InternalIP`. Nodes with the same address share a
 //! machine, where each pod has a route of its own. A node that is silent keeps its place: its pods may live.
+//!
+//! `env/data_plane/mode.rs` chooses the way there, from what both nodes have registered.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::rc::Rc;
 
-use kagero_pod_network::{IpFamily, Range};
+use kagero_pod_network::{IpFamily, Range, Way};
 use serde::Deserialize;
 
+use crate::actors::protocol::wire::Contact;
 use crate::actors::replica::{Objects, Replica};
+use crate::env::data_plane::mode::{PodNetworkInfo, way};
 use crate::env::data_plane::{DataPlane, Machines};
 
 /// What is read of a Node.
 #[derive(Clone, Debug, Deserialize)]
 struct RoutedNode {
     #[serde(default)]
+    metadata: Metadata,
+    #[serde(default)]
     spec: Spec,
     #[serde(default)]
     status: Status,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Metadata {
+    creation_timestamp: String,
+    annotations: Registration,
+}
+
+/// What is read of a node's [`Contact`], once for each change of the Node.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(from = "Annotations")]
+struct Registration {
+    info: PodNetworkInfo,
+    has_token: bool,
+}
+
+#[derive(Deserialize)]
+struct Annotations {
+    #[serde(default, rename = "kagero.dev/contact")]
+    contact: String,
+}
+
+impl From<Annotations> for Registration {
+    fn from(annotations: Annotations) -> Self {
+        // A Node that no process has registered has no contact.
+        let contact = Contact::decode(annotations.contact.as_bytes());
+        contact.map_or_else(
+            |_| Self::default(),
+            |contact| Self {
+                has_token: contact.token.is_some(),
+                info: contact.pod_network,
+            },
+        )
+    }
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -65,10 +106,13 @@ impl RoutedNode {
         let first = |node: &Self| node.addresses().next().map(IpFamily::of);
         let agreed = first(self).filter(|own| Some(*own) == first(other));
         let mut families = agreed.into_iter().chain([IpFamily::V4, IpFamily::V6]);
-        families.find_map(|family| {
-            let of = |node: &Self| node.addresses().find(|address| family.has(*address));
-            of(other).and(of(self))
-        })
+        families.find_map(|family| self.address_in(family, other))
+    }
+
+    /// Its address of a family, if the other node has one too.
+    fn address_in(&self, family: IpFamily, other: &Self) -> Option<IpAddr> {
+        let of = |node: &Self| node.addresses().find(|address| family.has(*address));
+        of(other).and(of(self))
     }
 }
 
@@ -108,11 +152,44 @@ pub async fn keep_routes(mut replica: Replica, own: String, data_plane: Rc<dyn D
 
 /// The ranges of all machines but that of this node.
 fn others<'a>(here: &RoutedNode, places: impl Iterator<Item = &'a RoutedNode>) -> Machines {
-    let places = places.filter_map(|place| Some((place, place.address_for(here)?)));
-    let elsewhere = places.filter(|(_, address)| here.addresses().all(|own| own != *address));
-    elsewhere
-        .flat_map(|(place, address)| place.ranges().map(move |range| (range, address)))
-        .collect()
+    // A key belongs to the machine that names it first, so that a worker cannot draw another machine's packets to itself.
+    let mut places: Vec<_> = places.collect();
+    places.sort_by_key(|place| {
+        (
+            place.metadata.annotations.has_token,
+            &place.metadata.creation_timestamp,
+        )
+    });
+    let (mut machines, mut owners) = (Machines::new(), BTreeMap::new());
+    for place in places {
+        let Some((address, own)) = place.address_for(here).zip(here.address_for(place)) else {
+            continue;
+        };
+        let info = &place.metadata.annotations.info;
+        let key = info
+            .key()
+            .filter(|key| *owners.entry(*key).or_insert(address) == address);
+        if here.addresses().any(|own| own == address) {
+            continue;
+        }
+        let way = way(
+            [
+                (here.metadata.annotations.info.mode, own),
+                (info.mode, address),
+            ],
+            key,
+        );
+        for range in place.ranges() {
+            let peer = match (way, place.address_in(range.family(), here)) {
+                (Way::Direct, Some(address)) => (address, way),
+                // A plain route needs a next machine of its own family.
+                (Way::Direct, None) => (address, Way::Overlay),
+                _ => (address, way),
+            };
+            machines.insert(range, peer);
+        }
+    }
+    machines
 }
 
 #[cfg(test)]
@@ -137,13 +214,59 @@ mod tests {
             node(json!("10.42.3.0/24"), &["fd00::3"]),
             node(Value::Null, &["192.0.2.4"]),
         ];
-        let two = ("10.42.2.0/24".parse().unwrap(), [192, 0, 2, 2].into());
+        let two = (
+            "10.42.2.0/24".parse().unwrap(),
+            ([192, 0, 2, 2].into(), Way::Overlay),
+        );
         assert_eq!(others(&places[0], places.iter()), Machines::from([two]));
         let reached = |from| {
             let machines = others(from, places.iter());
-            machines.values().map(IpAddr::to_string).collect::<Vec<_>>()
+            machines
+                .values()
+                .map(|peer| peer.0.to_string())
+                .collect::<Vec<_>>()
         };
         assert_eq!(reached(&places[2]), ["192.0.2.1", "192.0.2.1", "fd00::3"]);
         assert_eq!(reached(&places[3]), ["fd00::2"]);
+    }
+
+    /// The node with this number has the pods 10.42.N.0/24 and fd42:N::/64.
+    fn registered(number: u16, mode: &str, key: u8, token: Option<&str>) -> RoutedNode {
+        let contact = Contact {
+            pod_network: PodNetworkInfo::new(mode.parse().unwrap(), Some([key; 32])),
+            token: token.map(str::to_owned),
+            ..crate::actors::testing::host::contact(number)
+        };
+        let contact = String::from_utf8(contact.encode().into()).unwrap();
+        let node = json!({
+            "metadata": {"annotations": {crate::resource::cache::nodes::CONTACT: contact}},
+            "spec": {"podCIDRs": [format!("10.42.{number}.0/24"), format!("fd42:{number}::/64")]},
+            "status": {"addresses": [{"type": "InternalIP", "address": format!("192.0.2.{number}")}]},
+        });
+        serde_json::from_value(node).unwrap()
+    }
+
+    fn ways(nodes: &[RoutedNode]) -> Vec<Way> {
+        others(&nodes[0], nodes.iter())
+            .values()
+            .map(|(_, way)| *way)
+            .collect()
+    }
+
+    #[test]
+    fn a_worker_cannot_take_the_key_of_a_member() {
+        let nodes = [
+            registered(1, "wireguard", 1, None),
+            registered(2, "overlay", 3, Some("spot")),
+            registered(3, "wireguard", 3, None),
+        ];
+        let both = [Way::WireGuard(None), Way::WireGuard(Some([3; 32]))];
+        assert_eq!(ways(&nodes), [both, both].concat());
+    }
+
+    #[test]
+    fn pods_of_a_family_that_the_machines_lack_use_the_overlay() {
+        let nodes = [1, 2].map(|number| registered(number, "direct", 0, None));
+        assert_eq!(ways(&nodes), [Way::Direct, Way::Overlay]);
     }
 }

@@ -1,10 +1,12 @@
 //! The flags of `kagero run` about the addresses of pods, of Services and of the node itself.
 
 use std::net::{IpAddr, Ipv6Addr};
+use std::str::FromStr;
 
 use clap::Args;
 use kagero_pod_network::{IpFamily, Range, RangeError, Ranges};
 
+use crate::env::data_plane::mode::PodNetworkMode;
 use crate::env::node_network::default_address;
 use crate::resource::plan::SERVICE_RANGE;
 
@@ -23,6 +25,11 @@ pub struct NetworkArgs {
     /// another family, also that of the default route]
     #[arg(long, env = "KAGERO_NODE_IP", value_name = "ADDRESS,…", value_delimiter = ',', value_parser = node_address)]
     pub node_ip: Vec<IpAddr>,
+    /// How pods' packets travel between machines: wireguard (encrypted, UDP port 7444), overlay (VXLAN, UDP port 7443), direct
+    /// (plain routes, if all machines are on one network), or auto: wireguard where one of two machines has a public address,
+    /// otherwise overlay
+    #[arg(long, env = "KAGERO_POD_NETWORK", value_name = "MODE", default_value = "auto", value_parser = PodNetworkMode::from_str)]
+    pub pod_network: PodNetworkMode,
 }
 
 impl NetworkArgs {
@@ -52,6 +59,13 @@ impl NetworkArgs {
             }
         }
         Ok(())
+    }
+
+    /// `--pod-network`, unless the node is on loopback, where it has no peers on other machines.
+    pub(super) fn mode(&self, dialled: Option<IpAddr>) -> Option<PodNetworkMode> {
+        let is_alone =
+            self.node_ip.is_empty() && dialled.is_some_and(|address| address.is_loopback());
+        (!is_alone).then_some(self.pod_network)
     }
 
     fn pods(&self) -> Result<Ranges, String> {

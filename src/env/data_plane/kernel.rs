@@ -1,10 +1,10 @@
-//! [`KernelDataPlane`]: Services by nftables, names by a DNS server at the pods' gateway, other machines by VXLAN.
+//! [`KernelDataPlane`]: Services by nftables, names by a DNS server at the pods' gateway, other machines by routes.
 //!
 //! If several nodes share a machine, each answers its own pods' questions, but one of them writes the rules for all
 //! ([`Turn`]). When it dies, the next one takes over within [`NEXT_TURN`]; until then the kernel goes on with what it has.
 
 use std::io;
-use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, SocketAddr};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::sync::{Arc, PoisonError, RwLock};
 use std::thread;
@@ -12,12 +12,14 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use kagero_pod_network::{
-    Backends, Binding, DnsPort, DnsRecords, DnsServer, DnsService, IpFamily, Overlay, Policies,
-    Protocol, Ranges, ServiceName, Services, Upstream,
+    Backends, Binding, DnsPort, DnsRecords, DnsServer, DnsService, IpFamily, NodeRoutes, Policies,
+    Protocol, Ranges, RouteOptions, ServiceName, Services, Upstream,
 };
 use tokio::sync::{oneshot, watch};
 use tracing::{info, warn};
 
+use super::mode::{PodNetworkInfo, PodNetworkMode};
+use super::taken_ports::TakenPorts;
 use super::turn::Turn;
 use super::{DataPlane, Machines, NameChanges, PodPolicies, Problems, ServiceChanges};
 use crate::env::runtime::Gateway;
@@ -40,16 +42,17 @@ const DNS_NUMBER: u128 = 10;
 pub struct KernelOptions {
     /// The addresses of Services.
     pub services: Ranges,
-    /// The UDP port between machines, the same on all of them.
-    pub overlay_port: u16,
-    /// The IPv6 address by which other machines know this one, if it is one of its own.
-    pub own_ipv6: Option<Ipv6Addr>,
+    /// `--pod-network`.
+    pub mode: PodNetworkMode,
+    /// This machine's end of the ways to others.
+    pub routes: RouteOptions,
     /// Answers for names outside the cluster.
     pub upstream: Upstream,
 }
 
 /// The data plane of a node whose pods have addresses of their own.
 pub struct KernelDataPlane {
+    info: PodNetworkInfo,
     orders: Sender<(Order, oneshot::Sender<()>)>,
     records: Arc<RwLock<DnsRecords>>,
     /// Whether the records have all names.
@@ -84,6 +87,8 @@ impl KernelDataPlane {
             upstream: options.upstream.clone(),
             problems: problems.clone(),
         };
+        let key = options.routes.key.as_ref().map(|key| key.public);
+        let info = PodNetworkInfo::new(options.mode, key);
         let writer = Writer {
             options,
             gateway,
@@ -102,6 +107,7 @@ impl KernelDataPlane {
             .build()?;
         thread("dns").spawn(move || runtime.block_on(answering.answer()))?;
         Ok(Self {
+            info,
             orders,
             records,
             named,
@@ -139,6 +145,10 @@ impl DataPlane for KernelDataPlane {
 
     async fn limit(&self, pods: PodPolicies) {
         self.order(Order::Limit(pods)).await;
+    }
+
+    fn info(&self) -> PodNetworkInfo {
+        self.info.clone()
     }
 
     fn problems(&self) -> watch::Receiver<Problems> {
@@ -261,8 +271,8 @@ struct Writer {
 /// member for each family of the pods.
 struct Rules {
     gateway: Gateway,
-    services: Option<Vec<Services>>,
-    overlay: Option<Overlay>,
+    services: Option<(Vec<Services>, TakenPorts)>,
+    routes: Option<NodeRoutes>,
     policies: Option<Vec<Policies>>,
     _turn: Turn,
 }
@@ -291,23 +301,30 @@ impl Writer {
         match order {
             Order::Serve(changes) => {
                 let all = self.services.get_or_insert_default();
-                for (binding, backends) in &changes {
+                let open = self
+                    .rules
+                    .as_mut()
+                    .and_then(|rules| rules.services.as_mut());
+                let updated = open.map(|(services, taken)| {
+                    let mut changes = changes.clone();
+                    taken.withhold(&mut changes, all);
+                    services.iter_mut().try_for_each(|one| one.update(&changes))
+                });
+                for (binding, backends) in changes {
                     if backends.endpoints.is_empty() {
-                        all.remove(binding);
+                        all.remove(&binding);
                     } else {
-                        all.insert(*binding, backends.clone());
+                        all.insert(binding, backends);
                     }
                 }
-                let rules = self.rules.as_mut();
-                if let Some(services) = rules.and_then(|rules| rules.services.as_mut()) {
-                    let updated = services.iter_mut().try_for_each(|one| one.update(&changes));
+                if let Some(updated) = updated {
                     return self.judge("services", updated.map_err(|error| error.to_string()));
                 }
             }
             Order::Reach(machines) => {
                 let rules = self.rules.as_mut();
-                if let Some(overlay) = rules.and_then(|rules| rules.overlay.as_mut()) {
-                    let set = overlay.set_peers(&machines);
+                if let Some(routes) = rules.and_then(|rules| rules.routes.as_mut()) {
+                    let set = routes.set_peers(&machines);
                     self.machines = Some(machines);
                     return self.judge("machines", set.map_err(|error| error.to_string()));
                 }
@@ -348,7 +365,7 @@ impl Writer {
                     self.rules = Some(Rules {
                         gateway,
                         services: None,
-                        overlay: None,
+                        routes: None,
                         policies: None,
                         _turn: turn,
                     });
@@ -376,10 +393,14 @@ impl Writer {
         let (Some(rules), Some(wanted)) = (&mut self.rules, &self.services) else {
             return Ok(());
         };
-        if let Some(all) = &mut rules.services {
+        if let Some((all, taken)) = &mut rules.services {
+            let freed = taken.release(wanted);
             for services in all {
                 if services.repair().map_err(|error| error.to_string())? {
                     warn!("another program removed the rules of Services; they are loaded again");
+                }
+                if !freed.is_empty() {
+                    services.update(&freed).map_err(|error| error.to_string())?;
                 }
             }
             return Ok(());
@@ -390,7 +411,9 @@ impl Writer {
                 "this node's pods have other families than --pod-cidr says: a Node keeps the ranges that it got when it joined"
             );
         }
-        let wanted = with_dns(wanted, self.options.services, gateway);
+        let mut wanted = with_dns(wanted, self.options.services, gateway);
+        let mut taken = TakenPorts::new(self.options.services);
+        taken.withhold(&mut wanted, &ServiceChanges::new());
         let open = |gateway| {
             let family = IpFamily::of(gateway);
             let range = self.options.services.of(family).ok_or_else(|| {
@@ -402,12 +425,8 @@ impl Writer {
                 .map_err(|error| error.to_string())?;
             Ok(services)
         };
-        rules.services = Some(
-            gateway
-                .addresses()
-                .map(open)
-                .collect::<Result<_, String>>()?,
-        );
+        let opened: Result<_, String> = gateway.addresses().map(open).collect();
+        rules.services = Some((opened?, taken));
         Ok(())
     }
 
@@ -415,20 +434,16 @@ impl Writer {
         let (Some(rules), Some(wanted)) = (&mut self.rules, &self.machines) else {
             return Ok(());
         };
-        if let Some(overlay) = &mut rules.overlay {
-            return overlay.repair().map_err(|error| error.to_string());
+        if let Some(routes) = &mut rules.routes {
+            return routes.repair().map_err(|error| error.to_string());
         }
         if wanted.is_empty() {
             return Ok(());
         }
         let gateways: Vec<_> = gateway.addresses().collect();
-        let (port, own) = (self.options.overlay_port, self.options.own_ipv6);
-        let opened = Overlay::open(&gateways, gateway.mtu, port, own);
-        let mut overlay = opened.map_err(|error| error.to_string())?;
-        overlay
-            .set_peers(wanted)
-            .map_err(|error| error.to_string())?;
-        rules.overlay = Some(overlay);
+        let opened = NodeRoutes::open(&gateways, gateway.mtu, self.options.routes.clone());
+        let set = opened.and_then(|mut routes| routes.set_peers(wanted).map(|()| routes));
+        rules.routes = Some(set.map_err(|error| error.to_string())?);
         Ok(())
     }
 
@@ -464,9 +479,21 @@ impl Writer {
             match part {
                 "services" => rules.services = None,
                 "policies" => rules.policies = None,
-                _ => rules.overlay = None,
+                _ => rules.routes = None,
             }
         }
-        note(&self.problems, part, done.err());
+        let services = self
+            .rules
+            .as_ref()
+            .and_then(|rules| rules.services.as_ref());
+        note(
+            &self.problems,
+            "ports",
+            services.and_then(|(_, taken)| taken.problem()),
+        );
+        // Routes that the kernel took may still lead nowhere.
+        let routes = self.rules.as_ref().and_then(|rules| rules.routes.as_ref());
+        let unreached = || routes.filter(|_| part == "machines")?.problem();
+        note(&self.problems, part, done.err().or_else(unreached));
     }
 }

@@ -5,27 +5,30 @@
 //! differences; before it, what an earlier process of the node wrote stays in force.
 
 mod kernel;
+pub mod mode;
+mod taken_ports;
 mod turn;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use async_trait::async_trait;
-use kagero_pod_network::{DnsService, Range, ServiceName};
+use kagero_pod_network::{DnsService, PeerRanges, ServiceName};
 use tokio::sync::watch;
 
 pub use kagero_pod_network::{Allowed, Backends, Binding, Peers, PodPolicy, Ports, Protocol};
 pub use kernel::{KernelDataPlane, KernelOptions};
+use mode::PodNetworkInfo;
 
 /// What Services lead to now. One without endpoints refuses its connections.
 pub type ServiceChanges = BTreeMap<Binding, Backends>;
 /// What names stand for now; none if there is no such Service any more.
 pub type NameChanges = BTreeMap<ServiceName, Option<DnsService>>;
-/// The machines to which pods' packets go: each range of their pods, and the machine's own address.
-pub type Machines = BTreeMap<Range, IpAddr>;
+/// The machines to which pods' packets go: each range of their pods, with the machine's own address and the way there.
+pub type Machines = PeerRanges;
 /// Who may connect to each pod of this machine, and to whom it may; empty if the cluster has no NetworkPolicy.
 pub type PodPolicies = BTreeMap<IpAddr, PodPolicy>;
-/// The present problems by the affected part: `services`, `names`, `machines` or `policies`. Each text says what to do.
+/// The present problems by the affected part: `services`, `ports`, `names`, `machines` or `policies`. Each text says what to do.
 pub type Problems = BTreeMap<&'static str, String>;
 
 /// Carries the traffic of a node's pods. Each method returns when it is done or refused, which [`Self::problems`] tells. What
@@ -43,6 +46,11 @@ pub trait DataPlane {
 
     /// Replaces the NetworkPolicy rules for the pods of this machine, all at once.
     async fn limit(&self, pods: PodPolicies);
+
+    /// What other nodes must know to reach this one's pods. It never changes.
+    fn info(&self) -> PodNetworkInfo {
+        PodNetworkInfo::default()
+    }
 
     /// What does not work now; empty if all that is wanted is in force.
     fn problems(&self) -> watch::Receiver<Problems>;

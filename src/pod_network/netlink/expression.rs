@@ -1,6 +1,6 @@
 //! What an nftables rule is made of. Each function is one instruction, named as `nft --debug=netlink` prints it.
 //!
-//! Instructions work on registers of four bytes, 0 to 15. Fields that follow each other in a key lie in registers that do.
+//! Instructions work on registers of four bytes, 0 to 15. Consecutive fields of a key use consecutive registers.
 //! An IPv6 address takes four registers.
 
 use super::Attributes;
@@ -137,7 +137,7 @@ pub fn meta(what: Meta, to: Register) -> Expression {
     )
 }
 
-/// Leaves a register's number on the packet.
+/// Sets the packet's mark to a register's value.
 pub fn set_mark(from: Register) -> Expression {
     Expression::new(
         "meta",
@@ -248,7 +248,7 @@ pub fn lookup_absent(set: &str, key: Register) -> Expression {
     )
 }
 
-/// Goes on only if the map has the key that begins in a register, with its value in registers from `to` on.
+/// Looks up the key that begins at `key`, and loads its value at `to`. The rule ends if the map lacks the key.
 pub fn map(set: &str, key: Register, to: Register) -> Expression {
     let data = Attributes::new().text(1, set).big_endian(2, key.number());
     Expression::new("lookup", &data.big_endian(3, to.number()))
@@ -279,6 +279,43 @@ pub fn dnat(family: IpFamily, address: Register) -> Expression {
             .big_endian(3, address.number())
             .big_endian(5, port.number()),
     )
+}
+
+/// Lets the connection keep its sender's address: later chains cannot translate it any more.
+pub fn keep_source(family: IpFamily, scratch: Register) -> [Expression; 2] {
+    const SOURCE: u32 = 0;
+    let data = Attributes::new()
+        .big_endian(1, SOURCE)
+        .big_endian(2, family.number().into())
+        .big_endian(3, scratch.number());
+    [
+        payload(Part::Source(family), scratch),
+        Expression::new("nat", &data),
+    ]
+}
+
+/// Lowers the segment size that a TCP connection announces (MSS), so that its packets have at most `mtu` bytes.
+pub fn limit_segments(family: IpFamily, mtu: u32, scratch: Register) -> [Expression; 2] {
+    const OF_TCP: u32 = 1;
+    const MSS: u8 = 2;
+    let headers = match family {
+        IpFamily::V4 => 40,
+        IpFamily::V6 => 60,
+    };
+    let size = Attributes::new().bytes(1, &((mtu - headers) as u16).to_be_bytes());
+    let load = Attributes::new()
+        .big_endian(1, scratch.number())
+        .nested(2, &size);
+    // The option's value has two bytes, after its kind and its length.
+    let option = Attributes::new()
+        .bytes(2, &[MSS])
+        .big_endian(3, 2)
+        .big_endian(4, 2);
+    let write = option.big_endian(6, OF_TCP).big_endian(7, scratch.number());
+    [
+        Expression::new("immediate", &load),
+        Expression::new("exthdr", &write),
+    ]
 }
 
 /// Gives the connection the address of the device by which it leaves.
@@ -330,7 +367,7 @@ fn fib(result: u32, flags: u32, to: Register) -> Expression {
     Expression::new("fib", &data.big_endian(2, result))
 }
 
-/// Goes on only if the packet belongs to no connection that an accepted one has begun.
+/// Goes on only if the state of the packet's connection is neither ESTABLISHED nor RELATED.
 pub fn is_new(scratch: Register) -> [Expression; 3] {
     const STATE: u32 = 0;
     const ESTABLISHED_OR_RELATED: u32 = 2 | 4;

@@ -46,6 +46,8 @@ pub enum Family {
     Route,
     /// nftables and tracked connections.
     Netfilter,
+    /// WireGuard, among others.
+    Generic,
 }
 
 /// A request. Its number is given when it is sent.
@@ -119,6 +121,7 @@ impl Socket {
         let protocol = match family {
             Family::Route => None,
             Family::Netfilter => Some(netlink::NETFILTER),
+            Family::Generic => Some(netlink::GENERIC),
         };
         let socket = rustix::net::socket_with(
             AddressFamily::NETLINK,

@@ -8,6 +8,7 @@ mod host_ports;
 mod ipv6;
 mod killed;
 mod lab;
+mod node_routes;
 mod overlay;
 mod pods;
 mod policies;

@@ -99,6 +99,7 @@ mod tests {
             token: None,
             process: None,
             api_at_gateway: false,
+            pod_network: crate::env::data_plane::mode::PodNetworkInfo::default(),
         };
         let Verb::Create(object) = register(None, PeerId(id), &contact).verb else {
             panic!("a new node is created");

@@ -1,0 +1,80 @@
+//! The lines of `kagero status` that say how pods' packets travel between machines, and which ports must be open for them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use kagero_pod_network::Way;
+use serde_json::Value;
+
+use crate::actors::protocol::wire::Contact;
+use crate::cli::edges::{OVERLAY_PORT, WIREGUARD_PORT};
+use crate::env::data_plane::mode::{PodNetworkMode, is_public, way};
+use crate::resource::cache::nodes::CONTACT;
+
+/// One line for each way that some two machines use; none if all nodes share a machine.
+pub(super) fn describe(nodes: &[Value]) -> String {
+    // Machines with the same mode and the same sort of address choose the same ways, so two of each sort are enough.
+    let mut sorts: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
+    for (mode, address) in nodes.iter().filter_map(end) {
+        let sort = sorts.entry((mode, is_public(address))).or_default();
+        if sort.len() < 2 {
+            sort.insert((mode, address));
+        }
+    }
+    let ends = || sorts.values().flatten().copied();
+    let pairs = ends().flat_map(|one| ends().map(move |other| [one, other]));
+    let pairs = pairs.filter(|[one, other]| one.1 != other.1);
+    let lines: BTreeSet<_> = pairs.map(|pair| line(way(pair, None))).collect();
+    lines.into_iter().collect()
+}
+
+fn end(node: &Value) -> Option<(PodNetworkMode, IpAddr)> {
+    let mut addresses = node["status"]["addresses"].as_array()?.iter();
+    let address = addresses.find(|address| address["type"] == "InternalIP")?;
+    let contact = node["metadata"]["annotations"][CONTACT].as_str();
+    let contact = contact.and_then(|text| Contact::decode(text.as_bytes()).ok());
+    let mode = contact
+        .map(|contact| contact.pod_network.mode)
+        .unwrap_or_default();
+    Some((mode, address["address"].as_str()?.parse().ok()?))
+}
+
+fn line(way: Way) -> String {
+    let open = "firewalls must let it through";
+    let how = match way {
+        Way::Overlay => format!("by UDP port {OVERLAY_PORT}, not encrypted; {open}"),
+        Way::WireGuard(_) => {
+            format!("by UDP port {WIREGUARD_PORT}, encrypted by WireGuard; {open}")
+        }
+        Way::Direct => "by plain routes, not encrypted".to_owned(),
+    };
+    format!("between machines: pods' packets go {how}\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn each_way_in_use_is_named_once() {
+        let told = |addresses: &[&str]| {
+            let mut contact = crate::actors::testing::host::contact(1);
+            contact.pod_network.mode = PodNetworkMode::Auto;
+            let annotations = json!({CONTACT: String::from_utf8_lossy(&contact.encode())});
+            let node = |address| {
+                let addresses = json!([{"type": "InternalIP", "address": address}]);
+                json!({"metadata": {"annotations": annotations}, "status": {"addresses": addresses}})
+            };
+            describe(&addresses.iter().map(node).collect::<Vec<_>>())
+        };
+        let (plain, encrypted) = (line(Way::Overlay), line(Way::WireGuard(None)));
+        assert_eq!(told(&["10.0.0.1", "10.0.0.2", "10.0.0.3"]), plain);
+        assert_eq!(told(&["10.0.0.1", "2a01::1"]), encrypted);
+        assert_eq!(
+            told(&["10.0.0.1", "10.0.0.2", "2a01::1"]),
+            plain + encrypted.as_str()
+        );
+    }
+}

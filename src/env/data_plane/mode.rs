@@ -1,0 +1,142 @@
+//! `--pod-network`: how pods' packets travel between machines. Each node tells the others its mode, and each two machines
+//! choose their way from both modes. So a node that asks for encryption gets it, whatever another one says.
+
+use std::net::IpAddr;
+use std::str::FromStr;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use kagero_pod_network::{PublicKey, Way};
+use serde::{Deserialize, Serialize};
+
+/// A value of `--pod-network`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum PodNetworkMode {
+    /// WireGuard if one of two machines has a public address, otherwise the overlay.
+    Auto,
+    /// Always WireGuard.
+    WireGuard,
+    /// Plain routes, to machines that have this mode too.
+    Direct,
+    /// VXLAN. Also the mode of nodes that tell none, or one that this version does not know.
+    #[default]
+    #[serde(other)]
+    Overlay,
+}
+
+impl FromStr for PodNetworkMode {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        match text {
+            "auto" => Ok(Self::Auto),
+            "wireguard" => Ok(Self::WireGuard),
+            "direct" => Ok(Self::Direct),
+            "overlay" => Ok(Self::Overlay),
+            _ => Err("expected auto, wireguard, overlay or direct"),
+        }
+    }
+}
+
+/// What a node tells the others of its end of the pods' network.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct PodNetworkInfo {
+    /// Its `--pod-network`.
+    pub mode: PodNetworkMode,
+    /// Its machine's public key for WireGuard, in Base64 as `wg` shows it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub public_key: Option<String>,
+}
+
+impl PodNetworkInfo {
+    /// Of a node with this mode and key.
+    pub fn new(mode: PodNetworkMode, key: Option<PublicKey>) -> Self {
+        let public_key = key.map(|key| STANDARD.encode(key));
+        Self { mode, public_key }
+    }
+
+    /// Whether it says nothing that others would not assume.
+    pub fn is_default(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// The key; `None` if there is none, or the text is not one.
+    pub fn key(&self) -> Option<PublicKey> {
+        STANDARD
+            .decode(self.public_key.as_ref()?)
+            .ok()?
+            .try_into()
+            .ok()
+    }
+}
+
+/// The way between two machines, each with its mode and address. `key` is that of the machine to which it leads.
+pub fn way(ends: [(PodNetworkMode, IpAddr); 2], key: Option<PublicKey>) -> Way {
+    let modes = ends.map(|(mode, _)| mode);
+    let is_exposed = ends.iter().any(|(_, address)| is_public(*address));
+    if modes.contains(&PodNetworkMode::WireGuard)
+        || is_exposed && modes.contains(&PodNetworkMode::Auto)
+    {
+        Way::WireGuard(key)
+    } else if modes == [PodNetworkMode::Direct; 2] {
+        Way::Direct
+    } else {
+        Way::Overlay
+    }
+}
+
+/// Whether the internet routes packets to an address (RFC 6890).
+pub fn is_public(address: IpAddr) -> bool {
+    match address {
+        IpAddr::V4(four) => {
+            // Shared by a provider's customers (also Tailscale's), and for benchmarks.
+            let is_special = matches!(four.octets(), [100, 64..=127, ..] | [198, 18 | 19, ..]);
+            let is_local = four.is_private() || four.is_loopback() || four.is_link_local();
+            !(is_special || is_local || four.is_documentation() || four.is_unspecified())
+        }
+        IpAddr::V6(six) => match six.segments() {
+            [0x2001, 0xdb8, ..] => false,
+            [first, ..] => (0x2000..0x4000).contains(&first),
+        },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn two_machines_agree_and_neither_can_switch_the_others_encryption_off() {
+        let encrypted = Way::WireGuard(None);
+        for (one, other, expected) in [
+            ("auto 10.0.0.1", "auto 192.168.0.1", Way::Overlay),
+            ("auto 100.100.0.1", "auto 172.16.0.1", Way::Overlay),
+            ("auto fd00::1", "auto 2001:db8::1", Way::Overlay),
+            ("auto 10.0.0.1", "auto 172.32.0.1", encrypted),
+            ("auto 2a01::1", "overlay fd00::1", encrypted),
+            ("overlay 2a01::1", "overlay 2a01::2", Way::Overlay),
+            ("wireguard 10.0.0.1", "direct 10.0.0.2", encrypted),
+            ("direct 10.0.0.1", "auto 10.0.0.2", Way::Overlay),
+            ("direct 10.0.0.1", "direct 10.0.0.2", Way::Direct),
+        ] {
+            let [a, b] = [one, other].map(|end| {
+                let (mode, address) = end.split_once(' ').unwrap();
+                (mode.parse().unwrap(), address.parse().unwrap())
+            });
+            assert_eq!(
+                [way([a, b], None), way([b, a], None)],
+                [expected; 2],
+                "{one}, {other}"
+            );
+        }
+    }
+
+    #[test]
+    fn an_unknown_mode_and_a_wrong_key_do_not_make_a_node_unreadable() {
+        let info = r#"{"mode": "later", "publicKey": "AAAA"}"#;
+        let info: PodNetworkInfo = serde_json::from_str(info).unwrap();
+        assert_eq!((info.mode, info.key()), (PodNetworkMode::Overlay, None));
+    }
+}

@@ -1,0 +1,68 @@
+//! [`TakenPorts`]: the ports of Services at which a program of the machine listens already.
+//!
+//! nftables sees a packet before any program does. So without this check, a `LoadBalancer` or a node port would take that
+//! program's connections in silence.
+
+use std::collections::BTreeSet;
+
+use kagero_pod_network::{Binding, Ranges, is_port_taken};
+
+use super::ServiceChanges;
+
+/// How many ports a message names.
+const NAMED_MAX: usize = 5;
+
+/// The ports that Services do not get on this machine.
+#[derive(Debug)]
+pub(super) struct TakenPorts {
+    /// The range of ClusterIPs, which are never the machine's.
+    services: Ranges,
+    taken: BTreeSet<Binding>,
+}
+
+impl TakenPorts {
+    /// None yet.
+    pub(super) fn new(services: Ranges) -> Self {
+        let taken = BTreeSet::new();
+        Self { services, taken }
+    }
+
+    /// Removes the changes of taken ports. Ports that are in `served` are not checked again: a Service keeps what it has.
+    pub(super) fn withhold(&mut self, changes: &mut ServiceChanges, served: &ServiceChanges) {
+        changes.retain(|binding, backends| {
+            if backends.endpoints.is_empty() {
+                self.taken.remove(binding);
+            } else if !served.contains_key(binding) && self.is_taken(*binding) {
+                self.taken.insert(*binding);
+            }
+            !self.taken.contains(binding)
+        });
+    }
+
+    /// The Services among `wanted` whose ports have become free.
+    pub(super) fn release(&mut self, wanted: &ServiceChanges) -> ServiceChanges {
+        let (still, free) = self
+            .taken
+            .iter()
+            .partition(|binding| self.is_taken(**binding));
+        self.taken = still;
+        let wanted = |binding| Some((binding, wanted.get(&binding)?.clone()));
+        BTreeSet::into_iter(free).filter_map(wanted).collect()
+    }
+
+    /// Says which ports are taken, if any is.
+    pub(super) fn problem(&self) -> Option<String> {
+        let named = self.taken.iter().take(NAMED_MAX).map(Binding::to_string);
+        let named = named.collect::<Vec<_>>().join(", ");
+        (!named.is_empty()).then(|| {
+            format!("another program of this machine listens at {named}, so a Service does not get it here: stop that program, or give the Service another port")
+        })
+    }
+
+    fn is_taken(&self, binding: Binding) -> bool {
+        let is_cluster_ip = |address| self.services.all().any(|range| range.contains(address));
+        let mut families = self.services.families();
+        !binding.address.is_some_and(is_cluster_ip)
+            && families.any(|family| is_port_taken(binding, family))
+    }
+}

@@ -1,0 +1,418 @@
+//! [`NodeRoutes`]: the routes to the pods of other machines, each by its own way: the overlay, WireGuard, or a plain route.
+//!
+//! ```nft
+//! table ip kagero_routes {
+//!   set encrypted_24 { type ipv4_addr }   # the first address of each /24 behind WireGuard; a set for each length of prefix
+//!   set direct_24    { type ipv4_addr }   # the same for plain routes
+//!   chain arriving   { type filter hook prerouting;  ip saddr & /24 @encrypted_24 iifname != "kg1" drop }
+//!   chain leaving    { type filter hook postrouting; ip daddr & /24 @encrypted_24 oifname != "kg1" drop }
+//!   chain forward    { type filter hook forward; oifname "kg1" tcp option maxseg size set MSS }
+//!   chain keep       { type nat hook postrouting priority 99; ip saddr PODS ip daddr & /24 @direct_24 snat to ip saddr }
+//! }
+//! ```
+//!
+//! So packets that must be encrypted are dropped while that is impossible, and pods keep their addresses on plain routes.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, Ipv6Addr};
+
+use crate::address::{IpFamily, Range, bits, octets};
+use crate::error::{KernelError, Step};
+use crate::firewall::{alone, elements};
+use crate::host_port::Protocol;
+use crate::links::{Links, Route};
+use crate::netlink::expression::{
+    Expression, Meta, Part, Register, Verdict, bitwise, compare_range, differs, equal, keep_source,
+    limit_segments, lookup, meta, payload, verdict,
+};
+use crate::netlink::nftables::{Field, Hook, Nftables, Point, Transaction, Values};
+use crate::overlay::{self, Overlay};
+use crate::wireguard::{self, KeyedPeers, PublicKey, WireGuard, WireGuardKey};
+
+/// One for all nodes of the machine.
+pub const TABLE: &str = "kagero_routes";
+/// The chain that is written last.
+const LAST_CHAIN: &str = "keep";
+const R0: Register = Register(0);
+
+/// How packets travel to another machine's pods.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Way {
+    /// In UDP, not encrypted (VXLAN).
+    Overlay,
+    /// As they are. The machine must be on a network of this one, and its address of the pods' family.
+    Direct,
+    /// Encrypted for the owner of this key. Without a key they are dropped.
+    WireGuard(Option<PublicKey>),
+}
+
+/// The other machines: each range of their pods, with the machine's address and the way there.
+pub type PeerRanges = BTreeMap<Range, (IpAddr, Way)>;
+
+/// This machine's end of the ways.
+#[derive(Clone, Debug)]
+pub struct RouteOptions {
+    /// The overlay's UDP port, the same on all machines.
+    pub overlay_port: u16,
+    /// WireGuard's UDP port, the same on all machines.
+    pub wireguard_port: u16,
+    /// `None` if this machine has no WireGuard.
+    pub key: Option<WireGuardKey>,
+    /// The IPv6 address by which the other machines know this one, if it is one of its own.
+    pub own_ipv6: Option<Ipv6Addr>,
+}
+
+/// Routes to the pods of other machines. If several nodes share a machine, one of them keeps the routes for all.
+///
+/// A device is switched on only while a peer needs it. After an error the kernel's state is unknown: open it anew.
+#[derive(Debug)]
+pub struct NodeRoutes {
+    links: Links,
+    nftables: Nftables,
+    gateways: Vec<IpAddr>,
+    mtu: u32,
+    options: RouteOptions,
+    overlay: Option<Overlay>,
+    wireguard: Option<WireGuard>,
+    peers: PeerRanges,
+    /// Peers with plain routes that are on no network of this machine.
+    distant: BTreeSet<IpAddr>,
+}
+
+impl NodeRoutes {
+    /// Changes nothing yet. `gateways` and `mtu` are those of the machine's [`PodNetwork`](crate::PodNetwork).
+    pub fn open(gateways: &[IpAddr], mtu: u32, options: RouteOptions) -> Result<Self, KernelError> {
+        Ok(Self {
+            links: Links::open().step("open netlink")?,
+            nftables: Nftables::open().step("open nftables")?,
+            gateways: gateways.to_vec(),
+            mtu,
+            options,
+            overlay: None,
+            wireguard: None,
+            peers: PeerRanges::new(),
+            distant: BTreeSet::new(),
+        })
+    }
+
+    /// Makes these the only peers, also in place of an earlier process's. Ranges of a family in which this node has no pods are
+    /// left out.
+    pub fn set_peers(&mut self, wanted: &PeerRanges) -> Result<(), KernelError> {
+        self.peers = wanted.clone();
+        let gateways = &self.gateways;
+        self.peers
+            .retain(|range, _| gateway(gateways, *range).is_some());
+        self.load()?;
+        self.use_wireguard()?;
+        self.write_routes()?;
+        self.use_overlay()
+    }
+
+    /// Why the pods of some peers cannot be reached, and what to do about it.
+    pub fn problem(&self) -> Option<String> {
+        let is_locked = |way: Way| match way {
+            Way::WireGuard(key) => key.is_none() || self.options.key.is_none(),
+            Way::Overlay | Way::Direct => false,
+        };
+        if let Some((address, _)) = self.peers.values().find(|(_, way)| is_locked(*way)) {
+            let which = if self.options.key.is_none() {
+                "this"
+            } else {
+                "that"
+            };
+            return Some(format!(
+                "pods' packets to and from {address} are dropped, because they must be encrypted and {which} machine has no WireGuard key: give all nodes the same --pod-network, and kernels with WireGuard (Linux 5.6 or newer); --pod-network overlay needs none, and does not encrypt"
+            ));
+        }
+        self.distant.first().map(|address| {
+            format!("--pod-network direct: {address} is on no network of this machine, so its pods cannot be reached; use --pod-network auto")
+        })
+    }
+
+    /// Restores rules, devices and routes that another program has removed.
+    pub fn repair(&mut self) -> Result<(), KernelError> {
+        let family = IpFamily::of(self.gateways[0]);
+        let is_loaded = self.nftables.has_chain(family, TABLE, LAST_CHAIN);
+        if self.needs_table() && !is_loaded.step("read nftables")? {
+            self.load()?;
+        }
+        if let Some(device) = self.wireguard.as_ref().map(|open| open.device) {
+            let found = self.links.find(wireguard::DEVICE).step("find a device")?;
+            if found.is_none_or(|link| link.index != device) {
+                self.wireguard = None;
+                self.use_wireguard()?;
+            }
+        }
+        if self.needs_table() {
+            self.write_routes()?;
+        }
+        self.overlay.as_mut().map_or(Ok(()), Overlay::repair)
+    }
+
+    fn needs_table(&self) -> bool {
+        self.peers.values().any(|(_, way)| *way != Way::Overlay)
+    }
+
+    fn use_overlay(&mut self) -> Result<(), KernelError> {
+        let peers = self
+            .peers
+            .iter()
+            .filter(|(_, (_, way))| *way == Way::Overlay);
+        let peers: BTreeMap<_, _> = peers
+            .map(|(range, (address, _))| (*range, *address))
+            .collect();
+        let is_there = self
+            .links
+            .find(overlay::DEVICE)
+            .step("find a device")?
+            .is_some();
+        if peers.is_empty() && !is_there {
+            self.overlay = None;
+            return Ok(());
+        }
+        let RouteOptions {
+            overlay_port,
+            own_ipv6,
+            ..
+        } = self.options;
+        let mut overlay = match self.overlay.take() {
+            Some(overlay) => overlay,
+            None => Overlay::open(&self.gateways, self.mtu, overlay_port, own_ipv6)?,
+        };
+        if peers.is_empty() {
+            return overlay.remove();
+        }
+        overlay.set_peers(&peers)?;
+        self.overlay = Some(overlay);
+        Ok(())
+    }
+
+    fn use_wireguard(&mut self) -> Result<(), KernelError> {
+        let mut peers = KeyedPeers::new();
+        for (range, (address, way)) in &self.peers {
+            if let Way::WireGuard(Some(key)) = way {
+                peers
+                    .entry(*key)
+                    .or_insert((*address, Vec::new()))
+                    .1
+                    .push(*range);
+            }
+        }
+        let Some(key) = &self.options.key else {
+            return Ok(());
+        };
+        if self.wireguard.is_none() {
+            let found = self.links.find(wireguard::DEVICE).step("find a device")?;
+            let was_used = found.is_some_and(|link| link.alias.is_some());
+            if !peers.is_empty() || was_used {
+                let port = self.options.wireguard_port;
+                self.wireguard = Some(WireGuard::open(&mut self.links, key, self.mtu, port)?);
+            }
+        }
+        self.wireguard
+            .as_mut()
+            .map_or(Ok(()), |open| open.set_peers(peers))
+    }
+
+    /// Writes the routes through WireGuard and the plain ones, where they differ from the kernel's.
+    fn write_routes(&mut self) -> Result<(), KernelError> {
+        let mut there = Vec::new();
+        for gateway in &self.gateways {
+            there.extend(
+                self.links
+                    .routes(IpFamily::of(*gateway))
+                    .step("list routes")?,
+            );
+        }
+        let wanted = self.wanted_routes(&there);
+        let tunnel = self.wireguard.as_ref().map(|open| open.device);
+        let is_ours =
+            |route: &&Route| is_plain(route, &self.gateways) || Some(route.device) == tunnel;
+        let ours: BTreeMap<_, _> = there
+            .iter()
+            .filter(is_ours)
+            .map(|route| (route.destination, route))
+            .collect();
+        for (range, route) in &wanted {
+            if ours.get(range) != Some(&route) {
+                self.links
+                    .add_route(route)
+                    .step("add the route to a node")?;
+            }
+        }
+        for (range, route) in ours {
+            if !wanted.contains_key(&range) {
+                self.links
+                    .remove_route(route)
+                    .step("remove the route to a node")?;
+            }
+        }
+        Ok(())
+    }
+
+    /// `there` are the kernel's routes, which say what the machine's own networks are.
+    fn wanted_routes(&mut self, there: &[Route]) -> BTreeMap<Range, Route> {
+        let networks = there
+            .iter()
+            .filter(|route| route.gateway.is_none() && route.destination.prefix() > 0);
+        let networks: Vec<_> = networks
+            .filter(|route| !self.peers.contains_key(&route.destination))
+            .collect();
+        self.distant.clear();
+        let mut wanted = BTreeMap::new();
+        for (range, (address, way)) in &self.peers {
+            let route = match (way, &self.wireguard) {
+                (Way::WireGuard(Some(_)), Some(open)) => Route::direct(*range, open.device),
+                (Way::Direct, _) => {
+                    let around = networks
+                        .iter()
+                        .filter(|route| route.destination.contains(*address));
+                    let Some(network) = around.max_by_key(|route| route.destination.prefix())
+                    else {
+                        self.distant.insert(*address);
+                        continue;
+                    };
+                    Route {
+                        gateway: Some(*address),
+                        ..Route::direct(*range, network.device)
+                    }
+                }
+                _ => continue,
+            };
+            wanted.insert(
+                *range,
+                Route {
+                    source: gateway(&self.gateways, *range),
+                    ..route
+                },
+            );
+        }
+        wanted
+    }
+
+    fn load(&mut self) -> Result<(), KernelError> {
+        let tables: Vec<_> = self
+            .gateways
+            .iter()
+            .map(|gateway| self.table(*gateway))
+            .collect();
+        self.nftables.commit_all(tables).step("write nftables")
+    }
+
+    fn table(&self, gateway: IpAddr) -> Transaction {
+        let family = IpFamily::of(gateway);
+        let table = Transaction::new(family, TABLE);
+        if !self.needs_table() {
+            return table.delete_table();
+        }
+        let mut table = with_chains(table.recreate_table(), wireguard::mtu(self.mtu));
+        let tunnel = format!("{}\0", wireguard::DEVICE);
+        let drop_unless = |device| {
+            [
+                meta(device, R0),
+                differs(R0, tunnel.as_bytes()),
+                verdict(&Verdict::Drop),
+            ]
+        };
+        // By way and length of prefix.
+        let mut sets: BTreeMap<(bool, u8), Vec<Range>> = BTreeMap::new();
+        for (range, (_, way)) in &self.peers {
+            if *way != Way::Overlay && range.family() == family {
+                sets.entry((*way == Way::Direct, range.prefix()))
+                    .or_default()
+                    .push(*range);
+            }
+        }
+        let (source, destination) = (Part::Source(family), Part::Destination(family));
+        for ((is_direct, prefix), ranges) in sets {
+            let name = format!(
+                "{}_{prefix}",
+                if is_direct { "direct" } else { "encrypted" }
+            );
+            let firsts: Vec<_> = ranges.iter().map(|range| range.first()).collect();
+            table = table.add_set(&name, &[Field::Address], Values::None);
+            table = table.add_elements(&name, &elements(family, &firsts, alone));
+            let is_in = |part| is_in_set(part, ranges[0].mask(), &name);
+            table = if is_direct {
+                let own = family.address(bits(gateway) & bits(ranges[0].mask()));
+                let own = Range::new(own, prefix).expect("the mask has cleared the other bits");
+                let from_pod = compare_range(source, equal, own, R0);
+                table.add_rule(
+                    LAST_CHAIN,
+                    &[&from_pod[..], &is_in(destination), &keep_source(family, R0)].concat(),
+                )
+            } else {
+                table
+                    .add_rule(
+                        "arriving",
+                        &[is_in(source), drop_unless(Meta::InputDevice)].concat(),
+                    )
+                    .add_rule(
+                        "leaving",
+                        &[is_in(destination), drop_unless(Meta::OutputDevice)].concat(),
+                    )
+            };
+        }
+        table
+    }
+}
+
+/// Adds the chains, and the rule that makes TCP's packets fit WireGuard's MTU. The pods' own MTU is larger, and clients outside
+/// may never get the kernel's ICMP message about that.
+fn with_chains(table: Transaction, mtu: u32) -> Transaction {
+    let hook = |kind, point, priority| {
+        Some(Hook {
+            kind,
+            point,
+            priority,
+        })
+    };
+    let tcp_to_tunnel = [
+        meta(Meta::OutputDevice, R0),
+        equal(R0, format!("{}\0", wireguard::DEVICE).as_bytes()),
+        meta(Meta::Protocol, R0),
+        equal(R0, &[Protocol::Tcp.number()]),
+    ];
+    let limit = limit_segments(table.family(), mtu, R0);
+    table
+        .add_chain("arriving", hook("filter", Point::PreRouting, -300))
+        .add_chain("leaving", hook("filter", Point::PostRouting, 0))
+        .add_chain("forward", hook("filter", Point::Forward, -150))
+        .add_rule("forward", &[&tcp_to_tunnel[..], &limit].concat())
+        .add_chain(LAST_CHAIN, hook("nat", Point::PostRouting, 99))
+}
+
+/// Removes the plain routes of the node with this gateway.
+pub fn remove_plain(links: &mut Links, gateway: IpAddr) -> Result<(), KernelError> {
+    let routes = links.routes(IpFamily::of(gateway)).step("list routes")?;
+    let mut plain = routes.iter().filter(|route| is_plain(route, &[gateway]));
+    plain
+        .try_for_each(|route| links.remove_route(route))
+        .step("remove the route to a node")
+}
+
+/// Whether a route is a plain one to another machine's pods. No other route has both a next machine and a gateway as its source.
+fn is_plain(route: &Route, gateways: &[IpAddr]) -> bool {
+    route.gateway.is_some()
+        && route
+            .source
+            .is_some_and(|source| gateways.contains(&source))
+}
+
+/// This node's gateway of the range's family.
+fn gateway(gateways: &[IpAddr], range: Range) -> Option<IpAddr> {
+    gateways
+        .iter()
+        .copied()
+        .find(|gateway| range.family().has(*gateway))
+}
+
+/// Goes on only if the set has the masked address.
+fn is_in_set(address: Part, mask: IpAddr, set: &str) -> [Expression; 3] {
+    let mask = octets(mask);
+    [
+        payload(address, R0),
+        bitwise(R0, &mask, &vec![0; mask.len()]),
+        lookup(set, R0),
+    ]
+}

@@ -1,0 +1,250 @@
+//! The three ways between two machines. The tests of WireGuard need a kernel that has it.
+
+#![allow(clippy::unwrap_used, reason = "all of this is test code")]
+
+use std::net::IpAddr;
+
+use super::lab::Machine;
+use crate::{NodeRoutes, PodNetwork, Ranges, RouteOptions, Way, WireGuardKey};
+
+/// A machine with a pod that answers at port 80. The machine with number N is 198.51.100.N and 2001:db8::N, its pod 10.42.N.2 and
+/// fd42:0:0:N::2.
+struct Node {
+    machine: Machine,
+    network: PodNetwork,
+    routes: NodeRoutes,
+    key: Option<WireGuardKey>,
+    pod: Machine,
+}
+
+fn ranges(number: u8) -> String {
+    format!("10.42.{number}.0/24,fd42:0:0:{number}::/64")
+}
+
+fn open(machine: &Machine, network: &PodNetwork, key: Option<WireGuardKey>) -> NodeRoutes {
+    let options = RouteOptions {
+        overlay_port: 7443,
+        wireguard_port: 7444,
+        key,
+        own_ipv6: None,
+    };
+    let gateways: Vec<_> = network.ranges().all().map(|range| range.at(1)).collect();
+    machine
+        .run(|| NodeRoutes::open(&gateways, network.mtu(), options))
+        .unwrap()
+}
+
+impl Node {
+    fn pair(with_keys: bool) -> [Self; 2] {
+        let (one, two) = Machine::node_and_outside();
+        [(one, 1), (two, 2)].map(|(machine, number)| {
+            machine.sh(&format!("ip addr add 2001:db8::{number}/64 dev eth0 nodad; ip addr add fe80::{number}/64 dev eth0 nodad"));
+            let key = with_keys.then(|| machine.run(WireGuardKey::of_machine).unwrap().unwrap());
+            let (network, pod) = (machine.open(&ranges(number), "node"), Machine::new());
+            network.attach(&pod.path(), "pod", None).unwrap();
+            pod.serve("[::]:80", "pod");
+            let routes = open(&machine, &network, key.clone());
+            Self { machine, network, routes, key, pod }
+        })
+    }
+
+    /// Makes the machine with this number the only peer. The ranges of both families go to `address`; if it is empty, each to
+    /// the machine's address of its family.
+    fn reach(&mut self, number: u8, address: &str, way: Way) {
+        let ranges: Ranges = ranges(number).parse().unwrap();
+        let own = [
+            format!("198.51.100.{number}"),
+            format!("2001:db8::{number}"),
+        ];
+        let peers = ranges.all().zip(own).map(|(range, own)| {
+            let address: IpAddr = address.parse().or_else(|_| own.parse()).unwrap();
+            (range, (address, way))
+        });
+        let (routes, peers) = (&mut self.routes, peers.collect());
+        self.machine.run(|| routes.set_peers(&peers)).unwrap();
+    }
+
+    fn restart(&mut self) {
+        self.routes = open(&self.machine, &self.network, self.key.clone());
+    }
+
+    fn repair(&mut self) {
+        let routes = &mut self.routes;
+        self.machine.run(|| routes.repair()).unwrap();
+    }
+
+    /// Checks that the first machine's pod reaches the second one's in both families, and keeps its address.
+    #[track_caller]
+    fn assert_connected(&self) {
+        assert_eq!(
+            self.pod.ask("10.42.2.2:80").unwrap(),
+            "pod saw ::ffff:10.42.1.2"
+        );
+        assert_eq!(
+            self.pod.ask("[fd42:0:0:2::2]:80").unwrap(),
+            "pod saw fd42:0:0:1::2"
+        );
+    }
+}
+
+#[test]
+fn plain_routes_keep_the_pods_addresses_and_can_replace_the_overlay() {
+    let [mut one, mut two] = Node::pair(false);
+    for way in [Way::Overlay, Way::Direct, Way::Overlay, Way::Direct] {
+        one.restart();
+        one.reach(2, "", way);
+        two.reach(1, "", way);
+        one.assert_connected();
+        let has_overlay = one.machine.sh("ip -o link").contains("kg0");
+        assert_eq!(has_overlay, way == Way::Overlay);
+    }
+    one.machine
+        .sh("nft delete table ip kagero_routes; ip route del 10.42.2.0/24");
+    one.repair();
+    one.assert_connected();
+    assert_eq!(one.routes.problem(), None);
+
+    two.reach(3, "203.0.113.3", Way::Direct);
+    assert!(
+        two.routes
+            .problem()
+            .unwrap()
+            .contains("203.0.113.3 is on no network")
+    );
+    one.network.remove().unwrap();
+    for node in [&one.machine, &two.machine] {
+        let routes = node.sh("ip route; ip -6 route");
+        assert!(
+            !routes.contains("via 2001:db8") && !routes.contains("/24 via"),
+            "{routes}"
+        );
+    }
+}
+
+#[test]
+fn what_cannot_be_encrypted_is_dropped_in_both_directions() {
+    let [mut one, mut two] = Node::pair(false);
+    // The first machine's default route leads to the second one, which answers in plain text.
+    two.reach(1, "", Way::Direct);
+    one.reach(2, "", Way::Direct);
+    let socket = two.pod.listen_udp("0.0.0.0:99");
+    one.reach(2, "", Way::WireGuard(Some([7; 32])));
+    assert!(
+        one.routes
+            .problem()
+            .unwrap()
+            .contains("this machine has no WireGuard key")
+    );
+    let inside = one.pod.listen_udp("0.0.0.0:99");
+    inside.send_to(b"secret", "10.42.2.2:99").unwrap();
+    socket.send_to(b"forged", "10.42.1.2:99").unwrap();
+    // Packets keep their order, so what arrives first shows that those two were dropped.
+    assert!(one.pod.hears_nothing_from("10.42.2.2:80"));
+    one.reach(2, "", Way::Direct);
+    inside.send_to(b"second", "10.42.2.2:99").unwrap();
+    socket.send_to(b"second", "10.42.1.2:99").unwrap();
+    for socket in [socket, inside] {
+        let mut heard = [0; 6];
+        socket.recv(&mut heard).unwrap();
+        assert_eq!(&heard, b"second");
+    }
+}
+
+mod debian_kernel {
+    use super::*;
+
+    fn join(one: &mut Node, two: &mut Node, addresses: [&str; 2]) {
+        let way = |node: &Node| Way::WireGuard(node.key.as_ref().map(|key| key.public));
+        two.reach(1, addresses[0], way(one));
+        one.reach(2, addresses[1], way(two));
+    }
+
+    /// From now on the machine takes nothing from its network but whole packets of WireGuard, and finds its neighbours.
+    fn only_wireguard(node: &Node) {
+        node.machine.sh("nft add table inet wire; nft add chain inet wire c '{ type filter hook prerouting priority -450; }'");
+        node.machine
+            .sh("nft add rule inet wire c iifname eth0 ip frag-off and 0x3fff != 0 drop");
+        node.machine
+            .sh("nft add rule inet wire c iifname eth0 exthdr frag exists drop");
+        node.machine.sh("nft add rule inet wire c udp dport 7444 accept; nft add rule inet wire c meta l4proto ipv6-icmp accept");
+        node.machine
+            .sh("nft add rule inet wire c iifname eth0 drop");
+    }
+
+    #[test]
+    #[ignore = "needs tests/debian-kernel"]
+    fn wireguard_carries_both_families_over_either() {
+        let [mut one, mut two] = Node::pair(true);
+        only_wireguard(&one);
+        only_wireguard(&two);
+        // Without it, only the limit on TCP's segments makes the longest packets fit.
+        two.machine
+            .sh("nft add chain inet wire o '{ type filter hook output priority 0; }'");
+        two.machine.sh("nft add rule inet wire o icmp type destination-unreachable drop; nft add rule inet wire o icmpv6 type packet-too-big drop");
+        let text = "x".repeat(100_000).leak();
+        two.pod.serve("[::]:81", text);
+        for addresses in [
+            ["198.51.100.1", "198.51.100.2"],
+            ["2001:db8::1", "2001:db8::2"],
+        ] {
+            join(&mut one, &mut two, addresses);
+            one.assert_connected();
+            assert!(
+                one.machine
+                    .sh("wg show kg1 endpoints")
+                    .contains(addresses[1])
+            );
+            for server in ["10.42.2.2:81", "[fd42:0:0:2::2]:81"] {
+                assert!(one.pod.ask(server).unwrap().starts_with(&*text));
+            }
+        }
+        assert_eq!(
+            one.machine.ask("10.42.2.2:80").unwrap(),
+            "pod saw ::ffff:10.42.1.1"
+        );
+        assert_eq!(one.routes.problem(), None);
+    }
+
+    #[test]
+    #[ignore = "needs tests/debian-kernel"]
+    fn wireguard_survives_restarts_and_shuts_out_who_is_no_peer() {
+        let addresses = ["198.51.100.1", "198.51.100.2"];
+        let [mut one, mut two] = Node::pair(true);
+        assert_eq!(
+            one.machine.sh("ss -Hul"),
+            "",
+            "no port is open without a peer"
+        );
+        join(&mut one, &mut two, addresses);
+        one.assert_connected();
+
+        let again = one.machine.run(WireGuardKey::of_machine).unwrap();
+        assert_eq!(again.unwrap().public, one.key.as_ref().unwrap().public);
+        one.restart();
+        join(&mut one, &mut two, addresses);
+        one.assert_connected();
+
+        one.machine.sh("ip link delete kg1");
+        one.repair();
+        one.assert_connected();
+
+        // The first machine starts again, with a new key.
+        one.machine.sh("ip link delete kg1");
+        one.key = one.machine.run(WireGuardKey::of_machine).unwrap();
+        one.restart();
+        two.restart();
+        join(&mut one, &mut two, addresses);
+        one.assert_connected();
+        assert_eq!(two.machine.sh("wg show kg1 peers").lines().count(), 1);
+
+        two.restart();
+        two.reach(3, "198.51.100.3", Way::Overlay);
+        assert_eq!(
+            two.machine.sh("wg show kg1 peers; ip route show dev kg1"),
+            ""
+        );
+        assert!(one.pod.hears_nothing_from("10.42.2.2:80"));
+        two.network.remove().unwrap();
+        assert!(!two.machine.sh("ip -o link; nft list tables").contains("kg"));
+    }
+}

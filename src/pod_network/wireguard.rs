@@ -1,0 +1,264 @@
+//! The encrypted way to pods on other machines: the kernel's WireGuard, configured by generic netlink (linux/wireguard.h).
+//!
+//! A machine has one device and one key. The private key is only in the kernel and in the memory of the machine's nodes, so a
+//! machine that starts again has a new one.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+use std::io::{self, Read};
+use std::net::IpAddr;
+
+use rustix::io::Errno;
+
+use crate::address::{IpFamily, Range, octets};
+use crate::error::{KernelError, Step};
+use crate::links::{Links, ROUTE_LOCALNET};
+use crate::netlink::{Attributes, Family, Message, Socket, body_and_attributes, flags};
+use crate::wiring::index;
+
+/// One for all nodes of the machine.
+pub const DEVICE: &str = "kg1";
+/// How many bytes more WireGuard's headers can take than the overlay's: 80 over IPv6, against 36 over IPv4.
+const EXTRA_BYTES: u32 = 44;
+/// The kernel switches IPv6 off on a device with a smaller MTU.
+const MTU_MIN: u32 = 1280;
+/// The length of `struct genlmsghdr`.
+const BODY: usize = 4;
+
+/// Commands and attributes of a device (`WG_CMD_…`, `WGDEVICE_A_…`).
+mod device {
+    pub const GET: u8 = 0;
+    pub const SET: u8 = 1;
+    pub const NAME: u16 = 2;
+    pub const PRIVATE_KEY: u16 = 3;
+    pub const PUBLIC_KEY: u16 = 4;
+    pub const PORT: u16 = 6;
+    pub const PEERS: u16 = 8;
+}
+
+/// Attributes and flags of a peer (`WGPEER_…`), and the attributes of its ranges (`WGALLOWEDIP_A_…`).
+mod peer {
+    pub const PUBLIC_KEY: u16 = 1;
+    pub const FLAGS: u16 = 3;
+    pub const ENDPOINT: u16 = 4;
+    pub const RANGES: u16 = 9;
+    pub const REMOVE: u32 = 1;
+    pub const REPLACE_RANGES: u32 = 2;
+    pub const RANGE_FAMILY: u16 = 1;
+    pub const RANGE_FIRST: u16 = 2;
+    pub const RANGE_PREFIX: u16 = 3;
+}
+
+/// A machine's public key (Curve25519).
+pub type PublicKey = [u8; 32];
+/// The other machines by their keys: the address of each, and the ranges of its pods.
+pub type KeyedPeers = BTreeMap<PublicKey, (IpAddr, Vec<Range>)>;
+
+/// This machine's keys.
+#[derive(Clone)]
+pub struct WireGuardKey {
+    private: [u8; 32],
+    /// What other machines must know.
+    pub public: PublicKey,
+}
+
+impl std::fmt::Debug for WireGuardKey {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("WireGuardKey").finish_non_exhaustive()
+    }
+}
+
+impl WireGuardKey {
+    /// Reads the keys from the machine's device. The first call makes them and the device, which stays switched off until
+    /// it has a peer. `None` if the kernel has no WireGuard.
+    pub fn of_machine() -> io::Result<Option<Self>> {
+        // Two nodes of one machine must not both make a key.
+        let namespace = File::open("/proc/thread-self/ns/net")?;
+        namespace.lock()?;
+        match Links::open()?.create_wireguard(DEVICE) {
+            Err(refusal) if refusal.errno == Errno::OPNOTSUPP => return Ok(None),
+            created => created.map_err(|refusal| refusal.errno)?,
+        }
+        let mut settings = Settings::open()?;
+        if let Some(key) = settings.key()? {
+            return Ok(Some(key));
+        }
+        let mut private = [0; 32];
+        File::open("/dev/urandom")?.read_exact(&mut private)?;
+        settings.set(|device| device.bytes(device::PRIVATE_KEY, &private))?;
+        Ok(Some(settings.key()?.ok_or(Errno::NOKEY)?))
+    }
+}
+
+/// The device while it is in use.
+#[derive(Debug)]
+pub struct WireGuard {
+    settings: Settings,
+    /// The device's number.
+    pub device: u32,
+    /// The peers that the kernel has; `None` for those of an earlier process.
+    peers: BTreeMap<PublicKey, Option<(IpAddr, Vec<Range>)>>,
+    port: u16,
+}
+
+impl WireGuard {
+    /// Switches the device on; makes it if it is gone. Connections of an earlier process go on. All machines use one UDP port.
+    pub fn open(
+        links: &mut Links,
+        key: &WireGuardKey,
+        pods_mtu: u32,
+        port: u16,
+    ) -> Result<Self, KernelError> {
+        let created = links.create_wireguard(DEVICE);
+        created.step("create the WireGuard device")?;
+        let mut settings = Settings::open().step("open WireGuard's netlink")?;
+        let set = settings.set(|device| {
+            let keyed = device.bytes(device::PRIVATE_KEY, &key.private);
+            keyed.bytes(device::PORT, &port.to_ne_bytes())
+        });
+        set.step("set WireGuard's key and UDP port")?;
+        let device = index(links, DEVICE)?;
+        links
+            .set_mtu(device, mtu(pods_mtu))
+            .step("set WireGuard's MTU")?;
+        // Lets `localhost:NODEPORT` lead to other machines.
+        let on = links.set_up(device, Some("kagero"), &[(ROUTE_LOCALNET, 1)]);
+        on.step("listen at WireGuard's UDP port")?;
+        let earlier = settings.peers().step("list WireGuard's peers")?;
+        Ok(Self {
+            settings,
+            device,
+            peers: earlier.into_iter().map(|key| (key, None)).collect(),
+            port,
+        })
+    }
+
+    /// Makes these the only peers. Only differences are written.
+    pub fn set_peers(&mut self, wanted: KeyedPeers) -> Result<(), KernelError> {
+        let gone = self.peers.keys().filter(|key| !wanted.contains_key(*key));
+        let gone = gone.map(|key| named(key, peer::REMOVE));
+        let changed = wanted
+            .iter()
+            .filter(|(key, now)| self.peers.get(*key).and_then(Option::as_ref) != Some(*now));
+        let changed = changed.map(|(key, (address, ranges))| {
+            let ranges = ranges.iter().fold(Attributes::new(), |all, range| {
+                all.nested(0, &range_attributes(*range))
+            });
+            named(key, peer::REPLACE_RANGES)
+                .bytes(peer::ENDPOINT, &socket_address(*address, self.port))
+                .nested(peer::RANGES, &ranges)
+        });
+        for peer in gone.chain(changed) {
+            let peers = Attributes::new().nested(0, &peer);
+            let set = self
+                .settings
+                .set(|device| device.nested(device::PEERS, &peers));
+            set.step("change a peer of WireGuard")?;
+        }
+        self.peers = wanted
+            .into_iter()
+            .map(|(key, now)| (key, Some(now)))
+            .collect();
+        Ok(())
+    }
+}
+
+/// The device's longest packet in bytes, if that of the pods has so many.
+pub fn mtu(pods_mtu: u32) -> u32 {
+    pods_mtu.saturating_sub(EXTRA_BYTES).max(MTU_MIN)
+}
+
+fn named(key: &PublicKey, flags: u32) -> Attributes {
+    let keyed = Attributes::new().bytes(peer::PUBLIC_KEY, key);
+    keyed.number(peer::FLAGS, flags)
+}
+
+fn range_attributes(range: Range) -> Attributes {
+    let family = u16::from(range.family().number());
+    Attributes::new()
+        .bytes(peer::RANGE_FAMILY, &family.to_ne_bytes())
+        .bytes(peer::RANGE_FIRST, &octets(range.first()))
+        .bytes(peer::RANGE_PREFIX, &[range.prefix()])
+}
+
+/// `struct sockaddr_in` or `sockaddr_in6`.
+fn socket_address(address: IpAddr, port: u16) -> Vec<u8> {
+    let family = u16::from(IpFamily::of(address).number());
+    let rest = match address {
+        IpAddr::V4(address) => [&address.octets()[..], &[0; 8]].concat(),
+        IpAddr::V6(address) => [&[0; 4][..], &address.octets(), &[0; 4]].concat(),
+    };
+    [&family.to_ne_bytes()[..], &port.to_be_bytes(), &rest].concat()
+}
+
+/// Reads and writes the settings of [`DEVICE`].
+#[derive(Debug)]
+struct Settings {
+    socket: Socket,
+    /// The kind of WireGuard's messages: the kernel chooses it when it loads the module.
+    kind: u16,
+}
+
+impl Settings {
+    fn open() -> Result<Self, Errno> {
+        const CONTROLLER: u16 = 0x10;
+        const GET_FAMILY: u8 = 3;
+        const FAMILY_ID: u16 = 1;
+        const FAMILY_NAME: u16 = 2;
+        let mut socket = Socket::open(Family::Generic)?;
+        let name = Attributes::new().text(FAMILY_NAME, "wireguard");
+        let answers = socket.ask(&Message::new(
+            CONTROLLER,
+            flags::ACK,
+            &body(GET_FAMILY),
+            &name,
+        ))?;
+        let kind = answers.first().and_then(|answer| {
+            let id = body_and_attributes(answer, BODY).1.get(FAMILY_ID)?;
+            Some(u16::from_ne_bytes(id.try_into().ok()?))
+        });
+        let kind = kind.ok_or(Errno::NOENT)?;
+        Ok(Self { socket, kind })
+    }
+
+    fn set(&mut self, change: impl FnOnce(Attributes) -> Attributes) -> Result<(), Errno> {
+        let wanted = change(Attributes::new().text(device::NAME, DEVICE));
+        let message = Message::new(self.kind, flags::ACK, &body(device::SET), &wanted);
+        self.socket
+            .perform(&[message])
+            .map_err(|refusal| refusal.errno)
+    }
+
+    /// All settings. The first answer has the keys; many peers take several answers.
+    fn get(&mut self) -> Result<Vec<Vec<u8>>, Errno> {
+        let name = Attributes::new().text(device::NAME, DEVICE);
+        let question = Message::new(self.kind, flags::DUMP, &body(device::GET), &name);
+        self.socket.ask(&question)
+    }
+
+    fn key(&mut self) -> Result<Option<WireGuardKey>, Errno> {
+        Ok(self.get()?.first().and_then(|answer| {
+            let found = body_and_attributes(answer, BODY).1;
+            Some(WireGuardKey {
+                private: found.get(device::PRIVATE_KEY)?.try_into().ok()?,
+                public: found.get(device::PUBLIC_KEY)?.try_into().ok()?,
+            })
+        }))
+    }
+
+    fn peers(&mut self) -> Result<BTreeSet<PublicKey>, Errno> {
+        let answers = self.get()?;
+        let lists = answers
+            .iter()
+            .map(|answer| body_and_attributes(answer, BODY).1);
+        let peers = lists.flat_map(|found| found.inner(device::PEERS).iter());
+        let keys =
+            peers.filter_map(|(_, peer)| body_and_attributes(peer, 0).1.get(peer::PUBLIC_KEY));
+        Ok(keys.filter_map(|key| key.try_into().ok()).collect())
+    }
+}
+
+/// `struct genlmsghdr`, of version 1.
+const fn body(command: u8) -> [u8; BODY] {
+    [command, 1, 0, 0]
+}
