@@ -28,6 +28,8 @@ mod owners;
 #[path = "http_api/rights.rs"]
 mod rights;
 mod support;
+#[path = "http_api/transitions.rs"]
+mod transitions;
 #[path = "http_api/webhooks.rs"]
 mod webhooks;
 

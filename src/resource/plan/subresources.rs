@@ -162,13 +162,15 @@ pub(super) fn refuse_new_faults(
     if job.request.is_own() {
         return Ok(());
     }
+    // A custom resource's rules may compare with the stored object, and tell old faults from new ones themselves.
+    let before = job.kind.rules.custom.map(|_| stored);
     let faults = |object: &Value| {
         let mut causes = Causes::default();
-        job.check_object(object, None, &mut causes);
+        job.check_object(object, before, &mut causes);
         causes
     };
     let now = faults(object);
-    if now.is_empty() || now == faults(stored) {
+    if now.is_empty() || before.is_none() && now == faults(stored) {
         return Ok(());
     }
     Err(Status::invalid(job.kind, job.name()?, &now))

@@ -27,6 +27,8 @@ pub fn run(data: &[u8]) {
             }],
         },
     });
+    // Such a rule may rightly refuse an object that is written back unchanged: `self > oldSelf`.
+    let has_transition_rule = schema.to_string().contains("oldSelf");
     with_api(|api| {
         let defined = api.ask("POST", DEFINITIONS, JSON, definition.to_string().as_bytes());
         if defined.code != 201 {
@@ -44,7 +46,7 @@ pub fn run(data: &[u8]) {
                 api.ask("PATCH", &uri, &content_type, body.as_bytes())
             };
             let exists = || api.ask("GET", &object, "", b"").code == 200;
-            if [200, 201].contains(&answer.code) && exists() {
+            if [200, 201].contains(&answer.code) && !has_transition_rule && exists() {
                 api.is_sound(&object);
             }
         }

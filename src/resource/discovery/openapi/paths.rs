@@ -157,7 +157,7 @@ fn operation(owner: &Served<'_>, kind: &Served<'_>, verb: &Verb, noun: &str) -> 
         "list" => reference(&format!("{}List", kind.schema_name())),
         "deletecollection" => status(),
         // The object while it is being deleted, a Status when it is gone.
-        "delete" => json!({"anyOf": [object, status()]}),
+        "delete" => json!({"type": "object", "anyOf": [object, status()]}),
         "create" if matches!(kind.kind, "Binding" | "Eviction") => status(),
         _ => object.clone(),
     };

@@ -46,6 +46,10 @@ fn a_body_is_a_parameter_and_a_parameter_has_a_type() {
     assert_eq!(named("dryRun")["type"], "string");
     assert_eq!(named("body")["in"], "body");
     assert!(patch["requestBody"].is_null());
+    let answer = |method: &str| item[method]["responses"]["200"]["schema"].clone();
+    let deployment = "#/definitions/io.k8s.api.apps.v1.Deployment";
+    assert_eq!(answer("patch"), json!({"$ref": deployment}));
+    assert_eq!(answer("delete"), json!({"type": "object"}));
     let consumes = patch["consumes"].as_array().unwrap();
     assert!(consumes.contains(&"application/apply-patch+yaml".into()));
 }

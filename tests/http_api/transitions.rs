@@ -1,0 +1,25 @@
+//! Rules of custom resources that compare with the stored object (`oldSelf`), on writes to subresources.
+
+use serde_json::json;
+
+use crate::support::client::{patch, post, start};
+use crate::support::custom::{CRON_TABS, DEFINITIONS, cron_tab, definition, schema};
+
+const MERGE: &str = "application/merge-patch+json";
+
+#[actix_web::test]
+async fn a_transition_rule_also_judges_a_write_to_scale() {
+    let (_backend, api) = start().await;
+    let mut schema = schema();
+    let replicas = &mut schema["properties"]["spec"]["properties"]["replicas"];
+    replicas["x-kubernetes-validations"] = json!([{"rule": "self >= oldSelf"}]);
+    let defined = post(&api, DEFINITIONS, &definition(&schema)).await;
+    assert_eq!(defined.code, 201);
+    let made = post(&api, CRON_TABS, &cron_tab("a", &json!({"replicas": 3}))).await;
+    assert_eq!(made.code, 201);
+    for (replicas, code) in [(2, 422), (4, 200)] {
+        let wanted = json!({"spec": {"replicas": replicas}});
+        let answer = patch(&api, &format!("{CRON_TABS}/a/scale"), MERGE, &wanted).await;
+        assert_eq!(answer.code, code, "{}", answer.text());
+    }
+}
