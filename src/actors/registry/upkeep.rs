@@ -32,18 +32,21 @@ impl Registry {
         image: &str,
         blobs: &BTreeSet<Digest>,
     ) -> Result<(), Status> {
+        let mut reason = String::new();
         let copied = async {
             for blob in blobs {
                 let size = self.renew(blob).await?;
-                while !self.is_copied(blob, size).await {
+                while let Err(why) = self.find_copy(blob, size).await {
+                    reason = why;
                     sleep(COPY_PAUSE).await;
                 }
             }
             Ok(())
         };
-        timeout(COPIES_MAX, copied).await.unwrap_or_else(|_| {
+        let copied = timeout(COPIES_MAX, copied).await;
+        copied.unwrap_or_else(|_| {
             let text = format!(
-                "{image} can be pulled, but it would be lost with this node: no other voter has copied it within {} s. See \
+                "{image} can be pulled, but it would be lost with this node: no other voter has copied it within {} s ({reason}). See \
                  whether the voters have --registry-port and free space, then push again",
                 COPIES_MAX.as_secs()
             );
@@ -52,15 +55,15 @@ impl Registry {
         })
     }
 
-    /// Whether another node has a blob, or none will ever copy it.
-    async fn is_copied(&self, blob: &Digest, size: u64) -> bool {
+    /// Succeeds if another node has a blob, or none will ever copy it. Otherwise gives the answer of the last one asked.
+    async fn find_copy(&self, blob: &Digest, size: u64) -> Result<(), String> {
         let other_voters = self.desk.known.borrow().as_ref().map(|known| {
             let own = &known.soft_state;
             let others = own.configuration.voters.iter().filter(|id| **id != own.id);
             others.map(|id| known.contact(*id)).collect::<Vec<_>>()
         });
         let addresses: Vec<String> = match other_voters {
-            Some(voters) if voters.is_empty() => return true,
+            Some(voters) if voters.is_empty() => return Ok(()),
             Some(voters) => voters
                 .into_iter()
                 .flatten()
@@ -70,7 +73,11 @@ impl Registry {
         };
         // At the end of a blob, the answer has no content.
         let ask = |address| Box::pin(self.ask(Some(address), ImageCall::Read(blob.clone(), size)));
-        !addresses.is_empty() && select_ok(addresses.into_iter().map(ask)).await.is_ok()
+        if addresses.is_empty() {
+            return Err("this node knows no voter's address".to_owned());
+        }
+        let found = select_ok(addresses.into_iter().map(ask)).await;
+        found.map(drop).map_err(|status| status.message)
     }
 
     /// Copies the blobs of all images while this node votes. Never returns.
