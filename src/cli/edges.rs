@@ -66,6 +66,8 @@ pub struct NetworkOptions {
     pub ipv6: Option<Ipv6Addr>,
     /// `--pod-network`; `None` if other machines cannot reach this node.
     pub mode: Option<PodNetworkMode>,
+    /// The ranges of all pods, if the way to every other machine is encrypted.
+    pub always_encrypted: Option<Ranges>,
     /// Name servers for names outside the cluster; the host's own if empty.
     pub dns_upstream: Vec<SocketAddr>,
 }
@@ -192,6 +194,7 @@ fn data_plane(
             overlay_port: OVERLAY_PORT,
             wireguard_port: WIREGUARD_PORT,
             key: wireguard_key(mode)?,
+            always_encrypted: options.always_encrypted,
             // With address translation it is not the machine's own.
             own_ipv6: options.ipv6.filter(|address| is_of_machine(*address)),
         },

@@ -307,6 +307,7 @@ impl RunArgs {
             services: self.network.services().map_err(anyhow::Error::msg)?,
             ipv6: network::ipv6_among(dialled.iter().chain(&node_ips)),
             mode: self.network.mode(dialled),
+            always_encrypted: self.network.always_encrypted(dialled),
             dns_upstream: self.dns_upstream.clone(),
         };
         let mut directories = self.directories(&name)?;

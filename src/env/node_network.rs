@@ -213,7 +213,7 @@ impl NodeNetwork {
         self.gateway.send_replace(None);
         match std::mem::replace(&mut *self.write(), State::Removed) {
             State::Open(network) => network.remove().map_err(io::Error::other),
-            _ => Ok(()),
+            _ => kagero_pod_network::WireGuardKey::remove_unused(),
         }
     }
 

@@ -16,9 +16,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv6Addr};
 
-use crate::address::{IpFamily, Range, bits, octets};
+use crate::address::{IpFamily, Range, Ranges, bits, octets};
 use crate::error::{KernelError, Step};
-use crate::firewall::{alone, elements};
+use crate::firewall::{DEVICES, alone, elements};
 use crate::host_port::Protocol;
 use crate::links::{Links, Route};
 use crate::netlink::expression::{
@@ -58,6 +58,9 @@ pub struct RouteOptions {
     pub wireguard_port: u16,
     /// `None` if this machine has no WireGuard.
     pub key: Option<WireGuardKey>,
+    /// The ranges of all pods of the cluster, if no packet for one may ever leave this machine in plain text. Then packets for
+    /// addresses that no peer has are dropped, too.
+    pub always_encrypted: Option<Ranges>,
     /// The IPv6 address by which the other machines know this one, if it is one of its own.
     pub own_ipv6: Option<Ipv6Addr>,
 }
@@ -132,9 +135,11 @@ impl NodeRoutes {
     /// Restores rules, devices and routes that another program has removed.
     pub fn repair(&mut self) -> Result<(), KernelError> {
         let family = IpFamily::of(self.gateways[0]);
-        let is_loaded = self.nftables.has_chain(family, TABLE, LAST_CHAIN);
-        if self.needs_table() && !is_loaded.step("read nftables")? {
-            self.load()?;
+        if self.needs_table() {
+            let is_loaded = self.nftables.has_chain(family, TABLE, LAST_CHAIN);
+            if !is_loaded.step("read nftables")? {
+                self.load()?;
+            }
         }
         if let Some(device) = self.wireguard.as_ref().map(|open| open.device) {
             let found = self.links.find(wireguard::DEVICE).step("find a device")?;
@@ -150,7 +155,8 @@ impl NodeRoutes {
     }
 
     fn needs_table(&self) -> bool {
-        self.peers.values().any(|(_, way)| *way != Way::Overlay)
+        let has_other_ways = self.peers.values().any(|(_, way)| *way != Way::Overlay);
+        has_other_ways || self.options.always_encrypted.is_some()
     }
 
     fn use_overlay(&mut self) -> Result<(), KernelError> {
@@ -199,7 +205,9 @@ impl NodeRoutes {
             }
         }
         let Some(key) = &self.options.key else {
-            return Ok(());
+            // An earlier process may have left it, with peers that are no nodes any more.
+            let removed = self.links.remove(wireguard::DEVICE);
+            return removed.step("remove the WireGuard device");
         };
         if self.wireguard.is_none() {
             let found = self.links.find(wireguard::DEVICE).step("find a device")?;
@@ -314,6 +322,9 @@ impl NodeRoutes {
                 verdict(&Verdict::Drop),
             ]
         };
+        if let Some(pods) = self.options.always_encrypted.and_then(|all| all.of(family)) {
+            table = table.add_rule("leaving", &drop_to_unknown(pods));
+        }
         // By way and length of prefix.
         let mut sets: BTreeMap<(bool, u8), Vec<Range>> = BTreeMap::new();
         for (range, (_, way)) in &self.peers {
@@ -380,6 +391,18 @@ fn with_chains(table: Transaction, mtu: u32) -> Transaction {
         .add_chain("forward", hook("filter", Point::Forward, -150))
         .add_rule("forward", &[&tcp_to_tunnel[..], &limit].concat())
         .add_chain(LAST_CHAIN, hook("nat", Point::PostRouting, 99))
+}
+
+/// Drops packets for these pods that would leave by a device of the host, such as that of the default route.
+fn drop_to_unknown(pods: Range) -> Vec<Expression> {
+    let to_pods = compare_range(Part::Destination(pods.family()), equal, pods, R0);
+    let by_others = [
+        meta(Meta::OutputDevice, R0),
+        differs(R0, DEVICES.as_bytes()),
+        differs(R0, b"lo\0"),
+        verdict(&Verdict::Drop),
+    ];
+    [&to_pods[..], &by_others].concat()
 }
 
 /// Removes the plain routes of the node with this gateway.

@@ -88,6 +88,15 @@ impl WireGuardKey {
         settings.set(|device| device.bytes(device::PRIVATE_KEY, &private))?;
         Ok(Some(settings.key()?.ok_or(Errno::NOKEY)?))
     }
+
+    /// Removes the machine's device and keys if they were never used: for a node that is removed before it had a network.
+    pub fn remove_unused() -> io::Result<()> {
+        let mut links = Links::open()?;
+        if links.find(DEVICE)?.is_some_and(|link| link.alias.is_none()) {
+            links.remove(DEVICE).map_err(|refusal| refusal.errno)?;
+        }
+        Ok(())
+    }
 }
 
 /// The device while it is in use.

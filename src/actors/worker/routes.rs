@@ -14,7 +14,7 @@ use serde::Deserialize;
 
 use crate::actors::protocol::wire::Contact;
 use crate::actors::replica::{Objects, Replica};
-use crate::env::data_plane::mode::{PodNetworkInfo, way};
+use crate::env::data_plane::mode::{PodNetworkInfo, PodNetworkMode, way};
 use crate::env::data_plane::{DataPlane, Machines};
 
 /// What is read of a Node.
@@ -119,6 +119,7 @@ impl RoutedNode {
 /// Keeps the routes up to date until the node stops. `own` is the node's name.
 pub async fn keep_routes(mut replica: Replica, own: String, data_plane: Rc<dyn DataPlane>) {
     let mut nodes = Objects::<RoutedNode>::new("nodes");
+    let mode = data_plane.info().mode;
     let (mut told, mut complained) = (None, false);
     while let Some(news) = replica.next().await {
         if nodes.update(&news).is_empty() {
@@ -142,7 +143,7 @@ pub async fn keep_routes(mut replica: Replica, own: String, data_plane: Rc<dyn D
             }
             continue;
         }
-        let machines = others(here, places.values().copied());
+        let machines = others(here, mode, places.values().copied());
         if told.as_ref() != Some(&machines) {
             data_plane.reach(machines.clone()).await;
             told = Some(machines);
@@ -150,8 +151,12 @@ pub async fn keep_routes(mut replica: Replica, own: String, data_plane: Rc<dyn D
     }
 }
 
-/// The ranges of all machines but that of this node.
-fn others<'a>(here: &RoutedNode, places: impl Iterator<Item = &'a RoutedNode>) -> Machines {
+/// The ranges of all machines but that of this node. `mode` is from its flag: its Node may still have that of an earlier process.
+fn others<'a>(
+    here: &RoutedNode,
+    mode: PodNetworkMode,
+    places: impl Iterator<Item = &'a RoutedNode>,
+) -> Machines {
     // A key belongs to the machine that names it first, so that a worker cannot draw another machine's packets to itself.
     let mut places: Vec<_> = places.collect();
     places.sort_by_key(|place| {
@@ -172,13 +177,7 @@ fn others<'a>(here: &RoutedNode, places: impl Iterator<Item = &'a RoutedNode>) -
         if here.addresses().any(|own| own == address) {
             continue;
         }
-        let way = way(
-            [
-                (here.metadata.annotations.info.mode, own),
-                (info.mode, address),
-            ],
-            key,
-        );
+        let way = way([(mode, own), (info.mode, address)], key);
         for range in place.ranges() {
             let peer = match (way, place.address_in(range.family(), here)) {
                 (Way::Direct, Some(address)) => (address, way),
@@ -218,9 +217,12 @@ mod tests {
             "10.42.2.0/24".parse().unwrap(),
             ([192, 0, 2, 2].into(), Way::Overlay),
         );
-        assert_eq!(others(&places[0], places.iter()), Machines::from([two]));
+        assert_eq!(
+            others(&places[0], PodNetworkMode::Auto, places.iter()),
+            Machines::from([two])
+        );
         let reached = |from| {
-            let machines = others(from, places.iter());
+            let machines = others(from, PodNetworkMode::Auto, places.iter());
             machines
                 .values()
                 .map(|peer| peer.0.to_string())
@@ -247,10 +249,14 @@ mod tests {
     }
 
     fn ways(nodes: &[RoutedNode]) -> Vec<Way> {
-        others(&nodes[0], nodes.iter())
-            .values()
-            .map(|(_, way)| *way)
-            .collect()
+        others(
+            &nodes[0],
+            nodes[0].metadata.annotations.info.mode,
+            nodes.iter(),
+        )
+        .values()
+        .map(|(_, way)| *way)
+        .collect()
     }
 
     #[test]

@@ -6,7 +6,7 @@ use std::str::FromStr;
 use clap::Args;
 use kagero_pod_network::{IpFamily, Range, RangeError, Ranges};
 
-use crate::env::data_plane::mode::PodNetworkMode;
+use crate::env::data_plane::mode::{PodNetworkMode, is_public};
 use crate::env::node_network::default_address;
 use crate::resource::plan::SERVICE_RANGE;
 
@@ -66,6 +66,16 @@ impl NetworkArgs {
         let is_alone =
             self.node_ip.is_empty() && dialled.is_some_and(|address| address.is_loopback());
         (!is_alone).then_some(self.pod_network)
+    }
+
+    /// The ranges of all pods, if this node uses WireGuard whatever the other machine is.
+    pub(super) fn always_encrypted(&self, dialled: Option<IpAddr>) -> Option<Ranges> {
+        let is_encrypted = match self.mode(dialled)? {
+            PodNetworkMode::WireGuard => true,
+            PodNetworkMode::Auto => dialled.is_some_and(is_public),
+            PodNetworkMode::Direct | PodNetworkMode::Overlay => false,
+        };
+        self.pods().ok().filter(|_| is_encrypted)
     }
 
     fn pods(&self) -> Result<Ranges, String> {

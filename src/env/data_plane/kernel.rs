@@ -437,9 +437,6 @@ impl Writer {
         if let Some(routes) = &mut rules.routes {
             return routes.repair().map_err(|error| error.to_string());
         }
-        if wanted.is_empty() {
-            return Ok(());
-        }
         let gateways: Vec<_> = gateway.addresses().collect();
         let opened = NodeRoutes::open(&gateways, gateway.mtu, self.options.routes.clone());
         let set = opened.and_then(|mut routes| routes.set_peers(wanted).map(|()| routes));

@@ -27,7 +27,8 @@ impl TakenPorts {
         Self { services, taken }
     }
 
-    /// Removes the changes of taken ports. Ports that are in `served` are not checked again: a Service keeps what it has.
+    /// Removes the changes of taken ports. Ports that are in `served` are checked again only when all rules are
+    /// loaded anew.
     pub(super) fn withhold(&mut self, changes: &mut ServiceChanges, served: &ServiceChanges) {
         changes.retain(|binding, backends| {
             if backends.endpoints.is_empty() {

@@ -7,6 +7,9 @@ use std::net::IpAddr;
 use super::lab::Machine;
 use crate::{NodeRoutes, PodNetwork, Ranges, RouteOptions, Way, WireGuardKey};
 
+/// The ranges of all pods.
+const CLUSTER: &str = "10.42.0.0/16,fd42::/48";
+
 /// A machine with a pod that answers at port 80. The machine with number N is 198.51.100.N and 2001:db8::N, its pod 10.42.N.2 and
 /// fd42:0:0:N::2.
 struct Node {
@@ -25,6 +28,7 @@ fn open(machine: &Machine, network: &PodNetwork, key: Option<WireGuardKey>) -> N
     let options = RouteOptions {
         overlay_port: 7443,
         wireguard_port: 7444,
+        always_encrypted: key.as_ref().map(|_| CLUSTER.parse().unwrap()),
         key,
         own_ipv6: None,
     };
@@ -244,7 +248,19 @@ mod debian_kernel {
             ""
         );
         assert!(one.pod.hears_nothing_from("10.42.2.2:80"));
-        two.network.remove().unwrap();
-        assert!(!two.machine.sh("ip -o link; nft list tables").contains("kg"));
+        // It has no route to the first machine's pods now, and must not use its default route.
+        two.machine.sh("ip route add default via 198.51.100.1");
+        let sent = two.machine.udp("10.42.1.2:99").send(b"secret");
+        assert_eq!(
+            sent.unwrap_err().kind(),
+            std::io::ErrorKind::PermissionDenied
+        );
+
+        one.network.remove().unwrap();
+        let left = one.machine.sh("ip -o link; nft list tables");
+        assert!(!left.contains(" kg") && !left.contains("kagero"), "{left}");
+        one.machine.run(WireGuardKey::of_machine).unwrap();
+        one.machine.run(WireGuardKey::remove_unused).unwrap();
+        assert_eq!(one.machine.sh("wg show interfaces"), "");
     }
 }
