@@ -303,13 +303,8 @@ impl RunArgs {
         edges::check_ports([("--listen", &self.listen), ("--api", &self.api)]).await?;
         let dialled = ip(self.advertise.as_ref().unwrap_or(&self.listen));
         let node_ips = self.network.other_addresses(dialled);
-        let network = edges::NetworkOptions {
-            services: self.network.services().map_err(anyhow::Error::msg)?,
-            ipv6: network::ipv6_among(dialled.iter().chain(&node_ips)),
-            mode: self.network.mode(dialled),
-            always_encrypted: self.network.always_encrypted(dialled),
-            dns_upstream: self.dns_upstream.clone(),
-        };
+        let network = self.network.options(dialled, &node_ips, &self.dns_upstream);
+        let network = network.map_err(anyhow::Error::msg)?;
         let mut directories = self.directories(&name)?;
         directories.over_ipv6 = network.ipv6.is_some();
         if self.runtime != RuntimeChoice::Process {

@@ -1,11 +1,12 @@
 //! The flags of `kagero run` about the addresses of pods, of Services and of the node itself.
 
-use std::net::{IpAddr, Ipv6Addr};
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::str::FromStr;
 
 use clap::Args;
 use kagero_pod_network::{IpFamily, Range, RangeError, Ranges};
 
+use crate::cli::edges::NetworkOptions;
 use crate::env::data_plane::mode::{PodNetworkMode, is_public};
 use crate::env::node_network::default_address;
 use crate::resource::plan::SERVICE_RANGE;
@@ -61,15 +62,31 @@ impl NetworkArgs {
         Ok(())
     }
 
+    /// What the data plane needs. `others` are the node's addresses beside the dialled one.
+    pub(super) fn options(
+        &self,
+        dialled: Option<IpAddr>,
+        others: &[IpAddr],
+        dns_upstream: &[SocketAddr],
+    ) -> Result<NetworkOptions, String> {
+        Ok(NetworkOptions {
+            services: self.services()?,
+            ipv6: ipv6_among(dialled.iter().chain(others)),
+            mode: self.mode(dialled),
+            always_encrypted: self.always_encrypted(dialled),
+            dns_upstream: dns_upstream.to_vec(),
+        })
+    }
+
     /// `--pod-network`, unless the node is on loopback, where it has no peers on other machines.
-    pub(super) fn mode(&self, dialled: Option<IpAddr>) -> Option<PodNetworkMode> {
+    fn mode(&self, dialled: Option<IpAddr>) -> Option<PodNetworkMode> {
         let is_alone =
             self.node_ip.is_empty() && dialled.is_some_and(|address| address.is_loopback());
         (!is_alone).then_some(self.pod_network)
     }
 
     /// The ranges of all pods, if this node uses WireGuard whatever the other machine is.
-    pub(super) fn always_encrypted(&self, dialled: Option<IpAddr>) -> Option<Ranges> {
+    fn always_encrypted(&self, dialled: Option<IpAddr>) -> Option<Ranges> {
         let is_encrypted = match self.mode(dialled)? {
             PodNetworkMode::WireGuard => true,
             PodNetworkMode::Auto => dialled.is_some_and(is_public),
@@ -116,7 +133,7 @@ impl NetworkArgs {
 }
 
 /// The first of these addresses that other machines can reach by IPv6.
-pub(super) fn ipv6_among<'a>(mut addresses: impl Iterator<Item = &'a IpAddr>) -> Option<Ipv6Addr> {
+fn ipv6_among<'a>(mut addresses: impl Iterator<Item = &'a IpAddr>) -> Option<Ipv6Addr> {
     addresses.find_map(|address| match address {
         IpAddr::V6(six) if is_usable(*address) => Some(*six),
         _ => None,
