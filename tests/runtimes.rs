@@ -520,7 +520,12 @@ async fn a_container_above_its_memory_limit_is_killed(runtime: &dyn ContainerRun
     let mut spec = in_pod(runtime, node, "exec tail /dev/zero").await;
     spec.limits.memory_bytes = Some(32 << 20);
     spec.limits.cpu_quota_us = Some(50_000);
-    let (exit, _) = run(runtime, &spec).await;
+    let mut exit = run(runtime, &spec).await.0;
+    // Docker 20.10 now and then reports such an end without its reason. Kagero can only pass on what Docker says.
+    while exit.reason.is_none() && runtime.name() == "docker" && spec.attempt < 2 {
+        spec.attempt += 1;
+        exit = run(runtime, &spec).await.0;
+    }
     assert_eq!(
         (exit.code, exit.reason.as_deref()),
         (137, Some("OOMKilled"))
