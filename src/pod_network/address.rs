@@ -28,6 +28,11 @@ impl IpFamily {
         Self::of(address) == self
     }
 
+    /// The first of these addresses that is of this family.
+    pub(crate) fn find(self, addresses: &[IpAddr]) -> Option<IpAddr> {
+        addresses.iter().copied().find(|address| self.has(*address))
+    }
+
     /// The length of an address.
     pub(crate) const fn bytes(self) -> u8 {
         match self {

@@ -205,6 +205,15 @@ impl Links {
             .collect())
     }
 
+    /// The same as [`routes`](Self::routes), in the family of each of these addresses.
+    pub fn routes_in_families_of(&mut self, addresses: &[IpAddr]) -> Result<Vec<Route>, Errno> {
+        let mut all = Vec::new();
+        for address in addresses {
+            all.extend(self.routes(IpFamily::of(*address))?);
+        }
+        Ok(all)
+    }
+
     /// Creates both ends of a veth, down. Refused with `EEXIST` if one of the names is taken.
     pub fn create_veth(&mut self, veth: &Veth) -> Result<(), Refusal> {
         let end = |name, address: &LinkAddress| {

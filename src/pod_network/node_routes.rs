@@ -16,14 +16,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv6Addr};
 
-use crate::address::{IpFamily, Range, Ranges, bits, octets};
+use crate::address::{IpFamily, Range, Ranges, bits};
 use crate::error::{KernelError, Step};
 use crate::firewall::{DEVICES, alone, elements};
 use crate::host_port::Protocol;
 use crate::links::{Links, Route};
 use crate::netlink::expression::{
-    Expression, Meta, Part, Register, Verdict, bitwise, compare_range, differs, equal, keep_source,
-    limit_segments, lookup, meta, payload, verdict,
+    Expression, Meta, Part, Register, Verdict, compare_range, differs, equal, keep_source,
+    limit_segments, lookup, masked, meta, verdict,
 };
 use crate::netlink::nftables::{Field, Hook, Nftables, Point, Transaction, Values};
 use crate::overlay::{self, Overlay};
@@ -67,7 +67,7 @@ pub struct RouteOptions {
 
 /// Routes to the pods of other machines. If several nodes share a machine, one of them keeps the routes for all.
 ///
-/// A device is switched on only while a peer needs it. After an error the kernel's state is unknown: open it anew.
+/// A device is switched on when the first peer needs it. After an error the kernel's state is unknown: open it anew.
 #[derive(Debug)]
 pub struct NodeRoutes {
     links: Links,
@@ -104,7 +104,7 @@ impl NodeRoutes {
         self.peers = wanted.clone();
         let gateways = &self.gateways;
         self.peers
-            .retain(|range, _| gateway(gateways, *range).is_some());
+            .retain(|range, _| range.family().find(gateways).is_some());
         self.load()?;
         self.use_wireguard()?;
         self.write_routes()?;
@@ -224,14 +224,10 @@ impl NodeRoutes {
 
     /// Writes the routes through WireGuard and the plain ones, where they differ from the kernel's.
     fn write_routes(&mut self) -> Result<(), KernelError> {
-        let mut there = Vec::new();
-        for gateway in &self.gateways {
-            there.extend(
-                self.links
-                    .routes(IpFamily::of(*gateway))
-                    .step("list routes")?,
-            );
-        }
+        let there = self
+            .links
+            .routes_in_families_of(&self.gateways)
+            .step("list routes")?;
         let wanted = self.wanted_routes(&there);
         let tunnel = self.wireguard.as_ref().map(|open| open.device);
         let is_ours =
@@ -290,7 +286,7 @@ impl NodeRoutes {
             wanted.insert(
                 *range,
                 Route {
-                    source: gateway(&self.gateways, *range),
+                    source: range.family().find(&self.gateways),
                     ..route
                 },
             );
@@ -422,20 +418,8 @@ fn is_plain(route: &Route, gateways: &[IpAddr]) -> bool {
             .is_some_and(|source| gateways.contains(&source))
 }
 
-/// This node's gateway of the range's family.
-fn gateway(gateways: &[IpAddr], range: Range) -> Option<IpAddr> {
-    gateways
-        .iter()
-        .copied()
-        .find(|gateway| range.family().has(*gateway))
-}
-
 /// Goes on only if the set has the masked address.
 fn is_in_set(address: Part, mask: IpAddr, set: &str) -> [Expression; 3] {
-    let mask = octets(mask);
-    [
-        payload(address, R0),
-        bitwise(R0, &mask, &vec![0; mask.len()]),
-        lookup(set, R0),
-    ]
+    let [load, mask] = masked(address, mask, R0);
+    [load, mask, lookup(set, R0)]
 }

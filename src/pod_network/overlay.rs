@@ -94,7 +94,7 @@ impl Overlay {
     /// Ranges of a family in which this node has no pods are left out.
     pub fn set_peers(&mut self, wanted: &BTreeMap<Range, IpAddr>) -> Result<(), KernelError> {
         let mut wanted = wanted.clone();
-        wanted.retain(|range, _| self.gateway(*range).is_some());
+        wanted.retain(|range, _| range.family().find(&self.gateways).is_some());
         let earlier = std::mem::replace(&mut self.peers, wanted.clone());
         if earlier == wanted {
             return Ok(());
@@ -114,30 +114,19 @@ impl Overlay {
         Ok(())
     }
 
-    fn gateway(&self, range: Range) -> Option<IpAddr> {
-        self.gateways
-            .iter()
-            .copied()
-            .find(|gateway| range.family().has(*gateway))
-    }
-
     /// The routes through the device that the kernel has.
     fn routes(&mut self) -> Result<Vec<Route>, KernelError> {
-        let mut all = Vec::new();
-        for gateway in &self.gateways {
-            all.extend(
-                self.links
-                    .routes(IpFamily::of(*gateway))
-                    .step("list routes")?,
-            );
-        }
+        let mut all = self
+            .links
+            .routes_in_families_of(&self.gateways)
+            .step("list routes")?;
         all.retain(|route| route.device == self.device);
         Ok(all)
     }
 
     fn add_route(&mut self, range: Range, node: IpAddr) -> Result<(), KernelError> {
         let route = Route {
-            source: self.gateway(range),
+            source: range.family().find(&self.gateways),
             tunnel_end: Some(node),
             tunnel_start: self.own.filter(|_| node.is_ipv6()).map(IpAddr::V6),
             ..Route::direct(range, self.device)

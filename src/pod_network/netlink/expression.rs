@@ -3,6 +3,8 @@
 //! Instructions work on registers of four bytes, 0 to 15. Consecutive fields of a key use consecutive registers.
 //! An IPv6 address takes four registers.
 
+use std::net::IpAddr;
+
 use super::Attributes;
 use crate::address::{IpFamily, Range, octets};
 
@@ -119,11 +121,16 @@ pub fn compare_range(
     range: Range,
     scratch: Register,
 ) -> [Expression; 3] {
-    let mask = octets(range.mask());
+    let [load, mask] = masked(address, range.mask(), scratch);
+    [load, mask, how(scratch, &octets(range.first()))]
+}
+
+/// Reads an address, and clears the bits that the mask does not have.
+pub fn masked(address: Part, mask: IpAddr, to: Register) -> [Expression; 2] {
+    let mask = octets(mask);
     [
-        payload(address, scratch),
-        bitwise(scratch, &mask, &vec![0; mask.len()]),
-        how(scratch, &octets(range.first())),
+        payload(address, to),
+        bitwise(to, &mask, &vec![0; mask.len()]),
     ]
 }
 
