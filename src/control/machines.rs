@@ -36,12 +36,15 @@ const COMPONENT: &str = "machine-controller";
 const WRITER: Writer = Writer {
     user: "system:kagero:machine-controller",
 };
-/// The pause after a machine could not be started; doubled each time, up to the second value. A cloud that has no room now
+/// The pause after a machine could not be started; doubled each time, up to [`PAUSE_MAX`]. A cloud that has no room now
 /// has none for some minutes.
 const PAUSE_MIN: Duration = Duration::from_secs(60);
 /// The same after the cloud did not answer, or with an error. Most such errors are gone in a moment.
 const ERROR_PAUSE_MIN: Duration = Duration::from_secs(10);
-const PAUSE_MAX: Duration = Duration::from_secs(3_600);
+/// A cluster of three has no voter to spare while it waits, and asking costs nothing.
+const PAUSE_MAX: Duration = Duration::from_secs(600);
+/// The pause after the cloud has said that it starts the machine by itself.
+const BY_CLOUD_PAUSE: Duration = Duration::from_secs(3_600);
 /// Until then a started machine is expected to join, and no further ones are started for the same pods.
 const JOINS_WITHIN: SignedDuration = SignedDuration::from_mins(5);
 /// So long a start counts although the cloud still shows the machine as stopped. Otherwise another one would be started for it.
@@ -449,7 +452,7 @@ impl Fleet {
         attempts.no_room = matches!(started, Started::NoCapacity(_));
         let doublings = 2_u32.pow(attempts.failures.min(9));
         let pause = match started {
-            Started::ByCloud(_) => PAUSE_MAX,
+            Started::ByCloud(_) => BY_CLOUD_PAUSE,
             Started::Failed(_) => (ERROR_PAUSE_MIN * doublings).min(PAUSE_MAX),
             Started::Yes | Started::NoCapacity(_) => (PAUSE_MIN * doublings).min(PAUSE_MAX),
         };

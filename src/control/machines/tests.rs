@@ -173,7 +173,7 @@ fn taken_machine_is_started_again_with_growing_pauses() {
         "{pauses:?}"
     );
     assert!(
-        pauses.len() < 14 && pauses.iter().all(|pause| *pause <= 4_530),
+        pauses.len() < 36 && pauses.iter().all(|pause| *pause <= 780),
         "{pauses:?}"
     );
     stage.pass(4_500);
@@ -292,7 +292,7 @@ fn a_scale_set_gets_as_many_machines_as_pods_need_also_while_it_waits_for_room()
         told.extend(done);
     }
     let count = told.iter().filter(|one| *one == "NoCapacity").count();
-    assert!((4..=7).contains(&count), "with growing pauses: {told:?}");
+    assert!((7..=11).contains(&count), "with growing pauses: {told:?}");
     // The cloud has room again: that is no news before there is a machine.
     stage.pass(4_500);
     assert_eq!(stage.look(true), ["+batch1"]);
