@@ -11,6 +11,7 @@ use std::time::{Duration, SystemTime};
 
 use k8s_openapi::api::core::v1::Pod;
 use kagero_trust::{Allowed, Authorities, JoinTokens, Realm, WorkerCertificate};
+use memchr::memmem;
 use tokio::sync::watch;
 
 use crate::actors::protocol::registration;
@@ -72,6 +73,29 @@ pub(super) fn may_have_name(view: &View, name: &str) -> Result<(), Status> {
         )));
     }
     Ok(())
+}
+
+/// Refuses a worker the WireGuard key of another worker: that one's pods would be cut off. A member keeps its key anyway.
+pub(super) fn may_have_key(view: &View, contact: &Contact) -> Result<(), Status> {
+    let Some(key) = &contact.pod_network.public_key else {
+        return Ok(());
+    };
+    // Thousands of Nodes are searched much faster than decoded.
+    let finder = memmem::Finder::new(key);
+    let nodes = view.range("nodes/").map(|(_, record)| &record.value);
+    let candidates = nodes.filter(|node| finder.find(node).is_some());
+    let mut holders = candidates.filter_map(|node| registration::node(node));
+    let is_rival = |other: &Contact| {
+        let is_same_key = other.pod_network.public_key.as_ref() == Some(key);
+        is_same_key && other.token.is_some() && other.name != contact.name
+    };
+    match holders.find(|(_, _, other)| is_rival(other)) {
+        None => Ok(()),
+        Some((_, _, Contact { name, .. })) => Err(forbidden(format!(
+            "the worker {name:?} has the same WireGuard key, and one machine can be only one worker: if that was this machine's \
+             earlier name, run: kubectl delete node {name}"
+        ))),
+    }
 }
 
 /// Whether it is the process that has joined with its name. A stolen token gives others certificates for that name, too.
@@ -255,15 +279,23 @@ mod tests {
     use super::*;
     use crate::actors::testing::host::contact;
     use crate::actors::testing::store::write;
+    use crate::env::data_plane::mode::{PodNetworkInfo, PodNetworkMode};
     use crate::raft::PeerId;
     use crate::resource::Verb;
     use crate::store::Store;
 
-    #[test]
-    fn a_worker_never_gets_a_members_name() {
+    fn with_key(number: u16, key: u8) -> Contact {
+        Contact {
+            pod_network: PodNetworkInfo::new(PodNetworkMode::Auto, Some([key; 32])),
+            ..contact(number)
+        }
+    }
+
+    /// The member n1 with the key 1, and the worker n4 with the key 4.
+    fn two_nodes() -> View {
         let mut state = Store::new();
-        for (number, token) in [(1, None), (4, Some("spot".to_owned()))] {
-            let mut contact = contact(number);
+        for (number, token) in [(1_u8, None), (4, Some("spot".to_owned()))] {
+            let mut contact = with_key(number.into(), number);
             contact.token = token;
             let Verb::Create(node) =
                 registration::register(None, PeerId(number.into()), &contact).verb
@@ -273,7 +305,22 @@ mod tests {
             let key = format!("nodes//{}", contact.name);
             write(&mut state, &key, Some(&node.to_string()));
         }
-        let view = state.view();
+        state.view()
+    }
+
+    #[test]
+    fn a_worker_never_gets_another_workers_key() {
+        let view = two_nodes();
+        assert!(may_have_key(&view, &with_key(4, 4)).is_ok(), "it restarts");
+        assert!(may_have_key(&view, &with_key(5, 5)).is_ok());
+        assert!(may_have_key(&view, &with_key(5, 1)).is_ok(), "beside n1");
+        let refused = may_have_key(&view, &with_key(5, 4)).unwrap_err();
+        assert!(refused.message.contains("kubectl delete node n4"));
+    }
+
+    #[test]
+    fn a_worker_never_gets_a_members_name() {
+        let view = two_nodes();
         assert!(may_have_name(&view, "n4").is_ok(), "it may restart");
         assert!(may_have_name(&view, "n5").is_ok(), "nobody has it");
         let refused = may_have_name(&view, "n1").unwrap_err();
