@@ -26,6 +26,7 @@ pub struct Signer {
     network: Rc<dyn Network>,
     made: Rc<RefCell<Option<Made>>>,
     proof: Rc<RefCell<Option<Proof>>>,
+    authorities: Rc<RefCell<Option<(ClusterSecret, String)>>>,
 }
 
 /// A certificate for other servers, when it was made, and of which secret.
@@ -41,6 +42,7 @@ impl Signer {
             network,
             made: Rc::default(),
             proof: Rc::default(),
+            authorities: Rc::default(),
         }
     }
 
@@ -109,7 +111,13 @@ impl Signer {
 
     /// The authorities of the API's certificates in PEM, for clients in pods; `None` if the cluster has no secret.
     pub fn authorities(&self) -> Option<String> {
-        let authorities = Authorities::new(&self.network.secret()?, Realm::Api);
-        Some(authorities.roots().map(certificate_pem).collect())
+        let secret = self.network.secret()?;
+        let mut made = self.authorities.borrow_mut();
+        made.take_if(|(known, _)| *known != secret);
+        let (_, pem) = made.get_or_insert_with(|| {
+            let authorities = Authorities::new(&secret, Realm::Api);
+            (secret, authorities.roots().map(certificate_pem).collect())
+        });
+        Some(pem.clone())
     }
 }
