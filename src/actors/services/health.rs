@@ -77,7 +77,8 @@ async fn serve(
     let closed = async { while told.changed().await.is_ok() {} };
     let answering = async {
         loop {
-            match network.listen(&port.to_string()).await {
+            // Without TLS: a load balancer is no node, and asks by plain HTTP.
+            match network.listen_for_clients(&port.to_string()).await {
                 Ok(listener) => accept(listener, &service, &pods).await,
                 Err(error) => {
                     tracing::debug!(%service, %port, %error, "cannot listen for health checks");
