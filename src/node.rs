@@ -267,7 +267,7 @@ pub async fn start(env: Env, options: Options) -> Result<Node, StartError> {
     tokio::task::spawn_local(server::serve(peers, peer_router));
     keepers::folders(&env, &options.name, &parts.store_service);
     let saves = keepers::saves(&env, &options.name, parts.known.clone());
-    keepers::network(&parts, &env, &options.name);
+    keepers::network(&parts, &env, &options.name, id);
     let (audit, login) = (options.audit.clone(), options.login.clone());
     parts.serve_ingresses(&env, options, id, &registry)?;
     let proxy = ApiProxy::new(
@@ -342,6 +342,7 @@ fn agent(
         let started = started.with_leases(leases).with_workers(&env.workers);
         let started = started.on_machine(env.machine.clone());
         let started = started.in_cloud(env.cloud.clone());
+        let started = started.after_policies(env.data_plane.clone());
         let notes = ctx.address().recipient();
         let started = started.with_probes(env.prober.clone(), notes);
         let started = started.with_tokens(TokenMaker {

@@ -22,7 +22,9 @@ use std::time::Duration;
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
+use super::protocol::registration;
 use super::raft::cluster_view::ClusterView;
+use crate::raft::PeerId;
 use crate::resource::ObjectKey;
 use crate::resource::cache::split_key;
 use crate::store::{Record, Revision, View};
@@ -62,6 +64,10 @@ pub struct Replica {
     /// The state of the last [`News`], to find what changed since. `None` before the first one, and after the node was
     /// not a member.
     seen: Option<View>,
+    /// The key of this process's Node and its incarnation, if states without them are skipped.
+    registration: Option<(String, PeerId)>,
+    /// Whether a state from the same source as `seen` had them.
+    is_registered: bool,
 }
 
 /// The state, and what is new in it.
@@ -80,6 +86,8 @@ impl Replica {
             followed: None,
             was_followed: false,
             seen: None,
+            registration: None,
+            is_registered: false,
         }
     }
 
@@ -90,6 +98,28 @@ impl Replica {
             followed: Some(followed),
             ..self
         }
+    }
+
+    /// Skips the states from before this process registered its Node. A new process passes through them while it catches up,
+    /// and they may lack Services and policies that are in force on its machine.
+    #[must_use]
+    pub fn after_registration(self, node: &str, id: PeerId) -> Self {
+        Self {
+            registration: Some((format!("nodes//{node}"), id)),
+            ..self
+        }
+    }
+
+    /// Whether a state is older than the registration that this waits for.
+    fn is_too_old(&mut self, view: &View) -> bool {
+        let Some((key, id)) = self.registration.as_ref().filter(|_| !self.is_registered) else {
+            return false;
+        };
+        let node = view
+            .get(key)
+            .and_then(|record| registration::node(&record.value));
+        self.is_registered = node.is_some_and(|(_, registered, _)| registered == *id);
+        !self.is_registered
     }
 
     /// The newest state, and whether it is that of `followed`.
@@ -119,8 +149,9 @@ impl Replica {
             let (view, is_followed) = self.newest();
             if std::mem::replace(&mut self.was_followed, is_followed) != is_followed {
                 // The revisions of the two have nothing in common.
-                self.seen = None;
+                (self.seen, self.is_registered) = (None, false);
             }
+            let view = view.filter(|view| !self.is_too_old(view));
             let is_new = |view: &View| {
                 let seen = self.seen.as_ref().map(View::revision);
                 seen != Some(view.revision())
@@ -245,8 +276,10 @@ mod tests {
     use serde::Deserialize;
 
     use super::*;
+    use crate::actors::testing::host::contact;
     use crate::actors::testing::store;
     use crate::raft::{PeerId, Role};
+    use crate::resource::Verb;
     use crate::store::Store;
 
     #[derive(Debug, Deserialize)]
@@ -297,6 +330,32 @@ mod tests {
     fn texts(changed: &[&str], colours: &[&str]) -> (Vec<String>, Vec<String>) {
         let owned = |texts: &[&str]| texts.iter().map(|text| (*text).to_owned()).collect();
         (owned(changed), owned(colours))
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn states_from_before_the_registration_are_skipped_from_each_source() {
+        let register = |id| {
+            let Verb::Create(node) = registration::register(None, PeerId(id), &contact(1)).verb
+            else {
+                panic!("it is new");
+            };
+            node.to_string()
+        };
+        let mut newest = Store::new();
+        store::write(&mut newest, "nodes//n1", Some(&register(2)));
+        let (_follower, followed) = watch::channel(Some(newest.view()));
+        let mut node = Node::new();
+        node.replica = node
+            .replica
+            .or(followed)
+            .after_registration("n1", PeerId(2));
+        assert!(node.replica.next().await.is_some());
+        for (id, is_read) in [(1, false), (2, true)] {
+            node.write("nodes//n1", Some(&register(id)));
+            node.publish();
+            let read = tokio::time::timeout(Duration::from_secs(1), node.replica.next()).await;
+            assert_eq!(read.is_ok(), is_read, "incarnation {id}");
+        }
     }
 
     #[tokio::test(start_paused = true)]

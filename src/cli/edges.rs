@@ -60,6 +60,8 @@ const RESOLV_CONF: &str = "/etc/resolv.conf";
 /// How a node's pods find others.
 #[derive(Clone, Debug)]
 pub struct NetworkOptions {
+    /// The addresses of all pods of the cluster.
+    pub pods: Ranges,
     /// The addresses of Services.
     pub services: Ranges,
     /// The IPv6 address by which other nodes know this one.
@@ -189,6 +191,7 @@ fn data_plane(
     };
     let mode = options.mode.unwrap_or_default();
     let kernel = KernelOptions {
+        pods: options.pods,
         services: options.services,
         routes: RouteOptions {
             overlay_port: OVERLAY_PORT,

@@ -248,8 +248,11 @@ pub(super) fn follow(
 }
 
 /// Starts the tasks that make Services, NetworkPolicies and the ways to other nodes' pods work for this node's pods.
-pub(super) fn network(parts: &Parts, env: &Env, node: &str) {
-    let replica = || Replica::new(parts.known.clone()).or(parts.followed.clone());
+pub(super) fn network(parts: &Parts, env: &Env, node: &str, id: PeerId) {
+    let replica = || {
+        let replica = Replica::new(parts.known.clone()).or(parts.followed.clone());
+        replica.after_registration(node, id)
+    };
     let services = ServiceProxy::new(services::Dependencies {
         node: node.to_owned(),
         replica: replica(),

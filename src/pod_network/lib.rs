@@ -16,6 +16,7 @@
 //! | `policies` | [`Policies`]: who may connect to whom |
 //! | `overlay`, `wireguard` | the tunnels to pods on other machines: VXLAN, and the encrypted one |
 //! | `node_routes` | [`NodeRoutes`]: the route to each other machine's pods, through a tunnel or plain |
+//! | `host_firewall` | [`HostFirewall`]: tells when ufw, firewalld or the like drops pods' packets |
 //! | `dns` | [`DnsServer`]: answers pods' questions for Kubernetes' names; independent of the other files, and the only one that needs tokio |
 //!
 //! ```no_run
@@ -37,6 +38,7 @@ mod conntrack;
 mod dns;
 mod error;
 mod firewall;
+mod host_firewall;
 mod host_port;
 mod kernel;
 mod legacy_iptables;
@@ -60,6 +62,7 @@ pub use dns::{
     ZoneError, resolv_conf,
 };
 pub use error::{AttachError, KernelError, OpenError, PublishError};
+pub use host_firewall::HostFirewall;
 pub use host_port::{Binding, HostPort, Protocol, is_port_taken};
 pub use network::PodNetwork;
 pub use node_routes::{NodeRoutes, PeerRanges, RouteOptions, Way};
@@ -68,3 +71,4 @@ pub use policies::{Allowed, Peers, PodPolicy, Policies, Ports};
 pub use services::{Backends, Services};
 pub use slots::Endpoint;
 pub use wireguard::{PublicKey, WireGuardKey};
+pub use wiring::check_range;

@@ -22,8 +22,8 @@ use crate::kernel::errno;
 use crate::links::{LOOPBACK_INDEX, Link, Links};
 use crate::namespace::Namespace;
 use crate::wiring::{Wiring, address_of_device, device_name, find_pods, pod_mtu, refuse_overlap};
+use crate::{host_firewall, node_routes, wireguard};
 use crate::{kernel, legacy_iptables, overlay, policies, services};
-use crate::{node_routes, wireguard};
 
 /// The pods' network of one node.
 ///
@@ -429,6 +429,7 @@ impl PodNetwork {
                 overlay::TABLE,
                 node_routes::TABLE,
                 policies::TABLE,
+                host_firewall::TABLE,
             ] {
                 state
                     .firewall

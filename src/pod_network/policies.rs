@@ -96,7 +96,7 @@ pub struct Ports {
 pub struct Policies {
     family: IpFamily,
     nftables: Nftables,
-    /// What the kernel has; `None` until the first [`replace`](Self::replace).
+    /// What this process has written; `None` if that is no table.
     pods: Option<BTreeMap<IpAddr, PodPolicy>>,
     generation: u32,
 }
@@ -113,7 +113,7 @@ impl Policies {
     }
 
     /// Makes these the rules of this machine's pods, all at once. Every pod of the machine must be there, also one that may do
-    /// everything. Without any pod there are no rules. Addresses of the other family are left out.
+    /// everything: all others have no connections. Addresses of the other family are left out.
     pub fn replace(&mut self, pods: BTreeMap<IpAddr, PodPolicy>) -> Result<(), KernelError> {
         if self.pods.as_ref() == Some(&pods) {
             return Ok(());
@@ -123,9 +123,17 @@ impl Policies {
         Ok(())
     }
 
+    /// Removes all rules, so that every pod may do everything.
+    pub fn clear(&mut self) -> Result<(), KernelError> {
+        self.pods = None;
+        let deleted = Transaction::new(self.family, TABLE).delete_table();
+        let written = self.nftables.commit(deleted);
+        written.step("remove NetworkPolicies from nftables")
+    }
+
     /// Loads the rules again if another program has flushed them. Returns true if so.
     pub fn repair(&mut self) -> Result<bool, KernelError> {
-        let Some(pods) = self.pods.take().filter(|pods| !pods.is_empty()) else {
+        let Some(pods) = self.pods.take() else {
             return Ok(false);
         };
         let looked = self.load_if_missing(&pods);
@@ -148,12 +156,7 @@ impl Policies {
     }
 
     fn load(&mut self, pods: &BTreeMap<IpAddr, PodPolicy>) -> Result<(), KernelError> {
-        let table = if pods.is_empty() {
-            Transaction::new(self.family, TABLE).delete_table()
-        } else {
-            table(self.family, pods)
-        };
-        let written = self.nftables.commit(table);
+        let written = self.nftables.commit(table(self.family, pods));
         written.step("write NetworkPolicies to nftables")?;
         self.generation = self.nftables.generation().step("read nftables")?;
         Ok(())

@@ -19,7 +19,7 @@
 //!
 //! IPv6 has the same table in the family `ip6`.
 
-mod chains;
+pub mod chains;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

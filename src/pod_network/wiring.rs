@@ -176,12 +176,22 @@ impl Wiring {
     }
 }
 
+/// Refuses a range for a cluster's pods or Services if the machine reaches a part of it elsewhere. Changes nothing, and needs
+/// no rights.
+pub fn check_range(range: Range) -> Result<(), OpenError> {
+    refuse_overlap(&mut Links::open().step("open netlink")?, range)
+}
+
 /// Refuses a range that the machine reaches elsewhere.
 pub fn refuse_overlap(links: &mut Links, range: Range) -> Result<(), OpenError> {
     for (route, device) in routes_with_devices(links, range.family())? {
-        // Those of earlier processes, Services' on loopback among them.
-        let is_ours =
-            device.name.starts_with(DEVICES) || (device.index == LOOPBACK_INDEX && route == range);
+        // Routes of earlier processes: to Services, to a gateway of IPv6, and plain ones to other machines' pods.
+        let is_from_gateway = route.source.is_some_and(|source| range.contains(source));
+        let is_plain = route.gateway.is_some() && is_from_gateway;
+        let route = route.destination;
+        let is_whole_or_one = route == range || route.prefix() == range.family().bytes() * 8;
+        let is_on_loopback = device.index == LOOPBACK_INDEX && is_whole_or_one;
+        let is_ours = device.name.starts_with(DEVICES) || is_on_loopback || is_plain;
         if route.overlaps(range) && !is_default(route) && !is_ours {
             let device = device.name;
             return Err(OpenError::Overlaps {
@@ -204,7 +214,9 @@ pub fn pod_mtu(links: &mut Links, ranges: Ranges, underlay: IpFamily) -> Result<
     let mut found = UNDERLAY_MTU_MAX;
     for family in ranges.families().chain([underlay]) {
         let routes = routes_with_devices(links, family)?;
-        let defaults = routes.iter().filter(|(route, _)| is_default(*route));
+        let defaults = routes
+            .iter()
+            .filter(|(route, _)| is_default(route.destination));
         found = defaults.map(|(_, device)| device.mtu).fold(found, u32::min);
     }
     let needed = IPV6_MTU_MIN + headers;
@@ -214,18 +226,18 @@ pub fn pod_mtu(links: &mut Links, ranges: Ranges, underlay: IpFamily) -> Result<
     Ok(found.max(IPV4_MTU_MIN) - headers)
 }
 
-/// The destination of each route, with the device through which it leads.
+/// Each route, with the device through which it leads.
 fn routes_with_devices(
     links: &mut Links,
     family: IpFamily,
-) -> Result<Vec<(Range, Link)>, KernelError> {
+) -> Result<Vec<(Route, Link)>, KernelError> {
     let devices = links.list().step("list devices")?;
     let routes = links.routes(family).step("list routes")?;
-    let with_device = |route: &Route| {
+    let with_device = |route: Route| {
         let device = devices.iter().find(|device| device.index == route.device)?;
-        Some((route.destination, device.clone()))
+        Some((route, device.clone()))
     };
-    Ok(routes.iter().filter_map(with_device).collect())
+    Ok(routes.into_iter().filter_map(with_device).collect())
 }
 
 /// Whether a route leads to the internet. VPNs cover the default route with one for each half of all addresses.

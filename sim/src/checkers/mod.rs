@@ -20,6 +20,7 @@ pub mod liveness;
 mod made;
 pub mod membership;
 pub mod orphans;
+pub mod policies;
 pub mod replicas;
 pub mod revisions;
 pub mod second_opinion;
@@ -85,6 +86,9 @@ pub enum Broken {
     /// See [`services`].
     #[error(transparent)]
     Services(#[from] services::Outdated),
+    /// See [`policies`].
+    #[error(transparent)]
+    Policies(#[from] policies::Open),
     /// See [`bounded`].
     #[error(transparent)]
     Bounded(#[from] bounded::TooMuch),
@@ -139,6 +143,10 @@ impl Checks {
         let connected = self.addresses.look(world)?;
         if connected > 0 {
             world.count("addresses: pods of two machines compared", connected);
+        }
+        let denied = policies::check(world)?;
+        if denied > 0 {
+            world.count("policies: pairs of pods kept apart", denied);
         }
         let stops = world.take_stops();
         let compare = self.steps.is_multiple_of(STEPS_PER_COMPARISON);

@@ -1,7 +1,7 @@
 //! Services lead to living pods: no node sends connections to a pod that has been gone for long, and every node soon
-//! uses a pod that is ready.
+//! uses a pod that is ready, and has a route to it.
 //!
-//! Time counts only while a node hears the same leader and is not paused, because a node without a leader keeps its
+//! Time counts only while a node hears the same leader, can answer it and is not paused, because a node without a leader keeps its
 //! rules.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -79,12 +79,15 @@ impl Services {
         for (node, known) in &known {
             let machine = world.machine(node);
             let state = &known.soft_state;
-            if state.leader.is_none() || state.term != term || machine.pause_switch().is_shut() {
+            // A node that cannot answer hears heartbeats, but the leader sends it no entries.
+            let is_out = machine.pause_switch().is_shut() || world.calm().is_silenced(node);
+            if state.leader.is_none() || state.term != term || is_out {
                 continue;
             }
             let served = machine.endpoints();
             let gone = served.iter().filter(|pod| !living.contains(*pod));
-            let missing = wanted.difference(&served);
+            let is_reached = |pod: &&IpAddr| served.contains(pod) && has_route(world, node, **pod);
+            let missing = wanted.iter().filter(|pod| !is_reached(pod));
             let one = |pod: &IpAddr, gone| Wrong {
                 node: node.clone(),
                 term,
@@ -116,6 +119,15 @@ impl Services {
         }
         Ok(())
     }
+}
+
+/// Whether packets from a node arrive at the machine that has this pod. Always true if machines have no addresses.
+pub fn has_route(world: &World, node: &str, pod: IpAddr) -> bool {
+    let has_pod = |name: &&str| world.machine(name).addresses().contains(&pod);
+    let leads_to = |name: &str| {
+        name == node || world.machine(node).route_to(pod) == world.plan().address(name)
+    };
+    world.machines().filter(has_pod).any(leads_to)
 }
 
 /// The addresses of all ready pods behind Services.

@@ -213,7 +213,7 @@ fn options(plan: &Plan, name: &str, machine_id: String, boot_id: String) -> Opti
         memory_bytes: 16 << 30,
         pods_max: 110,
         pod_cidr: "10.42.0.0/16".into(),
-        node_ips: Vec::new(),
+        node_ips: plan.address(name).into_iter().collect(),
         machines: plan.machines.clone(),
         auto_recover: plan.auto_recover,
         snapshot_interval: plan.snapshot_interval.unwrap_or(Duration::MAX),

@@ -13,8 +13,9 @@ use kagero::agent::{
     ContainerRecord, ContainerState, Exit, Inventory, PodRef, SandboxRecord, Volume,
 };
 use kagero::env::checkpoint::Checkpoint;
-use kagero::env::data_plane::{Backends, Binding};
+use kagero::env::data_plane::{Backends, Binding, Machines, PodPolicies};
 
+use crate::world::API_PORT;
 use crate::world::edges::{PauseSwitch, SimClock};
 
 /// One simulated machine. Its process and the driver share it.
@@ -51,6 +52,10 @@ pub struct Contents {
     pub volumes: BTreeMap<String, Vec<Volume>>,
     /// Where Services lead.
     pub services: BTreeMap<Binding, Backends>,
+    /// The ways to other machines' pods.
+    pub routes: Machines,
+    /// Who may connect to the pods here, and to whom they may; `None` if everybody may do everything.
+    pub policies: Option<PodPolicies>,
     /// Running containers that the agent stopped, until a checker takes them.
     pub stops: Vec<Stop>,
     /// Unique pods that ran when the machine was lost, until a checker takes them.
@@ -102,6 +107,8 @@ impl Machine {
             contents.started.clear();
             contents.volumes.clear();
             contents.services.clear();
+            contents.routes.clear();
+            contents.policies = None;
             contents.checkpoint = None;
             contents.gateway = None;
             contents.boot += 1;
@@ -152,7 +159,31 @@ impl Machine {
         self.with(|contents| {
             let all = contents.services.values();
             let endpoints = all.flat_map(|backends| &backends.endpoints);
-            endpoints.map(|(address, _)| *address).collect()
+            // The Service `kubernetes` leads to nodes.
+            let to_pods = endpoints.filter(|(_, port)| *port != API_PORT);
+            to_pods.map(|(address, _)| *address).collect()
+        })
+    }
+
+    /// The address of the machine to which packets for a pod go from here.
+    pub fn route_to(&self, pod: IpAddr) -> Option<IpAddr> {
+        self.with(|contents| {
+            let mut routes = contents.routes.iter();
+            let route = routes.find(|(range, _)| range.contains(pod));
+            route.map(|(_, (machine, _))| *machine)
+        })
+    }
+
+    /// Whether the pod with this address is here, and has a running container.
+    pub fn answers_at(&self, pod: IpAddr) -> bool {
+        self.with(|contents| {
+            let running = contents
+                .containers
+                .values()
+                .filter(|record| is_running(record));
+            let mut sandboxes =
+                running.filter_map(|record| contents.sandboxes.get(&record.sandbox_id));
+            sandboxes.any(|sandbox| sandbox.running && sandbox.ips.contains(&pod))
         })
     }
 

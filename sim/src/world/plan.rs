@@ -1,5 +1,6 @@
 //! [`Plan`]: what one run simulates, i.e. its machines, the options of their nodes, and the faults.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
 use kagero::actors::leader::manifests::Manifest;
@@ -14,6 +15,10 @@ const STEP: Duration = Duration::from_millis(5);
 
 /// What one run simulates.
 #[derive(Clone, Debug)]
+#[expect(
+    clippy::struct_excessive_bools,
+    reason = "each switches on another part"
+)]
 pub struct Plan {
     /// The seed of all random numbers.
     pub seed: u64,
@@ -26,6 +31,8 @@ pub struct Plan {
     /// Whether all connections have real TLS, and how many machines, from the last one down, then have only a join token.
     /// Without TLS all nodes have the secret, and all clients count as administrators.
     pub tls_workers: Option<usize>,
+    /// Whether nodes have IP addresses, and so routes to each other's pods. A NetworkPolicy must then keep all pods apart.
+    pub pod_network: bool,
     /// Number of failure domains, to which machines are assigned in turn; 0 for none.
     pub zones: usize,
     /// Simulated time after which the run fails.
@@ -63,6 +70,7 @@ impl Plan {
             seeds: nodes.min(3),
             voters: nodes.min(3),
             tls_workers: None,
+            pod_network: false,
             zones: 0,
             limit: Duration::from_secs(240),
             step: STEP,
@@ -88,6 +96,12 @@ impl Plan {
     pub fn workers(&self) -> Vec<String> {
         self.names()
             .split_off(self.nodes - self.tls_workers.unwrap_or(0))
+    }
+
+    /// The IP address of a machine, if machines have one.
+    pub fn address(&self, machine: &str) -> Option<IpAddr> {
+        let number = machine.strip_prefix('n')?.parse().ok()?;
+        self.pod_network.then(|| [192, 0, 2, number].into())
     }
 
     /// The zone of a machine, if there are zones.

@@ -121,6 +121,12 @@ impl QuietPeriod {
         self.disturbed.insert(machine.to_owned(), now);
     }
 
+    /// Whether this machine's messages are dropped, in one direction or in both.
+    pub(crate) fn is_silenced(&self, machine: &str) -> bool {
+        let suffers = self.suffers.get(machine);
+        suffers.is_some_and(|faults| faults.contains("silence"))
+    }
+
     /// Whether containers may end on this machine.
     pub(crate) fn may_stop(&self, now: Duration, machine: &str) -> bool {
         let suffers = self.suffers.get(machine).is_some_and(|of| !of.is_empty());

@@ -34,6 +34,8 @@ pub struct PolicyKeeper {
     /// None as long as there is no policy.
     peers: Option<PolicyPeers>,
     told: Option<PodPolicies>,
+    /// Whether the data plane was told anything yet.
+    has_told: bool,
 }
 
 /// What policies select.
@@ -86,6 +88,7 @@ impl PolicyKeeper {
             nodes: Objects::new("nodes"),
             peers: None,
             told: None,
+            has_told: false,
         }
     }
 
@@ -108,7 +111,7 @@ impl PolicyKeeper {
                 self.peers = Some(peers);
                 matters = true;
             }
-            if matters || self.told.is_none() {
+            if matters || !self.has_told {
                 self.tell().await;
             }
         }
@@ -121,7 +124,7 @@ impl PolicyKeeper {
                 .collect()
         }
         let wanted = match &self.peers {
-            None => PodPolicies::new(),
+            None => None,
             Some(peers) => {
                 let cluster = Cluster {
                     policies: all(&self.policies),
@@ -135,7 +138,7 @@ impl PolicyKeeper {
                     .run(LONG_BYTES_MIN, move || pod_policies(&cluster))
                     .await
                 {
-                    Ok(judged) => judged,
+                    Ok(judged) => Some(judged),
                     Err(error) => {
                         tracing::error!(%error, "NetworkPolicies cannot be evaluated; the earlier rules stay");
                         return;
@@ -143,9 +146,9 @@ impl PolicyKeeper {
                 }
             }
         };
-        if self.told.as_ref() != Some(&wanted) {
+        if self.told != wanted || !self.has_told {
             self.data_plane.limit(wanted.clone()).await;
-            self.told = Some(wanted);
+            (self.told, self.has_told) = (wanted, true);
         }
     }
 }

@@ -158,11 +158,8 @@ enum Peer {
     Block(Peers),
 }
 
-/// The allowed connections of each pod of this machine; empty if the cluster has no NetworkPolicy.
+/// The allowed connections of each pod of this machine.
 pub(super) fn pod_policies(cluster: &Cluster) -> PodPolicies {
-    if cluster.policies.is_empty() {
-        return PodPolicies::new();
-    }
     let here = cluster.pods.iter().filter(|(_, pod)| {
         let node = pod.spec.node_name.as_ref();
         node.is_some_and(|node| cluster.nodes.contains(node))

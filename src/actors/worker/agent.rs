@@ -56,6 +56,7 @@ const LIST_DEADLINE: Duration = Duration::from_secs(30);
 
 mod decode;
 mod leases;
+mod policies;
 mod probes;
 mod services;
 mod streams;
@@ -139,6 +140,8 @@ pub struct NodeAgent {
     /// Threads that decode large assignments.
     workers: Workers,
     tokens: Tokens,
+    /// `None` once the NetworkPolicies are in force.
+    held: Option<policies::Held>,
 }
 
 impl NodeAgent {
@@ -173,6 +176,7 @@ impl NodeAgent {
             book: LeaseBook::unread(),
             workers: Workers::none(),
             tokens: Tokens::default(),
+            held: None,
         }
     }
 
@@ -220,6 +224,7 @@ impl Actor for NodeAgent {
 
     fn started(&mut self, ctx: &mut Self::Context) {
         self.list(ctx);
+        self.wait_for_policies(ctx);
         let mut changed = self.runtime.changed();
         let me = ctx.address();
         let watch = async move {
@@ -448,7 +453,7 @@ impl NodeAgent {
                     if is_slow(&queued.2) {
                         self.slow_queue.push_back(queued);
                     } else {
-                        self.queue.push(queued);
+                        self.queue_or_hold(queued);
                     }
                 }
                 Action::Probe(probing) => self.probe(probing, ctx),

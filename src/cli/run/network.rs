@@ -70,6 +70,7 @@ impl NetworkArgs {
         dns_upstream: &[SocketAddr],
     ) -> Result<NetworkOptions, String> {
         Ok(NetworkOptions {
+            pods: self.pods()?,
             services: self.services()?,
             ipv6: ipv6_among(dialled.iter().chain(others)),
             mode: self.mode(dialled),

@@ -12,10 +12,12 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use kagero_pod_network::{
-    Backends, Binding, DnsPort, DnsRecords, DnsServer, DnsService, IpFamily, NodeRoutes, Policies,
-    Protocol, Ranges, RouteOptions, ServiceName, Services, Upstream,
+    Backends, Binding, DnsPort, DnsRecords, DnsServer, DnsService, HostFirewall, IpFamily,
+    KernelError, NodeRoutes, Policies, Protocol, Ranges, RouteOptions, ServiceName, Services,
+    Upstream,
 };
 use tokio::sync::{oneshot, watch};
+use tokio::time::Instant;
 use tracing::{info, warn};
 
 use super::mode::{PodNetworkInfo, PodNetworkMode};
@@ -40,6 +42,8 @@ const DNS_NUMBER: u128 = 10;
 /// How a node's data plane works.
 #[derive(Clone, Debug)]
 pub struct KernelOptions {
+    /// The addresses of all pods of the cluster.
+    pub pods: Ranges,
     /// The addresses of Services.
     pub services: Ranges,
     /// `--pod-network`.
@@ -57,16 +61,26 @@ pub struct KernelDataPlane {
     records: Arc<RwLock<DnsRecords>>,
     /// Whether the records have all names.
     named: watch::Sender<bool>,
+    /// Whether the first policies are in force.
+    policies_loaded: watch::Receiver<bool>,
     problems: watch::Sender<Problems>,
 }
+
+/// The pods' policies; `None` if the cluster has no NetworkPolicy.
+type WantedPolicies = Option<PodPolicies>;
 
 enum Order {
     Serve(ServiceChanges),
     Reach(Machines),
-    Limit(PodPolicies),
+    Limit(WantedPolicies),
 }
 
 impl KernelDataPlane {
+    /// Whether a node on this machine writes the rules of Services now. Those of a second cluster would not work here.
+    pub fn is_in_use() -> bool {
+        matches!(Turn::take(TURN), Ok(None))
+    }
+
     /// Starts two threads: one writes rules, the other answers questions. `records` has no Service yet, only the cluster domain.
     pub fn start(
         options: KernelOptions,
@@ -89,7 +103,9 @@ impl KernelDataPlane {
         };
         let key = options.routes.key.as_ref().map(|key| key.public);
         let info = PodNetworkInfo::new(options.mode, key);
+        let (tell_loaded, policies_loaded) = watch::channel(false);
         let writer = Writer {
+            policies_loaded: tell_loaded,
             options,
             gateway,
             services: None,
@@ -111,6 +127,7 @@ impl KernelDataPlane {
             orders,
             records,
             named,
+            policies_loaded,
             problems,
         })
     }
@@ -143,8 +160,14 @@ impl DataPlane for KernelDataPlane {
         self.order(Order::Reach(machines)).await;
     }
 
-    async fn limit(&self, pods: PodPolicies) {
+    async fn limit(&self, pods: Option<PodPolicies>) {
         self.order(Order::Limit(pods)).await;
+    }
+
+    async fn wait_for_policies(&self) {
+        let mut policies_loaded = self.policies_loaded.clone();
+        let waited = policies_loaded.wait_for(|is_loaded| *is_loaded).await;
+        waited.expect("the thread ends only with this");
     }
 
     fn info(&self) -> PodNetworkInfo {
@@ -189,6 +212,13 @@ fn with_dns(wanted: &ServiceChanges, services: Ranges, gateway: Gateway) -> Serv
         });
     }
     all
+}
+
+fn write_policies(policies: &mut Policies, wanted: WantedPolicies) -> Result<(), KernelError> {
+    match wanted {
+        Some(pods) => policies.replace(pods),
+        None => policies.clear(),
+    }
 }
 
 fn note(problems: &watch::Sender<Problems>, part: &'static str, problem: Option<String>) {
@@ -259,7 +289,9 @@ struct Writer {
     /// The same for machines.
     machines: Option<Machines>,
     /// The same for NetworkPolicies.
-    policies: Option<PodPolicies>,
+    policies: Option<WantedPolicies>,
+    /// Set once pods need not wait for policies any more.
+    policies_loaded: watch::Sender<bool>,
     /// None while another node of this machine has the turn, or if the kernel refused something.
     rules: Option<Rules>,
     /// Another process has the turn, and the log says so.
@@ -274,11 +306,13 @@ struct Rules {
     services: Option<(Vec<Services>, TakenPorts)>,
     routes: Option<NodeRoutes>,
     policies: Option<Vec<Policies>>,
+    firewall: Option<HostFirewall>,
     _turn: Turn,
 }
 
 impl Writer {
     fn work(mut self, orders: &Receiver<(Order, oneshot::Sender<()>)>) {
+        let mut tended = Instant::now();
         loop {
             let is_refused = !self.problems.borrow().is_empty();
             let pause = if self.rules.is_some() || is_refused {
@@ -286,12 +320,18 @@ impl Writer {
             } else {
                 NEXT_TURN
             };
+            // Counted from the last repair, so that a stream of orders cannot put the next one off.
+            let Some(pause) = pause.checked_sub(tended.elapsed()) else {
+                self.tend();
+                tended = Instant::now();
+                continue;
+            };
             match orders.recv_timeout(pause) {
                 Ok((order, done)) => {
                     self.follow(order);
                     let _ = done.send(()); // the caller may have left
                 }
-                Err(RecvTimeoutError::Timeout) => self.tend(),
+                Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => return,
             }
         }
@@ -335,7 +375,7 @@ impl Writer {
                 if let Some(policies) = rules.and_then(|rules| rules.policies.as_mut()) {
                     let set = policies
                         .iter_mut()
-                        .try_for_each(|one| one.replace(pods.clone()));
+                        .try_for_each(|one| write_policies(one, pods.clone()));
                     self.policies = Some(pods);
                     return self.judge("policies", set.map_err(|error| error.to_string()));
                 }
@@ -345,9 +385,28 @@ impl Writer {
         self.tend();
     }
 
-    /// Takes the turn if nobody has it, opens what is not open yet, and repairs what another program has removed.
+    /// Brings the kernel up to date, and lets pods start once that includes the policies.
     fn tend(&mut self) {
         let gateway = *self.gateway.borrow();
+        self.tend_rules(gateway);
+        let has_no_pod_network = self.gateway.has_changed().is_err();
+        // Where nodes share a machine, only one writes rules, and the others cannot know how far that one is.
+        let is_written = self.waits
+            || self
+                .rules
+                .as_ref()
+                .is_some_and(|rules| rules.policies.is_some());
+        let is_loaded = self
+            .policies
+            .as_ref()
+            .is_some_and(|wanted| wanted.is_none() || is_written);
+        if has_no_pod_network || (gateway.is_some() && is_loaded) {
+            self.policies_loaded.send_replace(true);
+        }
+    }
+
+    /// Takes the turn if nobody has it, opens what is not open yet, and repairs what another program has removed.
+    fn tend_rules(&mut self, gateway: Option<Gateway>) {
         if self.rules.as_ref().map(|rules| rules.gateway) != gateway {
             self.rules = None;
         }
@@ -367,6 +426,7 @@ impl Writer {
                         services: None,
                         routes: None,
                         policies: None,
+                        firewall: None,
                         _turn: turn,
                     });
                 }
@@ -387,6 +447,28 @@ impl Writer {
         self.judge("machines", reached);
         let limited = self.tend_policies(gateway);
         self.judge("policies", limited);
+        let dropped = self.look_at_firewall().unwrap_or_else(|error| {
+            Some(format!(
+                "cannot tell whether this machine's firewall drops pods' packets: {error}"
+            ))
+        });
+        note(&self.problems, "firewall", dropped);
+    }
+
+    /// What the machine's own firewall drops, if anything.
+    fn look_at_firewall(&mut self) -> Result<Option<String>, KernelError> {
+        let Some(rules) = &mut self.rules else {
+            return Ok(None);
+        };
+        let routes = &self.options.routes;
+        let tunnels = [routes.overlay_port, routes.wireguard_port];
+        let firewall = match rules.firewall.take() {
+            Some(open) => open,
+            None => HostFirewall::open(self.options.pods, tunnels)?,
+        };
+        let nodes = self.machines.iter().flatten();
+        let nodes = nodes.map(|(_, (address, _))| *address).collect();
+        rules.firewall.insert(firewall).problem(&nodes)
     }
 
     fn tend_services(&mut self, gateway: Gateway) -> Result<(), String> {
@@ -460,7 +542,7 @@ impl Writer {
         }
         let open = |gateway| {
             let mut policies = Policies::open(IpFamily::of(gateway))?;
-            policies.replace(wanted.clone()).map(|()| policies)
+            write_policies(&mut policies, wanted.clone()).map(|()| policies)
         };
         let opened: Result<_, _> = gateway.addresses().map(open).collect();
         rules.policies = Some(opened.map_err(|error| error.to_string())?);

@@ -26,9 +26,9 @@ pub type ServiceChanges = BTreeMap<Binding, Backends>;
 pub type NameChanges = BTreeMap<ServiceName, Option<DnsService>>;
 /// The machines to which pods' packets go: each range of their pods, with the machine's own address and the way there.
 pub type Machines = PeerRanges;
-/// Who may connect to each pod of this machine, and to whom it may; empty if the cluster has no NetworkPolicy.
+/// Who may connect to each pod of this machine, and to whom it may. A pod that is missing has no connections.
 pub type PodPolicies = BTreeMap<IpAddr, PodPolicy>;
-/// The present problems by the affected part: `services`, `ports`, `names`, `machines` or `policies`. Each text says what to do.
+/// The present problems by the affected part: `services`, `ports`, `names`, `machines`, `policies` or `firewall`. Each text says what to do.
 pub type Problems = BTreeMap<&'static str, String>;
 
 /// Carries the traffic of a node's pods. Each method returns when it is done or refused, which [`Self::problems`] tells. What
@@ -44,8 +44,11 @@ pub trait DataPlane {
     /// Replaces the routes to the pods of other machines.
     async fn reach(&self, machines: Machines);
 
-    /// Replaces the NetworkPolicy rules for the pods of this machine, all at once.
-    async fn limit(&self, pods: PodPolicies);
+    /// Replaces the NetworkPolicy rules for the pods of this machine, all at once. `None` if the cluster has no NetworkPolicy.
+    async fn limit(&self, pods: Option<PodPolicies>);
+
+    /// Waits until what the first call of [`Self::limit`] said is in force. A pod that started earlier would be open to all.
+    async fn wait_for_policies(&self);
 
     /// What other nodes must know to reach this one's pods. It never changes.
     fn info(&self) -> PodNetworkInfo {
@@ -68,7 +71,9 @@ impl DataPlane for NoDataPlane {
 
     async fn reach(&self, _: Machines) {}
 
-    async fn limit(&self, _: PodPolicies) {}
+    async fn limit(&self, _: Option<PodPolicies>) {}
+
+    async fn wait_for_policies(&self) {}
 
     fn problems(&self) -> watch::Receiver<Problems> {
         watch::channel(Problems::new()).1

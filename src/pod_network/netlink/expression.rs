@@ -389,6 +389,11 @@ pub fn is_new(scratch: Register) -> [Expression; 3] {
     ]
 }
 
+/// Counts the packets that come this far.
+pub fn counter() -> Expression {
+    Expression::new("counter", &Attributes::new())
+}
+
 /// Ends the rule with a verdict.
 pub fn verdict(verdict: &Verdict) -> Expression {
     Expression::new(

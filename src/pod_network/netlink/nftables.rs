@@ -454,10 +454,7 @@ impl Nftables {
         chain: &str,
         comment: &str,
     ) -> Result<Vec<u64>, Errno> {
-        let which = Attributes::new().text(TABLE, table).text(NAME, chain);
-        let answers = self
-            .0
-            .ask(&message(family, kind::GET_RULE, flags::DUMP, &which))?;
+        let answers = self.rules(family, table, chain)?;
         let handle = |answer: &Vec<u8>| {
             let (_, found) = body_and_attributes(answer, 4);
             let ours = found.get(rule::USERDATA) == Some(&comment_userdata(comment)[..]);
@@ -465,6 +462,35 @@ impl Nftables {
             ours.then_some(u64::from_be_bytes(handle))
         };
         Ok(answers.iter().filter_map(handle).collect())
+    }
+
+    /// How many packets each counter in a chain's rules has counted, in order; none if the chain is not there.
+    pub fn counted_packets(
+        &mut self,
+        family: IpFamily,
+        table: &str,
+        chain: &str,
+    ) -> Result<Vec<u64>, Errno> {
+        const KIND: u16 = 1;
+        const DATA: u16 = 2;
+        const PACKETS: u16 = 2;
+        let answers = self.rules(family, table, chain)?;
+        let lists = answers
+            .iter()
+            .map(|answer| body_and_attributes(answer, 4).1.inner(rule::EXPRESSIONS));
+        let packets = |(_, member): (u16, &[u8])| {
+            let (_, expression) = body_and_attributes(member, 0);
+            expression.text(KIND).filter(|kind| *kind == "counter")?;
+            let packets = expression.inner(DATA).get(PACKETS)?;
+            packets.try_into().ok().map(u64::from_be_bytes)
+        };
+        Ok(lists.flat_map(Found::iter).filter_map(packets).collect())
+    }
+
+    fn rules(&mut self, family: IpFamily, table: &str, chain: &str) -> Result<Vec<Vec<u8>>, Errno> {
+        let which = Attributes::new().text(TABLE, table).text(NAME, chain);
+        self.0
+            .ask(&message(family, kind::GET_RULE, flags::DUMP, &which))
     }
 
     /// A map's elements; none if the map or its table is not there.

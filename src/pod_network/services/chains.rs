@@ -107,6 +107,15 @@ fn mark(bit: u32) -> [Expression; 3] {
     [meta(Meta::Mark, R0), changed, set_mark(R0)]
 }
 
+/// Goes on only for the first packet of a connection that came to a node port or an outside address of a Service.
+pub fn is_from_outside() -> [Expression; 3] {
+    [
+        meta(Meta::Mark, R0),
+        bitwise(R0, &THROUGH_US.to_ne_bytes(), &[0; 4]),
+        differs(R0, &[0; 4]),
+    ]
+}
+
 fn add_hooks(table: Transaction, range: Range) -> Transaction {
     let family = range.family();
     let hook = |kind, point, priority| {
@@ -119,17 +128,18 @@ fn add_hooks(table: Transaction, range: Range) -> Transaction {
     let serve = |set, address| [port_key(address, R0).0, vec![verdict_map(set, R0)]].concat();
     let service = serve(SERVICES, Some(family));
     let node_port = [destination_is_local(family, R0), serve(NODE_PORTS, None)].concat();
-    let is_marked = [
-        meta(Meta::Mark, R0),
-        bitwise(R0, &THROUGH_US.to_ne_bytes(), &[0; 4]),
-        differs(R0, &[0; 4]),
-    ];
     let leaves_machine = [
         meta(Meta::OutputDevice, R0),
         differs(R0, POD_DEVICES.as_bytes()),
     ];
     // The mark is removed, or the overlay's packet around this one would have it, and get another source address too.
-    let masqueraded = [&is_marked[..], &leaves_machine, &mark(0), &[masquerade()]].concat();
+    let masqueraded = [
+        &is_from_outside()[..],
+        &leaves_machine,
+        &mark(0),
+        &[masquerade()],
+    ]
+    .concat();
     let to_range = compare_range(Part::Destination(family), equal, range, R0);
     let to_nobody = [
         &to_range[..],

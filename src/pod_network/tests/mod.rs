@@ -4,6 +4,7 @@
 
 mod dns;
 mod figures;
+mod host_firewall;
 mod host_ports;
 mod ipv6;
 mod killed;

@@ -163,6 +163,9 @@ fn a_pod_without_rules_has_no_connections_and_without_policies_there_is_no_table
     assert!(node.pods[0].hears_nothing_from("10.42.1.3:80"));
 
     node.policies.replace(BTreeMap::new()).unwrap();
+    assert_eq!(node.reaching(80), ["node"], "the machine's first pod");
+
+    node.policies.clear().unwrap();
     let rules = node.machine.sh("nft list tables");
     assert!(!rules.contains("kagero_policies"), "{rules}");
     assert!(hears(&node.pods[0], "10.42.1.3:80"));

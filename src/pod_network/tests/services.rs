@@ -270,3 +270,33 @@ fn removing_the_last_node_removes_the_rules_and_routes_of_services() {
         "{left}"
     );
 }
+
+mod debian_kernel {
+    use std::io::{Read, Write};
+    use std::net::SocketAddr;
+
+    use rustix::net::{self, AddressFamily, SocketType, ipproto};
+
+    use super::*;
+
+    #[test]
+    #[ignore = "needs tests/debian-kernel"]
+    fn a_service_passes_sctp_on() {
+        let mut node = Node::new();
+        node.set(at(WEB, Protocol::Sctp), &[2], false);
+        let socket = |pod: &Machine| {
+            let sctp = Some(ipproto::SCTP);
+            pod.run(|| net::socket(AddressFamily::INET, SocketType::STREAM, sctp))
+        };
+        let [server, client] = [0, 1].map(|pod| socket(&node.pods[pod]).unwrap());
+        net::bind(&server, &SocketAddr::from(([10, 42, 1, 2], 8080))).unwrap();
+        net::listen(&server, 1).unwrap();
+        net::connect(&client, &WEB.parse::<SocketAddr>().unwrap()).unwrap();
+        let mut client = std::fs::File::from(client);
+        client.write_all(b"hello").unwrap();
+        let mut heard = [0; 5];
+        let mut accepted = std::fs::File::from(net::accept(&server).unwrap());
+        accepted.read_exact(&mut heard).unwrap();
+        assert_eq!(&heard, b"hello");
+    }
+}

@@ -226,3 +226,17 @@ fn addresses_of_another_nodes_pods_are_not_given() {
         "address 10.42.1.2 is not free in 10.42.1.0/24"
     );
 }
+
+#[test]
+fn a_clusters_range_may_have_routes_of_earlier_processes_but_no_others() {
+    let (machine, _outside) = Machine::node_and_outside();
+    let check = || machine.run(|| crate::check_range("10.42.0.0/16".parse().unwrap()));
+    let (network, pod) = (machine.open("10.42.1.0/24", "a"), Machine::new());
+    network.attach(&pod.path(), "pod", None).unwrap();
+    machine.sh("ip route add 10.42.2.0/24 via 198.51.100.2 src 10.42.1.1");
+    check().unwrap();
+    machine.sh("ip route add 10.42.200.0/24 via 198.51.100.2");
+    let said = check().unwrap_err().to_string();
+    let both = "10.42.0.0/16 overlaps 10.42.200.0/24";
+    assert!(said.contains(both), "{said}");
+}

@@ -105,12 +105,13 @@ pub const ALL: &[Scenario] = &[
         "a client sends the largest allowed requests, and larger ones; other clients do not notice",
         greedy_client::COVERS
     ),
-    scenario!(
-        services,
-        3,
-        "a Service leads to its pods from every node, also while a machine vanishes; without pods it leads nowhere",
-        &["fault: lose", "services: endpoints found right"]
-    ),
+    Scenario {
+        name: "services",
+        about: "a Service leads to its pods from every node, also while a machine vanishes and while another is evicted",
+        plan: services::plan,
+        covers: services::COVERS,
+        play: |world| Box::pin(services::play(world)),
+    },
     scenario!(
         process_restarts,
         3,
@@ -239,6 +240,13 @@ pub const ALL: &[Scenario] = &[
         about: "a minute of random faults on 5 to 10 machines; they never take a majority of the voters",
         plan: spot_storm::plan,
         covers: spot_storm::COVERS,
+        play: |world| Box::pin(spot_storm::play(world)),
+    },
+    Scenario {
+        name: "network_storm",
+        about: "such a minute with a Service, routes between the machines, and a NetworkPolicy that keeps all pods apart",
+        plan: spot_storm::network_plan,
+        covers: spot_storm::NETWORK_COVERS,
         play: |world| Box::pin(spot_storm::play(world)),
     },
     Scenario {

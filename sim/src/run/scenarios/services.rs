@@ -1,21 +1,51 @@
-//! A Service keeps leading to its pods while a follower's machine vanishes and returns; without pods it leads nowhere. That no
-//! node is wrong for long in between is the checker's part (`checkers/services`).
+//! A Service keeps leading to its pods while a follower's machine vanishes and returns. Then it has one pod, whose machine is
+//! evicted: no request may fail for longer than a client tries again. Without pods it leads nowhere. That no node is wrong for
+//! long in between is the checkers' part (`checkers/services`, `checkers/policies`).
 
-use kagero::cli::client::Client;
+use std::time::Duration;
+
+use kagero::cli::client::{Client, Patch};
 use serde_json::json;
+use tokio::time::sleep;
 
 use super::steps::{DEPLOYMENTS, all_running, deploy, formed};
 use super::until;
-use crate::world::{DriverAction, World};
+use crate::checkers::services::has_route;
+use crate::world::{DriverAction, Plan, World};
 
 const PODS: usize = 6;
 const SERVICES: &str = "/api/v1/namespaces/default/services";
+const POLICIES: &str = "/apis/networking.k8s.io/v1/namespaces/default/networkpolicies";
 const AWAY_MS: (u64, u64) = (5_000, 40_000);
+const NOTICE: Duration = Duration::from_secs(30);
+/// For how long requests are made after the machine's end.
+const AFTERWARDS: Duration = Duration::from_secs(5);
+/// A request is tried so often, with this pause between two tries.
+const TRIES_MAX: u32 = 3;
+const RETRY: Duration = Duration::from_millis(100);
+/// Time between two requests.
+const PAUSE: Duration = Duration::from_millis(5);
+
+const REQUESTS: &str = "services: requests during an eviction";
+pub(super) const COVERS: &[&str] = &[
+    "fault: lose",
+    "services: endpoints found right",
+    "policies: pairs of pods kept apart",
+    REQUESTS,
+];
+
+pub(super) fn plan(seed: u64) -> Plan {
+    Plan {
+        pod_network: true,
+        ..Plan::of(seed, 3)
+    }
+}
 
 pub(super) async fn play(world: World) -> turmoil::Result {
     let leader = formed(&world).await;
     let api = world.client(&leader);
     serve(&api).await?;
+    keep_apart(&world, &api).await?;
     deploy(&world, &api, PODS).await?;
     wait_for_endpoints(&world, PODS).await;
     let followers = world.others(&leader);
@@ -30,11 +60,88 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     .await;
     wait_for_endpoints(&world, PODS).await;
     world.change_workload();
-    let none = json!({ "spec": { "replicas": 0 } });
+    scale(&world, &api, 1).await?;
+    evict_the_only_pod(&world).await?;
+    let leader = formed(&world).await;
+    scale(&world, &world.client(&leader), 0).await
+}
+
+async fn scale(world: &World, api: &Client, pods: usize) -> turmoil::Result {
+    let wish = json!({ "spec": { "replicas": pods } });
     let web = format!("{DEPLOYMENTS}/web");
-    api.patch(&web, kagero::cli::client::Patch::Strategic, &none)
-        .await?;
-    wait_for_endpoints(&world, 0).await;
+    api.patch(&web, Patch::Strategic, &wish).await?;
+    until(world, "the other pods' end", async || {
+        all_running(world, api, pods).await
+    })
+    .await;
+    wait_for_endpoints(world, pods).await;
+    Ok(())
+}
+
+/// Evicts the machine that has the pod, while clients on the others ask the Service. Then gives the machine back.
+async fn evict_the_only_pod(world: &World) -> turmoil::Result {
+    let has_pod = |name: &&str| !world.machine(name).running_pods().is_empty();
+    let doomed = world.machines().find(has_pod).ok_or("no pod runs")?;
+    world.inflict(DriverAction::Announce(doomed.to_owned(), NOTICE));
+    ask_for(world, &world.others(doomed), NOTICE).await?;
+    world.inflict(DriverAction::LoseMachine(doomed.to_owned()));
+    ask_for(world, &world.others(doomed), AFTERWARDS).await?;
+    world.inflict(DriverAction::ReturnMachine(doomed.to_owned()));
+    Ok(())
+}
+
+/// Makes requests from these nodes for some time. Fails if one of them gets no answer in any of its tries.
+async fn ask_for(world: &World, nodes: &[String], time: Duration) -> turmoil::Result {
+    let end = world.elapsed() + time;
+    while world.elapsed() < end {
+        for node in nodes {
+            world.count(REQUESTS, 1);
+            let mut tries = 1;
+            while !is_answered(world, node) {
+                if tries == TRIES_MAX {
+                    return Err(format!("a request from {node} failed {tries} times").into());
+                }
+                tries += 1;
+                world.count("services: requests tried again", 1);
+                sleep(RETRY).await;
+            }
+        }
+        sleep(PAUSE).await;
+    }
+    Ok(())
+}
+
+/// Whether a connection from a node to the Service is answered, whichever endpoint it gets.
+fn is_answered(world: &World, node: &str) -> bool {
+    let endpoints = world.machine(node).endpoints();
+    let answers = |pod| {
+        world
+            .machines()
+            .any(|name| world.machine(name).answers_at(pod))
+    };
+    !endpoints.is_empty()
+        && endpoints
+            .into_iter()
+            .all(|pod| answers(pod) && has_route(world, node, pod))
+}
+
+/// Creates a NetworkPolicy that lets only nodes connect to pods, and waits until all machines have it.
+pub(super) async fn keep_apart(world: &World, api: &Client) -> turmoil::Result {
+    let from = json!([{ "ipBlock": { "cidr": "192.0.2.0/24" } }, { "podSelector": { "matchLabels": { "app": "other" } } }]);
+    let policy = json!({
+        "apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy", "metadata": { "name": "apart" },
+        "spec": { "podSelector": {}, "ingress": [{ "from": from }] },
+    });
+    api.post(POLICIES, &policy).await?;
+    until(world, "the policy on all machines", async || {
+        let has_rules = |name| {
+            world
+                .machine(name)
+                .with(|contents| contents.policies.is_some())
+        };
+        world.machines().all(has_rules).then_some(())
+    })
+    .await;
     Ok(())
 }
 

@@ -11,6 +11,7 @@ use kagero::store::HistoryBounds;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
+use super::services::{keep_apart, serve};
 use super::steps::{all_running, deploy, formed, leader};
 use super::until;
 use crate::world::faults::draw::{Shape, draw};
@@ -81,6 +82,24 @@ pub(super) const NOTICED_COVERS: &[&str] = &[
     "membership: promotion",
 ];
 
+/// The same for a batch with a pod network.
+pub(super) const NETWORK_COVERS: &[&str] = &[
+    "fault: lose",
+    "fault: restart",
+    "fault: cut-off",
+    "fault: pause",
+    "services: endpoints found right",
+    "policies: pairs of pods kept apart",
+];
+
+/// The same storm on machines with a pod network.
+pub(super) fn network_plan(seed: u64) -> Plan {
+    Plan {
+        pod_network: true,
+        ..plan(seed)
+    }
+}
+
 pub(super) fn plan(seed: u64) -> Plan {
     small_bounds(plan_of(seed, Shape::storm, LIMIT))
 }
@@ -131,7 +150,12 @@ pub(super) async fn play(world: World) -> turmoil::Result {
         world.count("plan: small bounds", 1);
     }
     let first = formed(&world).await;
-    deploy(&world, &world.client(&first), PODS).await?;
+    let api = world.client(&first);
+    if world.plan().pod_network {
+        serve(&api).await?;
+        keep_apart(&world, &api).await?;
+    }
+    deploy(&world, &api, PODS).await?;
     world.start_faults();
     until(&world, "the storm's end", async || {
         (world.storm() == Storm::Over).then_some(())

@@ -1,6 +1,7 @@
-//! [`FakeDataPlane`]: keeps in its [`Machine`] where Services lead. Like the kernel's rules, that outlives a process.
+//! [`FakeDataPlane`]: keeps in its [`Machine`] where Services lead, the routes to other machines and the rules of NetworkPolicies.
+//! Like the kernel's rules, that outlives a process.
 //!
-//! Names, the way to other machines and NetworkPolicies are not simulated.
+//! Names are not simulated.
 
 use std::cell::Cell;
 
@@ -17,6 +18,8 @@ pub struct FakeDataPlane {
     machine: Machine,
     /// Whether the process has said what is wanted.
     told: Cell<bool>,
+    /// The same for NetworkPolicies.
+    policies_loaded: watch::Sender<bool>,
 }
 
 impl FakeDataPlane {
@@ -25,6 +28,7 @@ impl FakeDataPlane {
         Self {
             machine,
             told: Cell::new(false),
+            policies_loaded: watch::Sender::new(false),
         }
     }
 }
@@ -48,9 +52,22 @@ impl DataPlane for FakeDataPlane {
 
     async fn name(&self, _: NameChanges) {}
 
-    async fn reach(&self, _: Machines) {}
+    async fn reach(&self, machines: Machines) {
+        self.machine.pause_switch().open().await;
+        self.machine.with(|contents| contents.routes = machines);
+    }
 
-    async fn limit(&self, _: PodPolicies) {}
+    async fn limit(&self, pods: Option<PodPolicies>) {
+        self.machine.pause_switch().open().await;
+        self.machine.with(|contents| contents.policies = pods);
+        self.policies_loaded.send_replace(true);
+    }
+
+    async fn wait_for_policies(&self) {
+        let mut policies_loaded = self.policies_loaded.subscribe();
+        let waited = policies_loaded.wait_for(|is_loaded| *is_loaded).await;
+        waited.expect("this has the sender");
+    }
 
     fn problems(&self) -> watch::Receiver<Problems> {
         watch::channel(Problems::new()).1

@@ -1,0 +1,93 @@
+//! A pair of pods that a NetworkPolicy denies never connects: not in a pod's first moment, not on a machine that has just started,
+//! and not while its node's process is replaced.
+//!
+//! In plans with a pod network, one policy denies all pairs, and it is older than all pods.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use kagero::env::data_plane::{Allowed, Peers, PodPolicies};
+
+use crate::world::World;
+
+/// One pod could connect to another.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("pod {from} can connect to pod {to} on {machine}, although a NetworkPolicy denies it")]
+pub struct Open {
+    /// The client.
+    pub from: IpAddr,
+    /// The server.
+    pub to: IpAddr,
+    /// The server's machine.
+    pub machine: String,
+}
+
+/// Tries all pairs of pods against the rules of the server's machine. Returns how many there were.
+pub fn check(world: &World) -> Result<u64, Open> {
+    if !world.plan().pod_network {
+        return Ok(0);
+    }
+    let on = |name| {
+        world
+            .machine(name)
+            .addresses()
+            .into_iter()
+            .map(move |pod| (name, pod))
+    };
+    let pods: Vec<_> = world.machines().flat_map(on).collect();
+    let mut pairs = 0;
+    for &(machine, to) in &pods {
+        for &(_, from) in pods.iter().filter(|(_, from)| *from != to) {
+            if world
+                .machine(machine)
+                .with(|contents| lets_in(contents.policies.as_ref(), from, to))
+            {
+                let machine = machine.to_owned();
+                return Err(Open { from, to, machine });
+            }
+            pairs += 1;
+        }
+    }
+    Ok(pairs)
+}
+
+/// Judges a connection as `pod_network/policies.rs` has the kernel do it, at any port.
+fn lets_in(rules: Option<&PodPolicies>, from: IpAddr, to: IpAddr) -> bool {
+    let names = |allowed: &Allowed| match &allowed.peers {
+        Peers::All => true,
+        Peers::Pods(pods) => pods.contains(&from),
+        Peers::Block { range, except } => {
+            range.contains(from) && !except.iter().any(|part| part.contains(from))
+        }
+    };
+    let allows = |ingress: &BTreeSet<Allowed>| ingress.iter().any(names);
+    rules.is_none_or(|rules| {
+        let policy = rules.get(&to);
+        policy.is_some_and(|policy| policy.ingress.as_ref().is_none_or(allows))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use kagero::env::data_plane::PodPolicy;
+
+    use super::*;
+
+    #[test]
+    fn a_pod_is_open_without_rules_and_to_those_whom_its_rules_name() {
+        let [server, friend, stranger] = [2, 3, 4].map(|last| IpAddr::from([10, 42, 0, last]));
+        assert!(lets_in(None, stranger, server));
+        assert!(!lets_in(Some(&PodPolicies::new()), stranger, server));
+        let mut rules = PodPolicies::from([(server, PodPolicy::default())]);
+        assert!(lets_in(Some(&rules), stranger, server));
+        let friends = Allowed {
+            peers: Peers::Pods(Arc::new([friend].into())),
+            ports: BTreeSet::new(),
+        };
+        rules.entry(server).or_default().ingress = Some([friends].into());
+        assert!(lets_in(Some(&rules), friend, server));
+        assert!(!lets_in(Some(&rules), stranger, server));
+    }
+}

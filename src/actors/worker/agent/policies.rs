@@ -1,0 +1,102 @@
+//! Holds back the start of pods' networks until the NetworkPolicies are in force on this machine.
+//!
+//! A machine that has just started may get its pods from the leader before it has a copy of the state. They wait outside of the
+//! queue, so that no other operation waits behind them.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use actix::prelude::*;
+use tokio::time::timeout;
+
+use super::{NodeAgent, Queued};
+use crate::agent::{Failure, Input, Operation, Outcome};
+use crate::env::data_plane::DataPlane;
+
+/// How often the starts that wait are failed, so that their pods say why, and can be deleted. The agent tries them again.
+const HOLD_MAX: Duration = Duration::from_secs(10);
+
+/// The starts that wait, at most one for each pod.
+pub(super) struct Held {
+    data_plane: Rc<dyn DataPlane>,
+    starts: Vec<Queued>,
+}
+
+#[derive(Message)]
+#[rtype(result = "()")]
+struct PoliciesLoaded;
+
+#[derive(Message)]
+#[rtype(result = "()")]
+struct HeldTooLong;
+
+impl NodeAgent {
+    /// Starts no pod with an address of its own before this data plane has its policies.
+    #[must_use]
+    pub fn after_policies(self, data_plane: Rc<dyn DataPlane>) -> Self {
+        let starts = Vec::new();
+        let held = Some(Held { data_plane, starts });
+        Self { held, ..self }
+    }
+
+    pub(super) fn wait_for_policies(&self, ctx: &mut Context<Self>) {
+        let Some(held) = &self.held else { return };
+        let (data_plane, me) = (held.data_plane.clone(), ctx.address());
+        let waiting = async move {
+            while timeout(HOLD_MAX, data_plane.wait_for_policies())
+                .await
+                .is_err()
+            {
+                me.do_send(HeldTooLong);
+            }
+            me.do_send(PoliciesLoaded);
+        };
+        ctx.spawn(waiting.into_actor(self));
+    }
+
+    pub(super) fn queue_or_hold(&mut self, queued: Queued) {
+        let needs_policies =
+            matches!(&queued.2, Operation::StartSandbox(spec) if !spec.host_network);
+        match &mut self.held {
+            Some(held) if needs_policies => held.starts.push(queued),
+            _ => self.queue.push(queued),
+        }
+    }
+}
+
+impl Handler<PoliciesLoaded> for NodeAgent {
+    type Result = ();
+
+    fn handle(&mut self, _: PoliciesLoaded, ctx: &mut Self::Context) {
+        for queued in self.held.take().into_iter().flat_map(|held| held.starts) {
+            self.queue.push(queued);
+        }
+        self.start_queued(ctx);
+    }
+}
+
+impl Handler<HeldTooLong> for NodeAgent {
+    type Result = ();
+
+    fn handle(&mut self, _: HeldTooLong, ctx: &mut Self::Context) {
+        let starts = self
+            .held
+            .as_mut()
+            .map(|held| std::mem::take(&mut held.starts));
+        for (ticket, uid, _) in starts.into_iter().flatten() {
+            let outcome = Outcome::Failed {
+                failure: Failure::Other,
+                message: "the node's network is not ready; `kubectl describe node` says why"
+                    .to_owned(),
+            };
+            self.step(
+                Input::Performed {
+                    ticket,
+                    uid,
+                    outcome,
+                },
+                ctx,
+            );
+        }
+    }
+}

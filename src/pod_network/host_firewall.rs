@@ -1,0 +1,219 @@
+//! [`HostFirewall`]: finds out whether the machine's own firewall (ufw, firewalld, or any other) drops packets that pods need.
+//!
+//! It does not read that firewall's rules. It counts the same packets before all filters and after them:
+//!
+//! ```nft
+//! table ip kagero_counters {
+//!   set nodes             { type ipv4_addr }
+//!   chain before_names    { type filter hook input priority -5;   iifname "kgp*" udp dport 53 counter }
+//!   chain after_names     { type filter hook input priority 1000; iifname "kgp*" udp dport 53 counter }
+//!   chain before_port_7443 { …; ip saddr @nodes udp dport 7443 counter }   # and so on
+//! }
+//! ```
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use crate::address::{IpFamily, Ranges};
+use crate::error::{KernelError, Step};
+use crate::firewall::{DEVICES, POD_DEVICES, alone, elements};
+use crate::host_port::Protocol;
+use crate::kernel;
+use crate::netlink::expression::{
+    Expression, Meta, Part, Register, counter, differs, equal, lookup, meta, payload,
+};
+use crate::netlink::nftables::{Field, Hook, Nftables, Point, Transaction, Values};
+use crate::services::chains::is_from_outside;
+
+/// One for all nodes of the machine.
+pub const TABLE: &str = "kagero_counters";
+const NODES: &str = "nodes";
+/// The two places at which packets are counted, with their priorities. Firewalls filter at 0 (iptables) or 10 (firewalld).
+const PLACES: [(&str, i32); 2] = [("before", -5), ("after", 1_000)];
+/// So many packets must be missing. A single one may be just between the two counters when they are read.
+const MISSING_MIN: u64 = 2;
+const DNS_PORT: u16 = 53;
+const R0: Register = Register(0);
+
+/// Packets that a firewall must let pass.
+#[derive(Clone, Copy, Debug)]
+enum Traffic {
+    /// From pods to the node's DNS server.
+    Names,
+    /// From other nodes to this UDP port.
+    Tunnel(u16),
+    /// From a node port to a pod of another machine, on a plain route.
+    Forwarded,
+}
+
+impl Traffic {
+    fn chain(self, place: &str) -> String {
+        match self {
+            Self::Names => format!("{place}_names"),
+            Self::Tunnel(port) => format!("{place}_port_{port}"),
+            Self::Forwarded => format!("{place}_forwarded"),
+        }
+    }
+
+    /// Where these packets pass, and how they are recognised.
+    fn filter(self, family: IpFamily) -> (Point, Vec<Expression>) {
+        let to_udp = |port: u16| {
+            [
+                meta(Meta::Protocol, R0),
+                equal(R0, &[Protocol::Udp.number()]),
+                payload(Part::DestinationPort, R0),
+                equal(R0, &port.to_be_bytes()),
+            ]
+        };
+        match self {
+            Self::Names => {
+                let device = POD_DEVICES.as_bytes();
+                let from_pod = [meta(Meta::InputDevice, R0), equal(R0, device)];
+                (Point::Input, [&to_udp(DNS_PORT)[..], &from_pod].concat())
+            }
+            Self::Tunnel(port) => {
+                let from_node = [payload(Part::Source(family), R0), lookup(NODES, R0)];
+                (Point::Input, [&to_udp(port)[..], &from_node].concat())
+            }
+            Self::Forwarded => {
+                let device = DEVICES.as_bytes();
+                let plain = [meta(Meta::OutputDevice, R0), differs(R0, device)];
+                (Point::Forward, [&is_from_outside()[..], &plain].concat())
+            }
+        }
+    }
+
+    /// What is dropped, and what to do about it.
+    fn problem(self, pods: Ranges) -> String {
+        let remedy = |ufw: String, firewalld: String| {
+            format!(
+                "with ufw run `ufw allow {ufw}`, with firewalld `firewall-cmd --permanent {firewalld} && firewall-cmd --reload`"
+            )
+        };
+        match self {
+            Self::Names => {
+                let pods = pods.first();
+                let trusted = format!("--zone=trusted --add-source={pods}");
+                let remedy = remedy(format!("from {pods}"), trusted);
+                format!("this machine's firewall drops pods' questions for names: {remedy}")
+            }
+            Self::Tunnel(port) => {
+                let remedy = remedy(format!("{port}/udp"), format!("--add-port={port}/udp"));
+                format!(
+                    "this machine's firewall drops the packets of other nodes' pods, at UDP port {port}: {remedy}"
+                )
+            }
+            Self::Forwarded => "this machine's firewall drops connections from node ports to the pods of other machines: \
+                run `iptables -I FORWARD -m conntrack --ctstate DNAT -j ACCEPT`, and for IPv6 the same with ip6tables"
+                .to_owned(),
+        }
+    }
+}
+
+/// One kind of packets in one family.
+#[derive(Debug)]
+struct Watched {
+    family: IpFamily,
+    traffic: Traffic,
+    /// Both counters, when a packet last passed.
+    passed: [u64; 2],
+    is_dropped: bool,
+}
+
+/// Watches what the machine's firewall does to pods' packets. It changes no packet's way.
+#[derive(Debug)]
+pub struct HostFirewall {
+    nftables: Nftables,
+    pods: Ranges,
+    nodes: BTreeSet<IpAddr>,
+    watched: Vec<Watched>,
+}
+
+impl HostFirewall {
+    /// Begins to count in the calling thread's namespace. `pods` is `--pod-cidr`; other nodes send pods' packets to the UDP ports
+    /// `tunnels`.
+    pub fn open(pods: Ranges, tunnels: [u16; 2]) -> Result<Self, KernelError> {
+        let [overlay, wireguard] = tunnels.map(Traffic::Tunnel);
+        let of_family = |family| {
+            [Traffic::Names, overlay, wireguard, Traffic::Forwarded].map(|traffic| Watched {
+                family,
+                traffic,
+                passed: [0; 2],
+                is_dropped: false,
+            })
+        };
+        let mut firewall = Self {
+            nftables: Nftables::open().step("open nftables")?,
+            pods,
+            nodes: BTreeSet::new(),
+            watched: kernel::families().into_iter().flat_map(of_family).collect(),
+        };
+        firewall.load()?;
+        Ok(firewall)
+    }
+
+    /// Says what the firewall drops and what to do about it, from the moment when packets were missing until one passes again.
+    /// `nodes` are the other machines. Call it every other second.
+    pub fn problem(&mut self, nodes: &BTreeSet<IpAddr>) -> Result<Option<String>, KernelError> {
+        let is_loaded = self.count()?;
+        if !is_loaded || self.nodes != *nodes {
+            self.nodes.clone_from(nodes);
+            self.load()?;
+        }
+        let dropped = self.watched.iter().filter(|one| one.is_dropped);
+        let problems: BTreeSet<_> = dropped.map(|one| one.traffic.problem(self.pods)).collect();
+        Ok((!problems.is_empty()).then(|| Vec::from_iter(problems).join("; ")))
+    }
+
+    /// Reads the counters. False if another program has removed them.
+    fn count(&mut self) -> Result<bool, KernelError> {
+        for one in &mut self.watched {
+            // Each packet that has passed must be in the second reading of `before`, or it would later seem to be missing.
+            let [before, after] = PLACES.map(|(place, _)| one.traffic.chain(place));
+            let mut counts = Vec::new();
+            for chain in [&before, &after, &before] {
+                let counted = self.nftables.counted_packets(one.family, TABLE, chain);
+                counts.extend(counted.step("read nftables")?);
+            }
+            let [before, after, before_again] = counts[..] else {
+                return Ok(false);
+            };
+            if after != one.passed[1] {
+                (one.passed, one.is_dropped) = ([before_again, after], false);
+            } else if before >= one.passed[0] + MISSING_MIN {
+                one.is_dropped = true;
+            }
+        }
+        Ok(true)
+    }
+
+    /// Writes the tables, with all counters at zero.
+    fn load(&mut self) -> Result<(), KernelError> {
+        let table = |family| {
+            let mut table = Transaction::new(family, TABLE)
+                .recreate_table()
+                .add_set(NODES, &[Field::Address], Values::None)
+                .add_elements(NODES, &elements(family, &self.nodes, alone));
+            for one in self.watched.iter().filter(|one| one.family == family) {
+                let (point, mut rule) = one.traffic.filter(family);
+                rule.push(counter());
+                for (place, priority) in PLACES {
+                    let hook = Hook {
+                        kind: "filter",
+                        point,
+                        priority,
+                    };
+                    let chain = one.traffic.chain(place);
+                    table = table.add_chain(&chain, Some(hook)).add_rule(&chain, &rule);
+                }
+            }
+            table
+        };
+        let tables: Vec<_> = kernel::families().into_iter().map(table).collect();
+        self.nftables.commit_all(tables).step("write nftables")?;
+        for one in &mut self.watched {
+            one.passed = [0; 2];
+        }
+        Ok(())
+    }
+}

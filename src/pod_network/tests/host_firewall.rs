@@ -1,0 +1,95 @@
+//! A firewall of the machine that drops pods' packets is found, by real packets.
+
+#![allow(clippy::unwrap_used, reason = "all of this is test code")]
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use super::lab::Machine;
+use crate::{Backends, Binding, HostFirewall, Protocol, Services};
+
+/// The rules of ufw and of firewalld when they are switched on, shortened, and how each is switched off.
+const FIREWALLS: [[&str; 2]; 2] = [
+    ["iptables-nft -P INPUT DROP", "iptables-nft -P INPUT ACCEPT"],
+    [
+        "nft 'add table inet firewalld; add chain inet firewalld c { type filter hook input priority 10; }; add rule inet firewalld c drop'",
+        "nft flush ruleset",
+    ],
+];
+const OUTSIDE: [u8; 4] = [198, 51, 100, 2];
+
+fn open(node: &Machine) -> HostFirewall {
+    let pods = "10.42.0.0/16".parse().unwrap();
+    node.run(|| HostFirewall::open(pods, [7443, 7444])).unwrap()
+}
+
+/// The kernel handles a packet on a veth before the call that sends it returns.
+fn send_twice(from: &Machine, to: &str) {
+    for _ in 0..2 {
+        from.udp(to).send(b"?").unwrap();
+    }
+}
+
+#[test]
+fn a_firewall_that_drops_questions_for_names_is_named_until_it_lets_them_pass() {
+    for [on, off] in FIREWALLS {
+        let (node, _outside) = Machine::node_and_outside();
+        let (network, pod) = (node.open("10.42.1.0/24", "a"), Machine::new());
+        network.attach(&pod.path(), "pod", None).unwrap();
+        let mut firewall = open(&node);
+        let mut problem = || {
+            firewall.problem(&BTreeSet::new()).unwrap();
+            send_twice(&pod, "10.42.1.1:53");
+            firewall.problem(&BTreeSet::new()).unwrap()
+        };
+        assert_eq!(problem(), None);
+        node.sh(on);
+        let said = problem().unwrap();
+        assert!(said.contains("`ufw allow from 10.42.0.0/16`"), "{said}");
+        node.sh(off);
+        assert_eq!(problem(), None);
+    }
+}
+
+#[test]
+fn a_closed_tunnel_is_a_problem_only_if_a_node_sends_there() {
+    let (node, outside) = Machine::node_and_outside();
+    let mut firewall = open(&node);
+    node.sh(FIREWALLS[0][0]);
+    let nodes = BTreeSet::from([IpAddr::from(OUTSIDE)]);
+    send_twice(&outside, "198.51.100.1:7444");
+    assert_eq!(firewall.problem(&nodes).unwrap(), None, "a stranger");
+    send_twice(&outside, "198.51.100.1:7444");
+    let said = firewall.problem(&nodes).unwrap().unwrap();
+    assert!(said.contains("`ufw allow 7444/udp`"), "{said}");
+}
+
+#[test]
+fn dropped_connections_to_plain_routes_are_named_with_the_rule_that_lets_them_pass() {
+    let (node, outside) = Machine::node_and_outside();
+    let network = node.open("10.42.1.0/24", "a");
+    let range = "10.43.0.0/16".parse().unwrap();
+    let mut services = node
+        .run(|| Services::open(range, network.gateway()))
+        .unwrap();
+    let port = Binding {
+        address: None,
+        protocol: Protocol::Udp,
+        port: 30_000,
+    };
+    let far = Backends {
+        endpoints: [([10, 42, 2, 2].into(), 80)].into(),
+        sticky: false,
+    };
+    services.replace(&BTreeMap::from([(port, far)])).unwrap();
+    let mut firewall = open(&node);
+    let mut problem = || {
+        send_twice(&outside, "198.51.100.1:30000");
+        firewall.problem(&BTreeSet::new()).unwrap()
+    };
+    node.sh("iptables-nft -P FORWARD DROP");
+    let said = problem().unwrap();
+    let command = said.split('`').nth(1).unwrap();
+    node.sh(&command.replace("iptables", "iptables-nft"));
+    assert_eq!(problem(), None);
+}
