@@ -6,11 +6,13 @@
 mod dev;
 
 use std::fs;
+use std::os::unix::fs::{MetadataExt, chown};
+use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use rustix::process::Signal;
-
+use tempfile::TempDir;
 use tokio::time::Instant;
 
 use dev::{FORMED_WITHIN, KAGERO, SOON, exists, signal, until};
@@ -24,21 +26,55 @@ const CLEANED_WITHIN: Duration = Duration::from_secs(30);
 /// A container that the engine was creating is listed within this time.
 const APPEARED_WITHIN: Duration = Duration::from_secs(3);
 
+/// The id of a user without any rights.
+const NOBODY: u32 = 65_534;
+
 /// Runs the program with a runtime directory of its own, in memory, so that leftovers are visible.
-struct Stage(tempfile::TempDir);
+struct Stage {
+    runtime: TempDir,
+    /// A directory with a copy of the program, if that runs as a user who may use Docker but is not root.
+    home: Option<TempDir>,
+}
 
 impl Stage {
     fn new() -> Self {
         let runtime = std::env::var("XDG_RUNTIME_DIR").unwrap_or_else(|_| "/dev/shm".into());
-        Self(tempfile::tempdir_in(runtime).unwrap())
+        Self {
+            runtime: tempfile::tempdir_in(runtime).unwrap(),
+            home: None,
+        }
+    }
+
+    /// Root's directories may be closed to that user, so it gets its own.
+    fn without_root() -> Self {
+        let [runtime, home] = ["/dev/shm", "/tmp"].map(|parent| {
+            let directory = tempfile::tempdir_in(parent).unwrap();
+            chown(&directory, Some(NOBODY), None).unwrap();
+            directory
+        });
+        fs::copy(KAGERO, home.path().join("kagero")).unwrap();
+        Self {
+            runtime,
+            home: Some(home),
+        }
+    }
+
+    fn command(&self, name: &str) -> Command {
+        let mut command = Command::new(KAGERO);
+        if let Some(own) = &self.home {
+            let docker = fs::metadata("/var/run/docker.sock").unwrap().gid();
+            command = Command::new(own.path().join("kagero"));
+            command.uid(NOBODY).gid(docker).current_dir(own);
+        }
+        command
+            .arg(name)
+            .env("XDG_RUNTIME_DIR", self.runtime.path());
+        command
     }
 
     fn demo(&self, arguments: &[&str]) -> Command {
-        let mut command = Command::new(KAGERO);
-        command
-            .arg("demo")
-            .args(arguments)
-            .env("XDG_RUNTIME_DIR", self.0.path());
+        let mut command = self.command("demo");
+        command.args(arguments);
         command
     }
 
@@ -61,7 +97,7 @@ impl Stage {
 
     /// Number of containers of its nodes.
     fn containers(&self) -> usize {
-        let place = self.0.path().to_str().unwrap().to_owned();
+        let place = self.runtime.path().to_str().unwrap().to_owned();
         let scopes = containers();
         scopes
             .lines()
@@ -71,7 +107,7 @@ impl Stage {
 
     /// Asserts that no directory and no container of a node is left.
     fn assert_empty(self) {
-        let left: Vec<_> = fs::read_dir(self.0.path()).unwrap().collect();
+        let left: Vec<_> = fs::read_dir(self.runtime.path()).unwrap().collect();
         assert!(left.is_empty(), "{left:?}");
         assert_eq!(self.containers(), 0);
     }
@@ -101,8 +137,7 @@ fn children(pid: u32) -> Vec<u32> {
 }
 
 /// Runs the demo and checks its report, and that no container stays at Docker.
-fn plays(runtime: &str) {
-    let stage = Stage::new();
+fn plays(stage: Stage, runtime: &str) {
     let output = stage
         .demo(&[
             "--pods",
@@ -125,6 +160,13 @@ fn plays(runtime: &str) {
     ] {
         assert!(report.contains(part), "{part} is missing in:\n{report}");
     }
+    if runtime == "process" {
+        assert!(report.contains("Services do not work here"), "{report}");
+    } else {
+        assert_eq!(progress.matches("/ leads to web-").count(), 2, "{progress}");
+        assert!(report.contains("Service   0 of "), "{report}");
+        assert!(report.contains("Ingress   0 of "), "{report}");
+    }
     for node in ["n1", "n2", "n3"] {
         let line = report
             .lines()
@@ -146,17 +188,60 @@ fn plays(runtime: &str) {
 
 #[test]
 fn demo_runs_on_processes() {
-    plays("process");
+    plays(Stage::new(), "process");
 }
 
 #[test]
 fn demo_runs_without_an_engine() {
-    plays("kagero");
+    plays(Stage::new(), "kagero");
 }
 
 #[test]
 fn demo_runs_on_docker() {
-    plays("docker");
+    plays(Stage::new(), "docker");
+}
+
+#[test]
+fn a_user_of_docker_gets_pages_and_names_from_dev_and_leaves_nothing() {
+    for (end, code) in [(Signal::INT, Some(0)), (Signal::KILL, None)] {
+        let stage = Stage::without_root();
+        let files = stage.home.as_ref().unwrap().path();
+        let (kubeconfig, log) = (files.join("config"), files.join("log"));
+        let mut dev = stage.command("dev");
+        dev.args(["--nodes", "1", "--kubeconfig", "config"]);
+        let mut dev = dev.stderr(fs::File::create(&log).unwrap()).spawn().unwrap();
+        let said = || fs::read_to_string(&log).unwrap();
+        until("dev is ready", FORMED_WITHIN, || {
+            said().contains("n1 leads").then_some(()).ok_or_else(said)
+        });
+        assert!(said().contains("a helper container gives"), "{}", said());
+        assert_eq!(fs::metadata(&kubeconfig).unwrap().uid(), NOBODY);
+        let mut kubectl = Command::new("kubectl");
+        kubectl.env("KUBECONFIG", &kubeconfig).env("HOME", files);
+        let applied = kubectl
+            .args(["apply", "-f", "deploy/manifests/site.yaml"])
+            .status();
+        assert!(applied.unwrap().success());
+        let script = "curl -sSf -m 1 http://localhost/ && busybox nslookup site.default.svc.cluster.local 10.43.0.10";
+        until("the page and its name are there", SOON, || {
+            let output = Command::new("sh").args(["-c", script]).output().unwrap();
+            let is_page = output.status.success() && output.stdout.starts_with(b"site-");
+            is_page.then_some(()).ok_or_else(|| format!("{output:?}"))
+        });
+        signal(dev.id(), end);
+        assert_eq!(dev.wait().unwrap().code(), code, "{}", said());
+        until("the cluster is removed", CLEANED_WITHIN, || {
+            let files = fs::read_dir(stage.runtime.path()).unwrap().count();
+            let script =
+                "docker ps --all --no-trunc | grep kagero-helper-; ip address | grep -F 10.42.0.1/";
+            let left = Command::new("sh").args(["-c", script]).output().unwrap();
+            let is_clean = files == 0 && left.stdout.is_empty();
+            is_clean
+                .then_some(())
+                .ok_or_else(|| format!("{left:?} {}", said()))
+        });
+        stage.assert_empty();
+    }
 }
 
 #[test]

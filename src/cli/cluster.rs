@@ -29,9 +29,10 @@ use super::{RuntimeChoice, edges};
 use crate::actors::protocol::messages::ClusterStatus;
 use crate::env::entropy::Entropy;
 use crate::env::network::Network;
+use crate::env::node_network::has_rights;
 use crate::env::runtime::{ContainerRuntime, RuntimeOptions};
 
-/// The most nodes on one machine. It protects against typing errors: each node takes a process and two ports.
+/// The most nodes on one machine. It protects against typing errors: each node takes a process and up to four ports.
 pub const NODES_MAX: usize = 100;
 /// Delay between two checks of the cluster. An election takes about ten times as long.
 pub const POLL: Duration = Duration::from_millis(20);
@@ -58,6 +59,8 @@ pub struct Layout {
     pub runtime: RuntimeChoice,
     /// The value of `--log` for each node.
     pub log: String,
+    /// Whether each node serves Ingresses at free ports of its own. Otherwise all share [`ingress_ports`].
+    pub own_ingress_ports: bool,
 }
 
 impl Layout {
@@ -74,8 +77,8 @@ pub struct Cluster {
     layout: Layout,
     program: PathBuf,
     capacity: Capacity,
-    /// Where its pods get their addresses from.
-    pod_cidr: String,
+    /// Where its pods and its Services get their addresses from.
+    ranges: [String; 2],
     /// Of an administrator.
     credentials: Credentials,
     /// For clients of its APIs.
@@ -91,6 +94,8 @@ pub struct LocalNode {
     pub listen: String,
     /// `host:port` of the API.
     pub api: String,
+    /// `host:port` of Ingresses, for HTTP and for HTTPS.
+    pub ingress: [String; 2],
     directories: RuntimeOptions,
     boot_id: String,
     child: Option<Child>,
@@ -149,16 +154,21 @@ impl Cluster {
     /// cluster.
     pub async fn start(layout: Layout, entropy: &mut Entropy) -> anyhow::Result<Self> {
         let directory = Directory::create(entropy, layout.runtime)?;
-        let addresses = free_addresses(&*edges::network(), entropy, layout.nodes * 2).await?;
+        let addresses = free_addresses(&*edges::network(), entropy, layout.nodes * 4).await?;
         let credentials = new_secret(&directory.path().join(SECRET), entropy)?;
         let mut nodes = Vec::new();
-        for (index, pair) in addresses.chunks_exact(2).enumerate() {
+        for (index, free) in addresses.chunks_exact(4).enumerate() {
             let name = format!("n{}", index + 1);
             let directories = RuntimeOptions::below(&directory.path().join(&name));
             nodes.push(LocalNode {
                 directories,
-                listen: pair[0].clone(),
-                api: pair[1].clone(),
+                listen: free[0].clone(),
+                api: free[1].clone(),
+                ingress: if layout.own_ingress_ports {
+                    [free[2].clone(), free[3].clone()]
+                } else {
+                    ingress_ports().map(str::to_owned)
+                },
                 boot_id: new_id(entropy),
                 child: None,
                 died: None,
@@ -170,7 +180,7 @@ impl Cluster {
             layout,
             program: std::env::current_exe().context("finding this program's own file")?,
             capacity: Capacity::read()?,
-            pod_cidr: edges::free_pod_cidr(),
+            ranges: edges::free_ranges(),
             network: credentials.network("")?,
             credentials,
             directory,
@@ -263,7 +273,8 @@ impl Cluster {
             ("data-dir", data_dir.display().to_string()),
             ("machine-id", machine_id),
             ("boot-id", node.boot_id.clone()),
-            ("pod-cidr", self.pod_cidr.clone()),
+            ("pod-cidr", self.ranges[0].clone()),
+            ("service-cidr", self.ranges[1].clone()),
             (
                 "reserved-cpu",
                 format!("{}m", reserved(self.capacity.cpu_millis)),
@@ -273,7 +284,7 @@ impl Cluster {
                 reserved(self.capacity.memory_bytes).to_string(),
             ),
             ("log", self.layout.log.clone()),
-            ("ingress", ingress_ports().to_owned()),
+            ("ingress", node.ingress.join(",")),
             // Everything that is published for Kubernetes can be tried on one's own machine.
             ("pod-security", "privileged".to_owned()),
         ];
@@ -409,11 +420,11 @@ impl Cluster {
 }
 
 /// Where the nodes serve Ingresses: only on this machine, and at the usual ports if this user may have them.
-pub fn ingress_ports() -> &'static str {
-    if rustix::process::geteuid().is_root() {
-        "127.0.0.1:80,127.0.0.1:443"
+pub fn ingress_ports() -> [&'static str; 2] {
+    if has_rights() {
+        ["127.0.0.1:80", "127.0.0.1:443"]
     } else {
-        "127.0.0.1:8080,127.0.0.1:8443"
+        ["127.0.0.1:8080", "127.0.0.1:8443"]
     }
 }
 

@@ -11,9 +11,10 @@ use clap::Args;
 use tokio::time::{Instant, sleep};
 
 use super::cluster::{Cluster, Layout, LocalNode, NODES_MAX, POLL, ingress_ports};
+use super::helper::{Runner, RuntimeArgs};
 use super::news::News;
 use super::progress::Progress;
-use super::{RuntimeChoice, edges, kubeconfig, leftovers, print, signals, tell};
+use super::{edges, kubeconfig, leftovers, print, signals, tell};
 use crate::env::entropy::Entropy;
 
 pub(super) const EXAMPLES: &str = "Examples:
@@ -46,9 +47,9 @@ pub struct DevArgs {
     /// How many nodes to run
     #[arg(long, env = "KAGERO_NODES", value_name = "N", default_value = "3", value_parser = nodes)]
     pub nodes: usize,
-    /// What runs the pods' containers
-    #[arg(long, env = "KAGERO_RUNTIME", value_enum, default_value = "auto")]
-    pub runtime: RuntimeChoice,
+    /// How pods run
+    #[command(flatten)]
+    pub containers: RuntimeArgs,
     /// Kubeconfig to add the cluster to [default: a new file, whose path is printed]
     #[arg(long, env = "KAGERO_KUBECONFIG", value_name = "FILE")]
     pub kubeconfig: Option<PathBuf>,
@@ -66,33 +67,36 @@ impl DevArgs {
     /// Runs the cluster until a signal.
     pub(super) async fn execute(self) -> anyhow::Result<()> {
         let mut stop = signals::Stop::listen()?;
+        let stopping = |signal| {
+            tell(format_args!("{signal}: stopping"));
+            Ok(())
+        };
+        let runtime = match stop.or(self.containers.choose()).await {
+            Ok(Runner::Itself(runtime)) => runtime,
+            Ok(Runner::Helper(helper)) => return helper.follow(stop).await,
+            Err(signal) => return stopping(signal),
+        };
         let prepared = async {
             leftovers::collect().await;
-            let runtime = edges::resolve(self.runtime).await;
             edges::offer_web_image(runtime).await?;
             let layout = Layout {
                 nodes: self.nodes,
                 runtime,
                 log: self.log,
+                own_ingress_ports: false,
             };
             Cluster::start(layout, &mut Entropy::from_system()).await
         };
         let mut cluster = match stop.or(prepared).await {
             Ok(started) => started?,
-            Err(signal) => {
-                tell(format_args!("{signal}: stopping"));
-                return Ok(());
-            }
+            Err(signal) => return stopping(signal),
         };
         let own = cluster.directory().join("kubeconfig");
         let kubeconfig = self.kubeconfig.unwrap_or(own);
         let mut added = None;
         let served = serve(&mut cluster, &kubeconfig, &mut added);
         let served = stop.or(served).await;
-        let served = served.unwrap_or_else(|signal| {
-            tell(format_args!("{signal}: stopping"));
-            Ok(())
-        });
+        let served = served.unwrap_or_else(stopping);
         let forgotten = added.as_ref().map_or(Ok(()), kubeconfig::remove);
         let stopped = stop.clean_up(cluster.stop()).await;
         served.and(forgotten).and(stopped)
@@ -154,7 +158,7 @@ fn announce(cluster: &Cluster, kubeconfig: &Path) {
     let directory = cluster.directory().display();
     tell(format_args!(
         "Ingresses are served at {}; logs are in {directory}; Ctrl-C ends the cluster",
-        ingress_ports().replace(',', " and ")
+        ingress_ports().join(" and ")
     ));
 }
 

@@ -9,7 +9,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use anyhow::Context;
-use kagero_pod_network::{DnsRecords, Ranges, RouteOptions, Upstream, WireGuardKey};
+use kagero_pod_network::{DnsRecords, Ranges, RouteOptions, Upstream, WireGuardKey, check_range};
 use serde_json::{Value, json};
 use tracing::info;
 
@@ -22,12 +22,12 @@ use crate::env::clock::SystemClock;
 use crate::env::cloud::NoCloud;
 use crate::env::data_plane::mode::PodNetworkMode;
 use crate::env::data_plane::{DataPlane, KernelDataPlane, KernelOptions, NoDataPlane};
-use crate::env::docker::{DockerOptions, DockerRuntime, Program};
+use crate::env::docker::{DockerOptions, DockerRuntime, Program, is_engine_here};
 use crate::env::entropy::Entropy;
 use crate::env::machine::ThisMachine;
 use crate::env::native::{self, NativeRuntime};
 use crate::env::network::Network;
-use crate::env::node_network::is_of_machine;
+use crate::env::node_network::{had_range, has_rights, is_of_machine};
 use crate::env::probe::NetworkProber;
 use crate::env::process::{ProcessRuntime, WEB_IMAGE};
 use crate::env::runtime::{ContainerRuntime, RuntimeOptions};
@@ -129,16 +129,52 @@ pub async fn answers(address: &str) -> bool {
     matches!(connected, Ok(Ok(_)))
 }
 
-/// A range for the pods of a cluster on this machine. The default one, unless another cluster here has it.
-pub fn free_pod_cidr() -> String {
-    const CHOICES: std::ops::Range<u8> = 44..64;
-    let is_free = |number: &u8| {
+/// The ranges for the pods and for the Services of a cluster on this machine. The default ones, unless another cluster here has them,
+/// or the machine has routes into them, as a VPN may.
+pub fn free_ranges() -> [String; 2] {
+    let has_no_node = |[first, second]: &[u8; 2]| {
         // Of a killed node, the gateway stays until the next start removes what is left.
-        let mut gateways = (0..NODES_MAX as u8).map(|node| Ipv4Addr::new(10, *number, node, 1));
-        !gateways.any(is_of_machine)
+        let gateway = |node| Ipv4Addr::new(*first, *second, node, 1);
+        !(0..NODES_MAX as u8).map(gateway).any(is_of_machine)
     };
-    let number = iter::once(42).chain(CHOICES).find(is_free);
-    format!("10.{}.0.0/16", number.unwrap_or(42))
+    let text = |[first, second]: [u8; 2]| format!("{first}.{second}.0.0/16");
+    let is_unused = |text: &String| text.parse().is_ok_and(|range| check_range(range).is_ok());
+    let pods = iter::once(42).chain(44..64).map(|second| [10, second]);
+    let mut pods = pods.chain([[172, 28]]).filter(has_no_node).map(text);
+    let mut services = [[10, 43], [172, 29]].into_iter().map(text);
+    // If none is free, the nodes say which route is in the way.
+    [
+        pods.find(is_unused).unwrap_or_else(|| text([10, 42])),
+        services.find(is_unused).unwrap_or_else(|| text([10, 43])),
+    ]
+}
+
+/// Whether pods of this runtime get addresses of the cluster, so that Services work.
+pub fn has_pod_network(runtime: RuntimeChoice) -> bool {
+    match runtime {
+        RuntimeChoice::Process => false,
+        RuntimeChoice::Docker => has_rights() && is_engine_here(),
+        RuntimeChoice::Auto | RuntimeChoice::Kagero => has_rights(),
+    }
+}
+
+/// Fails if this machine has a route into the range of pods or of Services. A node that has pods already goes on, so that a new
+/// route cannot keep a voter from coming back.
+pub fn check_ranges(
+    runtime: RuntimeChoice,
+    network: &NetworkOptions,
+    run_dir: &Path,
+) -> anyhow::Result<()> {
+    if !has_pod_network(runtime) || had_range(run_dir) {
+        return Ok(());
+    }
+    for (flag, ranges) in [
+        ("--pod-cidr", network.pods),
+        ("--service-cidr", network.services),
+    ] {
+        ranges.all().try_for_each(check_range).context(flag)?;
+    }
+    Ok(())
 }
 
 /// Fails if another program has one of these ports of a node. To be asked before [`env()`], which begins to make things on
@@ -328,6 +364,13 @@ async fn docker(directories: &RuntimeOptions) -> anyhow::Result<DockerRuntime> {
     let seconds = ENGINE_PATIENCE.as_secs();
     let answered = tokio::time::timeout(ENGINE_PATIENCE, answered).await;
     answered.with_context(|| format!("the Docker engine does not answer within {seconds} s"))?
+}
+
+/// Runs this program in a helper container until it ends.
+pub async fn run_helper(arguments: Vec<String>) -> anyhow::Result<()> {
+    anyhow::ensure!(is_engine_here(), "DOCKER_HOST is another machine");
+    let docker = docker(&RuntimeOptions::nowhere()).await?;
+    Ok(docker.run_helper(arguments).await?)
 }
 
 /// The container of the demo's pods: this program's web server.

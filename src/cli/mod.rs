@@ -12,6 +12,7 @@ mod demo;
 mod dev;
 mod edges;
 mod evict;
+mod helper;
 mod image;
 mod issue;
 mod kubeconfig;
@@ -123,6 +124,9 @@ pub enum Command {
     /// Hold a pod's namespaces open (the entry point of its image)
     #[command(hide = true)]
     Pause,
+    /// Run a user's `dev` or `demo` with the rights for the pods' network (the command of their helper container)
+    #[command(hide = true)]
+    Helper(helper::inside::HelperArgs),
     /// Run the demo's web server
     #[command(hide = true)]
     Web {
@@ -209,6 +213,7 @@ pub fn main(arguments: Vec<OsString>) -> ExitCode {
             pause::pause();
             ExitCode::SUCCESS
         }
+        Command::Helper(arguments) => ended(arguments.execute()),
         Command::Web { port } => in_system(async move { Ok(web::web(port).await?) }),
     }
 }
@@ -224,11 +229,19 @@ fn in_system(command: impl Future<Output = anyhow::Result<()>> + 'static) -> Exi
     ended(actix_rt::System::new().block_on(command))
 }
 
+/// Another process has printed the error, and has ended with this exit code.
+#[derive(Debug, thiserror::Error)]
+#[error("exit code {0}")]
+struct Reported(u8);
+
 /// Prints a command's error.
 fn ended(result: anyhow::Result<()>) -> ExitCode {
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
+            if let Some(Reported(code)) = error.downcast_ref() {
+                return (*code).into();
+            }
             tell(format_args!("error: {error:#}"));
             FAILED.into()
         }

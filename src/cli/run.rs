@@ -307,6 +307,7 @@ impl RunArgs {
         let network = network.map_err(anyhow::Error::msg)?;
         let mut directories = self.directories(&name)?;
         directories.over_ipv6 = network.ipv6.is_some();
+        edges::check_ranges(self.runtime, &network, &directories.run_dir)?;
         if self.runtime != RuntimeChoice::Process {
             // The process runtime creates its own, with a mode that lets pods' users pass through.
             let run_dir = &directories.run_dir;

@@ -15,6 +15,7 @@ use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::Duration;
 
 use kagero_pod_network::{Binding, HostPort, IpFamily, PodNetwork, Protocol, PublishError, Ranges};
+use rustix::thread::CapabilitySet;
 use tokio::sync::watch;
 use tracing::warn;
 
@@ -26,6 +27,15 @@ use crate::agent::{PortMapping, SandboxSpec};
 const FILE: &str = "pod-range";
 /// How often the host's firewall is checked: other programs may have removed the pods' rules.
 const REPAIR_INTERVAL: Duration = Duration::from_secs(2);
+
+/// What a user other than root needs for the pods' network: to change routes and rules, to find and enter a pod's namespace, to
+/// serve at ports 53, 80 and 443, and to run `iptables-legacy`.
+pub(crate) const RIGHTS: CapabilitySet = CapabilitySet::NET_ADMIN
+    .union(CapabilitySet::SYS_PTRACE)
+    .union(CapabilitySet::SYS_ADMIN)
+    .union(CapabilitySet::NET_BIND_SERVICE)
+    .union(CapabilitySet::NET_RAW)
+    .union(CapabilitySet::DAC_OVERRIDE);
 
 /// The network of a node's pods.
 pub(super) struct NodeNetwork {
@@ -279,6 +289,17 @@ fn engine(error: impl std::fmt::Display) -> SandboxError {
 
 fn removed() -> io::Error {
     io::Error::other("the node's network was removed")
+}
+
+/// Whether this process may make the pods' network: it is root, or has the capabilities [`RIGHTS`].
+pub(crate) fn has_rights() -> bool {
+    let own = rustix::thread::capabilities(None);
+    rustix::process::geteuid().is_root() || own.is_ok_and(|own| own.effective.contains(RIGHTS))
+}
+
+/// Whether an earlier process of the node with this run directory has given pods addresses.
+pub(crate) fn had_range(run_dir: &Path) -> bool {
+    run_dir.join(FILE).exists()
 }
 
 /// Whether this machine has an address, as it has the gateways of all its nodes.

@@ -4,6 +4,7 @@
 
 mod report;
 mod trouble;
+mod visitors;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,11 +16,14 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use self::report::{NodeLine, Report};
 use self::trouble::{Trouble, newest_warning};
+use self::visitors::Visitors;
 use super::cluster::{Cluster, Layout, POLL};
 use super::dev::{self, READY_WITHIN};
+use super::helper::{Runner, RuntimeArgs};
 use super::progress::Progress;
 use super::status::{condition, items};
 use super::{RuntimeChoice, edges, leftovers, signals};
+use crate::env::data_plane::KernelDataPlane;
 use crate::env::entropy::Entropy;
 
 pub(super) const EXAMPLES: &str = "Examples:
@@ -56,9 +60,9 @@ pub struct DemoArgs {
     /// How many nodes to run; fewer than 3 could not lose one and keep a majority
     #[arg(long, env = "KAGERO_NODES", value_name = "N", default_value = "3", value_parser = nodes)]
     pub nodes: usize,
-    /// What runs the pods' containers
-    #[arg(long, env = "KAGERO_RUNTIME", value_enum, default_value = "auto")]
-    pub runtime: RuntimeChoice,
+    /// How pods run
+    #[command(flatten)]
+    pub containers: RuntimeArgs,
     /// Image for the pods, only with Docker [default: a small web server, built from this program]
     #[arg(long, env = "KAGERO_IMAGE", value_name = "IMAGE")]
     pub image: Option<String>,
@@ -100,7 +104,7 @@ fn deadline(text: &str) -> Result<u64, String> {
 impl DemoArgs {
     /// Checks that the options fit together.
     pub(super) fn check(&self) -> Result<(), String> {
-        if self.image.is_some() && self.runtime == RuntimeChoice::Process {
+        if self.image.is_some() && self.containers.runtime == RuntimeChoice::Process {
             return Err(
                 "--image needs containers, and --runtime process runs none: use only one of them"
                     .into(),
@@ -109,14 +113,33 @@ impl DemoArgs {
         Ok(())
     }
 
+    /// Why the pods' pages cannot be shown; `None` if they can.
+    fn why_no_visitors(&self, runtime: RuntimeChoice) -> Option<&'static str> {
+        if self.image.is_some() {
+            Some("the demo does not know at which port --image serves")
+        } else if !edges::has_pod_network(runtime) {
+            Some("Services do not work here")
+        } else {
+            KernelDataPlane::is_in_use()
+                .then_some("another cluster writes this machine's rules for Services")
+        }
+    }
+
     /// Runs the demo, prints the report, and removes everything.
     pub(super) async fn execute(self) -> anyhow::Result<()> {
         let mut stop = signals::Stop::listen()?;
         let until = Instant::now() + Duration::from_secs(self.deadline);
         let mut entropy = Entropy::from_system();
+        let stopped = |signal| anyhow!("{signal}: stopped");
+        let late = |_| anyhow!("not done within --deadline {} seconds", self.deadline);
+        let chosen = stop.or(timeout_at(until, self.containers.choose())).await;
+        let runtime = match chosen.map_err(stopped)?.map_err(late)? {
+            Runner::Itself(runtime) => runtime,
+            Runner::Helper(helper) => return helper.follow(stop).await,
+        };
+        let no_visitors = self.why_no_visitors(runtime);
         let prepared = async {
             leftovers::collect().await;
-            let runtime = edges::resolve(self.runtime).await;
             let container = match self.image {
                 Some(_) if runtime == RuntimeChoice::Process => {
                     bail!(
@@ -130,20 +153,20 @@ impl DemoArgs {
                 nodes: self.nodes,
                 runtime,
                 log: self.log,
+                own_ingress_ports: true,
             };
             let cluster = Cluster::start(layout, &mut entropy).await?;
-            anyhow::Ok((cluster, container, runtime))
+            anyhow::Ok((cluster, container))
         };
-        let stopped = |signal| anyhow!("{signal}: stopped");
-        let late = |_| anyhow!("not done within --deadline {} seconds", self.deadline);
         let prepared = stop.or(timeout_at(until, prepared)).await;
-        let (cluster, container, runtime) = prepared.map_err(stopped)?.map_err(late)??;
+        let (cluster, container) = prepared.map_err(stopped)?.map_err(late)??;
         let mut play = Play {
             cluster,
             entropy,
             progress: Progress::new(),
             pods: self.pods.into(),
             until,
+            no_visitors,
         };
         let acts = timeout_at(until, play.acts(container, runtime));
         let played = match stop.or(acts).await {
@@ -166,6 +189,8 @@ struct Play {
     progress: Progress,
     pods: usize,
     until: Instant,
+    /// Why nobody asks the pods for pages, if so.
+    no_visitors: Option<&'static str>,
 }
 
 /// The fields of a pod that the demo needs.
@@ -249,9 +274,14 @@ impl Play {
             .index(&leader)
             .context("the leader is none of the nodes")?;
         let before = self.list(lost).await?;
+        let visitors = match self.no_visitors {
+            None => Ok(self.invite_visitors(lost).await?),
+            Some(why) => Err(why),
+        };
         let killed_at = self.lose_machine(lost, term, &mut report).await?;
         self.heal(lost, &before, killed_at, &mut report).await?;
         self.come_back(lost, &mut report).await?;
+        report.visits = visitors.map(Visitors::finish);
         report.machines = self.machines(lost).await?;
         Ok(report)
     }
@@ -266,6 +296,17 @@ impl Play {
         report.deployed = begun.elapsed();
         self.finished(&format!("{} pods running", self.pods), report.deployed);
         Ok(())
+    }
+
+    /// Puts a Service and an Ingress before the pods, and begins to ask both for pages.
+    async fn invite_visitors(&self, leader: usize) -> anyhow::Result<Visitors> {
+        self.progress.step("a Service and an Ingress");
+        let mut visitors = Visitors::prepare(&self.cluster, leader).await?;
+        for page in visitors.first_pages(self.last_look()).await? {
+            self.progress.done(&page);
+        }
+        visitors.start();
+        Ok(visitors)
     }
 
     /// Kills the leader's process and its pods. Returns the time of the kill, once another node leads.

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
+use super::visitors::Visits;
 use crate::cli::RuntimeChoice;
 use crate::cli::machine::Usage;
 
@@ -33,6 +34,8 @@ pub struct Report {
     pub rejoined: Duration,
     /// The number of voters.
     pub voters: usize,
+    /// The requests through the Service and through the Ingress, from before the kill to the end; or why there were none.
+    pub visits: Result<[Visits; 2], &'static str>,
     /// The nodes at the end.
     pub machines: Vec<NodeLine>,
 }
@@ -63,6 +66,7 @@ impl Default for Report {
             healed: Duration::ZERO,
             rejoined: Duration::ZERO,
             voters: 0,
+            visits: Ok([Visits::default(); 2]),
             machines: Vec::new(),
         }
     }
@@ -120,6 +124,22 @@ impl fmt::Display for Report {
         )?;
         for (name, value) in self.acts() {
             writeln!(to, "  {name:<9} {value}")?;
+        }
+        match self.visits {
+            Ok(visits) => {
+                for (way, visits) in ["Service", "Ingress"].into_iter().zip(visits) {
+                    let Visits {
+                        requests,
+                        repeated,
+                        failed,
+                    } = visits;
+                    writeln!(
+                        to,
+                        "  {way:<9} {failed} of {requests} requests failed meanwhile; {repeated} had to be tried again"
+                    )?;
+                }
+            }
+            Err(why) => writeln!(to, "  {:<9} not tested: {why}", "pages")?,
         }
         let (node, pods, memory, written) = ("node", "pods", "memory", "written to disk");
         writeln!(to, "\n  {node:<8} {pods:>5}  {memory:>10}  {written:>15}")?;

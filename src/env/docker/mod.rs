@@ -10,6 +10,7 @@ mod creations;
 mod errors;
 mod events;
 mod exec;
+mod helper;
 mod image;
 mod labels;
 mod log;
@@ -21,6 +22,7 @@ mod states;
 mod usage;
 
 pub use image::Program;
+pub use network::is_engine_here;
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;

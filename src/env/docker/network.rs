@@ -1,7 +1,7 @@
 //! The pods' own network: pause containers start without any, and get an address of the node's range, as with `--runtime
 //! kagero`.
 //!
-//! That is faster than the engine's networks, and pods of other machines can reach them. It needs root, and an engine whose
+//! That is faster than the engine's networks, and pods of other machines can reach them. It needs root or its capabilities, and an engine whose
 //! processes are this machine's. Where that is not so, pods have the engine's bridge.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,7 +16,7 @@ use super::{DockerOptions, DockerRuntime, create, errors};
 use crate::agent::render::fingerprint;
 use crate::agent::{ContainerSpec, SandboxSpec};
 use crate::env::native::pod_files;
-use crate::env::node_network::NodeNetwork;
+use crate::env::node_network::{NodeNetwork, has_rights};
 use crate::env::runtime::{ListError, SandboxError};
 use crate::env::volumes::aside;
 
@@ -25,9 +25,13 @@ pub(super) type Attached = BTreeMap<String, Vec<IpAddr>>;
 
 /// Whether pods can have a network of their own.
 pub(super) fn is_possible() -> bool {
+    has_rights() && is_engine_here()
+}
+
+/// Whether the engine is reached by a socket of this machine.
+pub fn is_engine_here() -> bool {
     let engine = std::env::var("DOCKER_HOST").unwrap_or_default();
-    let is_here = engine.is_empty() || engine.starts_with("unix:");
-    rustix::process::geteuid().is_root() && is_here
+    engine.is_empty() || engine.starts_with("unix:")
 }
 
 /// Opens the network of the node's pods, if they shall have one.

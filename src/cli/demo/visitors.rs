@@ -1,0 +1,187 @@
+//! [`Visitors`]: ask the demo's pods for pages, through a Service and through an Ingress, and count the requests that fail.
+
+use std::cell::Cell;
+use std::rc::Rc;
+use std::time::Duration;
+
+use anyhow::{Context, bail};
+use serde_json::json;
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep};
+
+use crate::cli::client::Client;
+use crate::cli::cluster::Cluster;
+use crate::cli::edges;
+
+const SERVICES: &str = "/api/v1/namespaces/default/services";
+const INGRESSES: &str = "/apis/networking.k8s.io/v1/namespaces/default/ingresses";
+/// Time between two requests of a visitor, and between two tries of one request.
+const PAUSE: Duration = Duration::from_millis(50);
+/// A try without an answer in this time has failed.
+const PATIENCE: Duration = Duration::from_secs(2);
+/// How often a request is tried. Until the cluster notices the loss, the Service sends each third try to a dead pod.
+const TRIES_MAX: usize = 20;
+/// A new Service and a new Ingress must lead to a pod within this time. It takes less than a second.
+const FIRST_PAGE_WITHIN: Duration = Duration::from_secs(30);
+
+/// What became of a visitor's requests.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Visits {
+    /// All of them.
+    pub requests: usize,
+    /// Those whose first try failed.
+    pub repeated: usize,
+    /// Those of them that got no page in the end.
+    pub failed: usize,
+}
+
+/// One client. As a browser does, it stays with an address until that fails, and then tries the next one.
+struct Visitor {
+    addresses: Vec<Client>,
+    turn: Cell<usize>,
+    visits: Cell<Visits>,
+}
+
+impl Visitor {
+    fn new(addresses: impl IntoIterator<Item = String>, first: usize) -> Rc<Self> {
+        let client = |address| Client::new(edges::network(), address).with_deadline(PATIENCE);
+        Rc::new(Self {
+            addresses: addresses.into_iter().map(client).collect(),
+            turn: Cell::new(first),
+            visits: Cell::default(),
+        })
+    }
+
+    fn client(&self) -> &Client {
+        &self.addresses[self.turn.get() % self.addresses.len()]
+    }
+
+    /// Makes one request, with all its tries.
+    async fn visit(&self) {
+        let mut failures = 0;
+        while failures < TRIES_MAX && self.client().text("/").await.is_err() {
+            failures += 1;
+            self.turn.set(self.turn.get() + 1);
+            sleep(PAUSE).await;
+        }
+        let mut visits = self.visits.get();
+        visits.requests += 1;
+        visits.repeated += usize::from(failures > 0);
+        visits.failed += usize::from(failures == TRIES_MAX);
+        self.visits.set(visits);
+    }
+}
+
+/// The visitor of the Service and that of the Ingress. They stop when this is dropped.
+pub struct Visitors {
+    both: [Rc<Visitor>; 2],
+    tasks: Vec<JoinHandle<()>>,
+}
+
+impl Visitors {
+    /// Creates the Service and the Ingress. The Ingress is asked first at the node with the number `first`.
+    pub async fn prepare(cluster: &Cluster, first: usize) -> anyhow::Result<Self> {
+        let (api, metadata) = (cluster.client(0), json!({"name": "web"}));
+        let spec = json!({"selector": {"app": "web"}, "ports": [{"port": 80, "targetPort": 8080}]});
+        let service =
+            json!({"apiVersion": "v1", "kind": "Service", "metadata": metadata, "spec": spec});
+        let service = api
+            .post(SERVICES, &service)
+            .await
+            .context("creating the Service")?;
+        let address = service["spec"]["clusterIP"]
+            .as_str()
+            .context("the Service has no address")?;
+        let spec = json!({"defaultBackend": {"service": {"name": "web", "port": {"number": 80}}}});
+        let ingress = json!({"apiVersion": "networking.k8s.io/v1", "kind": "Ingress", "metadata": metadata, "spec": spec});
+        api.post(INGRESSES, &ingress)
+            .await
+            .context("creating the Ingress")?;
+        let nodes = cluster.nodes.iter().map(|node| node.ingress[0].clone());
+        Ok(Self {
+            both: [
+                Visitor::new([format!("{address}:80")], 0),
+                Visitor::new(nodes, first),
+            ],
+            tasks: Vec::new(),
+        })
+    }
+
+    /// Waits until each visitor gets a page. Returns a line for each, which names the pod that answered.
+    pub async fn first_pages(&self, until: Instant) -> anyhow::Result<Vec<String>> {
+        let until = until.min(Instant::now() + FIRST_PAGE_WITHIN);
+        let mut lines = Vec::new();
+        for (way, visitor) in ["Service", "Ingress"].into_iter().zip(&self.both) {
+            let page = loop {
+                match visitor.client().text("/").await {
+                    Ok(page) => break page,
+                    Err(error) if Instant::now() >= until => {
+                        bail!("no page through the {way}: {error}")
+                    }
+                    Err(_) => sleep(PAUSE).await,
+                }
+            };
+            let (address, pod) = (visitor.client().address(), page.trim());
+            lines.push(format!("{way} http://{address}/ leads to {pod}"));
+        }
+        Ok(lines)
+    }
+
+    /// Lets both visitors ask again and again.
+    pub fn start(&mut self) {
+        for visitor in self.both.clone() {
+            self.tasks.push(tokio::task::spawn_local(async move {
+                loop {
+                    visitor.visit().await;
+                    sleep(PAUSE).await;
+                }
+            }));
+        }
+    }
+
+    /// Stops them. Returns the visits of the Service and of the Ingress.
+    pub fn finish(self) -> [Visits; 2] {
+        self.both.each_ref().map(|visitor| visitor.visits.get())
+    }
+}
+
+impl Drop for Visitors {
+    fn drop(&mut self) {
+        self.tasks.iter().for_each(JoinHandle::abort);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+    use super::*;
+
+    /// No program listens there.
+    const DEAD: &str = "127.0.0.1:1";
+
+    #[actix::test]
+    async fn a_request_has_failed_only_if_no_try_gets_a_page() {
+        let mut server = edges::network().listen("127.0.0.1:0").await.unwrap();
+        let living = server.local_addr().unwrap().to_string();
+        tokio::task::spawn_local(async move {
+            loop {
+                let (mut client, _) = server.accept().await.unwrap();
+                assert_ne!(client.read(&mut [0; 999]).await.unwrap(), 0);
+                let page = b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n";
+                client.write_all(page).await.unwrap();
+            }
+        });
+        for (second, repeated, failed) in [(living, 1, 0), (DEAD.to_owned(), 2, 2)] {
+            let visitor = Visitor::new([DEAD.to_owned(), second], 0);
+            visitor.visit().await;
+            visitor.visit().await;
+            let expected = Visits {
+                requests: 2,
+                repeated,
+                failed,
+            };
+            assert_eq!(visitor.visits.get(), expected);
+        }
+    }
+}

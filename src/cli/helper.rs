@@ -1,0 +1,225 @@
+//! Gives `dev` and `demo` the rights for the pods' network, if their user is not root but may use Docker.
+//!
+//! Such a user may start a container with any rights, so this gives none that the user did not have. The command starts this program
+//! in a helper container, and sends it its own arguments, files and terminal over a socket. The helper ([`inside`]) runs the same command
+//! again: as the same user, but with the capabilities [`RIGHTS`](crate::env::node_network::RIGHTS). The first process only passes on
+//! signals and the exit code.
+
+pub(super) mod inside;
+
+use std::ffi::OsString;
+use std::fs::File;
+use std::io::{self, IoSlice};
+use std::mem::MaybeUninit;
+use std::os::fd::AsFd;
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::net::SocketAddr;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::{Context, bail, ensure};
+use clap::Args;
+use rand::RngCore;
+use rustix::fs::{Mode, OFlags};
+use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg};
+use rustix::process::{getegid, geteuid, getgroups};
+use serde::{Deserialize, Serialize};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, Lines};
+use tokio::net::{UnixListener, UnixStream};
+use tokio::time::timeout;
+
+use super::signals::Stop;
+use super::{Reported, RuntimeChoice, edges, tell};
+use crate::env::entropy::Entropy;
+use crate::env::node_network::has_rights;
+
+/// The files that the helper gets: standard input, output and error, the working directory, and the mount namespace.
+const FILES: usize = 5;
+/// The helper's first line if the command runs. Any other line says why it does not. The second line is the exit code.
+const STARTED: &str = "started";
+
+/// The helper sends its password at once. This is for a busy machine.
+const PASSWORD_WITHIN: Duration = Duration::from_secs(5);
+
+/// What the helper runs, as one line of JSON.
+#[derive(Serialize, Deserialize)]
+struct Request {
+    program: PathBuf,
+    arguments: Vec<OsString>,
+    variables: Vec<(OsString, OsString)>,
+    group: u32,
+    groups: Vec<u32>,
+}
+
+/// The flags of `dev` and `demo` that choose how pods run.
+#[derive(Args, Clone, Copy, Debug)]
+pub struct RuntimeArgs {
+    /// What runs the pods' containers
+    #[arg(long, env = "KAGERO_RUNTIME", value_enum, default_value = "auto")]
+    pub runtime: RuntimeChoice,
+    /// With Docker and without root: start no helper container, which has the rights to change this machine's network. Services
+    /// and their names then do not work
+    #[arg(long, env = "KAGERO_NO_HELPER")]
+    pub no_helper: bool,
+}
+
+/// Who runs the cluster.
+pub(super) enum Runner {
+    /// This process, with this runtime.
+    Itself(RuntimeChoice),
+    /// The same command in a helper container.
+    Helper(Helper),
+}
+
+impl RuntimeArgs {
+    /// Chooses the runtime, and starts a helper if that needs one. Tells the user what was chosen, and what will not work.
+    pub(super) async fn choose(self) -> Runner {
+        let runtime = edges::resolve(self.runtime).await;
+        if runtime == RuntimeChoice::Docker && !has_rights() && !self.no_helper {
+            match Helper::start().await {
+                Ok(helper) => return Runner::Helper(helper),
+                Err(error) => tell(format_args!("no helper container: {error:#}")),
+            }
+        }
+        if !edges::has_pod_network(runtime) {
+            tell(
+                "Services and their names do not work here: they need containers on this machine, and root or the group docker",
+            );
+        }
+        Runner::Itself(runtime)
+    }
+}
+
+/// The connection to a helper whose command runs. When this is dropped, the helper stops the command.
+pub(super) struct Helper(Lines<BufReader<UnixStream>>);
+
+impl Helper {
+    async fn start() -> anyhow::Result<Self> {
+        let name = format!("kagero-helper-{:016x}", Entropy::from_system().next_u64());
+        let address = SocketAddr::from_abstract_name(&name)?;
+        let listener = std::os::unix::net::UnixListener::bind_addr(&address)?;
+        listener.set_nonblocking(true)?;
+        let listener = UnixListener::from_std(listener)?;
+        let password = format!("{:016x}", Entropy::from_system().next_u64());
+        let arguments = vec![
+            "helper".to_owned(),
+            name,
+            geteuid().to_string(),
+            password.clone(),
+        ];
+        let mut stream = tokio::select! {
+            biased;
+            accepted = accept(&listener, &password) => accepted?,
+            ended = edges::run_helper(arguments) => {
+                ended?;
+                bail!("the engine's containers cannot have root's rights on this machine");
+            }
+        };
+        tell(
+            "a helper container gives this command the rights to change the machine's network; with --no-helper, Services do not work",
+        );
+        stream.writable().await?;
+        send_files(&stream).context("sending it the terminal")?;
+        let request = serde_json::to_string(&Request::own()?)?;
+        stream.write_all(format!("{request}\n").as_bytes()).await?;
+        let mut lines = BufReader::new(stream).lines();
+        let answer = lines.next_line().await?.context("it ended")?;
+        ensure!(answer == STARTED, answer);
+        Ok(Self(lines))
+    }
+
+    /// Passes on signals until the command ends, and ends as it did.
+    pub(super) async fn follow(mut self, mut stop: Stop) -> anyhow::Result<()> {
+        let line = loop {
+            match stop.or(self.0.next_line()).await {
+                Ok(line) => break line?,
+                Err(signal) => {
+                    let line = format!("{signal}\n");
+                    // If the helper has just ended, the next read says so.
+                    let _ = self.0.get_mut().write_all(line.as_bytes()).await;
+                }
+            }
+        };
+        match line.and_then(|code| code.parse().ok()) {
+            Some(0) => Ok(()),
+            Some(code) => Err(Reported(code).into()),
+            None => bail!(
+                "the command in the helper container was killed; the next start removes its pods"
+            ),
+        }
+    }
+}
+
+impl Request {
+    /// The command of this process. Its runtime is chosen, and it starts no further helper.
+    fn own() -> io::Result<Self> {
+        let chosen = [("KAGERO_RUNTIME", "docker"), ("KAGERO_NO_HELPER", "true")];
+        let chosen = chosen.map(|(name, value)| (name.into(), value.into()));
+        Ok(Self {
+            program: std::env::current_exe()?,
+            arguments: std::env::args_os().skip(1).collect(),
+            variables: std::env::vars_os().chain(chosen).collect(),
+            group: getegid().as_raw(),
+            groups: getgroups()?.iter().map(|group| group.as_raw()).collect(),
+        })
+    }
+}
+
+/// Waits for the helper's connection. Anybody in the machine's network can connect, also root of another container, but only the
+/// machine's own processes can see the helper's password.
+async fn accept(listener: &UnixListener, password: &str) -> io::Result<UnixStream> {
+    loop {
+        let (mut stream, _) = listener.accept().await?;
+        if stream.peer_cred()?.uid() != 0 {
+            continue;
+        }
+        let mut said = vec![0; password.len()];
+        let read = timeout(PASSWORD_WITHIN, stream.read_exact(&mut said)).await;
+        if matches!(read, Ok(Ok(_))) && said == password.as_bytes() {
+            return Ok(stream);
+        }
+    }
+}
+
+/// Sends the [`FILES`] with one byte.
+fn send_files(stream: &UnixStream) -> io::Result<()> {
+    let (input, output, errors) = (io::stdin(), io::stdout(), io::stderr());
+    let directory = rustix::fs::open(".", OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;
+    let mounts = File::open("/proc/self/ns/mnt")?;
+    let files: [_; FILES] = [
+        input.as_fd(),
+        output.as_fd(),
+        errors.as_fd(),
+        directory.as_fd(),
+        mounts.as_fd(),
+    ];
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(FILES))];
+    let mut control = SendAncillaryBuffer::new(&mut space);
+    control.push(SendAncillaryMessage::ScmRights(&files));
+    sendmsg(
+        stream,
+        &[IoSlice::new(&[0])],
+        &mut control,
+        SendFlags::empty(),
+    )?;
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Needs root, as the helper is.
+    #[tokio::test]
+    async fn only_a_process_with_the_password_is_taken_for_the_helper() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("socket");
+        let listener = UnixListener::bind(&path).unwrap();
+        for said in ["", "wrong1", "right2"] {
+            let mut client = UnixStream::connect(&path).await.unwrap();
+            client.write_all(said.as_bytes()).await.unwrap();
+        }
+        let mut taken = accept(&listener, "right").await.unwrap();
+        assert_eq!(taken.read_u8().await.unwrap(), b'2');
+    }
+}

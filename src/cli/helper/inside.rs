@@ -1,0 +1,118 @@
+//! `kagero helper`: the process in the helper container. It becomes the user who started the container, keeps only the capabilities
+//! for the pods' network, and runs that user's command among the machine's files.
+
+use std::io::{self, BufRead, BufReader, IoSliceMut, Write};
+use std::mem::MaybeUninit;
+use std::os::fd::{AsFd, OwnedFd};
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::net::{SocketAddr, UnixStream};
+use std::process::{Child, Command};
+
+use anyhow::{Context, ensure};
+use clap::Args;
+use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg};
+use rustix::process::{Gid, Pid, Signal, Uid, kill_process};
+use rustix::thread::{self, CapabilitySets, LinkNameSpaceType};
+
+use super::{FILES, Request, STARTED};
+use crate::env::node_network::RIGHTS;
+
+/// Arguments of `kagero helper`.
+#[derive(Args, Debug)]
+pub struct HelperArgs {
+    /// The name of the socket at which the user's command waits
+    socket: String,
+    /// The id of that user
+    user: u32,
+    /// What that command expects first
+    password: String,
+}
+
+impl HelperArgs {
+    /// Runs the user's command until it ends. Must be called before any thread is started: the kernel changes user and namespace
+    /// only for one thread.
+    pub(in crate::cli) fn execute(self) -> anyhow::Result<()> {
+        run(&self.socket, self.user, &self.password)
+    }
+}
+
+fn run(socket: &str, user: u32, password: &str) -> anyhow::Result<()> {
+    let stream = UnixStream::connect_addr(&SocketAddr::from_abstract_name(socket)?)?;
+    // If that process has ended, another user may have taken the socket's name.
+    let owner = rustix::net::sockopt::socket_peercred(&stream)?.uid;
+    ensure!(owner.as_raw() == user, "{socket} belongs to another user");
+    (&stream).write_all(password.as_bytes())?;
+    let files = receive_files(&stream)?;
+    let mut lines = BufReader::new(stream.try_clone()?).lines();
+    let request = serde_json::from_str(&lines.next().context("no command came")??)?;
+    let mut child = match start(request, owner, files) {
+        Ok(child) => child,
+        Err(error) => return Ok(writeln!(&stream, "{error:#}")?),
+    };
+    let pid = Pid::from_child(&child);
+    std::thread::Builder::new().spawn(move || {
+        let signals = lines.map_while(Result::ok).map(|name| match &*name {
+            "SIGINT" => Signal::INT,
+            "SIGHUP" => Signal::HUP,
+            _ => Signal::TERM,
+        });
+        // The last one is for a user's process that was killed.
+        for signal in signals.chain([Signal::TERM]) {
+            // An error means that the command has just ended.
+            let _ = kill_process(pid, signal);
+        }
+    })?;
+    // Even if nobody listens any more, the command must have the time to remove its pods.
+    let told = writeln!(&stream, "{STARTED}");
+    let code = child.wait()?.code();
+    told?;
+    Ok(code.map_or(Ok(()), |code| writeln!(&stream, "{code}"))?)
+}
+
+fn receive_files(stream: &UnixStream) -> anyhow::Result<[OwnedFd; FILES]> {
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(FILES))];
+    let mut control = RecvAncillaryBuffer::new(&mut space);
+    let mut byte = [0];
+    let mut data = [IoSliceMut::new(&mut byte)];
+    recvmsg(stream, &mut data, &mut control, RecvFlags::CMSG_CLOEXEC)?;
+    let files = match control.drain().next() {
+        Some(RecvAncillaryMessage::ScmRights(files)) => files.collect(),
+        _ => Vec::new(),
+    };
+    files.try_into().ok().context("no terminal came")
+}
+
+fn start(request: Request, user: Uid, files: [OwnedFd; FILES]) -> anyhow::Result<Child> {
+    let [input, output, errors, directory, mounts] = files;
+    let entered = thread::move_into_link_name_space(mounts.as_fd(), Some(LinkNameSpaceType::Mount));
+    entered.context("it cannot see this machine's files")?;
+    rustix::process::fchdir(directory).context("it cannot enter the working directory")?;
+    become_user(user, &request).context("it cannot become this user")?;
+    let mut command = Command::new(&request.program);
+    command
+        .args(request.arguments)
+        .env_clear()
+        .envs(request.variables);
+    let started = command.stdin(input).stdout(output).stderr(errors).spawn();
+    started.with_context(|| format!("it cannot start {}", request.program.display()))
+}
+
+/// Changes the user, and passes [`RIGHTS`] on to the programs that this process starts.
+fn become_user(user: Uid, request: &Request) -> io::Result<()> {
+    let groups: Vec<_> = request.groups.iter().copied().map(Gid::from_raw).collect();
+    let group = Gid::from_raw(request.group);
+    thread::set_keep_capabilities(true)?;
+    thread::set_thread_groups(&groups)?;
+    thread::set_thread_res_gid(group, group, group)?;
+    thread::set_thread_res_uid(user, user, user)?;
+    let kept = CapabilitySets {
+        effective: RIGHTS,
+        permitted: RIGHTS,
+        inheritable: RIGHTS,
+    };
+    thread::set_capabilities(None, kept)?;
+    for right in RIGHTS {
+        thread::configure_capability_in_ambient_set(right, true)?;
+    }
+    Ok(())
+}

@@ -1,0 +1,44 @@
+//! Runs this program in a container that shares the machine's processes and network, for `cli/helper.rs`.
+
+use bollard::models::{ContainerCreateBody, HostConfig, HostConfigCgroupnsModeEnum};
+use futures::StreamExt;
+
+use super::{DockerRuntime, errors};
+use crate::env::node_network::RIGHTS;
+use crate::env::runtime::SandboxError;
+
+impl DockerRuntime {
+    /// Runs this program as root, with these arguments and with the capabilities that the pods' network needs. Returns when it has
+    /// ended; the engine then removes the container. It goes on if this call is cancelled.
+    pub async fn run_helper(&self, arguments: Vec<String>) -> Result<(), SandboxError> {
+        let host = || Some("host".to_owned());
+        let rights = RIGHTS.iter_names().map(|(name, _)| name.to_owned());
+        let unconfined = ["apparmor=unconfined", "label=disable"];
+        let body = ContainerCreateBody {
+            image: Some(self.pause_image().await?),
+            entrypoint: Some(vec![self.options.program.path_inside()]),
+            cmd: Some(arguments),
+            host_config: Some(HostConfig {
+                network_mode: host(),
+                pid_mode: host(),
+                ipc_mode: host(),
+                uts_mode: host(),
+                userns_mode: host(),
+                cgroupns_mode: Some(HostConfigCgroupnsModeEnum::HOST),
+                cap_add: Some(rights.collect()),
+                security_opt: Some(unconfined.map(str::to_owned).into()),
+                auto_remove: Some(true),
+                ..HostConfig::default()
+            }),
+            ..ContainerCreateBody::default()
+        };
+        let refused = |error| errors::of_sandbox(&error);
+        let created = self.docker.create_container(None, body).await;
+        let id = created.map_err(refused)?.id;
+        let started = self.docker.start_container(&id, None).await;
+        started.map_err(refused)?;
+        // Any answer means that it has ended: its exit code, or that the engine has removed it already.
+        self.docker.wait_container(&id, None).next().await;
+        Ok(())
+    }
+}
