@@ -5,14 +5,24 @@
 
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
 
+#[path = "e2e_network/bad_days.rs"]
+mod bad_days;
 #[path = "dev/mod.rs"]
 mod dev;
 #[path = "e2e_network/families.rs"]
 mod families;
+#[path = "e2e_network/figures.rs"]
+mod figures;
+#[path = "e2e_network/ingress.rs"]
+mod ingress;
 #[path = "network_lab/mod.rs"]
 mod network_lab;
+#[path = "pebble/mod.rs"]
+mod pebble;
 #[path = "e2e_network/pods.rs"]
 mod pods;
+#[path = "e2e_network/traffic.rs"]
+mod traffic;
 #[path = "e2e_network/workloads.rs"]
 mod workloads;
 
@@ -48,12 +58,16 @@ fn ranges(lab: &Lab) -> Vec<Value> {
 
 /// A cluster with a pod on each machine.
 fn cluster(setup: Setup) -> Lab {
-    let mut lab = Lab::new(NODES, setup);
+    cluster_on(Lab::new(NODES, setup))
+}
+
+/// The same on machines that exist. Each pod has the labels `app: web` and `name`.
+fn cluster_on(mut lab: Lab) -> Lab {
     (1..=NODES).for_each(|number| lab.start(number));
     ranges(&lab);
     for (name, number) in PODS.into_iter().zip(1..) {
         let names = json!({"hostname": name, "subdomain": "peers"});
-        lab.serve(name, number, &json!({"app": "web"}), &names);
+        lab.serve(name, number, &json!({"app": "web", "name": name}), &names);
     }
     lab
 }
@@ -122,11 +136,7 @@ fn serve_on_host(lab: &Lab) {
     assert_eq!(addresses(lab, "host"), own.collect::<Vec<_>>());
 }
 
-#[test]
-fn pods_reach_each_other_whatever_becomes_of_their_nodes_process() {
-    pods_reach_each_other(&mut cluster(Setup::IPV4));
-}
-
+/// Also while a node's process is away, and after it is back.
 fn pods_reach_each_other(lab: &mut Lab) {
     let given = ranges(lab);
     let pods = PODS.map(|pod| addresses(lab, pod));
@@ -182,14 +192,41 @@ fn answering(lab: &Lab, from: &str, address: &str) -> BTreeSet<String> {
     said.lines().map(str::to_owned).collect()
 }
 
+/// Waits until these pods answer, and no others.
+fn only_answer(lab: &Lab, from: &str, address: &str, pods: &[&str]) {
+    until(
+        &format!("{pods:?} answer {from} at {address}"),
+        SOON,
+        || {
+            let found = answering(lab, from, address);
+            found
+                .iter()
+                .eq(pods)
+                .then_some(())
+                .ok_or_else(|| format!("{found:?}"))
+        },
+    );
+}
+
+/// Waits until an Event of this object has the text.
+fn told(lab: &Lab, object: &str, text: &str) {
+    until(&format!("an Event says {text:?}"), SOON, || {
+        has_event(lab, object, text)
+    });
+}
+
+/// Whether an Event of this object has the text. The error has all its Events.
+fn has_event(lab: &Lab, object: &str, text: &str) -> Result<(), String> {
+    let events = lab.kubectl(
+        1,
+        &format!("get events --field-selector involvedObject.name={object}"),
+    )?;
+    events.contains(text).then_some(()).ok_or(events)
+}
+
 /// Until each pod has answered. On a busy machine a node may have been silent, and the others lead nobody there for some time.
 fn all_answer(lab: &Lab, from: &str, address: &str) {
-    until(&format!("all answer {from} at {address}"), SOON, || {
-        let found = answering(lab, from, address);
-        (found == all())
-            .then_some(())
-            .ok_or_else(|| format!("{found:?}"))
-    });
+    only_answer(lab, from, address, &PODS);
 }
 
 fn all() -> BTreeSet<String> {

@@ -1,4 +1,5 @@
-//! Clusters with IPv6 alone, and with both families. Each check asks in all families of its cluster.
+//! Clusters with IPv4 alone, IPv6 alone, and both families. Each check asks in all families of its cluster. The pods of the third
+//! machine run in Docker.
 
 use serde_json::{Value, json};
 
@@ -7,22 +8,30 @@ use crate::network_lab::Family::{V4, V6};
 use crate::network_lab::{IMAGE, Lab, ROUTER, Setup, ask_by_udp};
 use crate::pods::serviceaccount_files_mounted;
 use crate::{
-    NODES, PODS, addresses, all, all_answer, cluster,
-    dns_pod_hostname_and_dns_pod_subdomain_and_dns_etc_hosts, http, ips, node_port,
-    pods_reach_each_other, records, service,
+    NODES, addresses, all, all_answer, cluster, cluster_on,
+    dns_pod_hostname_and_dns_pod_subdomain_and_dns_etc_hosts, http, ingress, ips, node_port,
+    pods_reach_each_other, records, service, told, traffic,
 };
+
+#[test]
+fn a_cluster_works_with_ipv4_alone() {
+    check(Setup {
+        docker: Some(3),
+        ..Setup::IPV4
+    });
+}
 
 #[test]
 fn a_cluster_works_with_ipv6_alone() {
     check(Setup {
         machines: &[V6],
         pods: &[V6],
-        docker: None,
+        docker: Some(3),
     });
 }
 
 #[test]
-fn a_cluster_works_with_both_families_and_both_runtimes() {
+fn a_cluster_works_with_both_families() {
     check(Setup {
         machines: &[V4, V6],
         pods: &[V4, V6],
@@ -46,14 +55,19 @@ fn nodes_may_talk_in_another_family_than_pods() {
 }
 
 fn check(setup: Setup) {
-    let mut lab = cluster(setup);
+    let mut lab = Lab::new(NODES, setup);
+    let pebble = ingress::start_pebble(&mut lab);
+    let mut lab = cluster_on(lab);
     pods_reach_each_other(&mut lab);
     pods_reach_the_api(&lab);
     services_and_their_names(&lab);
     clients_outside_reach_services_and_ingresses(&lab);
+    traffic::check(&lab);
+    ingress::check(&lab, &pebble);
     a_service_gets_a_taken_port_only_when_it_is_free(&lab);
     pods_reach_the_outside_and_are_reached_at_host_ports(&lab);
     a_policy_lets_in_only_whom_it_names(&lab);
+    a_policy_lets_out_only_to_its_range_and_ports(&lab);
     a_service_without_endpoints_refuses(&lab);
     assert_eq!(
         lab.dropped(),
@@ -141,11 +155,11 @@ fn a_service_gets_a_taken_port_only_when_it_is_free(lab: &Lab) {
     let spec = json!({"type": "LoadBalancer", "selector": {"app": "web"}, "ports": [{"port": 8082, "targetPort": 80}]});
     lab.apply(&[service("rival", spec)]);
     let taken = lab.setup.pods[0].at(2, 8082);
-    until("an Event names the port", SOON, || {
-        let events = lab.kubectl(1, "get events --field-selector involvedObject.name=n2")?;
-        let is_named = events.contains(&format!("listens at TCP port 8082 of {}", taken.ip()));
-        is_named.then_some(()).ok_or(events)
-    });
+    told(
+        lab,
+        "n2",
+        &format!("listens at TCP port 8082 of {}", taken.ip()),
+    );
     assert_eq!(
         lab.on(
             ROUTER,
@@ -174,27 +188,57 @@ fn pods_reach_the_outside_and_are_reached_at_host_ports(lab: &Lab) {
 }
 
 fn a_policy_lets_in_only_whom_it_names(lab: &Lab) {
-    for pod in PODS {
-        lab.kubectl(1, &format!("label pod {pod} name={pod}"))
-            .unwrap();
-    }
     let named = |pod| json!({"matchLabels": {"name": pod}});
     let spec = json!({"podSelector": named("pod-3"), "ingress": [{"from": [{"podSelector": named("pod-1")}]}]});
-    lab.apply(&[
-        json!({"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy",
-        "metadata": {"name": "one"}, "spec": spec}),
-    ]);
+    apply_policy(lab, &spec);
     for address in addresses(lab, "pod-3") {
-        let script = format!("curl -sS -m 1 http://{}/", http(&address));
-        until("pod-2 is shut out", SOON, || {
-            match lab.run_in("pod-2", &script) {
-                Err(error) if error.contains("(28)") => Ok(()), // curl's number for a time-out
-                other => Err(format!("{other:?}")),
-            }
+        is_dropped(lab, "pod-2", &http(&address));
+        let answer = until("pod-1 is let in", SOON, || {
+            lab.ask_from("pod-1", &http(&address))
         });
-        let answer = until("pod-1 is let in", SOON, || lab.run_in("pod-1", &script));
-        assert_eq!(answer, "pod-3\n");
+        assert_eq!(answer, "pod-3");
     }
+}
+
+fn a_policy_lets_out_only_to_its_range_and_ports(lab: &Lab) {
+    let [near, far] = ["pod-2", "pod-3"].map(|pod| addresses(lab, pod));
+    let block = |far: &String| {
+        let (all, bits) = if far.contains(':') {
+            ("::/0", 128)
+        } else {
+            ("0.0.0.0/0", 32)
+        };
+        json!({"ipBlock": {"cidr": all, "except": [format!("{far}/{bits}")]}})
+    };
+    let egress = json!([{"to": far.iter().map(block).collect::<Vec<_>>(), "ports": [{"port": 79, "endPort": 81}]}]);
+    let spec = json!({"podSelector": {"matchLabels": {"name": "pod-1"}}, "policyTypes": ["Egress"], "ingress": [], "egress": egress});
+    apply_policy(lab, &spec);
+    for (near, far) in near.iter().zip(&far) {
+        is_dropped(lab, "pod-1", &http(far));
+        is_dropped(
+            lab,
+            "pod-1",
+            &format!("{}82", http(near).strip_suffix("80").unwrap()),
+        );
+        assert_eq!(lab.ask_from("pod-1", &http(near)).unwrap(), "pod-2");
+    }
+    lab.kubectl(1, "delete networkpolicy one").unwrap();
+}
+
+fn apply_policy(lab: &Lab, spec: &Value) {
+    lab.apply(&[
+        json!({"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy", "metadata": {"name": "one"}, "spec": spec}),
+    ]);
+}
+
+/// Waits until a pod's connections to an address get no answer at all.
+fn is_dropped(lab: &Lab, pod: &str, address: &str) {
+    until(&format!("{pod} does not reach {address}"), SOON, || {
+        match lab.run_in(pod, &format!("curl -sS -m 1 http://{address}/")) {
+            Err(error) if error.contains("(28)") => Ok(()), // curl's number for a time-out
+            other => Err(format!("{other:?}")),
+        }
+    });
 }
 
 fn a_service_without_endpoints_refuses(lab: &Lab) {

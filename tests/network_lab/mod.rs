@@ -36,7 +36,8 @@ pub const ROUTER: &str = "router";
 /// The image of all pods.
 pub const IMAGE: &str = "kagero.test/network:1";
 const BUSYBOX: &str = "/bin/busybox";
-/// Answers each HTTP request at port 80, and each UDP packet there, with the pod's name.
+/// Answers each HTTP request at port 80, and each UDP packet there, with the pod's name. `/client` is the client's address, `/large` has
+/// a million bytes, `/slow` takes 20 s, and a WebSocket sends its first bytes back.
 const SERVER: &str = r#"
 use IO::Socket::IP;
 chomp(my $name = `hostname`);
@@ -48,7 +49,18 @@ if (!fork) {
 }
 while (my $client = $tcp->accept) {
     sysread $client, my $asked, 4000;
-    print $client "HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n$name\n";
+    if ($asked =~ /upgrade: websocket/i) {
+        print $client "HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n";
+        sysread $client, $asked, 99;
+        print $client $asked;
+        next;
+    }
+    my $is_slow = $asked =~ m{^GET /slow };
+    next if $is_slow and fork;
+    sleep 20 if $is_slow;
+    my $page = $asked =~ m{^GET /client } ? $client->peerhost : $asked =~ m{^GET /large } ? "x" x 999999 : $name;
+    print $client "HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n$page\n";
+    exit if $is_slow;
     close $client;
 }"#;
 /// A shell command that sends a UDP packet to port 80 of an address, and prints the answer.
@@ -99,7 +111,7 @@ pub enum Family {
 
 impl Family {
     /// An address on the wire between a machine and the router: 1 is the router's, 2 the machine's.
-    fn on_wire(self, machine: usize, end: u8) -> IpAddr {
+    pub fn on_wire(self, machine: usize, end: u8) -> IpAddr {
         let text = match self {
             Self::V4 => format!("10.77.{machine}.{end}"),
             Self::V6 => format!("fd77:{machine}::{end}"),
@@ -144,6 +156,10 @@ impl Setup {
 /// The machines, numbered from 1. Dropping it removes them with their pods.
 pub struct Lab {
     pub setup: Setup,
+    /// The program of the nodes that are started from now on.
+    pub program: String,
+    /// Their further options, as `KAGERO_…`, and other environment variables.
+    pub variables: Vec<(&'static str, String)>,
     files: TempDir,
     /// The processes of the nodes that run.
     nodes: Vec<Option<Child>>,
@@ -154,6 +170,8 @@ impl Lab {
     pub fn new(machines: usize, setup: Setup) -> Self {
         let lab = Self {
             setup,
+            program: KAGERO.to_owned(),
+            variables: Vec::new(),
             files: tempfile::tempdir().unwrap(),
             nodes: (0..machines).map(|_| None).collect(),
         };
@@ -163,11 +181,11 @@ impl Lab {
         administrator
             .args(["kubeconfig", "--server", &lab.at(1, 6443), "--secret"])
             .arg(&secret);
-        fs::write(lab.files.path().join("kubeconfig"), run(&mut administrator)).unwrap();
+        fs::write(lab.kubeconfig(), run(&mut administrator)).unwrap();
         Self::host(&format!("ip netns add {}", Self::name(ROUTER)));
         lab.on(
             ROUTER,
-            "cd /proc/sys/net; echo 1 >ipv4/ip_forward; echo 1 >ipv6/conf/all/forwarding",
+            "ip link set lo up; cd /proc/sys/net; echo 1 >ipv4/ip_forward; echo 1 >ipv6/conf/all/forwarding",
         );
         lab.on(ROUTER, "nft add table inet cloud; nft add chain inet cloud c '{ type filter hook forward priority 0; }'");
         (1..=machines).for_each(|number| lab.wire(number));
@@ -266,10 +284,39 @@ impl Lab {
     }
 
     /// What a script prints on a machine; with its errors if it fails.
-    #[expect(clippy::unused_self, reason = "the machine lives as long as the lab")]
     pub fn try_on(&self, machine: &str, script: &str) -> Result<String, String> {
-        let namespace = format!("--net=/run/netns/{}", Self::name(machine));
-        output_of(Command::new("nsenter").args([&namespace, "sh", "-ec", script]))
+        output_of(self.command(machine, "sh").args(["-ec", script]))
+    }
+
+    /// The command that runs a program on a machine.
+    pub fn command(&self, machine: &str, program: &str) -> Command {
+        let mut command = Command::new("nsenter");
+        command.args([&format!("--net={}", self.namespace(machine)), program]);
+        command
+    }
+
+    /// The file of a machine's network namespace.
+    #[expect(clippy::unused_self, reason = "the machine lives as long as the lab")]
+    pub fn namespace(&self, machine: &str) -> String {
+        format!("/run/netns/{}", Self::name(machine))
+    }
+
+    /// The kubeconfig of an administrator, for the first node.
+    pub fn kubeconfig(&self) -> PathBuf {
+        self.files.path().join("kubeconfig")
+    }
+
+    /// The process id of a node that runs.
+    pub fn pid(&self, number: usize) -> u32 {
+        self.nodes[number - 1].as_ref().unwrap().id()
+    }
+
+    /// What a node has logged, if its process has ended with an error.
+    pub fn failure(&mut self, number: usize) -> Option<String> {
+        let ended = self.nodes[number - 1].as_mut()?.try_wait().unwrap()?;
+        self.nodes[number - 1] = None;
+        let log = fs::read_to_string(self.file(&format!("n{number}"), "log"));
+        (!ended.success()).then(|| log.unwrap())
     }
 
     /// How many packets the router has dropped.
@@ -290,10 +337,10 @@ impl Lab {
             .append(true)
             .open(self.file(&name, "log"));
         let options = self.options(number);
-        let child = Command::new("nsenter")
-            .arg(format!("--net=/run/netns/{}", Self::name(&name)))
+        let child = self
+            .command(&name, &self.program)
+            .envs(self.variables.iter().cloned())
             .args([
-                KAGERO,
                 "run",
                 "--runtime",
                 if self.setup.docker == Some(number) {
@@ -341,13 +388,12 @@ impl Lab {
     }
 
     fn kubectl_command(&self, number: usize) -> Command {
-        let namespace = format!("--net=/run/netns/{}", Self::name(ROUTER));
         let server = format!("https://{}", self.at(number, 6443));
-        let mut command = Command::new("nsenter");
+        let mut command = self.command(ROUTER, "kubectl");
         command
-            .args([&namespace, "kubectl", "--server", &server])
+            .args(["--server", &server])
             .env("HOME", self.files.path())
-            .env("KUBECONFIG", self.files.path().join("kubeconfig"));
+            .env("KUBECONFIG", self.kubeconfig());
         command
     }
 

@@ -1,0 +1,120 @@
+//! What goes wrong on machines: each is told, and nothing else is disturbed.
+
+use rustix::process::Signal;
+use serde_json::json;
+
+use crate::dev::{SOON, signal, until};
+use crate::network_lab::{Lab, Setup};
+use crate::{addresses, all_answer, has_event, http, only_answer, service, services, told};
+
+#[test]
+fn a_node_refuses_ranges_that_its_machine_reaches_elsewhere() {
+    let mut lab = Lab::new(1, Setup::IPV4);
+    for (route, flag) in [
+        ("10.42.200.0/24", "--pod-cidr: range 10.42.0.0/16"),
+        ("10.43.7.0/24", "--service-cidr: range 10.43.0.0/16"),
+    ] {
+        lab.on("n1", &format!("ip route add {route} dev eth0"));
+        lab.start(1);
+        let log = until("it ends", SOON, || lab.failure(1).ok_or_else(String::new));
+        assert!(log.contains(&format!("{flag} overlaps {route}")), "{log}");
+        lab.on("n1", &format!("ip route del {route}"));
+    }
+    assert_eq!(lab.on("n1", "nft list tables"), "");
+}
+
+#[test]
+fn a_cluster_gets_over_a_flush_a_firewall_and_a_dead_machine() {
+    let lab = services();
+    all_answer(&lab, "pod-1", "web");
+    a_secret_that_is_no_key_pair_is_named(&lab);
+    flushed_policies_return_while_services_keep_changing(&lab);
+    a_firewall_is_named_with_the_command_that_opens_it(&lab);
+    a_machine_dies_while_connections_are_open(&lab);
+}
+
+fn a_secret_that_is_no_key_pair_is_named(lab: &Lab) {
+    let backend = json!({"service": {"name": "web", "port": {"number": 80}}});
+    lab.apply(&[
+        json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "no-pair"}, "type": "kubernetes.io/tls",
+            "stringData": {"tls.crt": "one", "tls.key": "other"}}),
+        json!({"apiVersion": "networking.k8s.io/v1", "kind": "Ingress", "metadata": {"name": "site"},
+            "spec": {"defaultBackend": backend, "tls": [{"hosts": ["a.example.com"], "secretName": "no-pair"}]}}),
+    ]);
+    told(lab, "site", "no-pair");
+    all_answer(lab, "pod-1", "10.77.2.2");
+}
+
+/// The changes come more often than the rules are checked, which must not put that check off.
+fn flushed_policies_return_while_services_keep_changing(lab: &Lab) {
+    let spec = json!({"podSelector": {"matchLabels": {"name": "nobody"}}});
+    lab.apply(&[
+        json!({"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy", "metadata": {"name": "any"}, "spec": spec}),
+    ]);
+    let has_policies = || lab.try_on("n2", "nft list table ip kagero_policies");
+    until("the policy is in force", SOON, has_policies);
+    let mut port = 1_000;
+    let mut change = || {
+        port += 1;
+        let spec = json!({"selector": {"app": "web"}, "ports": [{"port": port, "targetPort": 80}]});
+        lab.apply(&[service("changing", spec)]);
+    };
+    change();
+    all_answer(lab, "pod-2", "changing:1001");
+    change();
+    lab.on("n2", "nft flush ruleset");
+    until("the policy is back", SOON, || {
+        change();
+        has_policies()
+    });
+    all_answer(lab, "pod-2", "web");
+}
+
+/// As ufw is set up by somebody who has opened only the TCP ports.
+fn a_firewall_is_named_with_the_command_that_opens_it(lab: &Lab) {
+    let allowed = ["-p tcp", "-i lo"].map(|what| format!("iptables-nft -A INPUT {what} -j ACCEPT"));
+    lab.on(
+        "n2",
+        &format!("{}; iptables-nft -P INPUT DROP", allowed.join("; ")),
+    );
+    let far = http(&addresses(lab, "pod-3")[0]);
+    for (address, command) in [("web", "from 10.42.0.0/16"), (&far, "7443/udp")] {
+        until("an Event has the command", SOON, || {
+            let asked = lab.run_in("pod-2", &format!("curl -sS -m 1 http://{address}/"));
+            asked.unwrap_err();
+            has_event(lab, "n2", &format!("`ufw allow {command}`"))
+        });
+    }
+    lab.on("n2", "iptables-nft -A INPUT -s 10.42.0.0/16 -j ACCEPT; iptables-nft -A INPUT -p udp --dport 7443 -j ACCEPT");
+    all_answer(lab, "pod-2", "web");
+}
+
+fn a_machine_dies_while_connections_are_open(lab: &Lab) {
+    let pods = [2, 3].map(|number| {
+        let spec = json!({"selector": {"name": format!("pod-{number}")}, "ports": [{"port": 80}]});
+        service(&format!("only-{number}"), spec)
+    });
+    lab.apply(&pods);
+    only_answer(lab, "pod-1", "only-2", &["pod-2"]);
+    only_answer(lab, "pod-1", "only-3", &["pod-3"]);
+    std::thread::scope(|scope| {
+        let slow = |name| {
+            scope.spawn(move || lab.run_in("pod-1", &format!("curl -sS -m 25 http://{name}/slow")))
+        };
+        let [living, dead] = ["only-2", "only-3"].map(slow);
+        until("both connections are open", SOON, || {
+            let sockets = lab.run_in("pod-1", "busybox netstat -tn")?;
+            (sockets.matches("ESTABLISHED").count() == 2)
+                .then_some(())
+                .ok_or(sockets)
+        });
+        lab.on("n3", "ip link set eth0 down");
+        signal(lab.pid(3), Signal::KILL);
+        assert_eq!(living.join().unwrap().unwrap(), "pod-2\n");
+        dead.join().unwrap().unwrap_err();
+    });
+    told(lab, "n3", "NotReady");
+    only_answer(lab, "pod-1", "web", &["pod-1", "pod-2"]);
+    let refused = lab.ask_from("pod-1", "only-3").unwrap_err();
+    assert!(refused.contains("Couldn't connect"), "{refused}");
+}

@@ -1,0 +1,190 @@
+//! Measures a cluster of three machines: how soon all nodes follow a Service, what that costs them, and their memory. It asserts no
+//! figure. The variable `KAGERO` names the program, which should be an optimised one.
+
+#![allow(
+    clippy::disallowed_types,
+    clippy::disallowed_methods,
+    reason = "real sockets, threads and clocks are the point here"
+)]
+
+use std::fs::{self, File};
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::os::fd::AsFd;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use futures::StreamExt;
+use kagero::cli::access::Access;
+use kagero::cli::client::{Client, Patch};
+use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
+use serde_json::json;
+
+use crate::dev::{FORMED_WITHIN, ask, until};
+use crate::network_lab::{IMAGE, Lab, ROUTER, Setup};
+use crate::{NODES, PODS, all_answer, cluster_on, http, service};
+
+const SERVICES: &str = "/api/v1/namespaces/default/services";
+const CHANGES: u32 = 200;
+/// Time between two changes, so that each is handled alone.
+const PAUSE: Duration = Duration::from_millis(50);
+
+/// Moves the calling thread to a machine.
+fn enter(lab: &Lab, machine: &str) {
+    let namespace = File::open(lab.namespace(machine)).unwrap();
+    move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network)).unwrap();
+}
+
+/// Makes the Service `measured` select one of two pods, in turns. Returns that pod.
+fn change(api: &Client, number: u32) -> &'static str {
+    let pod = PODS[number as usize % 2];
+    let patch = json!({"spec": {"selector": {"name": pod}}});
+    ask(api.patch(&format!("{SERVICES}/measured"), Patch::Merge, &patch)).unwrap();
+    pod
+}
+
+/// Asks the address from a machine until this pod answers.
+fn until_answered(lab: &Lab, machine: usize, address: &str, pod: &str) {
+    enter(lab, &format!("n{machine}"));
+    let begun = Instant::now();
+    let page = || {
+        let mut server = TcpStream::connect(address)?;
+        server.write_all(b"GET / HTTP/1.0\r\n\r\n")?;
+        let mut page = String::new();
+        server.read_to_string(&mut page).map(|_| page)
+    };
+    while !page().is_ok_and(|page| page.contains(pod)) {
+        assert!(begun.elapsed() < FORMED_WITHIN, "{pod} never answers");
+        thread::sleep(Duration::from_millis(1));
+    }
+}
+
+fn time_until_all_nodes_follow(lab: &Lab, api: &Client, address: &str) {
+    let mut times: Vec<_> = (0..CHANGES)
+        .map(|number| {
+            thread::sleep(PAUSE);
+            let begun = Instant::now();
+            let pod = change(api, number);
+            thread::scope(|scope| {
+                for machine in 1..=NODES {
+                    scope.spawn(move || until_answered(lab, machine, address, pod));
+                }
+            });
+            begun.elapsed()
+        })
+        .collect();
+    times.sort();
+    let [p50, p99] = [50, 99].map(|percent| times[times.len() * percent / 100 - 1]);
+    println!(
+        "from a client's write until no node sends to the old pod: p50 {p50:.1?}, p99 {p99:.1?}"
+    );
+}
+
+/// The processor time that all threads of each node have used.
+fn processor_times(lab: &Lab) -> [Duration; NODES] {
+    std::array::from_fn(|index| {
+        let threads = fs::read_dir(format!("/proc/{}/task", lab.pid(index + 1))).unwrap();
+        let used = threads.filter_map(|thread| {
+            let line = fs::read_to_string(thread.ok()?.path().join("schedstat")).ok()?;
+            line.split(' ').next()?.parse::<u64>().ok()
+        });
+        Duration::from_nanos(used.sum())
+    })
+}
+
+fn work_of_a_change(lab: &Lab, api: &Client) {
+    let (begun, before) = (Instant::now(), processor_times(lab));
+    for number in 0..CHANGES {
+        change(api, number);
+        thread::sleep(PAUSE);
+    }
+    let busy = processor_times(lab);
+    thread::sleep(begun.elapsed());
+    let idle = processor_times(lab);
+    let leader = &ask(api.get("/kagero/v1/status")).unwrap()["leader"];
+    for index in 0..NODES {
+        let work = (busy[index] + busy[index]).saturating_sub(before[index] + idle[index]);
+        println!(
+            "n{}: {:.2?} of processor time for each change",
+            index + 1,
+            work / CHANGES
+        );
+    }
+    println!("n1 got the requests, and {leader} leads");
+}
+
+/// Creates Services with three endpoints each, and waits until each node has the last one.
+fn add_services(lab: &Lab, api: &Client, numbers: std::ops::RangeInclusive<usize>) {
+    let last = format!("many-{}", numbers.end());
+    let create = async |number| {
+        let spec = json!({"selector": {"app": "web"}, "ports": [{"port": 80}]});
+        api.post(SERVICES, &service(&format!("many-{number}"), spec))
+            .await
+            .unwrap();
+    };
+    ask(futures::stream::iter(numbers).for_each_concurrent(4, create));
+    for pod in PODS {
+        until("the last one answers", FORMED_WITHIN, || {
+            lab.ask_from(pod, &last)
+        });
+    }
+}
+
+fn memory_with_pods(lab: &Lab, api: &Client) {
+    let sleeps = json!({"name": "c", "image": IMAGE, "command": ["/bin/sleep", "1000"]});
+    let spec = json!({"nodeName": "n2", "enableServiceLinks": false, "containers": [sleeps]});
+    let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"generateName": "idle-"}, "spec": spec});
+    for _ in 0..99 {
+        ask(api.post("/api/v1/namespaces/default/pods", &pod)).unwrap();
+    }
+    lab.kubectl(1, "wait pods --all --for condition=Ready --timeout 90s")
+        .unwrap();
+    // A node gives memory back some seconds after it was freed.
+    thread::sleep(Duration::from_secs(10));
+    for node in 1..=NODES {
+        let status = fs::read_to_string(format!("/proc/{}/status", lab.pid(node))).unwrap();
+        let megabytes = |field: &str| {
+            let line = status
+                .lines()
+                .find_map(|line| line.strip_prefix(field))
+                .unwrap();
+            line.trim_end_matches("kB").trim().parse::<u64>().unwrap() * 1024 / 1_000_000
+        };
+        let (all, own) = (megabytes("VmRSS:"), megabytes("RssAnon:"));
+        println!("n{node}: {all} MB, {own} MB without the program's file");
+    }
+}
+
+#[test]
+#[ignore = "a benchmark: see tests/README.md"]
+fn figures_of_a_cluster() {
+    let mut lab = Lab::new(NODES, Setup::IPV4);
+    if let Ok(program) = std::env::var("KAGERO") {
+        lab.program = program;
+    }
+    let lab = cluster_on(lab);
+    lab.apply(&[service(
+        "measured",
+        json!({"selector": {"app": "web"}, "ports": [{"port": 80}]}),
+    )]);
+    all_answer(&lab, "pod-1", "measured");
+    let measured = lab.get(1, "service measured").unwrap();
+    let address = http(measured["spec"]["clusterIP"].as_str().unwrap());
+    let measure = || {
+        enter(&lab, ROUTER);
+        let api = Access::of_kubeconfig(&lab.kubeconfig())
+            .unwrap()
+            .client()
+            .unwrap();
+        println!("one Service");
+        time_until_all_nodes_follow(&lab, &api, &address);
+        println!("1,000 Services, and 100 pods on n2");
+        add_services(&lab, &api, 2..=1_000);
+        memory_with_pods(&lab, &api);
+        println!("10,000 Services");
+        add_services(&lab, &api, 1_001..=10_000);
+        time_until_all_nodes_follow(&lab, &api, &address);
+        work_of_a_change(&lab, &api);
+    };
+    thread::scope(|scope| scope.spawn(measure).join().unwrap());
+}

@@ -1,0 +1,75 @@
+//! An Ingress by its name, with a certificate from an ACME server on the router. Each check asks in all families of its cluster.
+
+use std::net::SocketAddr;
+
+use serde_json::json;
+
+use crate::dev::{FORMED_WITHIN, SOON, until};
+use crate::network_lab::{Lab, ROUTER};
+use crate::pebble::Pebble;
+use crate::{NODES, all_answer};
+
+const HOST: &str = "shop.example.com";
+/// Opens a WebSocket, sends a word and prints what comes back. Its argument is the address.
+const WEB_SOCKET: &str = r#"
+    my $server = IO::Socket::IP->new(PeerAddr => $ARGV[0], PeerPort => 80) or die $!;
+    alarm 5;
+    print $server "GET / HTTP/1.1\r\nHost: other\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n";
+    <$server> =~ / 101 / or die "no upgrade";
+    1 until <$server> eq "\r\n";
+    print $server "hello\n";
+    print scalar <$server>"#;
+
+/// Starts the ACME server, and gives it to the nodes that start later. Its name server is theirs too, and leads every name to the
+/// second node.
+pub fn start_pebble(lab: &mut Lab) -> Pebble {
+    let family = lab.setup.machines[0];
+    let places =
+        [14_000, 15_000, 8_053, 8_055].map(|port| SocketAddr::new(family.on_wire(1, 1), port));
+    let pebble = Pebble::start(places, family.at(2, 80), |program| {
+        lab.command(ROUTER, program)
+    });
+    lab.variables = vec![
+        ("SSL_CERT_FILE", pebble.own_authority()),
+        ("KAGERO_ACME_EMAIL", "me@example.com".to_owned()),
+        ("KAGERO_ACME_SERVER", pebble.directory.clone()),
+        ("KAGERO_DNS_UPSTREAM", pebble.names.to_string()),
+    ];
+    pebble
+}
+
+/// Needs the Services `web` and `by-hand`, and an Ingress that leads all other hosts to `web`.
+pub fn check(lab: &Lab, pebble: &Pebble) {
+    let path = |path, kind, service| json!({"path": path, "pathType": kind, "backend": {"service": {"name": service, "port": {"number": 80}}}});
+    let paths = [
+        path("/two", "Prefix", "by-hand"),
+        path("/two/client", "Exact", "missing"),
+    ];
+    let spec = json!({"rules": [{"host": HOST, "http": {"paths": paths}}], "tls": [{"hosts": [HOST], "secretName": "shop"}]});
+    lab.apply(&[json!({"apiVersion": "networking.k8s.io/v1", "kind": "Ingress", "metadata": {"name": "shop"}, "spec": spec})]);
+    for family in lab.setup.pods {
+        for node in 1..=NODES {
+            let curl = format!(
+                "curl -sS -m 5 -w '%{{http_version}} %{{http_code}}' --cacert {} --connect-to '::{}' https://{HOST}",
+                pebble.issuer(),
+                family.at(node, 443)
+            );
+            let page = until("the certificate is trusted", FORMED_WITHIN, || {
+                lab.try_on(ROUTER, &format!("{curl}/two/x"))
+            });
+            assert_eq!(page, "pod-2\n2 200");
+            let page = lab.on(ROUTER, &format!("{curl}/two/client"));
+            assert!(page.contains("no Service default/missing"), "{page}");
+        }
+        let script = format!(
+            "perl -MIO::Socket::IP -e '{WEB_SOCKET}' {}",
+            family.on_wire(3, 2)
+        );
+        assert_eq!(
+            until("the WebSocket opens", SOON, || lab.try_on(ROUTER, &script)),
+            "hello\n"
+        );
+    }
+    // A name outside of the cluster.
+    all_answer(lab, "pod-3", "www.example.org");
+}

@@ -1,0 +1,187 @@
+//! Which pods a Service chooses, and what they see of the client. Each check asks in all families of its cluster.
+
+use std::net::SocketAddr;
+
+use serde_json::{Value, json};
+
+use crate::dev::{SOON, until};
+use crate::network_lab::{Family, IMAGE, Lab, ROUTER};
+use crate::{PODS, addresses, all_answer, answering, http, ips, only_answer, service};
+
+pub fn check(lab: &Lab) {
+    large_answers_cross_machines(lab);
+    local_traffic_from_outside_keeps_the_clients_address(lab);
+    local_traffic_from_pods_stays_on_their_machine(lab);
+    external_addresses_and_names_lead_to_pods(lab);
+    a_client_sticks_to_one_pod(lab);
+    slices_made_by_hand_are_served(lab);
+    pods_that_are_not_ready_or_terminate_serve_only_if_they_must(lab);
+}
+
+/// Creates a Service in all families, with port 80 unless `more` has others. Returns its ClusterIPs with that port.
+fn create(lab: &Lab, name: &str, more: &Value) -> Vec<String> {
+    let mut spec = json!({"ipFamilyPolicy": "PreferDualStack", "ports": [{"port": 80}]});
+    json_patch::merge(&mut spec, more);
+    lab.apply(&[service(name, spec)]);
+    let created = lab.get(1, &format!("service {name}")).unwrap();
+    let own = created["spec"]["clusterIPs"].as_array().unwrap().iter();
+    own.map(|address| http(address.as_str().unwrap())).collect()
+}
+
+/// They would hang if the pods' MTU left no room for the overlay's headers.
+fn large_answers_cross_machines(lab: &Lab) {
+    for address in addresses(lab, "pod-3") {
+        let script = format!(
+            "curl -sS -m 20 http://{}/large | busybox wc -c",
+            http(&address)
+        );
+        assert_eq!(lab.run_in("pod-1", &script).unwrap().trim(), "1000000");
+    }
+}
+
+fn local_traffic_from_outside_keeps_the_clients_address(lab: &Lab) {
+    let spec = json!({
+        "type": "LoadBalancer", "externalTrafficPolicy": "Local", "selector": {"name": "pod-3"},
+        "ports": [{"port": 8090, "targetPort": 80}],
+    });
+    create(lab, "local", &spec);
+    let families = lab.setup.pods;
+    let third: Vec<_> = families
+        .iter()
+        .map(|family| family.on_wire(3, 2).to_string())
+        .collect();
+    let spec = until("only the pod's node is listed", SOON, || {
+        let local = lab.get(1, "service local")?;
+        let listed = ips(&local["status"]["loadBalancer"]["ingress"]);
+        (listed == third)
+            .then(|| local["spec"].clone())
+            .ok_or_else(|| format!("{listed:?}"))
+    });
+    let ports = [&spec["ports"][0]["nodePort"], &spec["healthCheckNodePort"]];
+    let [node_port, health] = ports.map(|port| port.to_string().parse().unwrap());
+    let curl = |how: &str, place: SocketAddr| {
+        lab.try_on(
+            ROUTER,
+            &format!("curl -sS -m 5 {how} http://{place}/client"),
+        )
+    };
+    for family in families {
+        for port in [8090, node_port] {
+            let seen = until("the pod answers", SOON, || curl("", family.at(3, port)));
+            assert!(
+                seen.trim().ends_with(&family.on_wire(3, 1).to_string()),
+                "{seen}"
+            );
+        }
+        for (node, code) in [(3, "200"), (1, "503")] {
+            let how = "-o /dev/null -w '%{http_code}'";
+            assert_eq!(
+                until("the check answers", SOON, || curl(
+                    how,
+                    family.at(node, health)
+                )),
+                code
+            );
+        }
+        curl("", family.at(1, node_port)).unwrap_err();
+    }
+}
+
+fn local_traffic_from_pods_stays_on_their_machine(lab: &Lab) {
+    let spec = json!({"internalTrafficPolicy": "Local", "selector": {"app": "web"}});
+    for address in create(lab, "near", &spec) {
+        for pod in PODS {
+            only_answer(lab, pod, &address, &[pod]);
+        }
+    }
+}
+
+fn external_addresses_and_names_lead_to_pods(lab: &Lab) {
+    let external = |family: &Family| match family {
+        Family::V4 => "198.51.100.7",
+        Family::V6 => "2001:db8::7",
+    };
+    let all: Vec<_> = lab.setup.pods.iter().map(external).collect();
+    create(
+        lab,
+        "external",
+        &json!({"externalIPs": all, "selector": {"app": "web"}}),
+    );
+    for (address, family) in all.into_iter().zip(lab.setup.pods) {
+        lab.on(
+            ROUTER,
+            &format!("ip route add {address} via {}", family.on_wire(2, 2)),
+        );
+        all_answer(lab, ROUTER, &http(address));
+    }
+    let alias =
+        json!({"type": "ExternalName", "externalName": "external.default.svc.cluster.local"});
+    lab.apply(&[service("alias", alias)]);
+    all_answer(lab, "pod-3", "alias");
+}
+
+fn a_client_sticks_to_one_pod(lab: &Lab) {
+    let spec = json!({"sessionAffinity": "ClientIP", "selector": {"app": "web"}});
+    for address in create(lab, "sticky", &spec) {
+        assert_eq!(answering(lab, "pod-3", &address).len(), 1);
+    }
+}
+
+fn slices_made_by_hand_are_served(lab: &Lab) {
+    let slice = |(address, family): (String, &Family)| {
+        let (name, kind) = if *family == Family::V4 {
+            ("four", "IPv4")
+        } else {
+            ("six", "IPv6")
+        };
+        json!({
+            "apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice", "addressType": kind,
+            "metadata": {"name": name, "labels": {"kubernetes.io/service-name": "by-hand"}},
+            "ports": [{"name": "", "port": 80}], "endpoints": [{"addresses": [address]}],
+        })
+    };
+    let slices = addresses(lab, "pod-2")
+        .into_iter()
+        .zip(lab.setup.pods)
+        .map(slice);
+    lab.apply(&slices.collect::<Vec<_>>());
+    for address in create(lab, "by-hand", &json!({})) {
+        only_answer(lab, "pod-3", &address, &["pod-2"]);
+    }
+}
+
+/// The Services are younger than the pods' states, so no node can serve an earlier state. They name the pods' port.
+fn pods_that_are_not_ready_or_terminate_serve_only_if_they_must(lab: &Lab) {
+    let start = |name: &str, mut container: Value| {
+        let common = json!({"name": "c", "image": IMAGE, "imagePullPolicy": "Never", "ports": [{"name": "page", "containerPort": 80}]});
+        json_patch::merge(&mut container, &common);
+        let spec = json!({"terminationGracePeriodSeconds": 100, "containers": [container]});
+        lab.serve(name, 2, &json!({"app": "last"}), &spec);
+    };
+    start(
+        "unready",
+        json!({"readinessProbe": {"tcpSocket": {"port": 1}}}),
+    );
+    start(
+        "leaving",
+        json!({"lifecycle": {"preStop": {"sleep": {"seconds": 90}}}}),
+    );
+    lab.kubectl(1, "delete pod leaving --wait=false").unwrap();
+    let last = |name, all: bool| {
+        let ports = json!([{"port": 80, "targetPort": "page"}]);
+        create(
+            lab,
+            name,
+            &json!({"selector": {"app": "last"}, "publishNotReadyAddresses": all, "ports": ports}),
+        )
+    };
+    let (usual, published) = (last("usual", false), last("published", true));
+    for (usual, published) in usual.iter().zip(&published) {
+        only_answer(lab, "pod-3", usual, &["leaving"]);
+        only_answer(lab, "pod-3", published, &["leaving", "unready"]);
+    }
+    start("ready", json!({}));
+    for address in usual {
+        only_answer(lab, "pod-3", &address, &["ready"]);
+    }
+}

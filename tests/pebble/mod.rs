@@ -1,0 +1,132 @@
+//! [`Pebble`]: the ACME server with which Let's Encrypt tests clients, and a name server for it. Its Debian package is `pebble`.
+
+#![allow(
+    dead_code,
+    reason = "each suite is a crate of its own and uses a part of this"
+)]
+#![allow(clippy::unwrap_used, reason = "all of this is test code")]
+
+use std::fs;
+use std::net::{IpAddr, SocketAddr};
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+
+use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
+use serde_json::json;
+use tempfile::TempDir;
+
+use crate::dev::{SOON, until};
+
+/// Pebble gives no certificate for this host.
+pub const REFUSED_HOST: &str = "refused.example.com";
+
+/// The two servers. They end when this is dropped.
+pub struct Pebble {
+    /// The URL for `--acme-server`.
+    pub directory: String,
+    /// The name server. It answers every name with the same address.
+    pub names: SocketAddr,
+    files: TempDir,
+    servers: [Child; 2],
+}
+
+impl Pebble {
+    /// Starts the servers at four free ports of one address. Pebble asks `asked` for the tokens of all hosts. `command` makes the
+    /// command for a program.
+    pub fn start(
+        places: [SocketAddr; 4],
+        asked: SocketAddr,
+        command: impl Fn(&str) -> Command,
+    ) -> Self {
+        let [server, management, names, names_management] = places;
+        let files = TempDir::new().unwrap();
+        write_certificates(files.path(), server.ip());
+        let file = |name: &str| files.path().join(name).display().to_string();
+        let settings = json!({"pebble": {
+            "listenAddress": server, "managementListenAddress": management,
+            "certificate": file("server.crt"), "privateKey": file("server.key"),
+            "httpPort": asked.port(), "tlsPort": 443, "domainBlocklist": [REFUSED_HOST],
+        }});
+        fs::write(file("pebble.json"), settings.to_string()).unwrap();
+        let mut answers = [String::new(), String::new()];
+        answers[usize::from(asked.is_ipv6())] = asked.ip().to_string();
+        let mut name_server = command("pebble-challtestsrv");
+        name_server
+            .args(["-defaultIPv4", &answers[0], "-defaultIPv6", &answers[1]])
+            .args([
+                "-dns01",
+                &names.to_string(),
+                "-management",
+                &names_management.to_string(),
+            ])
+            .args(["-http01", "", "-https01", "", "-tlsalpn01", ""]);
+        let mut acme = command("pebble");
+        acme.args([
+            "-config",
+            &file("pebble.json"),
+            "-dnsserver",
+            &names.to_string(),
+        ])
+        .env("PEBBLE_VA_NOSLEEP", "1");
+        let spawn = |mut command: Command| {
+            let spawned = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn();
+            spawned.expect("the package `pebble` is installed")
+        };
+        let pebble = Self {
+            directory: format!("https://{server}/dir"),
+            names,
+            servers: [name_server, acme].map(spawn),
+            files,
+        };
+        // Pebble draws a new authority at each start, and gives its certificate to those who test. An order that came before
+        // it listens would fail, and the next one come two minutes later.
+        let root = format!("https://{management}/roots/0");
+        until("Pebble answers", SOON, || {
+            let mut curl = command("curl");
+            curl.args(["-sS", "-m", "5", "--noproxy", "*", &root]);
+            let output = curl
+                .args(["--cacert", &pebble.own_authority(), "-o", &pebble.issuer()])
+                .output()
+                .unwrap();
+            let errors = String::from_utf8_lossy(&output.stderr).into_owned();
+            output.status.success().then_some(()).ok_or(errors)
+        });
+        pebble
+    }
+
+    /// The file with the authority that nodes must trust to reach Pebble.
+    pub fn own_authority(&self) -> String {
+        self.files.path().join("ca.crt").display().to_string()
+    }
+
+    /// The file with the authority of the certificates that Pebble issues.
+    pub fn issuer(&self) -> String {
+        self.files.path().join("issuer.crt").display().to_string()
+    }
+}
+
+impl Drop for Pebble {
+    fn drop(&mut self) {
+        for server in &mut self.servers {
+            // It may have ended already.
+            let _ = server.kill();
+            let _ = server.wait();
+        }
+    }
+}
+
+/// Writes a certificate authority, and the certificate that it gave to this address.
+fn write_certificates(files: &Path, address: IpAddr) {
+    let mut authority = CertificateParams::new(Vec::new()).unwrap();
+    authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    // With the default name, which the server's certificate has too, OpenSSL would take that one for its own issuer.
+    let name = &mut authority.distinguished_name;
+    name.push(DnType::CommonName, "authority of this test");
+    let authority = CertifiedIssuer::self_signed(authority, KeyPair::generate().unwrap()).unwrap();
+    let key = KeyPair::generate().unwrap();
+    let server = CertificateParams::new(vec![address.to_string()]).unwrap();
+    let server = server.signed_by(&key, &authority).unwrap();
+    fs::write(files.join("ca.crt"), authority.pem()).unwrap();
+    fs::write(files.join("server.crt"), server.pem()).unwrap();
+    fs::write(files.join("server.key"), key.serialize_pem()).unwrap();
+}
