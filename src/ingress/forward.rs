@@ -276,7 +276,10 @@ impl Forwarder {
         }
         let why = match last {
             Some(error) if error.is_connect() => {
-                format!("no endpoint of {} takes connections", route.name)
+                format!(
+                    "no endpoint of {} takes connections; do its pods listen at its targetPort?",
+                    route.name
+                )
             }
             _ => format!("{} ended the connection without an answer", route.name),
         };

@@ -337,19 +337,24 @@ impl IngressServer {
 
     /// Reports once that the ports cannot be used, unless another node on this machine serves Ingresses.
     fn on_taken(&mut self, why: &str, view: &View) {
-        let (since, told) = self.taken.get_or_insert((Instant::now(), false));
-        if *told || since.elapsed() < TAKEN_MAX {
+        if self.taken.is_some_and(|(_, told)| told) {
             return;
         }
-        *told = true;
         let own = self.own_node(view);
         let host = own.as_ref().and_then(host_of);
         let others = view.range("nodes/");
         let mut others =
             others.filter_map(|(_, record)| serde_json::from_slice(&record.value).ok());
         if others.any(|node: OwnNode| serves(&node.metadata) && host_of(&node.metadata) == host) {
+            // When that node ends, the next one gets the whole time to take over and say so.
+            self.taken = Some((Instant::now(), false));
             return;
         }
+        let (since, told) = self.taken.get_or_insert((Instant::now(), false));
+        if since.elapsed() < TAKEN_MAX {
+            return;
+        }
+        *told = true;
         tracing::warn!(
             why,
             "cannot serve Ingresses; the ports are tried again (see --ingress)"
