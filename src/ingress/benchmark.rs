@@ -23,6 +23,10 @@ use kagero_ingress::{
 };
 use tempfile::TempDir;
 
+/// The same as in the program `kagero`.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 const ROUNDS: usize = 5;
 const SECONDS: u32 = 4;
 const CONNECTIONS: u32 = 64;
