@@ -156,7 +156,7 @@ fn memory_with_pods(lab: &Lab, api: &Client) {
 }
 
 #[test]
-#[ignore = "a benchmark: see tests/README.md"]
+#[ignore = "a benchmark: see src/pod_network/README.md"]
 fn figures_of_a_cluster() {
     let mut lab = Lab::new(NODES, Setup::IPV4);
     if let Ok(program) = std::env::var("KAGERO") {
