@@ -238,7 +238,7 @@ impl Forwarder {
         };
         let mut last = None;
         for number in 0..tries {
-            let at = turn.wrapping_add(number) % route.endpoints.len();
+            let at = endpoint_to_try(turn, number, route.endpoints.len());
             let endpoint = &route.endpoints[at];
             let Some(request) = Self::request(route.protocol, parts, endpoint, path, source) else {
                 return Err(Box::new(say(
@@ -434,5 +434,28 @@ pub(crate) fn headers_for_backend(
     if let Ok(host) = HeaderValue::try_from(host) {
         headers.insert(FORWARDED_HOST, host.clone());
         headers.insert(header::HOST, host);
+    }
+}
+
+/// Which of `count` endpoints a request tries after `failed` tries. The tries are spread over the list, because neighbours in
+/// it are often on the same machine, which may be dead.
+fn endpoint_to_try(turn: usize, failed: usize, count: usize) -> usize {
+    let distance = failed.max(failed * count / ENDPOINTS_TRIED_MAX);
+    (turn % count + distance) % count
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_request_tries_only_the_endpoints_of_a_machine_that_has_half_of_them() {
+        for count in 2..40 {
+            for turn in (0..count).chain([usize::MAX]) {
+                let tries = 0..ENDPOINTS_TRIED_MAX;
+                let mut tried = tries.map(|failed| endpoint_to_try(turn, failed, count));
+                assert!(tried.any(|at| at >= count / 2), "{turn} of {count}");
+            }
+        }
     }
 }
