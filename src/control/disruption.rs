@@ -130,10 +130,8 @@ fn selected<'a>(
         key: key.clone(),
         reason,
     })?;
-    let pods = cache.in_namespace::<Pod>(&key.namespace);
-    Ok(pods
-        .filter(|(_, pod)| selector.matches(pod.metadata.labels.as_ref()))
-        .collect())
+    let pods = cache.pods_matching(&key.namespace, |labels| selector.matches(labels));
+    Ok(pods.collect())
 }
 
 /// The evicted pods whose deletion is not visible yet.

@@ -1,9 +1,11 @@
 //! [`Cache`], a typed and indexed copy of the store for controllers, scheduler and dispatcher (an informer's store).
 //!
-//! It receives the store's events in order. Each object is decoded once and shared. Cloning is cheap, and a clone never
+//! It receives the store's events in order. Each object is decoded once and shared, except that unused pods are released
+//! and decoded again when needed (`entry.rs`). Cloning is cheap, and a clone never
 //! changes. The cache has no work queue: its users decide how to react to changes.
 
 mod custom;
+mod entry;
 mod filling;
 mod index;
 pub mod ingresses;
@@ -11,7 +13,9 @@ pub mod nodes;
 mod partial;
 pub mod pods;
 pub mod reads;
+mod release;
 pub mod storage;
+mod table;
 pub mod taints;
 pub mod templates;
 #[cfg(test)]
@@ -20,10 +24,9 @@ pub mod usage;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::ops::Bound;
 use std::sync::Arc;
 
-use imbl::{OrdMap, OrdSet};
+use imbl::OrdMap;
 use k8s_openapi::api::apps::v1::{
     ControllerRevision, DaemonSet, Deployment, ReplicaSet, StatefulSet,
 };
@@ -51,9 +54,13 @@ use crate::store::{Event, Record, Revision, View};
 /// The label of an EndpointSlice that names its Service.
 pub const SERVICE_NAME: &str = "kubernetes.io/service-name";
 pub use custom::{CustomDefinition, CustomObject, untyped_kinds};
+use entry::Entry;
+pub use entry::PodSummary;
 pub use filling::{Filling, Taken};
 use index::Index;
 pub use partial::{Decode, Partial};
+pub use release::{PodRelease, Swept};
+pub use table::Table;
 use usage::ClusterUsage;
 
 /// An object's namespace ("" for cluster-scoped objects) and name.
@@ -102,26 +109,6 @@ pub trait Cached: Decode + k8s_openapi::Resource + Send + Sync + 'static {
     fn table(cache: &Cache) -> &Table<Self>;
     /// The table of this kind in a cache, to fill it.
     fn table_mut(cache: &mut Cache) -> &mut Table<Self>;
-}
-
-/// All objects of one kind, indexed by key and owner. Cheap to clone, because clones share all unchanged parts.
-#[derive(Clone, Debug)]
-pub struct Table<T> {
-    /// The indexes share these keys, so that copying a part of an index copies only pointers.
-    objects: OrdMap<Arc<ObjectKey>, Arc<T>>,
-    owned: Index,
-    /// Objects without a managing controller.
-    unmanaged: OrdSet<Arc<ObjectKey>>,
-}
-
-impl<T> Default for Table<T> {
-    fn default() -> Self {
-        Self {
-            objects: OrdMap::new(),
-            owned: Index::default(),
-            unmanaged: OrdSet::new(),
-        }
-    }
 }
 
 /// One change of one object, from which controllers compute the keys to reconcile.
@@ -339,15 +326,12 @@ impl Cache {
 
     /// One object.
     pub fn get<T: Cached>(&self, key: &ObjectKey) -> Option<&Arc<T>> {
-        T::table(self).objects.get(key)
+        T::table(self).objects.get(key).map(Entry::object)
     }
 
     /// All objects of a kind, by key.
     pub fn list<T: Cached>(&self) -> impl Iterator<Item = (&ObjectKey, &Arc<T>)> {
-        T::table(self)
-            .objects
-            .iter()
-            .map(|(key, object)| (&**key, object))
+        self.list_after(None)
     }
 
     /// All objects of a kind whose keys are after this one.
@@ -355,11 +339,8 @@ impl Cache {
         &'a self,
         last: Option<&ObjectKey>,
     ) -> impl Iterator<Item = (&'a ObjectKey, &'a Arc<T>)> + use<'a, T> {
-        let start = last.map_or(Bound::Unbounded, Bound::Excluded);
-        T::table(self)
-            .objects
-            .range::<_, ObjectKey>((start, Bound::Unbounded))
-            .map(|(key, object)| (&**key, object))
+        let entries = T::table(self).after(last);
+        entries.map(|(key, entry)| (key, entry.object()))
     }
 
     /// A kind's objects in one namespace, by name.
@@ -367,11 +348,43 @@ impl Cache {
         &'a self,
         namespace: &'a str,
     ) -> impl Iterator<Item = (&'a ObjectKey, &'a Arc<T>)> {
-        T::table(self)
-            .objects
-            .range(ObjectKey::new(namespace, "")..)
-            .map(|(key, object)| (&**key, object))
-            .take_while(move |(key, _)| key.namespace == namespace)
+        let entries = T::table(self).in_namespace(namespace);
+        entries.map(|(key, entry)| (key, entry.object()))
+    }
+
+    /// The pods of a namespace whose labels match, by name. Decodes no others.
+    pub fn pods_matching<'a>(
+        &'a self,
+        namespace: &'a str,
+        matches: impl Fn(Option<&BTreeMap<String, String>>) -> bool,
+    ) -> impl Iterator<Item = (&'a ObjectKey, &'a Arc<Pod>)> {
+        let pods = self.pods.in_namespace(namespace);
+        pods.filter(move |(_, pod)| matches(pod.summary().and_then(PodSummary::labels)))
+            .map(|(key, pod)| (key, pod.object()))
+    }
+
+    /// The summaries of all pods after this key. Decodes none.
+    pub fn pod_summaries_after<'a>(
+        &'a self,
+        last: Option<&ObjectKey>,
+    ) -> impl Iterator<Item = (&'a ObjectKey, &'a PodSummary)> + use<'a> {
+        let pods = self.pods.after(last);
+        pods.filter_map(|(key, pod)| Some((key, pod.summary()?)))
+    }
+
+    /// The summaries of the pods that are bound to a node. Decodes none.
+    pub fn pod_summaries_on<'a>(
+        &'a self,
+        node: &str,
+    ) -> impl Iterator<Item = &'a PodSummary> + use<'a> {
+        let keys = self.pods_by_node.keys_after(node, None);
+        keys.filter_map(|key| self.pods.objects.get(key)?.summary())
+    }
+
+    /// How many pods are in memory in their decoded form. Looks at all pods.
+    pub fn decoded_pods(&self) -> usize {
+        let pods = self.pods.objects.values();
+        pods.filter(|pod| pod.is_decoded()).count()
     }
 
     /// The objects of a kind that have this UID among their owners, by key.
@@ -433,8 +446,18 @@ impl Cache {
         record: Option<&Record>,
     ) -> Result<Change, serde_json::Error> {
         let new = record.map(decode::<T>).transpose()?.map(Arc::new);
-        let (key, old) = T::table_mut(self).replace(key, new.clone());
-        let node = |object: &Option<Arc<T>>| object.as_ref()?.node_name().map(str::to_owned);
+        let entry = new.clone().zip(record).map(|(object, record)| {
+            let near = |pod| PodSummary::of(pod, self.pods.summaries_near(&key));
+            match object.as_pod().map(near) {
+                Some(summary) => Entry::lazy(object, record.clone(), summary),
+                None => Entry::Decoded(object),
+            }
+        });
+        let (key, old) = T::table_mut(self).replace(key, entry);
+        let node = |object: &Option<Arc<T>>| {
+            let spec = object.as_ref()?.as_pod()?.spec.as_ref()?;
+            spec.node_name.clone()
+        };
         let (left, joined) = (node(&old), node(&new));
         if left != joined {
             left.inspect(|node| self.pods_by_node.unlink(node, &key));
@@ -486,45 +509,6 @@ impl Cache {
     }
 }
 
-impl<T: Cached> Table<T> {
-    fn get(&self, key: &ObjectKey) -> Option<(&ObjectKey, &Arc<T>)> {
-        let (key, object) = self.objects.get_key_value(key)?;
-        Some((key, object))
-    }
-
-    /// Sets or removes an object and updates the indexes. Returns its key as the indexes share it, and the previous
-    /// object. Indexes that do not change stay shared with clones.
-    fn replace(&mut self, key: ObjectKey, new: Option<Arc<T>>) -> (Arc<ObjectKey>, Option<Arc<T>>) {
-        let known = self.objects.get_key_value(&key);
-        let key = known.map_or_else(|| Arc::new(key), |(key, _)| key.clone());
-        let old = match new.clone() {
-            Some(object) => self.objects.insert(key.clone(), object),
-            None => self.objects.remove(&key),
-        };
-        let (before, after) = (owners(old.as_deref()), owners(new.as_deref()));
-        if before != after {
-            for owner in &before {
-                self.owned.unlink(&owner.uid, &key);
-            }
-            for owner in &after {
-                self.owned.link(&owner.uid, &key);
-            }
-        }
-        let unmanaged = |object: Option<&Arc<T>>, owners: &[Owner]| {
-            object.is_some() && !owners.iter().any(|owner| owner.controller)
-        };
-        match (
-            unmanaged(old.as_ref(), &before),
-            unmanaged(new.as_ref(), &after),
-        ) {
-            (false, true) => drop(self.unmanaged.insert(key.clone())),
-            (true, false) => drop(self.unmanaged.remove(&key)),
-            _ => {}
-        }
-        (key, old)
-    }
-}
-
 /// Decodes a record. Its revision becomes the object's resourceVersion, as clients see it.
 fn decode<T: Cached>(record: &Record) -> Result<T, serde_json::Error> {
     let mut object = T::decode(&record.value)?;
@@ -556,8 +540,8 @@ fn owners<T: Cached>(object: Option<&T>) -> Vec<Owner> {
 
 /// Fields of some kinds that the cache indexes.
 trait Indexed {
-    /// The node to which it is bound.
-    fn node_name(&self) -> Option<&str> {
+    /// The object itself, if it is a pod.
+    fn as_pod(&self) -> Option<&Pod> {
         None
     }
 
@@ -580,8 +564,8 @@ impl Indexed for Deployment {
 }
 
 impl Indexed for Pod {
-    fn node_name(&self) -> Option<&str> {
-        self.spec.as_ref()?.node_name.as_deref()
+    fn as_pod(&self) -> Option<&Pod> {
+        Some(self)
     }
 }
 

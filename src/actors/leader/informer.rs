@@ -4,8 +4,10 @@
 //! on the state that it received last. When this node begins to lead, the cache is filled piece by piece, and
 //! everything else on the node's only thread has its turn in between: writes are served, and other nodes still hear
 //! their leader. On a node that does not lead the cache is empty; an old one is freed on a worker thread.
+//! Pods that are not in use are kept as JSON only ([`PodRelease`]).
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use actix::prelude::*;
 
@@ -13,8 +15,11 @@ use crate::actors::protocol::messages::{Applied, BecameLeader, LostLeadership};
 use crate::env::workers::Workers;
 use crate::raft::Term;
 use crate::resource::Cache;
-use crate::resource::cache::{Change, Filling, Taken};
+use crate::resource::cache::{Change, Filling, PodRelease, Taken};
 use crate::store::{Event, View};
+
+/// The pause between two pieces of a sweep, in which other work has its turn.
+const SWEEP_PAUSE: Duration = Duration::from_millis(10);
 
 /// Sent to a reader: this node leads, and its cache is being filled. Record these objects, but do not act on them yet,
 /// because what belongs to them may still be missing. Sent at least once before [`CacheBegan`].
@@ -43,7 +48,7 @@ pub struct CacheBegan {
 }
 
 /// Sent to a reader while this node leads: these changes were committed and are in the cache. Between two such messages
-/// no change is missing.
+/// no change is missing. There may be no changes, if only pods were released.
 #[derive(Message, Clone)]
 #[rtype(result = "()")]
 pub struct CacheChanged {
@@ -124,6 +129,7 @@ pub struct Informer {
     state: State,
     /// The task that reads the next piece.
     next: Option<SpawnHandle>,
+    release: PodRelease,
 }
 
 impl Informer {
@@ -134,6 +140,7 @@ impl Informer {
             workers,
             state: State::Idle,
             next: None,
+            release: PodRelease::default(),
         }
     }
 
@@ -180,10 +187,46 @@ impl Informer {
         }
     }
 
+    /// Releases some pods that are not in use. The next ones wait until everything else had a turn.
+    fn sweep(&mut self, ctx: &mut Context<Self>) {
+        let mut is_finished = true;
+        if let State::Whole(cache) = &mut self.state {
+            let swept = self.release.sweep(cache);
+            if swept.released > 0 {
+                // The readers' older clones still hold these pods.
+                announce(&self.readers, cache, Vec::new(), &Arc::default());
+            }
+            is_finished = swept.is_finished;
+        }
+        let pause = if is_finished {
+            PodRelease::SWEEP_INTERVAL
+        } else {
+            SWEEP_PAUSE
+        };
+        ctx.run_later(pause, Self::sweep);
+    }
+
     fn stop_reading(&mut self, ctx: &mut Context<Self>) {
         if let Some(next) = self.next.take() {
             ctx.cancel_future(next);
         }
+    }
+}
+
+/// Sends the complete cache to all readers, after these changes.
+fn announce(
+    readers: &[CacheReader],
+    cache: &Cache,
+    changes: Vec<Change>,
+    events: &Arc<Vec<Event>>,
+) {
+    let changes = Arc::new(changes);
+    for reader in readers {
+        reader.changed.do_send(CacheChanged {
+            cache: cache.clone(),
+            changes: changes.clone(),
+            events: events.clone(),
+        });
     }
 }
 
@@ -196,6 +239,10 @@ fn complain(unreadable: Vec<(String, serde_json::Error)>) {
 
 impl Actor for Informer {
     type Context = Context<Self>;
+
+    fn started(&mut self, ctx: &mut Self::Context) {
+        ctx.run_later(PodRelease::SWEEP_INTERVAL, Self::sweep);
+    }
 }
 
 impl Handler<BecameLeader> for Informer {
@@ -232,14 +279,8 @@ impl Handler<Applied> for Informer {
                 let (changes, unreadable) = cache.apply(&events);
                 assert_eq!(cache.revision(), view.revision(), "no event is missing");
                 complain(unreadable);
-                let changes = Arc::new(changes);
-                for reader in &self.readers {
-                    reader.changed.do_send(CacheChanged {
-                        cache: cache.clone(),
-                        changes: changes.clone(),
-                        events: events.clone(),
-                    });
-                }
+                self.release.on_changes(cache, &changes);
+                announce(&self.readers, cache, changes, &events);
             }
         }
         self.state = state;
@@ -251,6 +292,7 @@ impl Handler<LostLeadership> for Informer {
 
     fn handle(&mut self, _: LostLeadership, ctx: &mut Self::Context) {
         self.stop_reading(ctx);
+        self.release = PodRelease::default();
         let remains = Arc::new(RetiredCache {
             state: std::mem::replace(&mut self.state, State::Idle),
             workers: self.workers.clone(),

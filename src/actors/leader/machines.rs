@@ -24,7 +24,6 @@ use crate::env::clock::Clock;
 use crate::env::cloud::{Cloud, CloudError, InstanceStatus};
 use crate::env::entropy::Entropy;
 use crate::resource::cache::nodes::is_ready;
-use crate::resource::cache::pods::{is_active, node_name};
 use crate::resource::cache::{Cached, Change};
 use crate::resource::{Cache, ObjectKey, Request};
 
@@ -93,7 +92,7 @@ struct Untold(Vec<Request>);
 /// What exists only while this node leads.
 struct Leading {
     cache: Cache,
-    /// Pods without a node.
+    /// Pods that wait for room on a node.
     pending: BTreeSet<ObjectKey>,
     fleet: Fleet,
     ledger: Ledger,
@@ -107,7 +106,7 @@ impl Leading {
     fn take(&mut self, cache: Cache, changes: &[Change]) {
         for change in changes.iter().filter(|change| change.prefix == Pod::PREFIX) {
             let pod = cache.get::<Pod>(&change.key);
-            if pod.is_some_and(|pod| node_name(pod).is_none()) {
+            if pod.is_some_and(|pod| waits_for_room(pod)) {
                 self.pending.insert(change.key.clone());
             } else {
                 self.pending.remove(&change.key);
@@ -118,16 +117,13 @@ impl Leading {
 
     /// How many pods have no machine that runs.
     fn interrupted(&self) -> usize {
-        let pending = self.pending.iter();
-        let pending = pending.filter_map(|key| self.cache.get::<Pod>(key));
-        let waiting = pending.filter(|pod| waits_for_room(pod)).count();
         let nodes = self.cache.list();
         let silent = nodes.filter(|(_, node)| !is_ready(node));
         let lost = silent.map(|(key, _)| {
-            let pods = self.cache.pods_on(&key.name);
-            pods.filter(|(_, pod)| is_active(pod)).count()
+            let pods = self.cache.pod_summaries_on(&key.name);
+            pods.filter(|pod| pod.is_active()).count()
         });
-        waiting + lost.sum::<usize>()
+        self.pending.len() + lost.sum::<usize>()
     }
 }
 

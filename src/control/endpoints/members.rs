@@ -19,13 +19,11 @@ pub(super) fn pods<'a>(
     namespace: &'a str,
     selector: &'a BTreeMap<String, String>,
 ) -> impl Iterator<Item = &'a Arc<Pod>> {
-    let pods = cache.in_namespace::<Pod>(namespace).map(|(_, pod)| pod);
-    pods.filter(|pod| {
-        let labels = pod.metadata.labels.as_ref();
+    let pods = cache.pods_matching(namespace, |labels| {
         labels.is_some_and(|labels| selects(selector, labels))
-            && !is_terminated(pod)
-            && addresses(pod).next().is_some()
-    })
+    });
+    let pods = pods.map(|(_, pod)| pod);
+    pods.filter(|pod| !is_terminated(pod) && addresses(pod).next().is_some())
 }
 
 /// The pod's addresses, the preferred one first.

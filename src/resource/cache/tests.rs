@@ -226,3 +226,76 @@ fn a_large_value_is_a_piece_of_its_own() {
         &stored.get("configmaps/default/b").unwrap().value
     );
 }
+
+/// Creates pods `p0000` and so on, each in a transaction of its own. Even ones have the label `even`.
+fn create_pods(count: usize, store: &mut Store, cache: &mut Cache, release: &mut PodRelease) {
+    for at in 0..count {
+        let labels = json!({ "even": (at % 2 == 0).to_string() });
+        let spec = json!({ "nodeName": "n1", "containers": [] });
+        let pod = json!({ "metadata": { "labels": labels }, "spec": spec });
+        let (changes, _) = cache.apply(&write(store, &format!("pods/ns0/p{at:04}"), Some(pod)));
+        release.on_changes(cache, &changes);
+    }
+}
+
+fn sweep_all(cache: &mut Cache, release: &mut PodRelease) {
+    while !release.sweep(cache).is_finished {}
+}
+
+#[test]
+fn only_pods_in_use_stay_decoded_and_no_answer_changes() {
+    let (mut store, mut cache, mut release) =
+        (Store::new(), Cache::default(), PodRelease::default());
+    create_pods(2_000, &mut store, &mut cache, &mut release);
+    assert_eq!(cache.decoded_pods(), 501, "those that changed last");
+    sweep_all(&mut cache, &mut release);
+    assert_eq!(cache.decoded_pods(), 501, "they were in use a moment ago");
+    sweep_all(&mut cache, &mut release);
+    assert_eq!(cache.decoded_pods(), 0);
+
+    assert_eq!(cache.pod_summaries_after(None).count(), 2_000);
+    assert_eq!(
+        cache
+            .pod_summaries_on("n1")
+            .filter(|pod| pod.is_active())
+            .count(),
+        2_000
+    );
+    assert_eq!(cache.decoded_pods(), 0, "summaries need no decoding");
+    let is_even = |labels: Option<&BTreeMap<String, String>>| labels.unwrap()["even"] == "true";
+    for _ in 0..3 {
+        assert_eq!(cache.pods_matching("ns0", is_even).count(), 1_000);
+        sweep_all(&mut cache, &mut release);
+        assert_eq!(cache.decoded_pods(), 1_000, "those that are read stay");
+    }
+
+    let fresh = Cache::fill(&store.view()).0;
+    assert!(cache.list::<Pod>().eq(fresh.list::<Pod>()));
+}
+
+#[test]
+fn a_released_pod_leaves_the_indexes_when_it_is_deleted() {
+    let (mut store, mut cache, mut release) =
+        (Store::new(), Cache::default(), PodRelease::default());
+    create_pods(600, &mut store, &mut cache, &mut release);
+    let (changes, _) = cache.apply(&write(&mut store, "pods/ns0/p0000", None));
+    assert_eq!(changes[0].labels_before.as_ref().unwrap()["even"], "true");
+    assert_eq!(
+        everything(&cache),
+        everything(&Cache::fill(&store.view()).0)
+    );
+}
+
+#[test]
+fn unschedulable_pods_stay_decoded() {
+    let (mut store, mut cache, mut release) =
+        (Store::new(), Cache::default(), PodRelease::default());
+    let status = json!({ "conditions": [{ "type": "PodScheduled", "status": "False" }] });
+    let pod = json!({ "metadata": {}, "status": status });
+    let (changes, _) = cache.apply(&write(&mut store, "pods/ns0/waiting", Some(pod)));
+    release.on_changes(&mut cache, &changes);
+    create_pods(600, &mut store, &mut cache, &mut release);
+    sweep_all(&mut cache, &mut release);
+    sweep_all(&mut cache, &mut release);
+    assert_eq!(cache.decoded_pods(), 1);
+}

@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::{Node, Pod};
+use k8s_openapi::api::core::v1::Node;
 
 use super::Dispatcher;
+use crate::resource::cache::PodSummary;
 use crate::resource::cache::nodes::is_ready;
-use crate::resource::cache::pods::node_name;
 use crate::resource::{Cache, ObjectKey};
 
 /// How often pods are counted. With more than [`PODS_PER_TURN_MAX`], a count takes several turns.
@@ -53,7 +53,7 @@ impl Dispatcher {
 impl Counting {
     /// Counts some more pods; returns whether those were the last.
     fn advance(&mut self, cache: &Cache, ready: &BTreeSet<&str>) -> bool {
-        let mut pods = cache.list_after::<Pod>(self.last.as_ref());
+        let mut pods = cache.pod_summaries_after(self.last.as_ref());
         let mut last = None;
         for (key, pod) in pods.by_ref().take(PODS_PER_TURN_MAX) {
             *self.pods.entry(phase(pod, ready)).or_default() += 1;
@@ -66,17 +66,13 @@ impl Counting {
 }
 
 /// The phase as which a pod is counted. A pod that runs on a silent node is unknown.
-fn phase(pod: &Pod, ready: &BTreeSet<&str>) -> &'static str {
-    let phase = pod
-        .status
-        .as_ref()
-        .and_then(|status| status.phase.as_deref());
-    match phase.unwrap_or("Pending") {
-        "Running" if node_name(pod).is_some_and(|node| !ready.contains(node)) => "unknown",
+fn phase(pod: &PodSummary, ready: &BTreeSet<&str>) -> &'static str {
+    match pod.phase() {
+        "Running" if pod.node_name().is_some_and(|node| !ready.contains(node)) => "unknown",
         "Running" => "running",
         "Succeeded" => "succeeded",
         "Failed" => "failed",
-        "Pending" => "pending",
+        "Pending" | "" => "pending",
         _ => "unknown",
     }
 }

@@ -219,3 +219,31 @@ async fn a_leader_that_is_deposed_reads_no_further() {
     tokio::time::sleep(std::time::Duration::from_millis(20)).await;
     assert!(told.try_recv().is_err());
 }
+
+#[actix::test]
+async fn readers_of_an_idle_cluster_receive_a_cache_without_decoded_pods() {
+    tokio::time::pause();
+    let mut store = Store::new();
+    for at in 0..1_200 {
+        put(
+            &mut store,
+            &format!("pods/default/p{at}"),
+            r#"{"metadata":{}}"#,
+        );
+    }
+    let (reader, mut told) = Reader::start();
+    let informer = Informer::new(vec![reader], Workers::none()).start();
+    let view = store.view();
+    informer.send(BecameLeader { term: 1, view }).await.unwrap();
+    let released = async {
+        loop {
+            if let Told::Changed(cache, 0) = told.recv().await.unwrap()
+                && cache.decoded_pods() == 0
+            {
+                return cache.len();
+            }
+        }
+    };
+    let pods = tokio::time::timeout(3 * PodRelease::SWEEP_INTERVAL, released).await;
+    assert_eq!(pods, Ok(1_200));
+}

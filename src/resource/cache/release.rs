@@ -1,0 +1,80 @@
+//! [`PodRelease`] drops the decoded form of pods that are not in use, which saves a leader most of its memory.
+//!
+//! It changes no answer of the cache, only how long an answer takes. A changed pod stays decoded while the controllers react
+//! to the change. If they read it later, it is decoded again and stays as long as they keep reading it.
+
+use std::collections::VecDeque;
+use std::ops::Bound;
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::Pod;
+
+use super::{Cache, Cached, Change, ObjectKey};
+use crate::store::Revision;
+
+/// The pods of so many last changes stay decoded: about 5 MB. A cluster with no more pods than this is not swept.
+const RECENT_CHANGES_MAX: usize = 500;
+/// Pods that one call of [`PodRelease::sweep`] looks at. To free them takes some milliseconds.
+const PODS_PER_SWEEP_MAX: usize = 500;
+
+/// Decides which pods are released.
+#[derive(Debug, Default)]
+pub struct PodRelease {
+    /// The pods that changed last, the oldest first, each with the cache's revision after that change.
+    recent: VecDeque<(ObjectKey, Revision)>,
+    /// The last pod that the sweep under way has looked at.
+    swept: Option<ObjectKey>,
+}
+
+/// The result of one call of [`PodRelease::sweep`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Swept {
+    /// How many pods were released. Their memory is free when all earlier clones of the cache are gone.
+    pub released: usize,
+    /// Whether the sweep has reached the last pod.
+    pub is_finished: bool,
+}
+
+impl PodRelease {
+    /// The pause between two sweeps. Autoscalers read their pods every 15 s, so these stay decoded.
+    pub const SWEEP_INTERVAL: Duration = Duration::from_secs(30);
+
+    /// Notes the changes that the cache has just applied, and releases the pods of older ones.
+    pub fn on_changes(&mut self, cache: &mut Cache, changes: &[Change]) {
+        let old = self.recent.len().saturating_sub(RECENT_CHANGES_MAX);
+        for (key, revision) in self.recent.drain(..old) {
+            release(cache, &key, revision);
+        }
+        let pods = changes.iter().filter(|change| change.prefix == Pod::PREFIX);
+        let pods = pods.map(|change| (change.key.clone(), cache.revision));
+        self.recent.extend(pods);
+    }
+
+    /// Looks at the next pods, and releases those that were not read since the sweep before.
+    pub fn sweep(&mut self, cache: &mut Cache) -> Swept {
+        let pods = cache.pods.objects.clone();
+        let last = self.swept.take();
+        let start = last.as_ref().map_or(Bound::Unbounded, Bound::Excluded);
+        let next = pods.range::<_, ObjectKey>((start, Bound::Unbounded));
+        let next = next.filter(|_| pods.len() > RECENT_CHANGES_MAX);
+        let mut released = 0;
+        for (at, (key, entry)) in next.take(PODS_PER_SWEEP_MAX).enumerate() {
+            released += usize::from(!entry.take_read() && release(cache, key, Revision::MAX));
+            if at + 1 == PODS_PER_SWEEP_MAX {
+                self.swept = Some(ObjectKey::clone(key));
+            }
+        }
+        Swept {
+            released,
+            is_finished: self.swept.is_none(),
+        }
+    }
+}
+
+/// Releases a pod unless it has changed after this revision. Returns whether it did.
+fn release(cache: &mut Cache, key: &ObjectKey, unchanged_since: Revision) -> bool {
+    let pods = &mut cache.pods.objects;
+    let found = pods.get_key_value(key);
+    let released = found.and_then(|(key, pod)| Some((key.clone(), pod.released(unchanged_since)?)));
+    released.is_some_and(|(key, pod)| pods.insert(key, pod).is_some())
+}

@@ -1,0 +1,104 @@
+//! [`Table`]: the cached objects of one kind.
+
+use std::ops::Bound;
+use std::sync::Arc;
+
+use imbl::{OrdMap, OrdSet};
+
+use super::entry::{Entry, PodSummary};
+use super::index::Index;
+use super::{Cached, ObjectKey, Owner, owners};
+
+/// All objects of one kind, indexed by key and owner. Cheap to clone, because clones share all unchanged parts.
+#[derive(Clone, Debug)]
+pub struct Table<T> {
+    /// The indexes share these keys, so that copying a part of an index copies only pointers.
+    pub(super) objects: OrdMap<Arc<ObjectKey>, Entry<T>>,
+    pub(super) owned: Index,
+    /// Objects without a managing controller.
+    pub(super) unmanaged: OrdSet<Arc<ObjectKey>>,
+}
+
+impl<T> Default for Table<T> {
+    fn default() -> Self {
+        Self {
+            objects: OrdMap::new(),
+            owned: Index::default(),
+            unmanaged: OrdSet::new(),
+        }
+    }
+}
+
+impl<T: Cached> Table<T> {
+    pub(super) fn get(&self, key: &ObjectKey) -> Option<(&ObjectKey, &Arc<T>)> {
+        let (key, entry) = self.objects.get_key_value(key)?;
+        Some((key, entry.object()))
+    }
+
+    /// The entries after this key, or all.
+    pub(super) fn after<'a>(
+        &'a self,
+        last: Option<&ObjectKey>,
+    ) -> impl Iterator<Item = (&'a ObjectKey, &'a Entry<T>)> + use<'a, T> {
+        let start = last.map_or(Bound::Unbounded, Bound::Excluded);
+        let entries = self
+            .objects
+            .range::<_, ObjectKey>((start, Bound::Unbounded));
+        entries.map(|(key, entry)| (&**key, entry))
+    }
+
+    /// The entries of one namespace, by name.
+    pub(super) fn in_namespace<'a>(
+        &'a self,
+        namespace: &'a str,
+    ) -> impl Iterator<Item = (&'a ObjectKey, &'a Entry<T>)> {
+        let entries = self.objects.range(ObjectKey::new(namespace, "")..);
+        let entries = entries.map(|(key, entry)| (&**key, entry));
+        entries.take_while(move |(key, _)| key.namespace == namespace)
+    }
+
+    /// The summaries of the pod with this key or the one before it, and of the pod after it.
+    pub(super) fn summaries_near(&self, key: &ObjectKey) -> impl Iterator<Item = &PodSummary> {
+        let near = [self.objects.get_prev(key), self.objects.get_next(key)];
+        let near = near.into_iter().flatten();
+        near.filter_map(|(_, entry)| entry.summary())
+    }
+
+    /// Sets or removes an object and updates the indexes. Returns its key as the indexes share it, and the previous
+    /// object. Indexes that do not change stay shared with clones.
+    pub(super) fn replace(
+        &mut self,
+        key: ObjectKey,
+        entry: Option<Entry<T>>,
+    ) -> (Arc<ObjectKey>, Option<Arc<T>>) {
+        let known = self.objects.get_key_value(&key);
+        let key = known.map_or_else(|| Arc::new(key), |(key, _)| key.clone());
+        let new = entry.as_ref().map(|entry| entry.object().clone());
+        let old = match entry {
+            Some(entry) => self.objects.insert(key.clone(), entry),
+            None => self.objects.remove(&key),
+        };
+        let old = old.map(|entry| entry.object().clone());
+        let (before, after) = (owners(old.as_deref()), owners(new.as_deref()));
+        if before != after {
+            for owner in &before {
+                self.owned.unlink(&owner.uid, &key);
+            }
+            for owner in &after {
+                self.owned.link(&owner.uid, &key);
+            }
+        }
+        let unmanaged = |object: Option<&Arc<T>>, owners: &[Owner]| {
+            object.is_some() && !owners.iter().any(|owner| owner.controller)
+        };
+        match (
+            unmanaged(old.as_ref(), &before),
+            unmanaged(new.as_ref(), &after),
+        ) {
+            (false, true) => drop(self.unmanaged.insert(key.clone())),
+            (true, false) => drop(self.unmanaged.remove(&key)),
+            _ => {}
+        }
+        (key, old)
+    }
+}
