@@ -14,7 +14,6 @@ use hyper::client::conn::http1::{self, SendRequest};
 use hyper_util::rt::TokioIo;
 use kagero::actors::protocol::messages::ClusterStatus;
 use kagero::env::network::Network;
-use kagero::env::tcp::Tcp;
 
 use super::load::{Local, Store};
 
@@ -24,13 +23,15 @@ const PATH: &str = "/api/v1/namespaces/default/configmaps";
 /// Connections to one node. A request takes an idle one or opens another.
 pub struct Api {
     address: String,
+    network: Rc<dyn Network>,
     idle: RefCell<Vec<SendRequest<Full<Bytes>>>>,
 }
 
 impl Api {
-    /// A client of the API at an address.
-    pub fn new(address: &str) -> Self {
+    /// A client of the API at an address, which connects through this network.
+    pub fn new(address: &str, network: Rc<dyn Network>) -> Self {
         Self {
+            network,
             address: address.to_owned(),
             idle: RefCell::default(),
         }
@@ -40,7 +41,7 @@ impl Api {
         if let Some(idle) = self.idle.borrow_mut().pop() {
             return Ok(idle);
         }
-        let stream = Tcp.connect(&self.address).await?;
+        let stream = self.network.connect(&self.address).await?;
         let (sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
         tokio::task::spawn_local(async move {
             if let Err(error) = connection.await {

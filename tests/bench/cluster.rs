@@ -4,11 +4,16 @@
 use std::fs;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
+use std::rc::Rc;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use kagero::env::network::Network;
 use kagero::env::tcp::Tcp;
+use kagero::env::tls::User;
+use kagero_trust::SERVER_NAME;
 use tempfile::TempDir;
 use tokio::time::{Instant, sleep};
 
@@ -30,6 +35,8 @@ pub struct Cluster {
     members: Vec<Child>,
     /// The client address of each member.
     pub leader_client: Vec<String>,
+    /// How clients connect.
+    network: Rc<dyn Network>,
     _files: TempDir,
 }
 
@@ -51,6 +58,22 @@ async fn free(count: usize) -> Result<Vec<String>> {
     }
     let addresses = listeners.iter().map(|l| Ok(l.local_addr()?.to_string()));
     addresses.collect()
+}
+
+/// The program that is measured.
+fn kagero() -> Command {
+    let built = env!("CARGO_BIN_EXE_kagero").into();
+    Command::new(std::env::var_os("KAGERO").unwrap_or(built))
+}
+
+fn output(command: &mut Command) -> Result<Vec<u8>> {
+    let ran = command.output()?;
+    ensure!(
+        ran.status.success(),
+        "{}",
+        String::from_utf8_lossy(&ran.stderr)
+    );
+    Ok(ran.stdout)
 }
 
 fn spawn(command: &mut Command, log: &Path) -> Result<Child> {
@@ -83,28 +106,69 @@ impl Cluster {
         Ok(Self {
             members: members.collect::<Result<_>>()?,
             leader_client,
+            network: Rc::new(Tcp),
             _files: files,
         })
     }
 
     /// Starts three nodes of the shipped program, with agents and everything else. The variable `KAGERO` names another program.
     pub async fn nodes() -> Result<Self> {
+        Self::nodes_with(None).await
+    }
+
+    /// Starts three such nodes with a cluster secret, so that all connections have TLS. Clients are administrators.
+    pub async fn secure_nodes() -> Result<Self> {
+        let secret = tempfile::NamedTempFile::new()?;
+        fs::write(&secret, output(kagero().arg("secret"))?)?;
+        let mut cluster = Self::nodes_with(Some(secret.path())).await?;
+        let mut command = kagero();
+        command.args(["kubeconfig", "--server", &cluster.leader_client[0]]);
+        let config = output(command.arg("--secret").arg(secret.path()))?;
+        let config: serde_json::Value = serde_yaml_ng::from_slice(&config)?;
+        let pem = |path: &str| -> Result<Vec<u8>> {
+            let text = config.pointer(path).and_then(|text| text.as_str());
+            Ok(STANDARD.decode(text.with_context(|| format!("the kubeconfig lacks {path}"))?)?)
+        };
+        let authority = pem("/clusters/0/cluster/certificate-authority-data")?;
+        let certificate = pem("/users/0/user/client-certificate-data")?;
+        let key = pem("/users/0/user/client-key-data")?;
+        let user = User::new(
+            Rc::new(Tcp),
+            &authority,
+            Some((&certificate, &key)),
+            SERVER_NAME,
+        )?;
+        cluster.network = Rc::new(user);
+        Ok(cluster)
+    }
+
+    /// A client of the API at this address.
+    pub fn api(&self, address: &str) -> Api {
+        Api::new(address, self.network.clone())
+    }
+
+    async fn nodes_with(secret: Option<&Path>) -> Result<Self> {
         let (peers, leader_client, files) =
             (free(MEMBERS).await?, free(MEMBERS).await?, in_memory()?);
         let members = (0..MEMBERS).map(|at| {
             let name = format!("n{}", at + 1);
-            let built = env!("CARGO_BIN_EXE_kagero").into();
-            let mut command = Command::new(std::env::var_os("KAGERO").unwrap_or(built));
+            let mut command = kagero();
             command
                 .args(["run", "--name", &name, "--runtime", "process"])
                 .args(["--listen", &peers[at], "--api", &leader_client[at]])
                 .args(["--seeds", &peers.join(",")])
                 .env("XDG_RUNTIME_DIR", files.path());
+            if let Some(secret) = secret {
+                let own = files.path().join(format!("{name}.secret"));
+                fs::copy(secret, &own)?;
+                command.arg("--secret").arg(own);
+            }
             spawn(&mut command, &files.path().join(format!("{name}.log")))
         });
         Ok(Self {
             members: members.collect::<Result<_>>()?,
             leader_client,
+            network: Rc::new(Tcp),
             _files: files,
         })
     }
@@ -149,6 +213,7 @@ impl Cluster {
         Ok(Self {
             members: members.collect::<Result<_>>()?,
             leader_client,
+            network: Rc::new(Tcp),
             _files: files,
         })
     }
@@ -197,7 +262,7 @@ impl Cluster {
                 let leads = match kind {
                     Kind::Members => async { Frames::connect(door).await?.leads().await }.await,
                     Kind::Etcd => async { Etcd::connect(door).await?.leads().await }.await,
-                    Kind::Nodes => Api::new(door).leads().await,
+                    Kind::Nodes => self.api(door).leads().await,
                 };
                 // An error means that this member is not ready yet.
                 if leads.unwrap_or(false) {

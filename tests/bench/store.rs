@@ -20,7 +20,6 @@ use std::time::Duration;
 use anyhow::Result;
 use clap::Parser;
 
-use api::Api;
 use cluster::{Cluster, Kind};
 use etcd::Etcd;
 use frames::Frames;
@@ -33,8 +32,12 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 /// Pause between rounds, so that work left over from one store does not affect the next.
 const REST: Duration = Duration::from_millis(500);
 
+/// How long each of two clusters is written to, when the cost of TLS is measured.
+const TLS_TURN: Duration = Duration::from_millis(200);
+
 /// Compare the replicated store with etcd.
 #[derive(Parser)]
+#[expect(clippy::struct_excessive_bools, reason = "they are flags")]
 struct Args {
     /// Seconds per round of each measurement.
     #[arg(long, default_value_t = 4)]
@@ -63,7 +66,10 @@ struct Args {
     /// Measure the API in use instead: reads and watches during changes, lists of many pods, memory.
     #[arg(long)]
     api: bool,
-    /// Watches in that measurement.
+    /// Measure what TLS costs instead: single writes to nodes without and with a cluster secret, in short turns.
+    #[arg(long, conflicts_with = "api")]
+    tls: bool,
+    /// Watches in the measurement of `--api`.
     #[arg(long, default_value_t = 100)]
     watchers: usize,
     /// Changes a second in it.
@@ -101,6 +107,25 @@ struct Figures {
     cpu_seconds: f64,
 }
 
+impl Figures {
+    /// Measures one more round.
+    async fn add(
+        &mut self,
+        subject: &Subject,
+        work: Work,
+        shape: Shape,
+        outstanding: usize,
+        lasting: Duration,
+    ) -> Result<()> {
+        let before = subject.cluster.cpu_seconds()?;
+        let outcome = drive(&subject.connections, work, shape, outstanding, lasting).await?;
+        self.cpu_seconds += subject.cluster.cpu_seconds()? - before;
+        self.rates.push(outcome.rate());
+        self.all.merge(outcome);
+        Ok(())
+    }
+}
+
 fn main() -> Result<()> {
     let args = Args::parse();
     actix_rt::System::new().block_on(async {
@@ -115,6 +140,7 @@ fn main() -> Result<()> {
                 };
                 watched::measure(load).await
             }
+            _ if args.tls => measure_tls(&args).await,
             _ => measure(&args).await,
         }
     })
@@ -125,7 +151,10 @@ async fn measure(args: &Args) -> Result<()> {
         keys: args.keys,
         value_bytes: args.value_bytes,
     };
-    let mut subjects = vec![members(args).await?, nodes().await?];
+    let mut subjects = vec![
+        members(args).await?,
+        nodes("kagero API", Cluster::nodes().await?).await?,
+    ];
     if !args.alone {
         subjects.push(etcd(args).await?);
     }
@@ -158,6 +187,44 @@ async fn measure(args: &Args) -> Result<()> {
     Ok(())
 }
 
+/// Both clusters run all the time and take short turns, so that a slow moment of the machine counts for both.
+async fn measure_tls(args: &Args) -> Result<()> {
+    let shape = Shape {
+        keys: args.keys,
+        value_bytes: args.value_bytes,
+    };
+    let subjects = [
+        nodes("without TLS", Cluster::nodes().await?).await?,
+        nodes("with TLS", Cluster::secure_nodes().await?).await?,
+    ];
+    let mut figures = [Figures::default(), Figures::default()];
+    for subject in &subjects {
+        watched::ready(&subject.cluster.api(&subject.cluster.leader_client[0])).await?;
+        fill(subject.connections[0].as_ref(), shape).await?;
+    }
+    let turns = args.rounds as u128 * u128::from(args.seconds) * 1_000 / TLS_TURN.as_millis();
+    for _ in 0..turns {
+        for (subject, figures) in subjects.iter().zip(&mut figures) {
+            figures.add(subject, Work::Put, shape, 1, TLS_TURN).await?;
+        }
+    }
+    print_figures(&subjects, &figures);
+    let [plain, secure] = figures.map(|one| {
+        (
+            f64::from(one.all.percentile(0.5)),
+            one.cpu_seconds / one.all.done as f64,
+        )
+    });
+    let bytes = |at: usize| subjects[at].cluster.resident_bytes();
+    println!(
+        "TLS adds {:.1} % to a write's p50, {:.1} % to the nodes' CPU, and {:.1} MB to a node",
+        100.0 * (secure.0 / plain.0 - 1.0),
+        100.0 * (secure.1 / plain.1 - 1.0),
+        (bytes(1)? as f64 - bytes(0)? as f64) / 3e6,
+    );
+    Ok(())
+}
+
 async fn members(args: &Args) -> Result<Subject> {
     let cluster = Cluster::members().await?;
     let door = cluster.leader(Kind::Members).await?;
@@ -172,13 +239,12 @@ async fn members(args: &Args) -> Result<Subject> {
     })
 }
 
-async fn nodes() -> Result<Subject> {
-    let cluster = Cluster::nodes().await?;
+async fn nodes(name: &'static str, cluster: Cluster) -> Result<Subject> {
     let door = cluster.leader(Kind::Nodes).await?;
     Ok(Subject {
-        name: "kagero API",
+        name,
+        connections: vec![Rc::new(cluster.api(&door))],
         cluster,
-        connections: vec![Rc::new(Api::new(&door))],
     })
 }
 
@@ -206,12 +272,10 @@ async fn in_turns(
     let mut figures: Vec<Figures> = subjects.iter().map(|_| Figures::default()).collect();
     for _ in 0..args.rounds {
         for (subject, figures) in subjects.iter().zip(&mut figures) {
-            let before = subject.cluster.cpu_seconds()?;
             let lasting = Duration::from_secs(args.seconds);
-            let outcome = drive(&subject.connections, work, shape, outstanding, lasting).await?;
-            figures.cpu_seconds += subject.cluster.cpu_seconds()? - before;
-            figures.rates.push(outcome.rate());
-            figures.all.merge(outcome);
+            figures
+                .add(subject, work, shape, outstanding, lasting)
+                .await?;
             tokio::time::sleep(REST).await;
         }
     }

@@ -81,9 +81,9 @@ pub async fn measure(load: Load) -> Result<()> {
     let nodes: Vec<_> = cluster
         .leader_client
         .iter()
-        .map(|node| Rc::new(Api::new(node)))
+        .map(|node| Rc::new(cluster.api(node)))
         .collect();
-    let leader = Rc::new(Api::new(&leader));
+    let leader = Rc::new(cluster.api(&leader));
     println!(
         "three nodes on this machine, {} watchers, {} changes a second for {:?}",
         load.watchers, load.changes, load.lasting
@@ -111,7 +111,8 @@ pub async fn measure(load: Load) -> Result<()> {
     Ok(())
 }
 
-async fn ready(api: &Api) -> Result<()> {
+/// Waits until objects can be created.
+pub async fn ready(api: &Api) -> Result<()> {
     let deadline = Instant::now() + READY_WITHIN;
     let namespace = "/api/v1/namespaces/default";
     while api.request("GET", namespace, Bytes::new()).await?.0 != 200 {
