@@ -1,7 +1,8 @@
 //! [`Vms`]: machines with a network of their own, and one more for the operator. They are network namespaces, joined by a
 //! bridge.
 //!
-//! Nodes run plain processes (`--runtime process`), so no machine's kernel is changed. Needs root.
+//! Nodes start by the command of `deploy/kagero.service` and with `deploy/config.yaml`, but without systemd; `tests/three-machines`
+//! has that too. They run plain processes (`--runtime process`), so no machine's kernel is changed. Needs root.
 
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
 
@@ -10,9 +11,13 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 
 use rustix::process::Signal;
+use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::dev::{KAGERO, signal};
+
+const UNIT: &str = include_str!("../../deploy/kagero.service");
+const CONFIG: &str = include_str!("../../deploy/config.yaml");
 
 /// How many machines have the cluster's secret.
 pub const MACHINES: usize = 3;
@@ -79,35 +84,63 @@ impl Vms {
             .unwrap()
     }
 
-    /// Starts a node on each machine, with nothing but this secret and flags that a newcomer would use.
+    /// Starts a node on each machine, with nothing but this secret and settings that a newcomer would use.
     pub fn start_all(&mut self, secret: &Path) {
         for machine in 1..=MACHINES {
-            self.start(machine, "--secret", secret);
+            self.start(machine, Some(secret));
         }
     }
 
-    /// Starts a node on the machine that has no secret.
+    /// Starts a node on the machine that has no secret. It gets the token as systemd's `LoadCredential` would pass it.
     pub fn start_worker(&mut self, token: &Path) {
-        self.start(WORKER, "--token", token);
+        let credentials = self.own(WORKER, "credentials");
+        fs::create_dir_all(&credentials).unwrap();
+        fs::copy(token, credentials.join("kagero-token")).unwrap();
+        self.start(WORKER, None);
     }
 
-    fn start(&mut self, machine: usize, flag: &str, file: &Path) {
+    /// A file or folder of a machine.
+    fn own(&self, machine: usize, name: &str) -> PathBuf {
+        self.file(&format!("n{machine}.{name}"))
+    }
+
+    /// Writes `deploy/config.yaml` with this machine's settings.
+    fn configure(&self, machine: usize, secret: Option<&Path>) -> PathBuf {
         let seeds = (1..=MACHINES).map(|one| format!("{}:7443", address(one)));
-        let seeds: Vec<_> = seeds.collect();
-        let name = format!("n{machine}");
-        let log = fs::File::create(self.file(&format!("{name}.log"))).unwrap();
+        let mut config: Value = serde_yaml_ng::from_str(CONFIG).unwrap();
+        let own = json!({
+            "name": format!("n{machine}"),
+            "listen": format!("{}:7443", address(machine)),
+            "api": format!("{}:6443", address(machine)),
+            "seeds": seeds.collect::<Vec<_>>(),
+            "secret": secret,
+            "runtime": "process",
+            "run-dir": self.own(machine, "run"),
+            "data-dir": self.own(machine, "data"),
+        });
+        json_patch::merge(&mut config, &own);
+        let file = self.own(machine, "config.yaml");
+        fs::write(&file, serde_yaml_ng::to_string(&config).unwrap()).unwrap();
+        file
+    }
+
+    /// Runs the command of `deploy/kagero.service`, with this machine's paths.
+    fn start(&mut self, machine: usize, secret: Option<&Path>) {
+        let config = self.configure(machine, secret);
+        let command = UNIT
+            .lines()
+            .find_map(|line| line.strip_prefix("ExecStart="));
+        let command = command.unwrap().split(' ').map(|word| match word {
+            "/usr/local/bin/kagero" => KAGERO,
+            "/etc/kagero/config.yaml" => config.to_str().unwrap(),
+            _ => word,
+        });
+        let log = fs::File::create(self.own(machine, "log")).unwrap();
         let node = Command::new("ip")
-            .args(["netns", "exec", &Self::space(machine), KAGERO, "run"])
-            .args(["--name", &name, "--runtime", "process", "--die-with-parent"])
-            .args(["--listen", &format!("{}:7443", address(machine))])
-            .args(["--api", &format!("{}:6443", address(machine))])
-            .args(["--seeds", &seeds.join(","), "--machine-id", &name])
-            .arg(flag)
-            .arg(file)
-            .arg("--run-dir")
-            .arg(self.file(&format!("{name}.run")))
-            .arg("--data-dir")
-            .arg(self.file(&format!("{name}.data")))
+            .args(["netns", "exec", &Self::space(machine)])
+            .args(command)
+            .args(["--die-with-parent", "--machine-id", &format!("n{machine}")])
+            .env("CREDENTIALS_DIRECTORY", self.own(machine, "credentials"))
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(log)
@@ -135,18 +168,18 @@ impl Vms {
         signal(node.id(), Signal::KILL);
         node.wait().unwrap();
         self.wipe(MACHINES);
-        self.start(MACHINES, "--secret", secret);
+        self.start(MACHINES, Some(secret));
     }
 
     fn wipe(&self, machine: usize) {
-        for kind in ["run", "data"] {
-            let _ = fs::remove_dir_all(self.file(&format!("n{machine}.{kind}")));
+        for kind in ["run", "data", "credentials"] {
+            let _ = fs::remove_dir_all(self.own(machine, kind));
         }
     }
 
     /// What a node logged.
     pub fn log(&self, machine: usize) -> String {
-        fs::read_to_string(self.file(&format!("n{machine}.log"))).unwrap()
+        fs::read_to_string(self.own(machine, "log")).unwrap()
     }
 }
 
