@@ -153,7 +153,7 @@ pub fn free_ranges() -> [String; 2] {
 pub fn has_pod_network(runtime: RuntimeChoice) -> bool {
     match runtime {
         RuntimeChoice::Process => false,
-        RuntimeChoice::Docker => has_rights() && is_engine_here(),
+        RuntimeChoice::Docker => crate::env::docker::has_pod_network(),
         RuntimeChoice::Auto | RuntimeChoice::Kagero => has_rights(),
     }
 }

@@ -17,12 +17,12 @@ use std::net::IpAddr;
 use crate::address::{IpFamily, Ranges};
 use crate::error::{KernelError, Step};
 use crate::firewall::{DEVICES, POD_DEVICES, alone, elements};
-use crate::host_port::Protocol;
 use crate::kernel;
 use crate::netlink::expression::{
     Expression, Meta, Part, Register, counter, differs, equal, lookup, meta, payload,
 };
 use crate::netlink::nftables::{Field, Hook, Nftables, Point, Transaction, Values};
+use crate::overlay::to_udp;
 use crate::services::chains::is_from_outside;
 
 /// One for all nodes of the machine.
@@ -57,14 +57,6 @@ impl Traffic {
 
     /// Where these packets pass, and how they are recognised.
     fn filter(self, family: IpFamily) -> (Point, Vec<Expression>) {
-        let to_udp = |port: u16| {
-            [
-                meta(Meta::Protocol, R0),
-                equal(R0, &[Protocol::Udp.number()]),
-                payload(Part::DestinationPort, R0),
-                equal(R0, &port.to_be_bytes()),
-            ]
-        };
         match self {
             Self::Names => {
                 let device = POD_DEVICES.as_bytes();

@@ -11,12 +11,13 @@ use std::net::{IpAddr, Ipv6Addr};
 
 use crate::address::{IpFamily, Range};
 use crate::error::{KernelError, Step};
-use crate::firewall::{DEVICES, alone, elements, port_field};
+use crate::firewall::{DEVICES, alone, elements};
 use crate::host_port::Protocol;
 use crate::kernel;
 use crate::links::{Link, Links, ROUTE_LOCALNET, Route};
 use crate::netlink::expression::{
-    Meta, Part, Register, Verdict, differs, equal, lookup, lookup_absent, meta, payload, verdict,
+    Expression, Meta, Part, Register, Verdict, differs, equal, lookup, lookup_absent, meta,
+    payload, verdict,
 };
 use crate::netlink::nftables::{Field, Hook, Nftables, Point, Transaction, Values};
 use crate::wiring::index;
@@ -180,13 +181,7 @@ impl Overlay {
     /// their packets leave with the node's address: a pod could speak to others as any pod.
     fn table(&self, family: IpFamily) -> Transaction {
         const R0: Register = Register(0);
-        let [high, low, ..] = port_field(self.port);
-        let to_overlay = [
-            meta(Meta::Protocol, R0),
-            equal(R0, &[Protocol::Udp.number()]),
-            payload(Part::DestinationPort, R0),
-            equal(R0, &[high, low]),
-        ];
+        let to_overlay = to_udp(self.port);
         let from_pod = [meta(Meta::InputDevice, R0), equal(R0, DEVICES.as_bytes())];
         let drop = [verdict(&Verdict::Drop)];
         let stranger = [payload(Part::Source(family), R0), lookup_absent(NODES, R0)];
@@ -221,4 +216,15 @@ impl Overlay {
         ];
         table.add_rule("input", &[&to_overlay[..], &elsewhere, &drop].concat())
     }
+}
+
+/// Goes on only for packets to this UDP port.
+pub(crate) fn to_udp(port: u16) -> [Expression; 4] {
+    const R0: Register = Register(0);
+    [
+        meta(Meta::Protocol, R0),
+        equal(R0, &[Protocol::Udp.number()]),
+        payload(Part::DestinationPort, R0),
+        equal(R0, &port.to_be_bytes()),
+    ]
 }

@@ -22,7 +22,7 @@ mod states;
 mod usage;
 
 pub use image::Program;
-pub use network::is_engine_here;
+pub use network::{has_pod_network, is_engine_here};
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -97,7 +97,7 @@ impl DockerOptions {
             data_dir: data_dir.to_path_buf(),
             program: Program::current()?,
             pause_args: vec!["pause".to_owned()],
-            own_network: network::is_possible(),
+            own_network: network::has_pod_network(),
             over_ipv6: false,
         })
     }

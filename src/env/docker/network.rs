@@ -24,7 +24,7 @@ use crate::env::volumes::aside;
 pub(super) type Attached = BTreeMap<String, Vec<IpAddr>>;
 
 /// Whether pods can have a network of their own.
-pub(super) fn is_possible() -> bool {
+pub fn has_pod_network() -> bool {
     has_rights() && is_engine_here()
 }
 
