@@ -3,7 +3,7 @@
 use ring::signature::{self, UnparsedPublicKey, VerificationAlgorithm};
 use x509_cert::SubjectPublicKeyInfo;
 use x509_cert::der::asn1::ObjectIdentifier;
-use x509_cert::der::{DecodePem, Encode};
+use x509_cert::der::{Decode, DecodePem, Encode};
 use x509_cert::request::CertReq;
 
 use crate::authority::{COMMON_NAME, ORGANISATION};
@@ -39,6 +39,18 @@ impl CertificateRequest {
     /// Reads a request in PEM and checks its signature.
     pub fn parse(pem: &[u8]) -> Result<Self, RequestError> {
         let request = CertReq::from_pem(pem).map_err(|_| RequestError::Unreadable)?;
+        Self::proven(request)
+    }
+
+    /// Whether this is a request in DER that was signed with its key, and has no subject and no attributes.
+    pub fn is_stub(der: &[u8]) -> bool {
+        CertReq::from_der(der).is_ok_and(|request| {
+            let info = &request.info;
+            info.subject.is_empty() && info.attributes.is_empty() && Self::proven(request).is_ok()
+        })
+    }
+
+    fn proven(request: CertReq) -> Result<Self, RequestError> {
         let signed = request
             .info
             .to_der()

@@ -1,0 +1,132 @@
+//! [`PodKey`]: a key that a node makes for a pod, with the request that proves to a signer that it has the key.
+
+use p256::ecdsa::signature::Signer;
+use p256::ecdsa::{DerSignature, SigningKey};
+use ring::rand::SecureRandom;
+use ring::signature::{ECDSA_P384_SHA384_ASN1_SIGNING, EcdsaKeyPair, Ed25519KeyPair, KeyPair};
+
+use crate::authority::{pkcs8, secret_key};
+
+const SEQUENCE: u8 = 0x30;
+const BITS: u8 = 0x03;
+/// What the `AlgorithmIdentifier`s of keys and signatures contain (RFC 5480, 5758 and 8410).
+const P256: &[u8] = b"\x06\x07\x2a\x86\x48\xce\x3d\x02\x01\x06\x08\x2a\x86\x48\xce\x3d\x03\x01\x07";
+const P384: &[u8] = b"\x06\x07\x2a\x86\x48\xce\x3d\x02\x01\x06\x05\x2b\x81\x04\x00\x22";
+const ECDSA_SHA256: &[u8] = b"\x06\x08\x2a\x86\x48\xce\x3d\x04\x03\x02";
+const ECDSA_SHA384: &[u8] = b"\x06\x08\x2a\x86\x48\xce\x3d\x04\x03\x03";
+const ED25519: &[u8] = b"\x06\x03\x2b\x65\x70";
+/// An Ed25519 key as PKCS #8, up to its 32 bytes. ring would write version 2, which many programs cannot read.
+const ED25519_PKCS8: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
+
+/// A pod's key.
+pub struct PodKey {
+    /// As PKCS #8.
+    pub key: Vec<u8>,
+    /// A PKCS #10 request in DER that names the public half and nothing else: `stubPKCS10Request`.
+    pub stub: Vec<u8>,
+    public: Vec<u8>,
+}
+
+impl PodKey {
+    /// Makes an ECDSA key on P-256. `entropy` is fresh random bytes, which nobody else may know.
+    pub fn p256(entropy: [u8; 32]) -> Self {
+        let key = secret_key(&entropy, "pod's key");
+        let pair = SigningKey::from(&key);
+        let public = pair.verifying_key().to_sec1_point(false);
+        let signed = request_info(P256, public.as_bytes());
+        let proof: DerSignature = pair.sign(&signed);
+        Self {
+            key: pkcs8(&key),
+            stub: request(&signed, ECDSA_SHA256, proof.as_bytes()),
+            public: public.as_bytes().to_vec(),
+        }
+    }
+
+    /// Makes an Ed25519 key of such bytes.
+    pub fn ed25519(entropy: [u8; 32]) -> Self {
+        let pair = Ed25519KeyPair::from_seed_unchecked(&entropy).expect("any 32 bytes are a key");
+        let public = pair.public_key().as_ref().to_vec();
+        let signed = request_info(ED25519, &public);
+        Self {
+            key: [ED25519_PKCS8, &entropy].concat(),
+            stub: request(&signed, ED25519, pair.sign(&signed).as_ref()),
+            public,
+        }
+    }
+
+    /// Makes an ECDSA key on P-384, which ring does only with a generator of its own. `None` if that fails.
+    pub fn p384(random: &dyn SecureRandom) -> Option<Self> {
+        let how = &ECDSA_P384_SHA384_ASN1_SIGNING;
+        let key = EcdsaKeyPair::generate_pkcs8(how, random).ok()?;
+        let pair = EcdsaKeyPair::from_pkcs8(how, key.as_ref(), random).ok()?;
+        let public = pair.public_key().as_ref().to_vec();
+        let signed = request_info(P384, &public);
+        let proof = pair.sign(random, &signed).ok()?;
+        Some(Self {
+            key: key.as_ref().to_vec(),
+            stub: request(&signed, ECDSA_SHA384, proof.as_ref()),
+            public,
+        })
+    }
+
+    /// Whether a certificate in DER names this key. That finds a signer's mistake; it proves nothing.
+    pub fn is_in(&self, certificate: &[u8]) -> bool {
+        let mut parts = certificate.windows(self.public.len());
+        parts.any(|part| part == self.public)
+    }
+}
+
+/// The signed part of a request (RFC 2986, 4.1): version 0, an empty subject, the key, and no attributes.
+fn request_info(algorithm: &[u8], public: &[u8]) -> Vec<u8> {
+    let algorithm = element(SEQUENCE, &[algorithm]);
+    let key = element(SEQUENCE, &[&algorithm, &element(BITS, &[&[0], public])]);
+    element(SEQUENCE, &[b"\x02\x01\x00\x30\x00", &key, b"\xa0\x00"])
+}
+
+fn request(signed: &[u8], algorithm: &[u8], proof: &[u8]) -> Vec<u8> {
+    let algorithm = element(SEQUENCE, &[algorithm]);
+    element(
+        SEQUENCE,
+        &[signed, &algorithm, &element(BITS, &[&[0], proof])],
+    )
+}
+
+/// An element of DER.
+fn element(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
+    let content = parts.concat();
+    let length = u16::try_from(content.len()).expect("a request has some hundred bytes");
+    let head = match length.to_be_bytes() {
+        [0, low @ ..0x80] => vec![tag, low],
+        [0, low] => vec![tag, 0x81, low],
+        [high, low] => vec![tag, 0x82, high, low],
+    };
+    [head, content].concat()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::CertificateRequest;
+
+    #[test]
+    fn each_type_of_key_proves_itself() {
+        let p384 = PodKey::p384(&ring::rand::SystemRandom::new()).unwrap();
+        for mut key in [PodKey::p256([1; 32]), PodKey::ed25519([1; 32]), p384] {
+            assert!(CertificateRequest::is_stub(&key.stub) && key.is_in(&key.stub));
+            *key.stub.last_mut().unwrap() ^= 1;
+            assert!(!CertificateRequest::is_stub(&key.stub));
+        }
+    }
+
+    #[test]
+    fn a_request_with_a_subject_is_no_stub() {
+        let pem = include_bytes!("testdata/p256.csr");
+        let (_, der) = x509_cert::der::pem::decode_vec(pem).unwrap();
+        assert!(!CertificateRequest::is_stub(&der));
+    }
+
+    #[test]
+    fn equal_bytes_give_equal_requests() {
+        assert_eq!(PodKey::p256([1; 32]).stub, PodKey::p256([1; 32]).stub);
+    }
+}
