@@ -24,6 +24,7 @@ pub mod outside;
 pub mod outside_metrics;
 pub mod patch;
 pub mod plan;
+pub mod pod_certificate;
 pub mod rbac;
 pub mod request;
 pub mod schema;

@@ -22,6 +22,7 @@ pub const HANDLER: &str = "/handler";
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct NodeReads {
     class: Option<String>,
+    /// Also those that carry a `podCertificate` source. They select no bundle.
     bundles: Vec<ClusterTrustBundleProjection>,
 }
 

@@ -20,6 +20,7 @@ pub(crate) mod kept;
 pub(crate) mod network_policy;
 pub(crate) mod node;
 pub(crate) mod pod;
+mod pod_certificate;
 mod pod_counts;
 mod pod_dns;
 pub(crate) mod pod_update;

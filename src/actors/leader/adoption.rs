@@ -16,6 +16,7 @@ use crate::control::{Owner, owner};
 use crate::resource::cache::pods;
 use crate::resource::kinds::registry;
 use crate::resource::plan::codec;
+use crate::resource::pod_certificate::carrier;
 use crate::resource::request::names;
 use crate::resource::{Cache, ObjectKey};
 use crate::store::{Compare, Operation, Revision, Transaction};
@@ -98,7 +99,8 @@ fn adoption(
     pod.spec.get_or_insert_default().node_name = Some(node.to_owned());
     keep_living_owners(cache, &key.namespace, &mut pod);
     let expected = stored.map_or(0, |stored| revision(stored));
-    let object = serde_json::to_value(&pod)?;
+    let mut object = serde_json::to_value(&pod)?;
+    carrier::unpack(&mut object);
     Ok(Some(Adoption {
         transaction: write("pods", Some(&key.namespace), &key.name, &object, expected),
         lost: if stored.is_some() {

@@ -12,6 +12,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
+use crate::resource::pod_certificate::carrier;
+
 /// An object of kind `T` with decoded metadata.
 pub struct Partial<T> {
     /// The decoded metadata.
@@ -62,9 +64,12 @@ pub trait Decode: Sized {
 
 impl<T: DeserializeOwned + Clone> Decode for T {
     fn decode(json: &Bytes) -> Result<Self, serde_json::Error> {
+        let read: Self = match carrier::pack(json) {
+            Some(packed) => serde_json::from_value(packed)?,
+            None => serde_json::from_slice(json)?,
+        };
         // A list that was read has room for four items at least, and one container takes more than 1 KB. The lists of
         // a copy have no spare room, which saves about 3 KB for each pod.
-        let read: Self = serde_json::from_slice(json)?;
         Ok(read.clone())
     }
 }

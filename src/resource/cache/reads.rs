@@ -22,8 +22,8 @@ pub enum Read {
     Secret(ObjectKey),
     /// A PersistentVolumeClaim. What is sent is the volume that is bound to it.
     Claim(ObjectKey),
-    /// The tokens of the pod with this key, and what it reads of cluster-scoped objects (`node_reads`). Its own node
-    /// makes them.
+    /// The tokens and certificates of the pod with this key, and what it reads of cluster-scoped objects (`node_reads`).
+    /// Its own node makes them.
     Tokens(ObjectKey),
 }
 

@@ -126,7 +126,6 @@ pub(super) const POD_REQUEST: Kind = Kind {
         field("spec.nodeName", &["/spec/nodeName"]),
     ],
     rules: Rules {
-        idle: Some("Kagero only keeps it: no node asks for its pods' certificates yet"),
         default: |object| set_default(member(object, "spec"), "maxExpirationSeconds", 86_400),
         validate: certificates::pod_request,
         validate_update: |new, current, causes| {

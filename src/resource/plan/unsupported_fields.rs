@@ -538,11 +538,8 @@ static OTHERS: &[Fields] = &[
     ("VolumeNodeAffinity", "required", &[]),
     (
         "VolumeProjection",
-        "clusterTrustBundle configMap downwardAPI secret serviceAccountToken",
-        &[(
-            "podCertificate",
-            Refused(Filled, "its containers would start without the certificate"),
-        )],
+        "clusterTrustBundle configMap downwardAPI podCertificate secret serviceAccountToken",
+        &[],
     ),
     (
         "VolumeResourceRequirements",

@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 
 use super::{Deletion, Options, PatchType, Precondition, Request, ResourceName, Verb};
 use crate::resource::cache::{Cached, CustomObject, ObjectKey};
+use crate::resource::pod_certificate::carrier;
 
 /// Builds requests in the name of one component.
 #[derive(Clone, Copy, Debug)]
@@ -17,7 +18,8 @@ pub struct Writer {
 
 impl Writer {
     /// Creates an object in its namespace ("" if cluster-scoped).
-    pub fn create(self, resource: ResourceName, namespace: &str, object: Value) -> Request {
+    pub fn create(self, resource: ResourceName, namespace: &str, mut object: Value) -> Request {
+        carrier::unpack(&mut object);
         self.request(resource, namespace, None, Verb::Create(object))
     }
 

@@ -18,7 +18,7 @@ const SECONDS_MIN: i64 = 600;
 pub(crate) fn signing_request(object: &Value, causes: &mut Causes) {
     kept::required(object, causes);
     let spec = &object["spec"];
-    signer(spec, causes);
+    signer(spec, "spec", causes);
     if let Some(request) = filled_text(&spec["request"]) {
         let pem = STANDARD
             .decode(request)
@@ -46,7 +46,7 @@ pub(crate) fn pod_request(object: &Value, causes: &mut Causes) {
     const SECONDS: std::ops::RangeInclusive<i64> = 3_600..=7_862_400;
     kept::required(object, causes);
     let spec = &object["spec"];
-    signer(spec, causes);
+    signer(spec, "spec", causes);
     let life = &spec["maxExpirationSeconds"];
     if life
         .as_i64()
@@ -68,18 +68,20 @@ pub(crate) fn pod_request(object: &Value, causes: &mut Causes) {
     }
 }
 
-fn signer(spec: &Value, causes: &mut Causes) {
+/// The `signerName` of the object at `path`.
+pub(super) fn signer(spec: &Value, path: &str, causes: &mut Causes) {
     let Some(name) = filled_text(&spec["signerName"]) else {
         return;
     };
+    let field = format!("{path}.signerName");
     let Some((domain, path)) = name.split_once('/').filter(|(_, path)| !path.is_empty()) else {
         let detail =
             "must be a fully qualified domain and path of the form 'example.com/signer-name'";
-        return causes.invalid("spec.signerName", &json!(name), detail);
+        return causes.invalid(field, &json!(name), detail);
     };
-    complain(causes, "spec.signerName", domain, names::dns_subdomain);
+    complain(causes, &field, domain, names::dns_subdomain);
     for part in path.split('.') {
-        complain(causes, "spec.signerName", part, names::dns_label);
+        complain(causes, &field, part, names::dns_label);
     }
 }
 
@@ -118,7 +120,7 @@ pub(crate) fn signer_is_missing(object: &Value, before: Option<&Value>) -> Vec<S
 pub(crate) fn trust_bundle(object: &Value, causes: &mut Causes) {
     kept::required(object, causes);
     let (spec, name) = (&object["spec"], &object["metadata"]["name"]);
-    signer(spec, causes);
+    signer(spec, "spec", causes);
     let (name, text) = (name.as_str().unwrap_or_default(), name);
     match filled_text(&spec["signerName"]) {
         Some(signer) => {

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use super::affinity;
 use super::container::{self, Volumes};
 use super::node::EFFECTS;
+use super::pod_certificate;
 use super::pod_counts;
 use super::pod_dns;
 use super::shared;
@@ -28,6 +29,7 @@ pub(crate) fn spec(spec: &Value, path: &str, causes: &mut Causes) {
     pod_counts::check(spec, path, causes);
     pod_dns::check(spec, path, causes);
     volume::check(spec, path, causes);
+    pod_certificate::check(spec, path, causes);
     let volumes = volumes(spec, path, causes);
     containers(spec, path, &volumes, causes);
     shared::check(spec, path, causes);

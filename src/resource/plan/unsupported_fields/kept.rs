@@ -69,9 +69,14 @@ pub(super) static TYPES: &[Fields] = &[
     ),
     ("Overhead", "podFixed", &[]),
     (
+        "PodCertificateProjection",
+        "certificateChainPath credentialBundlePath keyPath keyType maxExpirationSeconds signerName userAnnotations",
+        &[],
+    ),
+    (
         "PodCertificateRequest",
         "apiVersion kind metadata",
-        &[SPEC, STATUS],
+        &[("spec", Informs("its signer acts on it")), STATUS],
     ),
     ("PodTemplate", "apiVersion kind metadata template", &[]),
     (

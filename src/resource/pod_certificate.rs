@@ -1,0 +1,185 @@
+//! The projected volume source `podCertificate` (KEP-4317): what a pod asks for, the PodCertificateRequest that is made
+//! of it, and what the signer has answered. Keys are not here: only the pod's node has them.
+
+pub mod carrier;
+
+use std::collections::BTreeMap;
+
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::fnv;
+use super::request::names;
+use super::schema::json::{filled_text, remove};
+use super::validate::certificates::blocks;
+
+/// What a pod asks for: `PodCertificateProjection`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Source {
+    /// Who shall sign.
+    pub signer_name: String,
+    /// The type of the key, e.g. `ECDSAP256`.
+    pub key_type: String,
+    /// The longest life of the certificate. The request's default is 24 hours.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max_expiration_seconds: Option<i32>,
+    /// The file with the key and then the chain, or "".
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub credential_bundle_path: String,
+    /// The file with the key, or "".
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub key_path: String,
+    /// The file with the chain, or "".
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub certificate_chain_path: String,
+    /// For the signer. Nobody has checked them.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub user_annotations: BTreeMap<String, String>,
+}
+
+/// What a node has for a source.
+#[derive(Clone, Copy, Debug)]
+pub enum Part {
+    /// The key in PEM.
+    Key,
+    /// The certificates in PEM.
+    Chain,
+    /// Why there are none.
+    Refusal,
+}
+
+/// What has become of a request.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Verdict {
+    /// The signer has not answered yet.
+    Pending,
+    /// It has signed.
+    Issued {
+        /// The certificates in PEM, the pod's own first.
+        chain: String,
+        /// `beginRefreshAt`, in seconds since 1970.
+        refresh_at: i64,
+    },
+    /// There will be no certificate for this request. The text says why.
+    Refused(String),
+}
+
+impl Source {
+    /// Tells it from the pod's other sources. Equal sources share a key and a certificate.
+    pub fn id(&self) -> u64 {
+        fnv::hash(fnv::OFFSET, self.text().as_bytes())
+    }
+
+    fn text(&self) -> String {
+        serde_json::to_string(self).expect("a source serialises into memory")
+    }
+
+    /// The key under which a pod has a part, beside its tokens.
+    pub fn key(&self, part: Part) -> String {
+        format!("/certificate {:x} {part:?}", self.id())
+    }
+
+    /// The source with this id in a stored pod.
+    pub fn find(pod: &Value, id: u64) -> Option<Self> {
+        let volumes = pod["spec"]["volumes"].as_array()?.iter();
+        let sources = volumes.filter_map(|volume| volume["projected"]["sources"].as_array());
+        let sources = sources
+            .flatten()
+            .filter_map(|one| one.get("podCertificate"));
+        let mut sources = sources.filter_map(|source| Self::deserialize(source).ok());
+        sources.find(|source| source.id() == id)
+    }
+
+    /// The name of its request. A source has one request at a time, so no node can fill the store with them.
+    pub fn request_name(&self, pod: &Value) -> String {
+        let text = |field: &str| pod["metadata"][field].as_str().unwrap_or_default();
+        let hash = fnv::hash(self.id(), text("uid").as_bytes());
+        names::extend(text("name"), &format!("-{hash:016x}"))
+    }
+
+    /// The request for a stored pod, with its stored ServiceAccount and Node. `stub` is the PKCS #10 request in DER.
+    pub fn request(&self, pod: &Value, account: &Value, node: &Value, stub: &[u8]) -> Value {
+        let [of_pod, account, node] = [pod, account, node].map(|object| &object["metadata"]);
+        let owner = json!({"apiVersion": "v1", "kind": "Pod", "name": of_pod["name"], "uid": of_pod["uid"]});
+        let mut spec = json!({
+            "signerName": self.signer_name,
+            "podName": of_pod["name"], "podUID": of_pod["uid"],
+            "serviceAccountName": account["name"], "serviceAccountUID": account["uid"],
+            "nodeName": node["name"], "nodeUID": node["uid"],
+            "maxExpirationSeconds": self.max_expiration_seconds,
+            "unverifiedUserAnnotations": self.user_annotations,
+            "stubPKCS10Request": k8s_openapi::ByteString(stub.to_vec()),
+        });
+        if self.max_expiration_seconds.is_none() {
+            remove(&mut spec, "maxExpirationSeconds");
+        }
+        json!({
+            "apiVersion": "certificates.k8s.io/v1",
+            "kind": "PodCertificateRequest",
+            "metadata": {"name": self.request_name(pod), "namespace": of_pod["namespace"], "ownerReferences": [owner]},
+            "spec": spec,
+        })
+    }
+}
+
+impl Verdict {
+    /// What the status of a request says.
+    pub fn of(request: &Value) -> Self {
+        let (status, name) = (&request["status"], &request["metadata"]["name"]);
+        let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+        let mut conditions = status["conditions"].as_array().into_iter().flatten();
+        let end = conditions.find(|one| {
+            let kind = one["type"].as_str();
+            one["status"] == "True" && matches!(kind, Some("Issued" | "Denied" | "Failed"))
+        });
+        let Some(end) = end else {
+            return Self::Pending;
+        };
+        if end["type"] != "Issued" {
+            let [kind, reason, message] = ["type", "reason", "message"].map(|key| text(&end[key]));
+            return Self::Refused(format!(
+                "PodCertificateRequest {name}: {kind} ({reason}): {message}"
+            ));
+        }
+        let refresh_at = text(&status["beginRefreshAt"]).parse::<Timestamp>().ok();
+        match filled_text(&status["certificateChain"]).zip(refresh_at) {
+            Some((chain, refresh_at)) => Self::Issued {
+                chain: chain.to_owned(),
+                refresh_at: refresh_at.as_second(),
+            },
+            None => Self::Refused(format!(
+                "PodCertificateRequest {name} is issued, but lacks status.certificateChain or status.beginRefreshAt"
+            )),
+        }
+    }
+}
+
+/// The first certificate of a chain, in DER.
+pub fn leaf(chain: &str) -> Option<Vec<u8>> {
+    blocks(chain, "CERTIFICATE").ok()?.into_iter().next()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_status_says_what_became_of_a_request() {
+        let of = |kind: &str, mut status: Value| {
+            status["conditions"] =
+                json!([{"type": kind, "status": "True", "reason": "Policy", "message": "no"}]);
+            Verdict::of(&json!({"metadata": {"name": "r"}, "status": status}))
+        };
+        assert_eq!(of("Seen", json!({})), Verdict::Pending);
+        for kind in ["Denied", "Failed"] {
+            let why = format!("PodCertificateRequest \"r\": {kind} (Policy): no");
+            assert_eq!(of(kind, json!({})), Verdict::Refused(why));
+        }
+        assert!(matches!(of("Issued", json!({})), Verdict::Refused(_)));
+        let status = json!({"certificateChain": "c", "beginRefreshAt": "1970-01-01T00:01:00Z"});
+        let (chain, refresh_at) = ("c".to_owned(), 60);
+        assert_eq!(of("Issued", status), Verdict::Issued { chain, refresh_at });
+    }
+}

@@ -1,0 +1,111 @@
+//! Carries `podCertificate` sources through the types of `k8s-openapi`, which are older and would drop them.
+//!
+//! The cache decodes such a source as a `clusterTrustBundle` whose name is [`MARK`] and the source's JSON. So controllers
+//! copy, compare and hash it with the rest of a template, and nodes get it with their pods. What is written to the store
+//! has the real field again; validation refuses the mark. This file can go when the types have the field.
+
+use k8s_openapi::api::core::v1::{Pod, VolumeProjection};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::Source;
+
+/// How the name begins. No ClusterTrustBundle has a name with a slash.
+pub(crate) const MARK: &str = "/podCertificate ";
+
+/// Where pods, workloads, CronJobs and ControllerRevisions have volumes.
+const VOLUMES: [&str; 4] = [
+    "/spec/volumes",
+    "/spec/template/spec/volumes",
+    "/spec/jobTemplate/spec/template/spec/volumes",
+    "/data/spec/template/spec/volumes",
+];
+
+/// A stored object as the types can hold it; `None` if it needs no change, as nearly all.
+pub(crate) fn pack(json: &[u8]) -> Option<Value> {
+    let text = std::str::from_utf8(json).ok();
+    let text = text.filter(|text| text.contains("\"podCertificate\""))?;
+    let mut object = serde_json::from_str(text).ok()?;
+    replace_sources(&mut object, |projection| {
+        let source = Source::deserialize(projection.get("podCertificate")?).ok()?;
+        let name = format!("{MARK}{}", source.text());
+        Some(json!({"clusterTrustBundle": {"name": name, "path": ""}}))
+    });
+    Some(object)
+}
+
+/// Gives an object that was made of typed ones its real sources back.
+pub fn unpack(object: &mut Value) {
+    replace_sources(object, |projection| {
+        let source = named(projection["clusterTrustBundle"]["name"].as_str()?)?;
+        Some(json!({ "podCertificate": source }))
+    });
+}
+
+/// The source that a projection carries, if any.
+pub fn source(projection: &VolumeProjection) -> Option<Source> {
+    named(projection.cluster_trust_bundle.as_ref()?.name.as_deref()?)
+}
+
+/// All sources of a pod from the cache.
+pub fn sources(pod: &Pod) -> impl Iterator<Item = Source> {
+    let volumes = pod.spec.iter().filter_map(|spec| spec.volumes.as_ref());
+    let projected = volumes.flatten();
+    let projected = projected.filter_map(|volume| volume.projected.as_ref()?.sources.as_ref());
+    projected.flatten().filter_map(source)
+}
+
+fn named(name: &str) -> Option<Source> {
+    serde_json::from_str(name.strip_prefix(MARK)?).ok()
+}
+
+fn replace_sources(object: &mut Value, replacement: impl Fn(&Value) -> Option<Value>) {
+    fn list<'a>(
+        value: &'a mut Value,
+        pointer: &str,
+    ) -> impl Iterator<Item = &'a mut Value> + use<'a> {
+        let list = value.pointer_mut(pointer).and_then(Value::as_array_mut);
+        list.into_iter().flatten()
+    }
+    for pointer in VOLUMES {
+        let volumes = list(object, pointer);
+        for projection in volumes.flat_map(|volume| list(volume, "/projected/sources")) {
+            if let Some(other) = replacement(projection) {
+                *projection = other;
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use k8s_openapi::api::apps::v1::{ControllerRevision, DaemonSet};
+    use k8s_openapi::api::batch::v1::CronJob;
+    use serde::Serialize;
+
+    use super::*;
+    use crate::resource::cache::Decode;
+
+    fn comes_back<T: Decode + Serialize>(object: &Value, pointer: &str) {
+        let typed = T::decode(&object.to_string().into()).unwrap();
+        let mut again = json!(typed);
+        unpack(&mut again);
+        assert_eq!(
+            again.pointer(pointer),
+            Some(object.pointer(pointer).unwrap())
+        );
+    }
+
+    #[test]
+    fn a_source_survives_the_types() {
+        let source = json!({"signerName": "a/s", "keyType": "ED25519", "keyPath": "k", "userAnnotations": {"a/b": "c"}});
+        let sources =
+            json!([{"podCertificate": source}, {"clusterTrustBundle": {"name": "b", "path": "p"}}]);
+        let pod = json!({"spec": {"volumes": [{"name": "v", "projected": {"sources": sources}}]}});
+        let set = json!({"spec": {"template": pod}});
+        comes_back::<Pod>(&pod, VOLUMES[0]);
+        comes_back::<DaemonSet>(&set, VOLUMES[1]);
+        comes_back::<CronJob>(&json!({"spec": {"jobTemplate": set}}), VOLUMES[2]);
+        comes_back::<ControllerRevision>(&json!({ "data": set }), VOLUMES[3]);
+    }
+}
