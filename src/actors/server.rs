@@ -320,6 +320,11 @@ impl PeerRouter {
         match call {
             Call::GetCertificate(request) => self.desk.certify(speaker, &request),
             Call::GetTokens(pod) => self.desk.tokens(speaker, &pod),
+            Call::GetPodCertificate(wish) => {
+                let submit = self.store_service.recipient();
+                let verdict = self.desk.pod_certificate(speaker, &wish, submit).await;
+                verdict.map(Answer::PodCertificate)
+            }
             Call::Image(call) => self.images.answer(call).await.map(Answer::Image),
             Call::Who => self.identity().await.map(Answer::Who),
             Call::Form {

@@ -7,6 +7,7 @@ pub(crate) mod formation;
 pub mod joiner;
 pub mod last_contact;
 pub mod leadership_transfer;
+mod pod_certificates;
 pub(crate) mod removed;
 pub mod voters;
 pub mod workers;

@@ -99,7 +99,7 @@ pub(super) fn may_have_key(view: &View, contact: &Contact) -> Result<(), Status>
 }
 
 /// Whether it is the process that has joined with its name. A stolen token gives others certificates for that name, too.
-fn holds_its_name(view: &View, worker: &WorkerCertificate) -> bool {
+pub(super) fn holds_its_name(view: &View, worker: &WorkerCertificate) -> bool {
     let holder = view.get(&format!("nodes//{}", worker.node));
     let holder = holder.and_then(|record| registration::node(&record.value));
     holder.is_some_and(|(_, _, contact)| {
@@ -127,7 +127,7 @@ fn unexpired(allowed: Option<Allowed>, now: SystemTime) -> Result<Allowed, Statu
 }
 
 impl WorkerDesk {
-    fn view(&self) -> Result<View, Status> {
+    pub(super) fn view(&self) -> Result<View, Status> {
         let known = self.known.borrow();
         let view = known.as_ref().map(|known| known.view.clone());
         view.ok_or_else(|| Status::unavailable("this node has no state yet: ask another member"))

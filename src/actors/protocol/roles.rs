@@ -1,7 +1,8 @@
 //! Who may send what to a node. `server.rs` asks for each frame before it does anything else, and nothing is allowed that is not
 //! named here.
 //!
-//! Pure. What a worker may say of itself, and which pods' data it gets, is decided in `membership/workers.rs`.
+//! Pure. What a worker may say of itself, and which pods' data it gets, is decided in `membership/workers.rs` and
+//! `membership/pod_certificates.rs`.
 
 use super::images::ImageCall;
 use super::wire::{Answer, Call, FromDialler, Identity};
@@ -52,6 +53,7 @@ impl Call {
             Self::Who
             | Self::Join { .. }
             | Self::GetTokens(_)
+            | Self::GetPodCertificate(_)
             | Self::Image(ImageCall::Resolve(_) | ImageCall::Locate(_) | ImageCall::Read(..)) => {
                 Role::Worker
             }

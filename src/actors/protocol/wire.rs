@@ -13,11 +13,14 @@ use super::messages::{ClusterStatus, OpenLog};
 use super::node_messages::{HeldPod, NodeDescription, PodNote, PodReport, WireAssignment, WireMap};
 use super::recovery::{BeginEpoch, MakePromise};
 use super::streams::{FromPod, ToPod};
-use super::workers::{CertificateRequest, IssuedCertificate, NewsPart, PodName};
+use super::workers::{
+    CertificateRequest, IssuedCertificate, NewsPart, PodCertificateWish, PodName,
+};
 use crate::env::data_plane::mode::PodNetworkInfo;
 use crate::raft::{ClusterId, Configuration, Envelope, PeerId, Position, RecoveryReport};
 use crate::resource::Status;
 use crate::resource::cache::usage::NodeUsage;
+use crate::resource::pod_certificate::Verdict;
 use crate::store::{Outcome, Revision};
 
 /// How a node is reached, and its properties. Stored beside its id in the Raft configuration, and in its Node object.
@@ -166,6 +169,8 @@ pub enum Call {
     GetTokens(PodName),
     /// Something about pushed images.
     Image(ImageCall),
+    /// Have this key of a pod of mine signed, or tell what became of that.
+    GetPodCertificate(Box<PodCertificateWish>),
 }
 
 /// The answer to a [`Call`].
@@ -195,6 +200,8 @@ pub enum Answer {
     Tokens(BTreeMap<String, String>),
     /// To `Image`.
     Image(ImageAnswer),
+    /// To `GetPodCertificate`.
+    PodCertificate(Verdict),
 }
 
 /// A node's identity, and what it knows of its cluster.

@@ -37,6 +37,17 @@ pub struct PodName {
     pub uid: String,
 }
 
+/// A node asks for the certificate of one of its pods.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PodCertificateWish {
+    /// The pod.
+    pub pod: PodName,
+    /// The id of one of its `podCertificate` sources.
+    pub source: u64,
+    /// A PKCS #10 request in DER with the public half of the key.
+    pub stub: Bytes,
+}
+
 /// A part of a message with changes of Nodes, Services and other objects that a node without a replica needs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewsPart {

@@ -4,6 +4,7 @@ mod answers;
 mod claims;
 mod cloud;
 mod cluster;
+mod pod_certificates;
 mod pools;
 mod recovery;
 mod restore;

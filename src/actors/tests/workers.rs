@@ -15,7 +15,7 @@ use crate::actors::protocol::messages::{LogOptions, OpenLog};
 use crate::actors::protocol::recovery::{BeginEpoch, MakePromise, Promise};
 use crate::actors::protocol::streams::ToPod;
 use crate::actors::protocol::wire::{Answer, Call, FromDialler, FromListener, ToNode};
-use crate::actors::protocol::workers::{CertificateRequest, PodName};
+use crate::actors::protocol::workers::{CertificateRequest, PodCertificateWish, PodName};
 use crate::actors::testing::host::{Host, contact, env, eventually, obtain, options, peer_address};
 use crate::actors::testing::network::Wires;
 use crate::cli::client::Client;
@@ -25,9 +25,9 @@ use crate::raft::{ClusterId, Configuration, PeerId};
 use crate::resource::Status;
 use crate::resource::cache::nodes::INCARNATION;
 
-const PODS: &str = "/api/v1/namespaces/default/pods";
+pub(super) const PODS: &str = "/api/v1/namespaces/default/pods";
 
-fn secret() -> ClusterSecret {
+pub(super) fn secret() -> ClusterSecret {
     ClusterSecret::parse(&"0123456789abcdef".repeat(2)).unwrap()
 }
 
@@ -40,12 +40,12 @@ fn allowed() -> Allowed {
     }
 }
 
-fn worker() -> Speaker {
+pub(super) fn worker() -> Speaker {
     process(1)
 }
 
 /// The worker's certificate, as this process of it has it.
-fn process(number: u8) -> Speaker {
+pub(super) fn process(number: u8) -> Speaker {
     let wish = WorkersWish {
         node: "n4".to_owned(),
         labels: BTreeMap::new(),
@@ -60,7 +60,7 @@ fn process(number: u8) -> Speaker {
 }
 
 /// A member that is a cluster of its own, and a worker.
-async fn member_and_worker(wires: &Wires) -> (Host, Host) {
+pub(super) async fn member_and_worker(wires: &Wires) -> (Host, Host) {
     let start = async |number: u16, speaker: Speaker| {
         let mut edges = env(wires, number.into());
         edges.network = wires.network_as(speaker.clone(), &secret());
@@ -79,7 +79,7 @@ async fn member_and_worker(wires: &Wires) -> (Host, Host) {
     (member, worker)
 }
 
-async fn node(client: &Client) -> Value {
+pub(super) async fn node(client: &Client) -> Value {
     obtain("the worker is ready", async || {
         let node = client.get("/api/v1/nodes/n4").await;
         let node = node.map_err(|error| error.to_string())?;
@@ -105,7 +105,7 @@ async fn pod(client: &Client, name: &str, node: &str) -> PodName {
     }
 }
 
-async fn ask(network: &dyn Network, call: Call) -> Result<Answer, Status> {
+pub(super) async fn ask(network: &dyn Network, call: Call) -> Result<Answer, Status> {
     let (outbox, mut inbox) = dial(network, &peer_address(1), None).await.unwrap();
     outbox.send(&FromDialler::Call { id: 1, call }).unwrap();
     match inbox.next().await {
@@ -129,6 +129,11 @@ fn variant(value: &impl serde::Serialize) -> String {
         Value::Object(fields) => fields.into_iter().next().unwrap().0,
         other => panic!("{other}"),
     }
+}
+
+fn certificate_of(pod: PodName) -> Call {
+    let (source, stub) = (0, bytes::Bytes::new());
+    Call::GetPodCertificate(Box::new(PodCertificateWish { pod, source, stub }))
 }
 
 /// Every call, and what a worker gets for it: 0 for an answer, or an error's code.
@@ -177,6 +182,7 @@ fn calls(others_pod: PodName) -> Vec<(Call, u16)> {
         (certificate("n4"), 0),
         (certificate("n1"), 403),
         (join(1), 403),
+        (certificate_of(others_pod.clone()), 404),
         (Call::GetTokens(others_pod), 404),
         (
             Call::Form {

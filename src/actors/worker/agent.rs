@@ -54,6 +54,7 @@ const USAGE_DEADLINE: Duration = Duration::from_secs(1);
 /// Time limit for a listing. An engine under load takes seconds. No other listing begins before this one has ended.
 const LIST_DEADLINE: Duration = Duration::from_secs(30);
 
+mod certificates;
 mod decode;
 mod leases;
 mod policies;

@@ -5,6 +5,7 @@ mod checks;
 pub mod folders;
 pub mod moves;
 mod operations;
+pub mod renewal;
 pub mod routes;
 pub mod session;
 pub mod termination_watcher;

@@ -130,6 +130,14 @@ pub enum ConfigError {
     /// This node has made no token yet.
     #[error("waiting for the ServiceAccount's token")]
     Tokens,
+    /// A `podCertificate` source has no certificate.
+    #[error("no certificate of signer {signer:?}: {why}")]
+    Certificate {
+        /// Who shall sign.
+        signer: String,
+        /// What became of the request.
+        why: String,
+    },
     /// The pod's RuntimeClass asks for something that no node of Kagero has.
     #[error(
         "RuntimeClass {class:?} has handler {handler:?}, which this node does not have; it has {HANDLER_OWN:?}"

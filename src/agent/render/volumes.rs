@@ -23,6 +23,7 @@ use crate::resource::cache::pods::shared;
 use crate::resource::cache::storage::{self, Claimed};
 use crate::resource::limits::shown;
 use crate::resource::node_reads::bundle_key;
+use crate::resource::pod_certificate::{Part, Source, carrier};
 use crate::resource::schema::quantity::Quantity;
 
 /// Permission bits of a file if the pod does not set them (Kubernetes' `defaultMode`).
@@ -260,6 +261,31 @@ impl Files<'_> {
         Ok(())
     }
 
+    /// Adds the files of a `podCertificate` source, from the keys and certificates that this node holds.
+    fn add_certificate(
+        &mut self,
+        held: &Data,
+        source: &Source,
+        mode: i32,
+    ) -> Result<(), ConfigError> {
+        let part = |part| held.get(&source.key(part)).map(|pair| pair.value);
+        let Some((key, chain)) = part(Part::Key).zip(part(Part::Chain)) else {
+            let why = part(Part::Refusal)
+                .unwrap_or(b"it has not answered the pod's PodCertificateRequest yet");
+            return Err(ConfigError::Certificate {
+                signer: source.signer_name.clone(),
+                why: String::from_utf8_lossy(why).into_owned(),
+            });
+        };
+        let files = [
+            (&source.credential_bundle_path, &[key, chain].concat()[..]),
+            (&source.key_path, key),
+            (&source.certificate_chain_path, chain),
+        ];
+        let mut wanted = files.into_iter().filter(|(path, _)| !path.is_empty());
+        wanted.try_for_each(|(path, content)| self.add(path, mode, content))
+    }
+
     /// Adds the files of one source of a `projected` volume.
     fn add_projection(
         &mut self,
@@ -283,6 +309,8 @@ impl Files<'_> {
                 Some(token) => self.add(&source.path, mode, token.value),
                 None => Ok(()),
             }
+        } else if let Some(source) = carrier::source(projection) {
+            self.add_certificate(context.tokens()?, &source, mode)
         } else if let Some(source) = &projection.cluster_trust_bundle {
             match context.tokens()?.get(&bundle_key(source)) {
                 Some(trusted) => self.add(&source.path, mode, trusted.value),

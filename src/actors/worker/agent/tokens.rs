@@ -20,6 +20,7 @@ use crate::actors::protocol::client::{RpcClient, RpcRequest};
 use crate::actors::protocol::wire::{Answer, Call};
 use crate::actors::protocol::workers::PodName;
 use crate::actors::raft::cluster_view::ClusterView;
+use crate::actors::worker::renewal::Renewal;
 use crate::actors::worker::session::{CurrentLeader, GetCurrentLeader};
 use crate::agent::{Data, Desired, Input, LeaderTerm, Uid};
 use crate::env::entropy::Entropy;
@@ -28,6 +29,7 @@ use crate::resource::ObjectKey;
 use crate::resource::account_token::PodTokens;
 use crate::resource::cache::reads::Read;
 use crate::resource::node_reads::{NodeObjects, NodeReads};
+use crate::resource::pod_certificate::carrier;
 use crate::store::View;
 
 /// How often it is checked whether tokens are due. A pod waits for its first ones, if this node has not heard of its
@@ -37,7 +39,7 @@ pub(super) const LOOK: Duration = Duration::from_millis(500);
 /// When the leader is asked again that signs with an older secret than this node knows.
 const AGAIN_SECONDS: i64 = 60;
 
-/// How long the leader may take to make a pod's tokens.
+/// How long the leader may take to answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What is needed to make tokens.
@@ -65,8 +67,8 @@ pub(super) struct TokensMade {
 }
 
 /// What this node makes and finds for one pod.
-struct OfPod {
-    read: Read,
+pub(super) struct OfPod {
+    pub(super) read: Read,
     tokens: Option<PodTokens>,
     signed: BTreeMap<String, ByteString>,
     /// When new tokens must be made, in seconds since 1970.
@@ -77,17 +79,19 @@ struct OfPod {
     asked: bool,
     reads: Option<NodeReads>,
     found: Option<BTreeMap<String, ByteString>>,
-    made: Option<Arc<Data>>,
+    /// By the ids of their sources. `certificates.rs` asks for them.
+    pub(super) certificates: BTreeMap<u64, Renewal>,
+    pub(super) made: Option<Arc<Data>>,
 }
 
 /// What this node makes and finds for all of its pods: tokens, and the cluster-scoped objects that they read.
 #[derive(Default)]
 pub(super) struct Tokens {
-    maker: Option<TokenMaker>,
-    pods: BTreeMap<Uid, OfPod>,
+    pub(super) maker: Option<TokenMaker>,
+    pub(super) pods: BTreeMap<Uid, OfPod>,
     objects: NodeObjects,
     /// The leader whose pods these are.
-    leader_term: LeaderTerm,
+    pub(super) leader_term: LeaderTerm,
 }
 
 impl Tokens {
@@ -134,6 +138,9 @@ impl Tokens {
                 asked: false,
                 reads,
                 found: None,
+                certificates: carrier::sources(pod)
+                    .map(|source| (source.id(), Renewal::new(source)))
+                    .collect(),
                 made: None,
             });
             pod.make(self.maker.as_mut(), &self.objects, now);
@@ -205,9 +212,10 @@ impl OfPod {
     }
 
     /// Makes one map of all; false if it is the same as before.
-    fn put_together(&mut self) -> bool {
+    pub(super) fn put_together(&mut self) -> bool {
         let found = self.found.iter().flatten();
         let found = found.map(|(key, value)| (key.clone(), value.clone()));
+        let found = found.chain(self.certificates.values().flat_map(Renewal::data));
         let secret = Secret {
             data: Some(self.signed.clone().into_iter().chain(found).collect()),
             ..Secret::default()
@@ -254,35 +262,36 @@ fn data(tokens: BTreeMap<String, String>) -> BTreeMap<String, ByteString> {
         .collect()
 }
 
-/// Asks the leader for a pod's tokens.
-async fn ask(
+/// Asks the leader for something that a pod needs.
+pub(super) async fn ask_leader(
     leader: Recipient<GetCurrentLeader>,
     rpc_client: Addr<RpcClient>,
-    pod: PodName,
-) -> Option<BTreeMap<String, String>> {
+    call: Call,
+) -> Option<Answer> {
     let CurrentLeader { address, .. } = leader.send(GetCurrentLeader).await.ok()??;
     let request = RpcRequest {
         address,
-        call: Call::GetTokens(pod),
+        call,
         deadline: tokio::time::Instant::now() + ANSWER_TIMEOUT,
     };
     match rpc_client.send(request).await {
-        Ok(Ok(Answer::Tokens(tokens))) => Some(tokens),
+        Ok(Ok(answer)) => Some(answer),
         Ok(Err(error)) => {
-            tracing::debug!(%error, "no tokens for a pod yet");
+            tracing::debug!(%error, "no tokens or no certificate for a pod yet");
             None
         }
-        _ => None,
+        Err(_) => None,
     }
 }
 
 impl NodeAgent {
-    /// Gives pods new tokens before theirs end.
+    /// Gives pods new tokens and certificates before theirs end.
     pub(super) fn renew_tokens(&mut self, ctx: &mut Context<Self>) {
         if let Some(desired) = self.tokens.renew(self.clock.wall()) {
             self.step(Input::Desired(desired), ctx);
         }
         self.ask_for_tokens(ctx);
+        self.ask_for_certificates(ctx);
     }
 
     /// Asks the leader for the tokens that are due, if this node cannot make them.
@@ -308,10 +317,17 @@ impl NodeAgent {
                 name: key.name.clone(),
                 uid: uid.clone(),
             };
-            let asked = ask(maker.leader.clone(), maker.rpc_client.clone(), name);
+            let asked = ask_leader(
+                maker.leader.clone(),
+                maker.rpc_client.clone(),
+                Call::GetTokens(name),
+            );
             let (uid, me) = (uid.clone(), ctx.address());
             let asking = async move {
-                let tokens = asked.await;
+                let tokens = match asked.await {
+                    Some(Answer::Tokens(tokens)) => Some(tokens),
+                    _ => None,
+                };
                 me.do_send(TokensMade { uid, tokens });
             };
             ctx.spawn(actix::fut::wrap_future(asking));
@@ -372,6 +388,7 @@ mod tests {
             asked: false,
             reads: None,
             found: None,
+            certificates: BTreeMap::new(),
             made: None,
         };
         let is_due = |secret: &str| pod.is_due(Timestamp::UNIX_EPOCH, Some(&secret.to_owned()));

@@ -1,0 +1,160 @@
+//! Whole nodes get certificates for their own pods, and for no others.
+
+use kagero_trust::{PodKey, certificate_pem};
+use serde_json::{Value, json};
+
+use super::workers::{PODS, ask, member_and_worker, node, process, secret, worker};
+use crate::actors::protocol::wire::Call;
+use crate::actors::protocol::workers::{PodCertificateWish, PodName};
+use crate::actors::testing::host::obtain;
+use crate::actors::testing::network::Wires;
+use crate::cli::client::{Client, Patch};
+use crate::resource::pod_certificate::Source;
+
+const REQUESTS: &str = "/apis/certificates.k8s.io/v1/namespaces/default/podcertificaterequests";
+
+fn source() -> Value {
+    json!({"signerName": "example.com/s", "keyType": "ED25519", "credentialBundlePath": "all"})
+}
+
+fn spec(node: &str) -> Value {
+    let volume = json!({"name": "v", "projected": {"sources": [{"podCertificate": source()}]}});
+    json!({"nodeName": node, "containers": [{"name": "c", "image": "i"}], "volumes": [volume]})
+}
+
+/// Waits until a list has as many items as wanted, of which `holds` is true.
+async fn items(
+    client: &Client,
+    path: &str,
+    count: usize,
+    holds: impl Fn(&Value) -> bool,
+) -> Vec<Value> {
+    obtain(path, async || {
+        let list = client.get(path).await.map_err(|error| error.to_string())?;
+        let items = list["items"].as_array().cloned().unwrap_or_default();
+        let is_ready = items.len() == count && items.iter().all(&holds);
+        is_ready.then_some(items).ok_or_else(|| list.to_string())
+    })
+    .await
+}
+
+async fn answer(client: &Client, request: &Value, kind: &str, mut status: Value) {
+    status["conditions"] = json!([{"type": kind, "status": "True", "reason": "Policy", "message": "as I please",
+        "lastTransitionTime": "2026-01-01T00:00:00Z"}]);
+    let path = format!(
+        "{REQUESTS}/{}/status",
+        request["metadata"]["name"].as_str().unwrap()
+    );
+    let body = json!({ "status": status });
+    client.patch(&path, Patch::Merge, &body).await.unwrap();
+}
+
+/// Whether a pod's container waits with this text in its message.
+fn waits(pod: &Value, text: &str) -> bool {
+    let state = &pod["status"]["containerStatuses"][0]["state"];
+    state["waiting"]["message"]
+        .as_str()
+        .is_some_and(|message| message.contains(text))
+}
+
+#[actix::test]
+async fn a_deployments_pod_waits_for_its_signer_on_a_member_and_on_a_worker() {
+    tokio::time::pause();
+    for name in ["n1", "n4"] {
+        let wires = Wires::default();
+        let (member, _worker) = member_and_worker(&wires).await;
+        let client = member.client(&wires);
+        node(&client).await;
+        let labels = json!({"app": "web"});
+        let deployment = json!({"metadata": {"name": "web"}, "spec": {"selector": {"matchLabels": labels},
+            "template": {"metadata": {"labels": labels}, "spec": spec(name)}}});
+        let deployments = "/apis/apps/v1/namespaces/default/deployments";
+        obtain("a Deployment", || client.post(deployments, &deployment)).await;
+        let pod = &items(&client, PODS, 1, |pod| waits(pod, "has not answered")).await[0];
+        let request = &items(&client, REQUESTS, 1, |_| true).await[0];
+        assert_eq!(request["spec"]["nodeName"], name);
+        assert_eq!(request["spec"]["serviceAccountName"], "default");
+        assert_eq!(request["spec"]["podUID"], pod["metadata"]["uid"]);
+
+        answer(&client, request, "Denied", json!({})).await;
+        items(&client, PODS, 1, |pod| {
+            waits(pod, "Denied (Policy): as I please")
+        })
+        .await;
+        let path = format!(
+            "{REQUESTS}/{}",
+            request["metadata"]["name"].as_str().unwrap()
+        );
+        client.delete(&path).await.unwrap();
+        let request = &items(&client, REQUESTS, 1, |one| {
+            one["status"]["conditions"].is_null()
+        })
+        .await[0];
+
+        // A stub names its key, as a certificate does.
+        let stub = request["spec"]["stubPKCS10Request"].clone();
+        let der: k8s_openapi::ByteString = serde_json::from_value(stub).unwrap();
+        let status = json!({"certificateChain": certificate_pem(&der.0), "beginRefreshAt": "2100-01-01T00:00:00Z"});
+        answer(&client, request, "Issued", status).await;
+        items(&client, PODS, 1, |pod| !waits(pod, "certificate")).await;
+    }
+}
+
+#[actix::test]
+async fn a_worker_cannot_ask_for_the_certificate_of_another_nodes_pod() {
+    tokio::time::pause();
+    let wires = Wires::default();
+    let (member, _worker) = member_and_worker(&wires).await;
+    let client = member.client(&wires);
+    node(&client).await;
+    let mut pods = Vec::new();
+    for name in ["n4", "n1"] {
+        let pod = json!({"metadata": {"name": name}, "spec": spec(name)});
+        let made = obtain("a pod", || client.post(PODS, &pod)).await;
+        pods.push(PodName {
+            namespace: "default".to_owned(),
+            name: name.to_owned(),
+            uid: made["metadata"]["uid"].as_str().unwrap().to_owned(),
+        });
+    }
+    items(&client, REQUESTS, 2, |_| true).await;
+    let id = serde_json::from_value::<Source>(source()).unwrap().id();
+    let stub = PodKey::ed25519([1; 32]).stub;
+    for (what, speaker, pod, source, stub, expected) in [
+        ("another node's pod", worker(), &pods[1], id, &stub[..], 404),
+        (
+            "a source that its pod lacks",
+            worker(),
+            &pods[0],
+            id ^ 1,
+            &stub[..],
+            404,
+        ),
+        (
+            "another process with its name",
+            process(2),
+            &pods[0],
+            id,
+            &stub[..],
+            404,
+        ),
+        (
+            "no proof of the key",
+            worker(),
+            &pods[0],
+            id,
+            &stub[1..],
+            400,
+        ),
+        ("its own pod", worker(), &pods[0], id, &stub[..], 0),
+    ] {
+        let (pod, stub) = (pod.clone(), stub.to_vec().into());
+        let call = Call::GetPodCertificate(Box::new(PodCertificateWish { pod, source, stub }));
+        let answer = ask(&*wires.network_as(speaker, &secret()), call).await;
+        assert_eq!(
+            answer.map_or_else(|status| status.code, |_| 0),
+            expected,
+            "{what}"
+        );
+    }
+}

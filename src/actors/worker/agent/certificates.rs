@@ -1,0 +1,104 @@
+//! Asks the leader for the certificates of this node's pods (`podCertificate`), and gives them to the agent with the pods'
+//! tokens. Members ask too, so there is one way for all nodes. `worker/renewal.rs` says when.
+
+use actix::prelude::*;
+
+use super::NodeAgent;
+use super::tokens::ask_leader;
+use crate::actors::protocol::node_messages::{PodNote, PodNotes};
+use crate::actors::protocol::wire::{Answer, Call};
+use crate::actors::protocol::workers::{PodCertificateWish, PodName};
+use crate::agent::{Desired, Input, Uid};
+use crate::resource::pod_certificate::Verdict;
+
+/// Most questions at one look. Each may need a new key, which takes a millisecond of the thread that Raft uses.
+const QUESTIONS_MAX: usize = 16;
+
+/// The leader has said what became of a request, or has not.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(super) struct CertificateAnswered {
+    uid: Uid,
+    source: u64,
+    verdict: Option<Verdict>,
+}
+
+impl NodeAgent {
+    /// Asks for the certificates that are due, first for those that have waited longest.
+    pub(super) fn ask_for_certificates(&mut self, ctx: &mut Context<Self>) {
+        let now = self.clock.since_boot().as_secs() as i64;
+        let Some(maker) = &self.tokens.maker else {
+            return;
+        };
+        let mut due = Vec::new();
+        for (uid, pod) in &mut self.tokens.pods {
+            let renewals = pod.certificates.values_mut();
+            let renewals = renewals.filter(|one| one.due().is_some_and(|due| due <= now));
+            let key = pod.read.key();
+            due.extend(renewals.map(|renewal| (uid, key, renewal)));
+        }
+        due.sort_by_key(|(.., renewal)| renewal.due());
+        for (uid, key, renewal) in due.into_iter().take(QUESTIONS_MAX) {
+            let Some(stub) = renewal.ask(now, &maker.entropy) else {
+                continue;
+            };
+            let (uid, source, me) = (uid.clone(), renewal.source().id(), ctx.address());
+            let pod = PodName {
+                namespace: key.namespace.clone(),
+                name: key.name.clone(),
+                uid: uid.clone(),
+            };
+            let stub = stub.into();
+            let call = Call::GetPodCertificate(Box::new(PodCertificateWish { pod, source, stub }));
+            let asked = ask_leader(maker.leader.clone(), maker.rpc_client.clone(), call);
+            ctx.spawn(actix::fut::wrap_future(async move {
+                let verdict = match asked.await {
+                    Some(Answer::PodCertificate(verdict)) => Some(verdict),
+                    _ => None,
+                };
+                me.do_send(CertificateAnswered {
+                    uid,
+                    source,
+                    verdict,
+                });
+            }));
+        }
+    }
+}
+
+impl Handler<CertificateAnswered> for NodeAgent {
+    type Result = ();
+
+    fn handle(&mut self, answered: CertificateAnswered, ctx: &mut Self::Context) {
+        let Some(pod) = self.tokens.pods.get_mut(&answered.uid) else {
+            return;
+        };
+        let Some(renewal) = pod.certificates.get_mut(&answered.source) else {
+            return;
+        };
+        let now = self.clock.since_boot().as_secs() as i64;
+        if !renewal.on_answered(answered.verdict, now, self.clock.wall()) {
+            return;
+        }
+        if let (Some(why), Some(notes)) = (renewal.refusal(), &self.notes) {
+            let (key, signer) = (pod.read.key(), &renewal.source().signer_name);
+            notes.do_send(PodNotes(vec![PodNote {
+                namespace: key.namespace.clone(),
+                name: key.name.clone(),
+                uid: answered.uid,
+                is_warning: true,
+                reason: "FailedMount".to_owned(),
+                message: format!("the certificate of signer {signer:?} is not renewed: {why}"),
+            }]));
+        }
+        // A pod that still waits for its first tokens gets all at once, or it would start without them.
+        if pod.made.is_some() && pod.put_together() {
+            let desired = Desired {
+                leader_term: self.tokens.leader_term,
+                maps: vec![(pod.read.clone(), pod.made.clone())],
+                ..Desired::default()
+            };
+            self.step(Input::Desired(desired), ctx);
+        }
+    }
+}

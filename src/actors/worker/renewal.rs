@@ -1,0 +1,178 @@
+//! [`Renewal`]: the life of one `podCertificate` source on its node, from the first key to each next certificate.
+//!
+//! It sends nothing: `agent/certificates.rs` asks the leader. Keys are only in memory, so a new process asks again.
+
+use jiff::Timestamp;
+use k8s_openapi::ByteString;
+use kagero_trust::{PodKey, key_pem};
+
+use crate::env::entropy::Entropy;
+use crate::env::pod_key::pod_key;
+use crate::resource::pod_certificate::{Part, Source, Verdict, leaf};
+
+/// The longest pause between two questions about one request. The pause grows by a second with each question.
+const PAUSE_SECONDS_MAX: i64 = 10;
+/// The shortest time that a certificate is kept, even if a signer or a wrong clock says that it is due at once.
+const KEPT_SECONDS_MIN: i64 = 60;
+
+/// One source of one pod. Times are in seconds since the machine's boot, so that setting its clock stops nothing.
+///
+/// Invariants: the pod's key and chain belong together, and stay until both are replaced. One question is open at most.
+pub struct Renewal {
+    source: Source,
+    /// The key and the chain that the pod has, in PEM.
+    issued: Option<(String, String)>,
+    /// The key that waits for its certificate.
+    next: Option<PodKey>,
+    /// Why that key got none.
+    refusal: Option<String>,
+    /// When to ask again; `None` while a question is open.
+    due: Option<i64>,
+    pause_seconds: i64,
+}
+
+impl Renewal {
+    /// A source without a certificate. It is due at once.
+    pub fn new(source: Source) -> Self {
+        Self {
+            source,
+            issued: None,
+            next: None,
+            refusal: None,
+            due: Some(i64::MIN),
+            pause_seconds: 0,
+        }
+    }
+
+    /// What the pod has asked for.
+    pub fn source(&self) -> &Source {
+        &self.source
+    }
+
+    /// When the next question is due; `None` while one is open.
+    pub fn due(&self) -> Option<i64> {
+        self.due
+    }
+
+    /// Opens a question if one is due, and returns its PKCS #10 request. [`Self::on_answered`] must follow.
+    pub fn ask(&mut self, now: i64, entropy: &Entropy) -> Option<Vec<u8>> {
+        self.due.filter(|due| *due <= now)?;
+        if self.next.is_none() {
+            self.next = pod_key(&self.source.key_type, entropy);
+        }
+        let stub = self.next.as_ref().map(|key| key.stub.clone());
+        self.due = stub.is_none().then_some(now + PAUSE_SECONDS_MAX);
+        stub
+    }
+
+    /// Takes the answer; `None` if there was none. Returns whether [`Self::data`] or [`Self::refusal`] have changed.
+    ///
+    /// After a refusal the same request is looked at again and again. So whoever deletes it gets a new one.
+    pub fn on_answered(&mut self, verdict: Option<Verdict>, now: i64, wall: Timestamp) -> bool {
+        let Some(key) = &self.next else {
+            return false;
+        };
+        let refusal = match verdict {
+            Some(Verdict::Issued { chain, refresh_at })
+                if leaf(&chain).is_some_and(|leaf| key.is_in(&leaf)) =>
+            {
+                self.issued = Some((key_pem(&key.key), chain));
+                (self.next, self.refusal, self.pause_seconds) = (None, None, 0);
+                self.due =
+                    Some(now + KEPT_SECONDS_MIN.max(refresh_at.saturating_sub(wall.as_second())));
+                return true;
+            }
+            Some(Verdict::Issued { .. }) => {
+                Some("the first certificate of its chain is not for the pod's key".to_owned())
+            }
+            Some(Verdict::Refused(why)) => Some(why),
+            Some(Verdict::Pending) => None,
+            None => self.refusal.clone(),
+        };
+        self.due = Some(now + self.pause_seconds);
+        self.pause_seconds = PAUSE_SECONDS_MAX.min(self.pause_seconds + 1);
+        let has_changed = self.refusal != refusal;
+        self.refusal = refusal;
+        has_changed
+    }
+
+    /// Why the pod's certificate is not renewed. If it has none yet, its status says why.
+    pub fn refusal(&self) -> Option<&str> {
+        self.issued.as_ref().and(self.refusal.as_deref())
+    }
+
+    /// What the pod's files are rendered from.
+    pub fn data(&self) -> Vec<(String, ByteString)> {
+        let pair = |part, text: &str| (self.source.key(part), ByteString(text.into()));
+        match (&self.issued, &self.refusal) {
+            (Some((key, chain)), _) => vec![pair(Part::Key, key), pair(Part::Chain, chain)],
+            (None, Some(why)) => vec![pair(Part::Refusal, why)],
+            (None, None) => Vec::new(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kagero_trust::certificate_pem;
+
+    use super::*;
+
+    fn renewal() -> (Renewal, Entropy) {
+        let source = Source {
+            key_type: "ED25519".to_owned(),
+            ..Source::default()
+        };
+        (Renewal::new(source), Entropy::from_seed(1))
+    }
+
+    /// The machine was booted in 1970.
+    fn answer(renewal: &mut Renewal, verdict: Verdict, now: i64) -> bool {
+        renewal.on_answered(Some(verdict), now, Timestamp::from_second(now).unwrap())
+    }
+
+    /// A stub names its key, as a certificate does.
+    fn issued(stub: &[u8], refresh_at: i64) -> Verdict {
+        let chain = certificate_pem(stub);
+        Verdict::Issued { chain, refresh_at }
+    }
+
+    #[test]
+    fn a_certificate_is_renewed_with_a_new_key_and_stays_until_then() {
+        let (mut renewal, entropy) = renewal();
+        let first = renewal.ask(0, &entropy).unwrap();
+        assert_eq!(renewal.ask(99, &entropy), None, "a question is open");
+        assert!(!answer(&mut renewal, Verdict::Pending, 0));
+        assert_eq!(renewal.ask(1, &entropy).as_ref(), Some(&first));
+        assert!(renewal.data().is_empty());
+        assert!(answer(&mut renewal, issued(&first, 1_000), 1));
+        let files = renewal.data();
+        assert_eq!(renewal.ask(999, &entropy), None);
+        let second = renewal.ask(1_000, &entropy).unwrap();
+        assert_ne!(second, first);
+        assert!(answer(
+            &mut renewal,
+            Verdict::Refused("no".to_owned()),
+            1_000
+        ));
+        assert_eq!((renewal.refusal(), &renewal.data()), (Some("no"), &files));
+        assert_eq!(renewal.ask(1_010, &entropy).as_ref(), Some(&second));
+        assert!(answer(&mut renewal, issued(&second, 0), 1_010));
+        assert_ne!(renewal.data(), files);
+        assert_eq!(renewal.refusal(), None);
+        assert_eq!(renewal.due(), Some(1_070), "not at once");
+    }
+
+    #[test]
+    fn a_certificate_for_another_key_is_not_mounted() {
+        let (mut renewal, entropy) = renewal();
+        renewal.ask(0, &entropy).unwrap();
+        assert!(answer(
+            &mut renewal,
+            issued(&PodKey::ed25519([0; 32]).stub, 9),
+            0
+        ));
+        let keys: Vec<_> = renewal.data().into_iter().map(|(key, _)| key).collect();
+        assert_eq!(keys, [renewal.source().key(Part::Refusal)]);
+    }
+}
