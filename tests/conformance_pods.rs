@@ -3,6 +3,8 @@
 
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
 
+#[path = "conformance_pods/certificates.rs"]
+mod certificates;
 #[path = "common/cluster.rs"]
 mod cluster;
 #[path = "conformance_pods/containers.rs"]

@@ -7,6 +7,7 @@ use k8s_openapi::api::core::v1::{ConfigMap, Pod, Secret};
 use kagero::agent::render::{ConfigError, Context, NodeInfo, container, sandbox, volumes};
 use kagero::agent::{Assignment, Data, Exit, PodRef, ServiceLinks, TOKENS};
 use kagero::env::runtime::{ContainerRuntime, LogQuery};
+use kagero::resource::cache::Decode;
 use kagero::resource::cache::reads::{Read, reads};
 use kagero::resource::node_reads::{NodeObjects, NodeReads};
 use serde::de::DeserializeOwned;
@@ -140,11 +141,15 @@ impl<A: Api> Cluster<'_, A> {
 
     /// Starts a pod's containers; returns their ids, or why the first one cannot be rendered.
     pub async fn try_to_run(&self, pod: &Pod) -> Result<Vec<String>, ConfigError> {
-        let assignment = self.assignment(pod).await;
-        self.write(&assignment).await;
+        self.start(&self.assignment(pod).await).await
+    }
+
+    /// The same, with what the pod refers to.
+    pub async fn start(&self, assignment: &Assignment) -> Result<Vec<String>, ConfigError> {
+        self.write(assignment).await;
         let node = node_info();
-        let mut context = context(&assignment, &node);
-        let pod = pod_ref(pod);
+        let mut context = context(assignment, &node);
+        let pod = pod_ref(&assignment.pod);
         let sandbox = sandbox(&context, &pod, 0);
         let started = self.runtime.start_sandbox(&sandbox).await.unwrap();
         context.ips = &started.ips;
@@ -169,7 +174,7 @@ impl<A: Api> Cluster<'_, A> {
     async fn create(&self, pod: &Value) -> Pod {
         let answer = post(&self.api, PODS, pod).await;
         assert_created(&answer);
-        let mut pod: Pod = serde_json::from_slice(&answer.body).unwrap();
+        let mut pod = Pod::decode(&answer.body).unwrap();
         let name = pod.metadata.name.as_deref().unwrap();
         pod.metadata.uid = Some(format!("{}-{name}", self.node.uid));
         pod

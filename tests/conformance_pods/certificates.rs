@@ -1,0 +1,324 @@
+//! Pods' own certificates (`podCertificate`). The test is the signer, and carries the questions of the node's [`Renewal`] to
+//! the API. Whole nodes do that in `src/actors/tests/pod_certificates.rs`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use jiff::Timestamp;
+use k8s_openapi::ByteString;
+use k8s_openapi::api::core::v1::Secret;
+use kagero::actors::worker::renewal::Renewal;
+use kagero::agent::TOKENS;
+use kagero::agent::render::ConfigError;
+use kagero::env::entropy::Entropy;
+use kagero::env::runtime::LogQuery;
+use kagero::resource::pod_certificate::{Verdict, carrier};
+use rcgen::{
+    BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, PublicKeyData,
+    SanType, SignatureAlgorithm,
+};
+use rustls::crypto::CryptoProvider;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
+use rustls::server::WebPkiClientVerifier;
+use rustls::server::danger::ClientCertVerifier;
+use rustls::{ClientConfig, RootCertStore, ServerConfig};
+use serde_json::{Value, json};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio_rustls::{TlsAcceptor, TlsConnector};
+
+use crate::cluster::{Cluster, PODS, assert_created, merge};
+use crate::pods::{ended, log};
+use crate::support::client::{Api, get, patch, post, start};
+use crate::with_cluster;
+
+const REQUESTS: &str = "/apis/certificates.k8s.io/v1/namespaces/default/podcertificaterequests";
+const BUNDLES: &str = "/apis/certificates.k8s.io/v1/clustertrustbundles";
+const SIGNER: &str = "example.com/pods";
+/// The annotation with which a pod asks this signer for the path of its SPIFFE URI.
+const PATH: &str = "example.com/spiffe-path";
+/// Prints the files, with a line between them.
+const SHOW: &str = "cd /v; for file in bundle key chain roots; do cat $file; echo @; done";
+
+/// The key that a PKCS #10 request names.
+struct Public(Vec<u8>, &'static SignatureAlgorithm);
+
+impl Public {
+    /// It is the first bit string, and its length tells its type.
+    fn of(stub: &[u8]) -> Self {
+        let found = stub.windows(3).enumerate().find_map(|(at, head)| {
+            let algorithm = match head {
+                [3, 33, 0] => &rcgen::PKCS_ED25519,
+                [3, 66, 0] => &rcgen::PKCS_ECDSA_P256_SHA256,
+                [3, 98, 0] => &rcgen::PKCS_ECDSA_P384_SHA384,
+                _ => return None,
+            };
+            let key = &stub[at + 3..][..usize::from(head[1]) - 1];
+            Some(Self(key.to_vec(), algorithm))
+        });
+        found.unwrap()
+    }
+}
+
+impl PublicKeyData for Public {
+    fn der_bytes(&self) -> &[u8] {
+        &self.0
+    }
+
+    fn algorithm(&self) -> &'static SignatureAlgorithm {
+        self.1
+    }
+}
+
+/// Gives each pod its name and a SPIFFE URI, for as long as it may.
+struct Signer {
+    authority: CertifiedIssuer<'static, KeyPair>,
+    /// From when its certificates are valid, in seconds since 1970.
+    from: u64,
+}
+
+impl Signer {
+    /// Makes an authority, and publishes it as a ClusterTrustBundle.
+    async fn new(api: &impl Api) -> Self {
+        let mut own = CertificateParams::default();
+        own.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        own.distinguished_name.push(DnType::CommonName, SIGNER);
+        let authority = CertifiedIssuer::self_signed(own, KeyPair::generate().unwrap()).unwrap();
+        let spec = json!({"signerName": SIGNER, "trustBundle": authority.pem()});
+        let bundle = json!({"metadata": {"name": "example.com:pods:a"}, "spec": spec});
+        assert_created(&post(api, BUNDLES, &bundle).await);
+        let from = UnixTime::now().as_secs() - 60;
+        Self { authority, from }
+    }
+
+    /// Answers a request; returns it with its new status.
+    async fn sign(&self, api: &impl Api, request: &Value) -> Value {
+        let spec = &request["spec"];
+        let stub: ByteString = serde_json::from_value(spec["stubPKCS10Request"].clone()).unwrap();
+        let pod = spec["podName"].as_str().unwrap();
+        let path = spec["unverifiedUserAnnotations"][PATH]
+            .as_str()
+            .unwrap_or(pod);
+        let uri = format!("spiffe://example.com/{path}").try_into().unwrap();
+        let until = self.from + spec["maxExpirationSeconds"].as_u64().unwrap();
+        let mut leaf = CertificateParams::new([pod.to_owned()]).unwrap();
+        leaf.subject_alt_names.push(SanType::URI(uri));
+        let date = |seconds| rcgen::date_time_ymd(1970, 1, 1) + Duration::from_secs(seconds);
+        (leaf.not_before, leaf.not_after) = (date(self.from), date(until));
+        let leaf = leaf
+            .signed_by(&Public::of(&stub.0), &self.authority)
+            .unwrap();
+        let time = |seconds: u64| Timestamp::from_second(seconds as i64).unwrap();
+        let status = json!({"status": {
+            "certificateChain": leaf.pem(),
+            "notBefore": time(self.from), "beginRefreshAt": time(until - 1_200), "notAfter": time(until),
+            "conditions": [{"type": "Issued", "status": "True", "reason": "Signed", "message": "signed",
+                "lastTransitionTime": time(self.from)}],
+        }});
+        let uri = format!(
+            "{REQUESTS}/{}/status",
+            request["metadata"]["name"].as_str().unwrap()
+        );
+        let answer = patch(api, &uri, "application/merge-patch+json", &status).await;
+        assert_eq!(answer.code, 200, "{}", answer.text());
+        answer.json()
+    }
+}
+
+/// What a pod has read in its volume.
+struct Files {
+    key: PrivateKeyDer<'static>,
+    chain: Vec<CertificateDer<'static>>,
+    roots: Arc<RootCertStore>,
+}
+
+impl Files {
+    fn read(said: &str) -> Self {
+        let [bundle, key, chain, trusted, _] = said.split("@\n").collect::<Vec<_>>()[..] else {
+            panic!("{said}");
+        };
+        assert_eq!(bundle, format!("{key}{chain}"));
+        let certificate = |pem: &str| CertificateDer::from_pem_slice(pem.as_bytes()).unwrap();
+        let mut roots = RootCertStore::empty();
+        roots.add(certificate(trusted)).unwrap();
+        Self {
+            key: PrivateKeyDer::from_pem_slice(key.as_bytes()).unwrap(),
+            chain: vec![certificate(chain)],
+            roots: Arc::new(roots),
+        }
+    }
+
+    fn verifier(&self) -> Arc<dyn ClientCertVerifier> {
+        let builder = WebPkiClientVerifier::builder_with_provider(self.roots.clone(), provider());
+        builder.build().unwrap()
+    }
+
+    /// Asserts that the certificate is valid for exactly so many seconds.
+    fn assert_life(&self, from: u64, seconds: u64) {
+        let is_valid = |seconds| {
+            let time = UnixTime::since_unix_epoch(Duration::from_secs(seconds));
+            let verified = self
+                .verifier()
+                .verify_client_cert(&self.chain[0], &[], time);
+            verified.is_ok()
+        };
+        let times = [from - 1, from, from + seconds, from + seconds + 1];
+        assert_eq!(times.map(is_valid), [false, true, true, false]);
+    }
+}
+
+fn provider() -> Arc<CryptoProvider> {
+    Arc::new(rustls::crypto::ring::default_provider())
+}
+
+/// The SPIFFE URI in a certificate. The byte before it is its length.
+fn spiffe(certificate: &[u8]) -> &str {
+    let at = certificate
+        .windows(9)
+        .position(|part| part == b"spiffe://")
+        .unwrap();
+    std::str::from_utf8(&certificate[at..][..usize::from(certificate[at - 1])]).unwrap()
+}
+
+fn volume(more: &Value) -> Value {
+    let mut own = json!({"signerName": SIGNER, "keyType": "ECDSAP256",
+        "credentialBundlePath": "bundle", "keyPath": "key", "certificateChainPath": "chain"});
+    merge(&mut own, more);
+    let trusted = json!({"signerName": SIGNER, "labelSelector": {}, "path": "roots"});
+    json!({"projected": {"sources": [{"podCertificate": own}, {"clusterTrustBundle": trusted}]}})
+}
+
+/// Runs a pod whose source has these fields besides the usual ones.
+async fn files<A: Api>(
+    cluster: &Cluster<'_, A>,
+    signer: &Signer,
+    name: &str,
+    more: Value,
+) -> Files {
+    let pod = cluster.pod(name, volume(&more), SHOW, json!({})).await;
+    assert!(matches!(
+        cluster.blocks(&pod).await,
+        ConfigError::Certificate { .. }
+    ));
+    let mut renewal = Renewal::new(carrier::sources(&pod).next().unwrap());
+    let stub = renewal.ask(0, &Entropy::from_system()).unwrap();
+    let stored = get(&cluster.api, &format!("{PODS}/{name}")).await.json();
+    let named = |name: &str| json!({"metadata": {"name": name, "uid": "1"}});
+    let request = renewal
+        .source()
+        .request(&stored, &named("default"), &named("n1"), &stub);
+    let created = post(&cluster.api, REQUESTS, &request).await;
+    assert_created(&created);
+    let answered = signer.sign(&cluster.api, &created.json()).await;
+    assert!(renewal.on_answered(Some(Verdict::of(&answered)), 0, Timestamp::UNIX_EPOCH));
+
+    let mut assignment = cluster.assignment(&pod).await;
+    let found = assignment.secrets[TOKENS].pairs();
+    let found = found.map(|pair| (pair.key.to_owned(), ByteString(pair.value.to_vec())));
+    let all = Secret {
+        data: Some(found.chain(renewal.data()).collect()),
+        ..Secret::default()
+    };
+    assignment
+        .secrets
+        .insert(TOKENS.to_owned(), Arc::new(all.into()));
+    let ids = cluster.start(&assignment).await.unwrap();
+    assert_eq!(ended(cluster.runtime, &ids[0]).await.code, 0);
+    Files::read(&log(cluster.runtime, &ids[0], LogQuery::default()).await)
+}
+
+/// What a server answers a client: who it is.
+async fn greeting(server: &Files, client: &Files) -> String {
+    let serving =
+        ServerConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
+    let serving = serving
+        .unwrap()
+        .with_client_cert_verifier(server.verifier());
+    let serving = serving.with_single_cert(server.chain.clone(), server.key.clone_key());
+    let calling =
+        ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
+    let calling = calling
+        .unwrap()
+        .with_root_certificates(client.roots.clone());
+    let calling = calling.with_client_auth_cert(client.chain.clone(), client.key.clone_key());
+    let (near, far) = tokio::io::duplex(1 << 16);
+    let accepted = TlsAcceptor::from(Arc::new(serving.unwrap())).accept(far);
+    let connector = TlsConnector::from(Arc::new(calling.unwrap()));
+    let connected = connector.connect("server".try_into().unwrap(), near);
+    let (mut accepted, mut connected) = tokio::try_join!(accepted, connected).unwrap();
+    let peer = &accepted.get_ref().1.peer_certificates().unwrap()[0];
+    let hello = format!("hello, {}", spiffe(peer));
+    accepted.write_all(hello.as_bytes()).await.unwrap();
+    accepted.shutdown().await.unwrap();
+    let mut heard = String::new();
+    connected.read_to_string(&mut heard).await.unwrap();
+    heard
+}
+
+#[actix::test]
+async fn podcertificate_mtls() {
+    with_cluster!(cluster => {
+        let signer = Signer::new(&cluster.api).await;
+        let server = files(&cluster, &signer, "server", json!({})).await;
+        for (name, key) in [("client-a", "ED25519"), ("client-b", "ECDSAP384")] {
+            let client = files(&cluster, &signer, name, json!({"keyType": key})).await;
+            assert_eq!(greeting(&server, &client).await, format!("hello, spiffe://example.com/{name}"));
+        }
+    });
+}
+
+#[actix::test]
+async fn podcertificate_annotations() {
+    with_cluster!(cluster => {
+        let signer = Signer::new(&cluster.api).await;
+        let files = files(&cluster, &signer, "p", json!({"userAnnotations": {PATH: "shop/cart"}})).await;
+        assert_eq!(spiffe(&files.chain[0]), "spiffe://example.com/shop/cart");
+    });
+}
+
+#[actix::test]
+async fn podcertificate_default_life() {
+    with_cluster!(cluster => {
+        let signer = Signer::new(&cluster.api).await;
+        files(&cluster, &signer, "p", json!({})).await.assert_life(signer.from, 86_400);
+    });
+}
+
+#[actix::test]
+async fn podcertificate_set_life() {
+    with_cluster!(cluster => {
+        let signer = Signer::new(&cluster.api).await;
+        let files = files(&cluster, &signer, "p", json!({"maxExpirationSeconds": 3_600})).await;
+        files.assert_life(signer.from, 3_600);
+    });
+}
+
+/// Asserts that a pod may ask for `limit` seconds, but not for `beyond`.
+async fn assert_limit(limit: u64, beyond: u64, rule: &str) {
+    let (_backend, api) = start().await;
+    let pod = |seconds: u64| {
+        let mut volume = volume(&json!({"maxExpirationSeconds": seconds}));
+        volume["name"] = json!("v");
+        json!({"metadata": {"name": "p"}, "spec": {"containers": [{"name": "c", "image": "i"}], "volumes": [volume]}})
+    };
+    let refused = post(&api, PODS, &pod(beyond)).await.fails(422, "Invalid");
+    let expected = format!(
+        "spec.volumes[0].projected.sources[0].podCertificate.maxExpirationSeconds: Invalid value: {beyond}: \
+         if provided, maxExpirationSeconds must be {rule} {limit}"
+    );
+    assert!(
+        refused["message"].as_str().unwrap().contains(&expected),
+        "{refused}"
+    );
+    assert_created(&post(&api, PODS, &pod(limit)).await);
+}
+
+#[actix::test]
+async fn podcertificate_life_too_long() {
+    assert_limit(7_862_400, 7_862_401, "<=").await;
+}
+
+#[actix::test]
+async fn podcertificate_life_too_short() {
+    assert_limit(3_600, 3_599, ">=").await;
+}
