@@ -157,7 +157,10 @@ impl Cluster {
                 .args(["run", "--name", &name, "--runtime", "process"])
                 .args(["--listen", &peers[at], "--api", &leader_client[at]])
                 .args(["--seeds", &peers.join(",")])
-                .env("XDG_RUNTIME_DIR", files.path());
+                .arg("--run-dir")
+                .arg(files.path().join(format!("{name}.run")))
+                .arg("--data-dir")
+                .arg(files.path().join(format!("{name}.data")));
             if let Some(secret) = secret {
                 let own = files.path().join(format!("{name}.secret"));
                 fs::copy(secret, &own)?;
