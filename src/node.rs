@@ -456,11 +456,12 @@ impl Parts {
     }
 
     fn http(&self, env: &Env, registry: Registry, address: SocketAddr) -> http::State {
-        let known = self.known.clone();
+        let (known, replica) = (self.known.clone(), self.known.clone());
         http::State {
             submit: self.store_service.clone().recipient(),
             admission: self.outside.admission.clone(),
             read: self.store_service.clone().recipient(),
+            newest: Rc::new(move || Some(replica.borrow().as_ref()?.view.clone())),
             watch: self.store_service.clone().recipient(),
             logs: self.outside.logs.clone().recipient(),
             streams: self.outside.logs.clone().recipient(),

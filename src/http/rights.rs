@@ -96,7 +96,11 @@ impl Rights {
 impl Context {
     /// The newest policy that this node knows.
     pub(super) async fn policy(&self) -> Result<Rc<Policy>, Status> {
-        Ok(self.rights.at(self.view(Consistency::AtLeast(0)).await?))
+        let view = match (self.state.newest)() {
+            Some(view) => view,
+            None => self.view(Consistency::AtLeast(0)).await?,
+        };
+        Ok(self.rights.at(view))
     }
 
     /// Answers 403 unless the client may do this.

@@ -15,6 +15,7 @@ use crate::env::clock::Clock;
 use crate::env::entropy::Entropy;
 use crate::env::signer::Signer;
 use crate::env::workers::Workers;
+use crate::store::View;
 
 /// What the API needs from its node.
 #[derive(Clone)]
@@ -26,6 +27,8 @@ pub struct State {
     /// Returns views. Before a view is returned, all changes up to its revision must have been sent to
     /// [`State::watch`]'s subscriptions, because a bookmark tells clients that no earlier change will follow.
     pub read: Recipient<Read>,
+    /// This node's newest state, without waiting for an actor. If it gives `None`, [`State::read`] is asked.
+    pub newest: Rc<dyn Fn() -> Option<View>>,
     /// Opens subscriptions to changes.
     pub watch: Recipient<Watch>,
     /// Opens containers' logs.

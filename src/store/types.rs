@@ -85,7 +85,7 @@ pub enum Outcome {
 }
 
 /// A key's current state.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Eq, Serialize, Deserialize)]
 pub struct Record {
     /// Revision at which the key was created.
     pub create_revision: Revision,
@@ -95,6 +95,15 @@ pub struct Record {
     pub version: u64,
     /// The value.
     pub value: Bytes,
+}
+
+impl PartialEq for Record {
+    /// Does not read a value that both share. To find one change, two views compare all its neighbours too.
+    fn eq(&self, other: &Self) -> bool {
+        let counts = |one: &Self| (one.create_revision, one.mod_revision, one.version);
+        let is_shared = std::ptr::eq::<[u8]>(self.value.as_ref(), other.value.as_ref());
+        counts(self) == counts(other) && (is_shared || self.value == other.value)
+    }
 }
 
 /// One change of one key, for watchers.

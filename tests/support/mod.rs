@@ -456,6 +456,7 @@ pub fn state(backend: &Addr<Backend>) -> State {
         registry: prometheus::Registry::new(),
         clock,
         entropy: Entropy::from_seed(2),
+        newest: Rc::new(|| None),
         readiness: Rc::new(|| Ok(())),
         workers,
         signer: Signer::new(Rc::new(Tcp)),
