@@ -13,6 +13,9 @@ use x509_cert::time::Time;
 
 use crate::authority::{Authorities, Authority, CLIENT_AUTH, COMMON_NAME, ORGANISATION, Realm};
 
+/// The most characters of an unknown issuer's name that are repeated to the client, who has chosen them.
+const ISSUER_CHARS_MAX: usize = 100;
+
 const MONTHS: [&str; 12] = [
     "January",
     "February",
@@ -33,9 +36,9 @@ const MONTHS: [&str; 12] = [
 pub struct ClientCertificate {
     /// Its common name.
     pub user: String,
-    /// Its organisations.
+    /// Its organisations; none if it is refused.
     pub groups: Vec<String>,
-    /// Why the certificate is refused, as a sentence without a full stop. Then user and groups are not proven.
+    /// Why the certificate is refused, as a sentence without a full stop. Then the user is not proven.
     pub problem: Option<String>,
 }
 
@@ -50,16 +53,22 @@ impl Authorities {
             };
         };
         let texts = |oid| texts(certificate.tbs_certificate().subject(), oid);
+        let problem = self.problem(&certificate, now);
         ClientCertificate {
             user: texts(COMMON_NAME).pop().unwrap_or_default(),
-            groups: texts(ORGANISATION),
-            problem: self.problem(&certificate, now),
+            // A stranger's certificate may name a thousand, which would be kept with his connection.
+            groups: match problem {
+                None => texts(ORGANISATION),
+                Some(_) => Vec::new(),
+            },
+            problem,
         }
     }
 
     fn problem(&self, certificate: &Certificate, now: SystemTime) -> Option<String> {
         if !self.all.iter().any(|one| one.has_signed(certificate)) {
-            let issuer = certificate.tbs_certificate().issuer();
+            let issuer = certificate.tbs_certificate().issuer().to_string();
+            let issuer: String = issuer.chars().take(ISSUER_CHARS_MAX).collect();
             return Some(format!(
                 "this certificate belongs to another cluster ({issuer}, not {}): make a new one with `kagero kubeconfig` and \
                  this cluster's secret",

@@ -17,6 +17,22 @@ use rustls::{DigitallySignedStruct, DistinguishedName, Error, RootCertStore, Sig
 use super::keys::provider;
 use crate::env::network::Speaker;
 
+/// The most certificates after a node's own. It has one while the secret is being replaced. rustls tries every order of
+/// them, and with 200 that takes seconds.
+const INTERMEDIATES_MAX: usize = 2;
+/// The most bytes of all certificates that one end shows; a usual one has 500. They are parsed before anything is proven,
+/// and kept as long as the connection is open.
+const CHAIN_BYTES_MAX: usize = 16 << 10;
+
+fn check_size(own: &CertificateDer<'_>, others: &[CertificateDer<'_>]) -> Result<(), Error> {
+    let bytes = own.len() + others.iter().map(|other| other.len()).sum::<usize>();
+    if bytes > CHAIN_BYTES_MAX {
+        let why = format!("its certificates have more than {CHAIN_BYTES_MAX} bytes");
+        return Err(Error::General(why));
+    }
+    Ok(())
+}
+
 /// A moment at which all members' certificates are valid, whatever this machine's clock says.
 #[derive(Debug)]
 pub(super) struct OneMoment;
@@ -67,6 +83,11 @@ impl Nodes {
         own: &CertificateDer<'_>,
         others: &[CertificateDer<'_>],
     ) -> Result<(), Error> {
+        check_size(own, others)?;
+        if others.len() > INTERMEDIATES_MAX {
+            let why = "it shows more certificates than any node has";
+            return Err(Error::General(why.to_owned()));
+        }
         let moment = OneMoment.current_time().expect("it is always the same");
         let member = self.members.verify_client_cert(own, others, moment);
         let Err(error) = member else { return Ok(()) };
@@ -182,7 +203,7 @@ impl ClientCertVerifier for Nodes {
     }
 }
 
-/// Accepts every client that has the key of its certificate, and clients without one.
+/// Accepts every client that has the key of its certificate, if that is not too large, and clients without one.
 #[derive(Debug)]
 pub(super) struct Anybody(pub(super) Arc<CryptoProvider>);
 
@@ -199,10 +220,11 @@ impl ClientCertVerifier for Anybody {
 
     fn verify_client_cert(
         &self,
-        _end_entity: &CertificateDer<'_>,
-        _intermediates: &[CertificateDer<'_>],
+        end_entity: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
         _now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
+        check_size(end_entity, intermediates)?;
         Ok(ClientCertVerified::assertion())
     }
 
@@ -236,5 +258,40 @@ impl ClientCertVerifier for Anybody {
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         self.0.signature_verification_algorithms.supported_schemes()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kagero_trust::{Authorities, ClusterSecret, Leaf, Uses};
+
+    use super::*;
+
+    #[test]
+    fn long_chains_and_large_certificates_are_refused_unread() {
+        let secret = ClusterSecret::parse(&"0123456789abcdef".repeat(2)).unwrap();
+        let members = Authorities::new(&secret, Realm::Members);
+        let leaf = Leaf {
+            user: "member",
+            groups: &[],
+            names: &[],
+            addresses: &[],
+            uses: Uses::Both,
+            valid: None,
+        };
+        let own = CertificateDer::from(members.issue(&leaf, [1; 32]).unwrap().chain.remove(0));
+        let root = CertificateDer::from(members.roots().next().unwrap().to_vec());
+        let mut roots = RootCertStore::empty();
+        roots.add(root.clone()).unwrap();
+        let nodes = Nodes::new(&Arc::new(roots), None, (secret.fingerprint(), "")).unwrap();
+        let others = vec![root; INTERMEDIATES_MAX + 1];
+        assert!(nodes.recognise(&own, &others[1..]).is_ok());
+        assert!(nodes.recognise(&own, &others).is_err());
+
+        let large = [CertificateDer::from(vec![0; CHAIN_BYTES_MAX])];
+        assert!(nodes.recognise(&own, &large).is_err());
+        let (api, now) = (Anybody(provider()), OneMoment.current_time().unwrap());
+        assert!(api.verify_client_cert(&own, &others, now).is_ok());
+        assert!(api.verify_client_cert(&own, &large, now).is_err());
     }
 }
