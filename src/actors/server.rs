@@ -56,6 +56,8 @@ const ACCEPT_PAUSE_MS: u64 = 100;
 const CONNECTIONS_MAX: usize = 16_384;
 /// Calls of one connection that are handled at once. Others stay unread, which slows down a peer that sends too many.
 const CALLS_MAX: usize = 1_024;
+/// The most bytes of a stranger's question: twice the longest join token. To decode the largest frame takes a quarter of a second.
+const STRANGERS_FRAME_BYTES_MAX: usize = 32 << 10;
 
 /// The actors that handle frames.
 #[derive(Clone)]
@@ -155,6 +157,7 @@ async fn answer_once(
     peer_router: PeerRouter,
     speaker: &Speaker,
 ) {
+    inbox.limit(STRANGERS_FRAME_BYTES_MAX);
     if let Some(Ok(FromDialler::Call { id, call })) = inbox.next().await {
         let answer = match call.needs() {
             Role::Stranger => peer_router.answer(call, speaker).await,

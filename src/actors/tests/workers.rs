@@ -355,3 +355,20 @@ async fn revoked_worker_is_cut_off_within_seconds() {
     let refused = ask(&*stranger, Call::GetCertificate(Box::new(again))).await;
     assert!(refused.unwrap_err().message.contains("was revoked"));
 }
+
+#[actix::test]
+async fn a_strangers_large_frame_is_not_read() {
+    tokio::time::pause();
+    let wires = Wires::default();
+    let _hosts = member_and_worker(&wires).await;
+    let stranger = wires.network_as(Speaker::Stranger, &secret());
+    let (outbox, mut inbox) = dial(&*stranger, &peer_address(1), None).await.unwrap();
+    let call = Call::GetTokens(PodName {
+        namespace: "a".repeat(40 << 10),
+        name: String::new(),
+        uid: String::new(),
+    });
+    outbox.send(&FromDialler::Call { id: 1, call }).unwrap();
+    let answer = inbox.next().await;
+    assert!(!matches!(answer, Some(Ok(_))), "{answer:?}");
+}

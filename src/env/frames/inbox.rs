@@ -32,6 +32,8 @@ const READ_BYTES: usize = 16 << 10;
 pub struct Inbox<R> {
     read: Option<ReadHalf<BoxStream>>,
     buffer: BytesMut,
+    /// The most bytes of one frame.
+    bytes_max: usize,
     share: Share,
     /// The timeout for the peer's silence, kept between polls. It fires only after the runtime has checked the sockets
     /// once more, so an owner that was busy for longer than the timeout still receives what has arrived since.
@@ -51,12 +53,18 @@ impl<R> Inbox<R> {
         Self {
             read: Some(read),
             buffer: BytesMut::new(),
+            bytes_max: FRAME_BYTES_MAX,
             share,
             deadline: None,
             shared,
             pace,
             message: PhantomData,
         }
+    }
+
+    /// Lowers the limit for a frame, for a peer that is not trusted. A larger one ends the connection before it is read.
+    pub fn limit(&mut self, bytes_max: usize) {
+        self.bytes_max = self.bytes_max.min(bytes_max);
     }
 
     fn end(&mut self, phase: Phase) {
@@ -98,8 +106,8 @@ impl<R: DeserializeOwned> Inbox<R> {
             match header {
                 HEARTBEAT => self.buffer.advance(HEADER_BYTES),
                 FAREWELL => return Ok(Some(Frame::Farewell)),
-                _ if bytes > FRAME_BYTES_MAX => {
-                    let max = FRAME_BYTES_MAX;
+                _ if bytes > self.bytes_max => {
+                    let max = self.bytes_max;
                     return Err(ConnectionError::TooLarge { bytes, max });
                 }
                 _ if body.len() < bytes => return Ok(None),
