@@ -10,6 +10,7 @@ mod cgroup_usage;
 pub mod checkpoint;
 pub mod clock;
 pub mod cloud;
+pub mod crowd;
 pub mod data_plane;
 pub mod docker;
 pub mod entropy;

@@ -7,18 +7,18 @@
 use std::io;
 use std::net::SocketAddr;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::time::Duration;
 
 use actix::prelude::*;
 use async_trait::async_trait;
 use tokio::io::AsyncWriteExt;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::watch;
 use tokio::time::timeout;
 
 use crate::actors::membership::joiner::Joiner;
 use crate::actors::membership::joiner::apis::FindApis;
 use crate::actors::raft::cluster_view::ClusterView;
+use crate::env::crowd::Crowd;
 use crate::env::network::{BoxStream, Listener, Network, Remote};
 use crate::raft::ClusterId;
 
@@ -28,7 +28,7 @@ const CONNECT_MS_MAX: u64 = 1_000;
 /// How long a client may stay connected after the server has sent everything.
 const END_MS_MAX: u64 = 5_000;
 
-/// Clients that are forwarded at once; as many as the API serves itself. Further ones are disconnected.
+/// Clients that are forwarded at once; as many as the API serves itself. Another one takes the place of one of them.
 const CLIENTS_MAX: usize = 4_096;
 
 /// A listener that returns only the connections that this node can serve itself, and forwards the others.
@@ -38,8 +38,8 @@ pub struct ApiProxy {
     known: watch::Receiver<Option<ClusterView>>,
     cluster: watch::Receiver<Option<ClusterId>>,
     joiner: Addr<Joiner>,
-    /// Permits for clients that are forwarded.
-    places: Arc<Semaphore>,
+    /// The clients that are forwarded.
+    places: Crowd,
 }
 
 impl ApiProxy {
@@ -52,7 +52,7 @@ impl ApiProxy {
         cluster: watch::Receiver<Option<ClusterId>>,
         joiner: Addr<Joiner>,
     ) -> Self {
-        let places = Arc::new(Semaphore::new(CLIENTS_MAX));
+        let places = Crowd::new(CLIENTS_MAX);
         Self {
             listener,
             network,
@@ -77,15 +77,8 @@ impl Listener for ApiProxy {
             if self.known.borrow().is_some() || self.cluster.borrow().is_none() {
                 return Ok((stream, peer));
             }
-            let Ok(place) = self.places.clone().try_acquire_owned() else {
-                tracing::warn!(peer = %peer.address, "{CLIENTS_MAX} clients are forwarded already; disconnected another one");
-                continue;
-            };
-            let (joiner, network) = (self.joiner.clone(), self.network.clone());
-            tokio::task::spawn_local(async move {
-                pass_on(stream, joiner, network).await;
-                drop(place);
-            });
+            let passing = pass_on(stream, self.joiner.clone(), self.network.clone());
+            tokio::task::spawn_local(self.places.admit(peer.address.ip(), passing));
         }
     }
 }
@@ -111,7 +104,7 @@ async fn pass_on(mut client: BoxStream, joiner: Addr<Joiner>, network: Rc<dyn Ne
 }
 
 /// Copies in both directions until the server has sent everything. The client then has [`END_MS_MAX`] to read it and to
-/// close, because a client that never closes must not keep its permit.
+/// close, because a client that never closes must not keep its place.
 async fn copy_both(client: &mut BoxStream, server: &mut BoxStream) -> io::Result<()> {
     let (mut from_client, mut to_client) = tokio::io::split(client);
     let (mut from_server, mut to_server) = tokio::io::split(server);

@@ -6,18 +6,18 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
+use crate::env::crowd::Crowd;
 use crate::env::network::{BoxStream, Listener, Network};
 use crate::resource::ObjectKey;
 
-/// Clients of one port at once. More are turned away; load balancers ask a few times a minute.
+/// Clients of one port at once. Another one takes the place of one of them; load balancers ask a few times a minute.
 const CLIENTS_MAX: usize = 64;
 const CLIENT_SECONDS_MAX: u64 = 5;
 /// Largest request, bytes. Load balancers send a line and a few headers.
@@ -99,18 +99,14 @@ async fn accept(
     service: &ObjectKey,
     pods: &watch::Receiver<usize>,
 ) {
-    let places = Arc::new(Semaphore::new(CLIENTS_MAX));
-    while let Ok((stream, _)) = listener.accept().await {
-        let Ok(place) = places.clone().try_acquire_owned() else {
-            continue;
-        };
+    let crowd = Crowd::new(CLIENTS_MAX);
+    while let Ok((stream, from)) = listener.accept().await {
         let answer = answer(service, *pods.borrow());
-        tokio::task::spawn_local(async move {
+        tokio::task::spawn_local(crowd.admit(from.address.ip(), async move {
             let patience = Duration::from_secs(CLIENT_SECONDS_MAX);
             // An error only means that the client left early.
             let _ = timeout(patience, talk(stream, &answer)).await;
-            drop(place);
-        });
+        }));
     }
 }
 

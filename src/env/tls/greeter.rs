@@ -1,8 +1,7 @@
 //! [`Greeter`]: a listener that shakes hands with many clients at once, and returns those that have finished.
 
-use std::collections::BTreeMap;
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -19,6 +18,7 @@ use tokio_rustls::TlsAcceptor;
 
 use super::first_byte::FirstByte;
 use super::recheck::Recheck;
+use crate::env::crowd::Crowd;
 use crate::env::network::{BoxStream, Certificate, Listener, Remote, Speaker};
 
 /// How long a handshake may take.
@@ -27,6 +27,9 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 const HANDSHAKES_MAX: usize = 256;
 /// Handshakes at once with one address, so that one that never finishes any does not keep the others out.
 const HANDSHAKES_OF_ONE_MAX: usize = HANDSHAKES_MAX / 4;
+/// An address that has more unfinished handshakes than this gives way to clients in the kernel's queue. Otherwise four silent
+/// addresses would keep everybody out. A node opens three connections at once.
+const HANDSHAKES_KEPT: usize = 4;
 /// The first byte of a TLS connection: a handshake's record.
 const HANDSHAKE: u8 = 0x16;
 /// How much of a request in plain HTTP is read before it is answered. If it were not read, the answer might be lost.
@@ -42,8 +45,8 @@ pub(super) struct Greeter {
     listener: Box<dyn Listener>,
     greeting: Greeting,
     unfinished: FuturesUnordered<LocalBoxFuture<'static, (SocketAddr, Greeted)>>,
-    /// How many are unfinished for each address.
-    addresses: BTreeMap<IpAddr, usize>,
+    /// Counts the unfinished ones.
+    crowd: Crowd,
 }
 
 impl Greeter {
@@ -52,34 +55,25 @@ impl Greeter {
             listener,
             greeting,
             unfinished: FuturesUnordered::new(),
-            addresses: BTreeMap::new(),
+            crowd: Crowd::new(HANDSHAKES_MAX),
         }
     }
 
     fn begin(&mut self, stream: BoxStream, address: SocketAddr) {
-        let of_one = self.addresses.entry(address.ip()).or_default();
-        if *of_one >= HANDSHAKES_OF_ONE_MAX {
+        if self.crowd.count(address.ip()) >= HANDSHAKES_OF_ONE_MAX {
             tracing::debug!(%address, "closed a connection: its machine has {HANDSHAKES_OF_ONE_MAX} unfinished handshakes");
             return;
         }
-        *of_one += 1;
-        let greeted = (self.greeting)(stream);
+        let greeted = timeout(HANDSHAKE_TIMEOUT, (self.greeting)(stream));
+        let greeted = self.crowd.admit(address.ip(), greeted);
         self.unfinished.push(Box::pin(async move {
-            let greeted = timeout(HANDSHAKE_TIMEOUT, greeted).await;
-            (
-                address,
-                greeted.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())),
-            )
+            let greeted: Greeted = match greeted.await {
+                Some(Ok(greeted)) => greeted,
+                Some(Err(_)) => Err(io::ErrorKind::TimedOut.into()),
+                None => Err(io::Error::other("it gave way to another client")),
+            };
+            (address, greeted)
         }));
-    }
-
-    fn end(&mut self, address: IpAddr) {
-        if let Some(left) = self.addresses.get_mut(&address) {
-            *left -= 1;
-            if *left == 0 {
-                self.addresses.remove(&address);
-            }
-        }
     }
 }
 
@@ -93,13 +87,12 @@ impl Listener for Greeter {
         loop {
             tokio::select! {
                 Some((address, greeted)) = self.unfinished.next(), if !self.unfinished.is_empty() => {
-                    self.end(address.ip());
                     match greeted {
                         Ok((stream, certificate, speaker)) => return Ok((stream, Remote { address, certificate, speaker })),
                         Err(error) => tracing::debug!(%address, %error, "a client did not finish its handshake"),
                     }
                 }
-                arrived = self.listener.accept(), if self.unfinished.len() < HANDSHAKES_MAX => {
+                arrived = self.listener.accept(), if self.crowd.has_room(HANDSHAKES_KEPT) => {
                     let (stream, Remote { address, .. }) = arrived?;
                     self.begin(stream, address);
                 }
@@ -150,4 +143,52 @@ async fn refuse_plain(mut stream: BoxStream) -> io::Result<()> {
     );
     stream.write_all(answer.as_bytes()).await?;
     stream.shutdown().await
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::pending;
+
+    use tokio::io::duplex;
+
+    use super::*;
+
+    /// Has connections from these addresses, the last one first. Each sends a byte if its port is 1.
+    struct Queue(Vec<SocketAddr>, Vec<BoxStream>);
+
+    #[async_trait(?Send)]
+    impl Listener for Queue {
+        fn local_addr(&self) -> io::Result<SocketAddr> {
+            Err(io::ErrorKind::Unsupported.into())
+        }
+
+        async fn accept(&mut self) -> io::Result<(BoxStream, Remote)> {
+            let Some(from) = self.0.pop() else {
+                return pending().await;
+            };
+            let (near, mut far) = duplex(1);
+            if from.port() == 1 {
+                far.write_u8(1).await?;
+            }
+            self.1.push(Box::new(far));
+            Ok((Box::new(near), from.into()))
+        }
+    }
+
+    async fn read_a_byte(mut stream: BoxStream) -> Greeted {
+        stream.read_u8().await?;
+        Ok((stream, None, Speaker::Stranger))
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_few_silent_addresses_keep_nobody_waiting() {
+        let honest = SocketAddr::from(([10, 0, 1, 1], 1));
+        let silent =
+            (0..2 * HANDSHAKES_MAX).map(|n| SocketAddr::from(([10, 0, 0, (n % 8) as u8], 2)));
+        let queue = Queue(std::iter::once(honest).chain(silent).collect(), Vec::new());
+        let greeting: Greeting = Rc::new(|stream| Box::pin(read_a_byte(stream)));
+        let mut greeter = Greeter::new(Box::new(queue), greeting);
+        let accepted = timeout(HANDSHAKE_TIMEOUT / 2, greeter.accept()).await;
+        assert_eq!(accepted.unwrap().unwrap().1.address, honest);
+    }
 }
