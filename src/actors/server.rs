@@ -40,6 +40,7 @@ use super::worker::agent::NodeAgent;
 use super::worker::session::{
     ANSWERS_MAX, GetCurrentLeader, LeaderSession, ReceivedFromLeader, SessionEnded, SessionOpened,
 };
+use crate::env::crowd::Crowd;
 use crate::env::frames::{Budget, ConnectionError, Inbox, Outbox, SendError};
 use crate::env::network::{Listener, Remote, Speaker};
 use crate::raft::{ClusterId, PeerId};
@@ -54,6 +55,8 @@ const ACCEPT_PAUSE_MS: u64 = 100;
 
 /// Connections served at once: three from each of 5,000 nodes to a seed, and some to spare. Others wait to be accepted.
 const CONNECTIONS_MAX: usize = 16_384;
+/// Connections of strangers among them. Each may hold 150 KB; an honest one ends after one question.
+const STRANGERS_MAX: usize = 512;
 /// Calls of one connection that are handled at once. Others stay unread, which slows down a peer that sends too many.
 const CALLS_MAX: usize = 1_024;
 /// The most bytes of a stranger's question: twice the longest join token. To decode the largest frame takes a quarter of a second.
@@ -92,6 +95,7 @@ pub struct PeerRouter {
 pub async fn serve(mut listener: Box<dyn Listener>, peer_router: PeerRouter) {
     let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let budget = Budget::default();
+    let strangers = Crowd::new(STRANGERS_MAX);
     loop {
         let place = places.clone().acquire_owned().await;
         match listener.accept().await {
@@ -102,7 +106,8 @@ pub async fn serve(mut listener: Box<dyn Listener>, peer_router: PeerRouter) {
                 },
             )) => {
                 let (peer_router, budget) = (peer_router.clone(), budget.clone());
-                tokio::task::spawn_local(async move {
+                let is_stranger = speaker == Speaker::Stranger;
+                let served = async move {
                     let _place = place;
                     match greet_within(stream, &budget).await {
                         Ok(Greeted {
@@ -129,9 +134,18 @@ pub async fn serve(mut listener: Box<dyn Listener>, peer_router: PeerRouter) {
                                 () = desk.until_gone(&speaker, role) => {}
                             }
                         }
+                        // Otherwise anybody could fill the log, and journald would drop the lines that matter.
+                        Err(error) if is_stranger => {
+                            tracing::debug!(%address, %error, "a stranger's connection to the peer port ended");
+                        }
                         Err(error) => tell_end(&error, address),
                     }
-                });
+                };
+                if is_stranger {
+                    tokio::task::spawn_local(strangers.admit(address.ip(), served));
+                } else {
+                    tokio::task::spawn_local(served);
+                }
             }
             Err(error) => {
                 tracing::warn!(%error, "cannot accept a peer's connection");

@@ -3,6 +3,7 @@
 //! hyper handles HTTP/1.1 on the caller's thread. Each connection is a local task, and all of them end with [`serve`].
 //! A panic ends only the connection in which it happens.
 
+use std::cell::Cell;
 use std::convert::Infallible;
 use std::future::poll_fn;
 use std::pin::pin;
@@ -15,6 +16,7 @@ use actix_web::web;
 use futures::future::Abortable;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
+use hyper::{Response, header};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::io::AsyncWriteExt;
 use tokio::task::JoinSet;
@@ -29,6 +31,7 @@ use super::context::Context;
 use super::state::State;
 use super::upgrade::Upgrade;
 use crate::actors::protocol::messages::Consistency;
+use crate::env::crowd::{Crowd, Place};
 use crate::env::network::{BoxStream, Listener, Remote};
 use crate::env::turns::{Turn, Turns};
 use crate::env::workers::contain_future;
@@ -37,6 +40,9 @@ use crate::resource::limits::HEAD_BYTES_MAX;
 /// The most connections at once, if the process may open at least twice as many files. Each watcher needs one (the
 /// design allows for 1,000), and each takes about 20 KB.
 const CONNECTIONS_MAX: usize = 4_096;
+/// The most connections among them whose clients have no certificate of this cluster, and have not been served yet. With a
+/// large certificate and half a message of TLS, each takes 120 KB.
+const STRANGERS_MAX: usize = 1_024;
 /// Timeout for the next request's head after an answer. Go's clients close idle connections after 90 s, and the server
 /// must not close them first.
 const KEEP_ALIVE: Duration = Duration::from_secs(120);
@@ -62,6 +68,7 @@ pub fn connections_max(open_files: Option<u64>) -> usize {
 /// Serves the API until dropped. Must run inside a `LocalSet` (any actix system, or a simulated host).
 pub async fn serve(mut listener: Box<dyn Listener>, state: State) {
     let connections = Connections::new(state.connections_max);
+    let strangers = Crowd::new(STRANGERS_MAX);
     let turns = Turns::new(state.clock.clone());
     let context = web::Data::new(Context::new(state));
     let factory = map_config(application(context.clone()), |()| AppConfig::default());
@@ -85,7 +92,8 @@ pub async fn serve(mut listener: Box<dyn Listener>, state: State) {
                     let (slot, end) = connections.enter(peer.address.ip());
                     let (application, turn) = (application.clone(), turns.enter());
                     let address = peer.address;
-                    let served = converse(application, stream, peer, slot, heads.clone(), turn);
+                    let place = is_stranger(&context, &peer).then(|| strangers.enter(address.ip(), end.handle()));
+                    let served = converse(application, stream, peer, (slot, place), heads.clone(), turn);
                     tasks.spawn_local(async move {
                         if Abortable::new(served, end).await.is_err() {
                             // The reason was logged in `connections.rs`.
@@ -115,25 +123,41 @@ pub async fn serve(mut listener: Box<dyn Listener>, state: State) {
     }
 }
 
-/// Answers the requests of one connection, one after the other.
+/// Whether a client still has to prove who it is, by a token.
+fn is_stranger(context: &Context, peer: &Remote) -> bool {
+    let shown = peer.certificate.as_deref();
+    context.state.signer.keys().is_some() && shown.is_none_or(|shown| shown.problem.is_some())
+}
+
+/// Whether only a client with credentials gets this answer. A stranger is refused, or his connection is closed (`rights.rs`).
+fn is_for_a_user<B>(answer: &Response<B>) -> bool {
+    let next = answer.headers().get(header::CONNECTION);
+    answer.status().as_u16() < 300 && next.is_none_or(|next| next != "close")
+}
+
+/// Answers the requests of one connection, one after the other. It has its `place` among strangers until it is a user's.
 async fn converse(
     application: Rc<impl Application>,
     stream: BoxStream,
     peer: Remote,
-    slot: ConnectionSlot,
+    (slot, place): (ConnectionSlot, Option<Place>),
     heads: Heads,
     turn: Turn,
 ) {
     let (activity, address) = (slot.activity(), peer.address);
     let stream = Connection::new(stream, activity.clone(), heads.begin());
     let (limit, upgrade) = (stream.limit(), Upgrade::default());
+    let place = Cell::new(place);
     let service = service_fn(|request| {
         let in_work = activity.begin();
-        let (application, activity, peer) = (&application, &activity, &peer);
+        let (application, activity, peer, place) = (&application, &activity, &peer, &place);
         let shared = (limit.clone(), upgrade.clone());
         async move {
             activity.turn().await;
             let answer = adapter::answer(&**application, request, peer, shared, in_work).await;
+            if is_for_a_user(&answer) {
+                place.set(None);
+            }
             Ok::<_, Infallible>(answer)
         }
     });
@@ -164,5 +188,21 @@ async fn converse(
         Ok(Ok(())) => {}
         Ok(Err(error)) => tracing::debug!(%address, %error, "connection ended"),
         Err(panicked) => tracing::error!(%address, error = %panicked, "connection ended"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_answer_to_a_stranger_frees_his_place() {
+        let frees = |code: u16, next: &str| {
+            let answer = Response::builder().status(code);
+            is_for_a_user(&answer.header(header::CONNECTION, next).body(()).unwrap())
+        };
+        assert!(frees(200, "keep-alive") && frees(101, "Upgrade"));
+        assert!(!frees(200, "close"), "/healthz");
+        assert!(!frees(400, "keep-alive"), "a malformed path");
     }
 }
