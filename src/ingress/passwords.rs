@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -16,6 +16,8 @@ static CHECKS: Semaphore = Semaphore::const_new(2);
 /// The most work that a hash by bcrypt may ask for, as a power of two: a second. A Secret could ask for a year, and with two
 /// such passwords nobody could check any other.
 const BCRYPT_COST_MAX: u32 = 14;
+/// The longest password that is checked, in bytes. A hash by MD5 reads it 2,000 times. `htpasswd` takes 255.
+const PASSWORD_BYTES_MAX: usize = 1 << 10;
 /// Right passwords that are remembered, so that not every request costs such a check. More are forgotten, all at once.
 const KNOWN_MAX: usize = 1_000;
 /// Letters of the hashes by MD5, from 0 to 63.
@@ -29,7 +31,7 @@ pub struct Users {
     /// Digests of right names and passwords.
     known: Mutex<BTreeSet<[u8; 32]>>,
     /// One check at a time: whoever guesses the passwords of one Ingress keeps only its own users waiting.
-    turn: Semaphore,
+    turn: Arc<Semaphore>,
 }
 
 #[derive(Clone, Debug)]
@@ -82,7 +84,7 @@ impl Users {
             realm: realm.map_err(|_| "the realm has control characters")?,
             hashes: hashes.collect::<Result<_, String>>()?,
             known: Mutex::default(),
-            turn: Semaphore::new(1),
+            turn: Arc::new(Semaphore::new(1)),
         })
     }
 
@@ -105,13 +107,13 @@ impl Users {
         if known().contains(&pair) {
             return true;
         }
-        let Ok(_own_turn) = self.turn.acquire().await else {
+        let Ok(own_turn) = self.turn.clone().acquire_owned().await else {
             return false;
         };
         if known().contains(&pair) {
             return true;
         }
-        let Ok(_turn) = CHECKS.acquire().await else {
+        let Ok(turn) = CHECKS.acquire().await else {
             return false;
         };
         let hash = hash.clone();
@@ -119,8 +121,15 @@ impl Users {
             clippy::disallowed_methods,
             reason = "no simulation has an Ingress, and the other connections of this thread must go on"
         )]
-        let checked = tokio::task::spawn_blocking(move || hash.fits(&password));
-        let is_right = checked.await.unwrap_or(false);
+        let checked = tokio::task::spawn_blocking(move || {
+            // The check goes on when its client leaves, so it must keep the turns itself.
+            let is_right = hash.fits(&password);
+            drop(turn);
+            (is_right, own_turn)
+        });
+        let Ok((is_right, _own_turn)) = checked.await else {
+            return false;
+        };
         if is_right {
             let mut known = known();
             if known.len() >= KNOWN_MAX {
@@ -140,7 +149,7 @@ fn credentials(authorization: &HeaderValue) -> Option<(String, String)> {
     }
     let text = String::from_utf8(STANDARD.decode(encoded.trim()).ok()?).ok()?;
     let (name, password) = text.split_once(':')?;
-    Some((name.to_owned(), password.to_owned()))
+    (password.len() <= PASSWORD_BYTES_MAX).then(|| (name.to_owned(), password.to_owned()))
 }
 
 impl Hash {
@@ -284,5 +293,25 @@ mod tests {
         }
         let users = Users::parse("a \"b\"", "").unwrap();
         assert_eq!(users.challenge(), "Basic realm=\"a b\"");
+    }
+
+    #[tokio::test]
+    async fn a_check_keeps_its_turn_when_its_client_leaves() {
+        let slow = SECRET[3].replace("$04$", "$08$");
+        let users = Users::parse("r", &format!("me:{slow}")).unwrap();
+        let header = basic("me:guess");
+        // Other tests may have the common turns, and then no check begins.
+        let mut is_kept = false;
+        for _ in 0..1_000 {
+            let soon = std::time::Duration::from_millis(1);
+            let _ = tokio::time::timeout(soon, users.know(Some(&header))).await;
+            is_kept = users.turn.available_permits() == 0;
+            if is_kept {
+                break;
+            }
+        }
+        assert!(is_kept);
+        let long = format!("me:{}", "a".repeat(PASSWORD_BYTES_MAX + 1));
+        assert_eq!(credentials(&basic(&long)), None);
     }
 }
