@@ -13,7 +13,7 @@ use std::future::Future;
 use std::io;
 use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::pin::Pin;
-use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::Duration;
@@ -274,7 +274,10 @@ impl Entrance {
             .max_send_buf_size(ANSWER_BYTES_MAX)
             .keep_alive_interval(PING_INTERVAL)
             .keep_alive_timeout(PING_INTERVAL);
+        let used = Arc::new(AtomicBool::new(false));
         let service = service_fn(|request| {
+            used.store(true, Ordering::Relaxed);
+            let in_work = used.clone();
             let (forwarder, observer) = (self.forwarder.clone(), self.observer.clone());
             let place = self.requests.enter(client.address);
             async move {
@@ -289,12 +292,28 @@ impl Entrance {
                 };
                 observer.on_answer(answer.status().as_u16(), began.elapsed());
                 // Until the client has taken all of it.
-                Ok::<_, Infallible>(answer.map(|body| Held::new(body, place).boxed_unsync()))
+                let held = (place, in_work);
+                Ok::<_, Infallible>(answer.map(|body| Held::new(body, held).boxed_unsync()))
             }
         });
         let serving = builder.serve_connection_with_upgrades(TokioIo::new(stream), service);
-        if let Err(error) = serving.await {
-            tracing::trace!(%error, "a connection ended early");
+        tokio::select! {
+            served = serving => if let Err(error) = served {
+                tracing::trace!(%error, "a connection ended early");
+            },
+            () = until_idle(&used, HEAD_MAX) => tracing::trace!("closed an idle connection"),
+        }
+    }
+}
+
+/// Ends when a connection has had no request for a whole `interval`. A request sets `used`, and has a clone of it until it is
+/// answered. hyper's own limit counts neither before the first bytes, which tell the version of HTTP, nor for HTTP/2.
+async fn until_idle(used: &Arc<AtomicBool>, interval: Duration) {
+    loop {
+        sleep(interval).await;
+        let is_in_work = Arc::strong_count(used) > 1;
+        if !used.swap(is_in_work, Ordering::Relaxed) && !is_in_work {
+            return;
         }
     }
 }
@@ -365,5 +384,15 @@ mod tests {
         drop(held);
         assert!(clients.enter(greedy).is_some());
         assert!(clients.open.lock().unwrap().by_client.is_empty());
+    }
+
+    #[tokio::test]
+    async fn a_connection_is_idle_only_without_requests() {
+        let (used, interval) = (Arc::new(AtomicBool::new(false)), Duration::from_millis(1));
+        let in_work = used.clone();
+        let waited = timeout(20 * interval, until_idle(&used, interval)).await;
+        assert!(waited.is_err());
+        drop(in_work);
+        until_idle(&used, interval).await;
     }
 }
