@@ -17,7 +17,7 @@ use tokio::time::{sleep_until, timeout};
 
 use crate::State;
 use crate::bodies::{AnswerBody, Download, Source, text};
-use crate::path::normal;
+use crate::path::{climbs, normal};
 use crate::server::Spawner;
 use crate::table::{AddressRanges, Protocol, Route};
 use crate::upstream::Upstream;
@@ -102,6 +102,10 @@ impl Forwarder {
         let Some(found) = state.table.find(&name, &path) else {
             return say(StatusCode::NOT_FOUND, "no Ingress leads here");
         };
+        // `/admin/../a` was judged as `/a`, and a rewrite to `/static/$1` may turn `/app../a` into `/static/../a`.
+        if climbs(request.uri().path()) || found.path.as_deref().is_some_and(climbs) {
+            return say(StatusCode::BAD_REQUEST, "the path must not contain `..`");
+        }
         let route = found.route;
         if let Some(refusal) = self.refuse(route, &request, &host, client) {
             return refusal;

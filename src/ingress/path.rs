@@ -6,9 +6,11 @@ use std::fmt::Write;
 /// Characters of a path that need no escape (RFC 3986, `pchar` and `/`), beside letters and digits.
 const PLAIN: &[u8] = b"-._~!$&'()*+,;=:@/";
 
-/// The path without escapes, empty elements, `.` and `..`; `None` if it leaves the root or has a broken escape.
+/// The path without escapes, empty elements, `.` and `..`; `None` if it leaves the root, has a broken escape, or has a `..`
+/// that only some backends would see.
 pub(crate) fn normal(path: &str) -> Option<Cow<'_, str>> {
-    if !path.contains('%') && !path.contains("//") && !path.contains("/.") {
+    if !path.contains('%') && !path.contains("//") && !path.contains("/.") && !path.contains("\\.")
+    {
         return Some(Cow::Borrowed(path));
     }
     let decoded = decode(path)?;
@@ -17,6 +19,7 @@ pub(crate) fn normal(path: &str) -> Option<Cow<'_, str>> {
         match element {
             "" | "." => {}
             ".." => drop(elements.pop()?),
+            element if is_parent(element) => return None,
             element => elements.push(element),
         }
     }
@@ -26,6 +29,18 @@ pub(crate) fn normal(path: &str) -> Option<Cow<'_, str>> {
         normal.push('/');
     }
     Some(Cow::Owned(normal))
+}
+
+/// Whether a backend may read an element as `..`: Windows and Node.js take `\` for `/`, and Java drops what follows `;`.
+fn is_parent(element: &str) -> bool {
+    let mut parts = element.split('\\');
+    parts.any(|part| part.split(';').next() == Some(".."))
+}
+
+/// Whether a path has a `..` in any spelling. Not every backend resolves it as [`normal`] does.
+pub(crate) fn climbs(path: &str) -> bool {
+    let may_have = path.contains("..") || path.contains('%');
+    may_have && decode(path).is_some_and(|decoded| decoded.split('/').any(is_parent))
 }
 
 fn decode(path: &str) -> Option<String> {
@@ -75,6 +90,9 @@ mod tests {
             ("/a/.hidden", Some("/a/.hidden")),
             ("/a%20b", Some("/a b")),
             ("/..", None),
+            ("/x/..;/admin", None),
+            ("/x/y\\..\\admin", None),
+            ("/a..b;c", Some("/a..b;c")),
             ("/%zz", None),
             ("/%0", None),
             ("/%00", None),
@@ -82,6 +100,7 @@ mod tests {
         for (path, expected) in table {
             assert_eq!(normal(path).as_deref(), expected, "{path}");
         }
+        assert!(climbs("/static/../a") && climbs("/a/.%2e%2fb") && !climbs("/a..b/%20"));
         assert_eq!(encode("/a b?%ä"), "/a%20b%3F%25%C3%A4");
     }
 }

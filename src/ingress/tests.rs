@@ -153,6 +153,8 @@ async fn a_request_reaches_its_backend_and_says_who_asked() {
         "{answer}"
     );
     assert!(get(started.http, "/b").await.starts_with("HTTP/1.1 404"));
+    let climbed = get(started.http, "/admin/..%2fa/b?c").await;
+    assert!(climbed.starts_with("HTTP/1.1 400"), "{climbed}");
     let proof = get(started.http, "/.well-known/acme-challenge/token").await;
     assert!(proof.ends_with("proof"), "{proof}");
     started
@@ -245,7 +247,8 @@ async fn conditions_of_a_route_are_kept() {
         ("/outside", 403),
         ("/self", 502),
         ("/users", 401),
-        ("/x/../inside", 403),
+        ("/x/../inside", 400),
+        ("/./inside", 403),
         ("/%69nside", 403),
         ("/empty", 503),
         ("/small", 200),
