@@ -12,7 +12,7 @@ use hyper::{Method, Request, Response, StatusCode};
 
 use crate::State;
 use crate::bodies::{AnswerBody, Source};
-use crate::forward::{Client, Forwarder, headers_for_backend, name_of, say};
+use crate::forward::{Client, Forwarder, headers_for_backend, name_of, remove_alike, say};
 use crate::path::normal;
 use crate::table::{Found, Route};
 
@@ -71,7 +71,7 @@ impl AuthHeaders {
     /// Sets these headers, and removes those of the same names that the client sent.
     pub(crate) fn change_request(&self, headers: &mut HeaderMap) {
         for (name, value) in &self.for_backend {
-            headers.remove(name);
+            remove_alike(headers, &[name.as_str()]);
             if let Some(value) = value {
                 headers.insert(name, value.clone());
             }

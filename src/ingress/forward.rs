@@ -17,6 +17,7 @@ use tokio::time::{sleep_until, timeout};
 
 use crate::State;
 use crate::bodies::{AnswerBody, Download, Source, text};
+use crate::external_auth::AuthHeaders;
 use crate::path::{climbs, normal};
 use crate::server::Spawner;
 use crate::table::{AddressRanges, Protocol, Route};
@@ -47,6 +48,23 @@ const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 const FORWARDED_PORT: HeaderName = HeaderName::from_static("x-forwarded-port");
 const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 const REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
+/// These and their relatives, which backends and authentication servers believe, too. CGI turns `proxy` into `HTTP_PROXY`.
+const OF_PROXIES: [&str; 14] = [
+    "forwarded",
+    "proxy",
+    "x-forwarded-for",
+    "x-forwarded-host",
+    "x-forwarded-method",
+    "x-forwarded-port",
+    "x-forwarded-prefix",
+    "x-forwarded-proto",
+    "x-forwarded-scheme",
+    "x-forwarded-ssl",
+    "x-forwarded-uri",
+    "x-original-forwarded-for",
+    "x-real-ip",
+    "x-scheme",
+];
 
 /// The client's end of a connection.
 #[derive(Clone, Copy, Debug)]
@@ -81,7 +99,7 @@ impl Forwarder {
     /// The answer to a request.
     pub(crate) async fn answer(
         &self,
-        mut request: Request<Incoming>,
+        request: Request<Incoming>,
         client: Client,
     ) -> Response<AnswerBody> {
         let state = self.state.borrow().clone();
@@ -122,7 +140,7 @@ impl Forwarder {
         }
         let Some(auth) = &route.external_auth else {
             return self
-                .forward(route, request, &host, found.path, client)
+                .forward(route, request, &host, found.path, client, None)
                 .await;
         };
         let asked = self.ask_auth_server(auth, &state, &request, &host, client);
@@ -130,8 +148,7 @@ impl Forwarder {
             Ok(headers) => headers,
             Err(refusal) => return *refusal,
         };
-        headers.change_request(request.headers_mut());
-        let answer = self.forward(route, request, &host, found.path, client);
+        let answer = self.forward(route, request, &host, found.path, client, Some(&headers));
         let mut answer = answer.await;
         headers.change_answer(answer.headers_mut());
         answer
@@ -190,6 +207,7 @@ impl Forwarder {
         host: &str,
         path: Option<String>,
         client: Client,
+        auth: Option<&AuthHeaders>,
     ) -> Response<AnswerBody> {
         let is_http1 = request.version() <= Version::HTTP_11;
         let upgrade = request.headers().get(header::UPGRADE).cloned();
@@ -199,6 +217,10 @@ impl Forwarder {
         // The remaining extensions belong to the client's connection.
         parts.extensions.clear();
         headers_for_backend(&mut parts.headers, host, upgrade, client);
+        // Only now, because a client could name them in `Connection` to have them removed.
+        if let Some(auth) = auth {
+            auth.change_request(&mut parts.headers);
+        }
         if let Some(Ok(own)) = route.host.as_ref().map(HeaderValue::try_from) {
             parts.headers.insert(header::HOST, own);
         }
@@ -415,6 +437,20 @@ fn strip(headers: &mut HeaderMap) {
     }
 }
 
+/// Removes headers, also where they are spelled with `_` for `-`: many backends take both for the same.
+pub(crate) fn remove_alike(headers: &mut HeaderMap, names: &[&str]) {
+    let is_same = |(sent, own): (u8, u8)| sent == own || (sent, own) == (b'_', b'-');
+    let is_named = |sent: &str| {
+        let mut names = names.iter();
+        names.any(|name| name.len() == sent.len() && sent.bytes().zip(name.bytes()).all(is_same))
+    };
+    let found = headers.keys().filter(|sent| is_named(sent.as_str()));
+    let found: Vec<HeaderName> = found.cloned().collect();
+    for name in found {
+        headers.remove(name);
+    }
+}
+
 pub(crate) fn headers_for_backend(
     headers: &mut HeaderMap,
     host: &str,
@@ -422,6 +458,7 @@ pub(crate) fn headers_for_backend(
     client: Client,
 ) {
     strip(headers);
+    remove_alike(headers, &OF_PROXIES);
     // The client was told to go on as soon as its body was read.
     headers.remove(header::EXPECT);
     if let Some(protocol) = upgrade {

@@ -416,7 +416,8 @@ async fn another_server_may_decide_who_passes() {
         ("/round/app", guarded("http://$host/round/app", None)),
     ]);
     let ask = async |path: &str, cookie: &str| {
-        let head = "Host: a\r\nX-User: root\r\nConnection: close\r\nContent-Length: 3";
+        let head = "Host: a\r\nX-User: root\r\nX_User: root\r\nForwarded: for=root\r\nX_Real_IP: root\r\n\
+                    Connection: close, x-user\r\nContent-Length: 3";
         let request = format!("POST {path}?a HTTP/1.1\r\n{head}\r\nCookie: {cookie}\r\n\r\nabc");
         ask(started.http, &request).await
     };
