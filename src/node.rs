@@ -506,7 +506,12 @@ impl Parts {
             entropy: env.entropy.clone(),
             metrics: IngressMetrics::new(registry)?,
         };
-        ingress::start(ingress, &neighbours, env.machine.open_files_max());
+        ingress::start(
+            ingress,
+            &neighbours,
+            env.machine.open_files_max(),
+            options.process_memory_bytes,
+        );
         Ok(())
     }
 

@@ -7,7 +7,6 @@
 )]
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::fmt;
 use std::future::Future;
 use std::io;
@@ -19,8 +18,9 @@ use std::thread;
 use std::time::Duration;
 
 use http_body_util::BodyExt;
-use hyper::StatusCode;
+use hyper::body::Incoming;
 use hyper::service::service_fn;
+use hyper::{Request, StatusCode, Version};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use rustls::ServerConfig;
@@ -275,12 +275,17 @@ impl Entrance {
             .keep_alive_interval(PING_INTERVAL)
             .keep_alive_timeout(PING_INTERVAL);
         let used = Arc::new(AtomicBool::new(false));
-        let service = service_fn(|request| {
+        let service = service_fn(|request: Request<Incoming>| {
             used.store(true, Ordering::Relaxed);
             let in_work = used.clone();
             let (forwarder, observer) = (self.forwarder.clone(), self.observer.clone());
             let place = self.requests.enter(client.address);
             async move {
+                // An answer would wait until the client takes it, 128 times for each connection. An error resets the stream.
+                if place.is_none() && request.version() == Version::HTTP_2 {
+                    observer.on_answer(StatusCode::SERVICE_UNAVAILABLE.as_u16(), Duration::ZERO);
+                    return Err(io::Error::other("too many requests at once"));
+                }
                 let began = Instant::now();
                 let answer = if place.is_some() {
                     forwarder.answer(request, client).await
@@ -293,7 +298,7 @@ impl Entrance {
                 observer.on_answer(answer.status().as_u16(), began.elapsed());
                 // Until the client has taken all of it.
                 let held = (place, in_work);
-                Ok::<_, Infallible>(answer.map(|body| Held::new(body, held).boxed_unsync()))
+                Ok::<_, io::Error>(answer.map(|body| Held::new(body, held).boxed_unsync()))
             }
         });
         let serving = builder.serve_connection_with_upgrades(TokioIo::new(stream), service);

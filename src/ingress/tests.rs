@@ -452,3 +452,20 @@ async fn another_server_may_decide_who_passes() {
         );
     }
 }
+
+#[tokio::test]
+async fn streams_beyond_a_clients_share_are_reset() {
+    let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let started = start(vec![("/", route(&[silent.local_addr().unwrap()]))]);
+    let stream = TokioIo::new(TcpStream::connect(started.http).await.unwrap());
+    let shaken = hyper::client::conn::http2::handshake(TokioExecutor::new(), stream);
+    let (mut sender, connection) = shaken.await.unwrap();
+    tokio::spawn(connection);
+    // A quarter of the 100 places, and one more.
+    let mut asked = tokio::task::JoinSet::new();
+    for _ in 0..26 {
+        let request = Request::get("http://a/").body(Empty::<Bytes>::new());
+        asked.spawn(sender.send_request(request.unwrap()));
+    }
+    assert!(asked.join_next().await.unwrap().unwrap().is_err());
+}

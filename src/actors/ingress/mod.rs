@@ -65,6 +65,9 @@ const CONNECTIONS_MAX: usize = 10_000;
 /// Divides the limit of open files. The proxy may use a quarter of them, and each connection may need two. The API has
 /// half of them.
 const FILES_SHARE: u64 = 8;
+/// Divides the memory that the process may use. A connection with a request that its client leaves unfinished takes about half
+/// of this, and the node must survive them.
+const MEMORY_BYTES_EACH: u64 = 512 << 10;
 const WRITER: Writer = Writer {
     user: "system:kagero:ingress-server",
 };
@@ -99,13 +102,20 @@ pub struct Neighbours {
     pub metrics: IngressMetrics,
 }
 
-/// Begins to serve Ingresses, and to order certificates if that is wanted. `open_files_max` is the process's limit.
-pub fn start(options: IngressOptions, neighbours: &Neighbours, open_files_max: Option<u64>) {
+/// Begins to serve Ingresses, and to order certificates if that is wanted. The process may have `open_files_max` files
+/// open, and use `memory_bytes`.
+pub fn start(
+    options: IngressOptions,
+    neighbours: &Neighbours,
+    open_files_max: Option<u64>,
+    memory_bytes: u64,
+) {
     if let Some(acme) = options.acme.clone() {
         let certifier = acme::Certifier::new(acme, neighbours.clone());
         tokio::task::spawn_local(certifier.run());
     }
     let share = open_files_max.map_or(CONNECTIONS_MAX, |files| (files / FILES_SHARE) as usize);
+    let share = share.min((memory_bytes / MEMORY_BYTES_EACH) as usize);
     match IngressServer::new(options, neighbours.clone(), share.min(CONNECTIONS_MAX)) {
         Ok(server) => drop(tokio::task::spawn_local(server.run())),
         Err(error) => tracing::error!(%error, "cannot serve Ingresses"),

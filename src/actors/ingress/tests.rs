@@ -65,7 +65,7 @@ impl TestNode {
             https: vec![free_port().await],
             acme: None,
         };
-        start(options, &neighbours, None);
+        start(options, &neighbours, None, 1 << 30);
         Self {
             store: Store::new(),
             known,
