@@ -12,7 +12,7 @@ use actix_web::{
 
 use super::context::Context;
 use super::identity::Identity;
-use super::metrics::{Label, method_verb};
+use super::metrics::Label;
 use super::state::State;
 use super::{
     answer, audit, discovery, eviction, flow, health, openapi, recovery, resources, rights, tokens,
@@ -129,11 +129,7 @@ async fn observe<B: MessageBody>(
     let mut response = next.call(request).await?;
     let took = context.now().saturating_sub(started);
     let request = response.request();
-    let label = request.extensions().get::<Label>().copied();
-    let label = label.unwrap_or(Label {
-        verb: method_verb(request.method().as_str()),
-        resource: "",
-    });
+    let label = Label::of(request);
     let code = response.status().as_u16();
     context.metrics.count(label, code, took);
     log(request, code, took);

@@ -5,13 +5,13 @@
 
 use std::time::Duration;
 
-use actix_web::HttpMessage;
 use actix_web::body::MessageBody;
 use actix_web::dev::ServiceResponse;
 use actix_web::http::Method;
 use actix_web::http::header::{HeaderName, HeaderValue};
+use actix_web::{HttpMessage, HttpRequest};
 use serde::Deserialize;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::context::Context;
 use super::identity::Identity;
@@ -22,6 +22,8 @@ use crate::resource::request::{Annotations, names, time};
 
 /// The header with the id by which an answer is found in the log, as in Kubernetes.
 const ID: HeaderName = HeaderName::from_static("audit-id");
+/// The code of a request whose client left before the answer, as nginx writes it.
+const CLIENT_LEFT: u16 = 499;
 /// Subresources that lead into a pod. Clients may open them by GET.
 const INTO_PODS: [&str; 4] = ["/exec", "/attach", "/portforward", "/proxy"];
 
@@ -48,6 +50,42 @@ impl Created {
 /// What policies and webhooks say about a request.
 pub(super) struct Noted(pub Annotations);
 
+/// Writes a line if it is dropped before [`Self::answered`]. A handler is dropped when its client leaves, but the write that it
+/// has begun goes on.
+pub(super) struct Unanswered<'a> {
+    context: &'a Context,
+    request: Option<&'a HttpRequest>,
+    started: Duration,
+}
+
+impl<'a> Unanswered<'a> {
+    /// Called when a handler begins.
+    pub(super) fn new(context: &'a Context, request: &'a HttpRequest) -> Self {
+        Self {
+            context,
+            request: Some(request),
+            started: context.now(),
+        }
+    }
+
+    /// Leaves the line to [`record`].
+    pub(super) fn answered(mut self) {
+        self.request = None;
+    }
+}
+
+impl Drop for Unanswered<'_> {
+    fn drop(&mut self) {
+        let (Some(audit), Some(request)) = (&self.context.state.audit, self.request) else {
+            return;
+        };
+        let took = self.context.now().saturating_sub(self.started);
+        if let Some(line) = describe(self.context, request, Label::of(request), CLIENT_LEFT, took) {
+            audit.write(line);
+        }
+    }
+}
+
 /// Writes a line for a request that was answered, if the log wants one.
 pub(super) fn record<B: MessageBody>(
     context: &Context,
@@ -59,20 +97,43 @@ pub(super) fn record<B: MessageBody>(
         return;
     };
     let code = response.status().as_u16();
-    let request = response.request();
-    let path = request.path();
+    let Some(mut line) = describe(context, response.request(), label, code, took) else {
+        return;
+    };
+    if let Some(Created(name)) = response.response().extensions().get() {
+        line["name"] = json!(name);
+    }
+    if let Some(Noted(annotations)) = response.response().extensions().get() {
+        line["annotations"] = json!(annotations);
+    }
+    if let Some(Ok(id)) = line["auditId"].as_str().map(HeaderValue::from_str) {
+        response.headers_mut().insert(ID, id);
+    }
+    audit.write(line);
+}
+
+/// The line for a request, if the log wants one.
+fn describe(
+    context: &Context,
+    request: &HttpRequest,
+    label: Label,
+    code: u16,
+    took: Duration,
+) -> Option<Value> {
+    let level = context.state.audit.as_ref()?.level;
+    // Without escapes, as the handlers read it.
+    let path = request.match_info().as_str();
     let reads = [Method::GET, Method::HEAD].contains(request.method());
     let into_pod = INTO_PODS.iter().any(|way| path.ends_with(way)) || path.contains("/proxy/");
     let matters = !reads || into_pod || label.resource == "secrets" || [401, 403].contains(&code);
-    if !matters && audit.level < AuditLevel::All {
-        return;
+    if !matters && level < AuditLevel::All {
+        return None;
     }
     let id = names::uid(&mut context.state.entropy.clone());
     let extensions = request.extensions();
     let identity = extensions.get::<Identity>();
     let user = identity.map(|identity| shown(&identity.user.name));
     let sender = identity.and_then(|identity| identity.sender.as_deref().map(shown));
-    let created = response.response().extensions().get::<Created>().cloned();
     let mut line = json!({
         "time": time::text(context.wall()),
         "auditId": id,
@@ -86,15 +147,5 @@ pub(super) fn record<B: MessageBody>(
     if sender.is_some() {
         line["as"] = json!(user);
     }
-    if let Some(Created(name)) = created {
-        line["name"] = json!(name);
-    }
-    if let Some(Noted(annotations)) = response.response().extensions().get() {
-        line["annotations"] = json!(annotations);
-    }
-    drop(extensions);
-    audit.write(line);
-    if let Ok(id) = HeaderValue::from_str(&id) {
-        response.headers_mut().insert(ID, id);
-    }
+    Some(line)
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use actix_web::{HttpRequest, HttpResponse, web};
 use k8s_openapi::api::core::v1::Node;
 
+use super::audit::Unanswered;
 use super::context::{Context, Turns, Waits};
 use super::identity::Identity;
 use super::{answer, body};
@@ -22,7 +23,10 @@ pub(super) async fn evict(
     context: web::Data<Context>,
     payload: web::Payload,
 ) -> HttpResponse {
-    match try_evict(&request, &context, payload).await {
+    let unanswered = Unanswered::new(&context, &request);
+    let evicted = try_evict(&request, &context, payload).await;
+    unanswered.answered();
+    match evicted {
         Ok(evicted) => HttpResponse::Ok().json(evicted),
         Err(status) => answer::failure(&status),
     }

@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use actix_web::{HttpMessage, HttpRequest};
 use prometheus::{
     HistogramOpts, HistogramVec, IntCounterVec, IntGaugeVec, Opts, Registry, core::Collector,
 };
@@ -23,6 +24,17 @@ pub(super) struct Label {
     /// The plural name of the resource; "" for other requests. Never a text from the client, because clients could then
     /// create any number of series.
     pub(super) resource: &'static str,
+}
+
+impl Label {
+    /// That of a request; only its method if no handler has routed it.
+    pub(super) fn of(request: &HttpRequest) -> Self {
+        let label = request.extensions().get::<Self>().copied();
+        label.unwrap_or(Self {
+            verb: method_verb(request.method().as_str()),
+            resource: "",
+        })
+    }
 }
 
 /// The request metrics.

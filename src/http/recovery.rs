@@ -3,16 +3,24 @@
 //! A request without the token `confirm` returns the plan and changes nothing. A request with that plan's token carries
 //! it out.
 
-use actix_web::{HttpResponse, web};
+use actix_web::{HttpRequest, HttpResponse, web};
 
+use super::audit::Unanswered;
 use super::context::{Context, ask};
 use super::{answer, body};
 use crate::actors::protocol::messages::Recover;
 use crate::resource::Status;
 
 /// Answers a POST of a [`Recover`] with the plan, or with the result.
-pub(super) async fn recover(context: web::Data<Context>, payload: web::Payload) -> HttpResponse {
-    match try_recover(&context, payload).await {
+pub(super) async fn recover(
+    request: HttpRequest,
+    context: web::Data<Context>,
+    payload: web::Payload,
+) -> HttpResponse {
+    let unanswered = Unanswered::new(&context, &request);
+    let recovered = try_recover(&context, payload).await;
+    unanswered.answered();
+    match recovered {
         Ok(response) => response,
         Err(status) => answer::failure(&status),
     }

@@ -7,6 +7,7 @@ use actix_web::http::Method;
 use actix_web::{HttpMessage, HttpRequest, HttpResponse, web};
 
 use super::app::Target;
+use super::audit::Unanswered;
 use super::budget::CompleteBody;
 use super::call::{Call, Verb};
 use super::context::Context;
@@ -32,7 +33,9 @@ pub(super) async fn handle(
     payload: web::Payload,
     context: web::Data<Context>,
 ) -> HttpResponse {
-    let answer = read_and_dispatch(&request, payload, context).await;
+    let unanswered = Unanswered::new(&context, &request);
+    let answer = read_and_dispatch(&request, payload, context.clone()).await;
+    unanswered.answered();
     answer.unwrap_or_else(|status| answer::failure(&status))
 }
 

@@ -5,6 +5,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
 use actix_web::test::{TestRequest, init_service};
+use futures::FutureExt;
 use kagero::env::audit::{AuditLevel, AuditLog};
 use serde_json::{Value, json};
 
@@ -179,4 +180,22 @@ async fn policies_write_into_the_audit_log_what_the_sender_may_not_do() {
         201
     );
     assert_eq!(next(&lines)["annotations"], json!({"p/of": "m3"}));
+}
+
+#[actix_web::test]
+async fn neither_leaving_early_nor_an_escape_hides_a_request() {
+    let backend = Backend::start_new();
+    let (tell, lines) = channel();
+    let mut state = state(&backend);
+    state.audit = Some(AuditLog::new(AuditLevel::Writes, Lines(tell)));
+    let api = init_service(kagero::http::app(state)).await;
+    let namespace = json!({"metadata": {"name": "default"}});
+    let left = post(&api, "/api/v1/namespaces", &namespace).now_or_never();
+    assert!(left.is_none());
+    let line = next(&lines);
+    assert_eq!(line["code"], 499);
+    assert_eq!(line["user"], "system:admin");
+    get(&api, "/api/v1/namespaces/default/pods/a/%70roxy/b").await;
+    let path = "/api/v1/namespaces/default/pods/a/proxy/b";
+    assert_eq!(next(&lines)["path"], path);
 }
