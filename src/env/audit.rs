@@ -8,6 +8,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{SyncSender, sync_channel};
+use std::time::Duration;
 
 use serde_json::{Value, json};
 
@@ -15,6 +16,10 @@ use serde_json::{Value, json};
 const WAITING_MAX: usize = 4_096;
 /// Their longest sum in bytes. Annotations of admission policies may make lines long.
 const WAITING_BYTES_MAX: usize = 8 << 20;
+/// Lines about clients without credentials in each period. journald drops all lines of a service after 10,000 in 30 s, so
+/// anybody could otherwise hide what others do.
+const STRANGERS_LINES_MAX: u64 = 100;
+const STRANGERS_PERIOD: Duration = Duration::from_secs(10);
 
 /// Which requests get a line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -34,6 +39,8 @@ pub struct AuditLog {
     /// The bytes of the lines that wait.
     waiting: Arc<AtomicUsize>,
     missing: Rc<Cell<u64>>,
+    /// When the present period began, and how many requests strangers have sent in it.
+    strangers: Rc<Cell<(Duration, u64)>>,
 }
 
 impl AuditLog {
@@ -60,6 +67,22 @@ impl AuditLog {
             lines,
             waiting,
             missing: Rc::default(),
+            strangers: Rc::default(),
+        }
+    }
+
+    /// Like [`Self::write`], about a client without credentials. If there are too many, the next one says how many were left out.
+    pub fn write_of_stranger(&self, mut line: Value, now: Duration) {
+        let (mut began, mut count) = self.strangers.get();
+        if now.saturating_sub(began) >= STRANGERS_PERIOD {
+            if count > STRANGERS_LINES_MAX {
+                line["strangersLeftOut"] = json!(count - STRANGERS_LINES_MAX);
+            }
+            (began, count) = (now, 0);
+        }
+        self.strangers.set((began, count + 1));
+        if count < STRANGERS_LINES_MAX {
+            self.write(line);
         }
     }
 
@@ -131,5 +154,18 @@ mod tests {
             (9..=10).contains(&missing) && kept + missing >= all - 1,
             "{missing}"
         );
+    }
+
+    #[test]
+    fn strangers_cannot_fill_the_log() {
+        let ((go, wait), (tell, told)) = (channel(), channel());
+        drop(go);
+        let log = AuditLog::new(AuditLevel::All, Slow(wait, tell));
+        for _ in 0..STRANGERS_LINES_MAX + 7 {
+            log.write_of_stranger(json!({}), Duration::ZERO);
+        }
+        log.write_of_stranger(json!({}), STRANGERS_PERIOD);
+        let last = told.iter().nth(STRANGERS_LINES_MAX as usize).unwrap();
+        assert_eq!(last, "{\"strangersLeftOut\":7}\n");
     }
 }

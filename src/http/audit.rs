@@ -109,7 +109,13 @@ pub(super) fn record<B: MessageBody>(
     if let Some(Ok(id)) = line["auditId"].as_str().map(HeaderValue::from_str) {
         response.headers_mut().insert(ID, id);
     }
-    audit.write(line);
+    let is_anybody =
+        response.request().extensions().get::<Identity>() == Some(&Identity::anybody());
+    if code == 401 || is_anybody {
+        audit.write_of_stranger(line, context.now());
+    } else {
+        audit.write(line);
+    }
 }
 
 /// The line for a request, if the log wants one.
