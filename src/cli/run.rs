@@ -467,7 +467,7 @@ fn start_logging(filter: &str) {
     };
     tracing_subscriber::fmt()
         .with_env_filter(EnvFilter::new(filter))
-        .with_writer(std::io::stderr)
+        .with_writer(|| log_lines::Marked(std::io::stderr()))
         // Otherwise it would report a closed standard error on standard error, and panic.
         .log_internal_errors(false)
         .with_ansi(super::colourful())
@@ -570,6 +570,7 @@ fn dialled(text: &str) -> Result<String, String> {
 mod cloud;
 pub(super) mod containers;
 mod ingress;
+mod log_lines;
 mod network;
 mod secret;
 #[cfg(test)]

@@ -67,10 +67,15 @@ impl Authorities {
 
     fn problem(&self, certificate: &Certificate, now: SystemTime) -> Option<String> {
         if !self.all.iter().any(|one| one.has_signed(certificate)) {
-            let issuer = certificate.tbs_certificate().issuer().to_string();
-            let issuer: String = issuer.chars().take(ISSUER_CHARS_MAX).collect();
+            // Only the common name: to write out a thousand attributes takes 5 ms.
+            let issuer = texts(certificate.tbs_certificate().issuer(), COMMON_NAME).pop();
+            let issuer: String = issuer
+                .unwrap_or_default()
+                .chars()
+                .take(ISSUER_CHARS_MAX)
+                .collect();
             return Some(format!(
-                "this certificate belongs to another cluster ({issuer}, not {}): make a new one with `kagero kubeconfig` and \
+                "this certificate belongs to another cluster (CN={issuer}, not {}): make a new one with `kagero kubeconfig` and \
                  this cluster's secret",
                 self.all[0].name
             ));
@@ -117,7 +122,9 @@ impl Authority {
 /// is not a Kagero cluster.
 pub fn issuers_fingerprint(der: &[u8]) -> Option<String> {
     let (cluster, fingerprint) = issuer(der)?;
-    cluster.starts_with("kagero").then_some(fingerprint)
+    // It is logged, and anybody may have written it.
+    let is_one = fingerprint.len() == 8 && fingerprint.bytes().all(|byte| byte.is_ascii_hexdigit());
+    (is_one && cluster.starts_with("kagero")).then_some(fingerprint)
 }
 
 /// What the authority is for that a certificate names as its issuer. Whether it has made the certificate, TLS knows.
@@ -236,5 +243,15 @@ mod tests {
         assert_eq!(judge(&both, &new), None);
         assert_eq!(judge(&new, &both), None);
         assert!(judge(&new, &old).is_some());
+    }
+
+    #[test]
+    fn only_a_fingerprint_is_read_as_one() {
+        let authorities = api(&["one"]);
+        let (mut der, own) = (issue(&authorities, Uses::Client), authorities.fingerprint());
+        assert_eq!(issuers_fingerprint(&der).as_deref(), Some(own));
+        let at = der.windows(8).position(|part| part == own.as_bytes());
+        der[at.unwrap()] = b'\n';
+        assert_eq!(issuers_fingerprint(&der), None);
     }
 }

@@ -1,0 +1,33 @@
+//! [`Marked`]: writes the log so that no text in a message can pose as a line of its own. Messages repeat what others have sent, and
+//! audit lines go to the same place.
+
+use std::io::{self, Write};
+
+/// Takes one whole event for each write, as `tracing_subscriber` gives them. Its further lines begin with `| `.
+pub(super) struct Marked<W>(pub(super) W);
+
+impl<W: Write> Write for Marked<W> {
+    fn write(&mut self, event: &[u8]) -> io::Result<usize> {
+        let text = String::from_utf8_lossy(event);
+        let text = text.strip_suffix('\n').unwrap_or(&text);
+        let line = text.replace('\n', "\n| ").replace('\r', "\\r") + "\n";
+        self.0.write_all(line.as_bytes())?;
+        Ok(event.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_text_in_a_message_begins_a_line() {
+        let mut log = Marked(Vec::new());
+        log.write_all(b"WARN a\n{}\rb\n").unwrap();
+        assert_eq!(log.0, b"WARN a\n| {}\\rb\n");
+    }
+}
