@@ -1,6 +1,6 @@
 //! Answers one request: finds its route, checks the route's conditions, and passes it to an endpoint.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv6Addr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -103,7 +103,7 @@ impl Forwarder {
         client: Client,
     ) -> Response<AnswerBody> {
         let state = self.state.borrow().clone();
-        let Some(host) = host(&request) else {
+        let Some(host) = host(&request).filter(|host| is_host(host)) else {
             return say(StatusCode::BAD_REQUEST, "the request names no host");
         };
         if request.uri().path().len() > PATH_BYTES_MAX {
@@ -211,7 +211,7 @@ impl Forwarder {
     ) -> Response<AnswerBody> {
         let is_http1 = request.version() <= Version::HTTP_11;
         let upgrade = request.headers().get(header::UPGRADE).cloned();
-        let upgrade = upgrade.filter(|_| is_http1 && !is_grpc(route.protocol));
+        let upgrade = upgrade.filter(|to| is_http1 && !is_grpc(route.protocol) && !is_to_http2(to));
         let theirs = upgrade.as_ref().map(|_| hyper::upgrade::on(&mut request));
         let (mut parts, body) = request.into_parts();
         // The remaining extensions belong to the client's connection.
@@ -408,6 +408,27 @@ fn host(request: &Request<Incoming>) -> Option<String> {
     }
     let host = request.headers().get(header::HOST)?.to_str().ok()?;
     Some(host.to_owned())
+}
+
+/// Whether it is a name or an address, and perhaps a port. `a@admin.example.com` and `admin.example.com:x` would miss the rules of
+/// the host that a backend reads in them.
+fn is_host(host: &str) -> bool {
+    let name = without_port(host);
+    let address = name
+        .strip_prefix('[')
+        .and_then(|rest| rest.strip_suffix(']'));
+    match address {
+        Some(address) => address.parse::<Ipv6Addr>().is_ok(),
+        None => name
+            .bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte)),
+    }
+}
+
+/// Whether a client wants to change to HTTP/2. Its next requests would reach the backend past all rules.
+fn is_to_http2(upgrade: &HeaderValue) -> bool {
+    let mut parts = upgrade.as_bytes().windows(2);
+    parts.any(|part| part.eq_ignore_ascii_case(b"h2"))
 }
 
 fn without_port(host: &str) -> &str {

@@ -469,3 +469,20 @@ async fn streams_beyond_a_clients_share_are_reset() {
     }
     assert!(asked.join_next().await.unwrap().unwrap().is_err());
 }
+
+#[tokio::test]
+async fn neither_an_odd_host_nor_an_upgrade_leads_past_the_rules() {
+    let started = start(vec![("/", route(&[backend().await]))]);
+    for (host, code) in [
+        ("u@a", 400),
+        ("a:x", 400),
+        ("a/b?", 400),
+        ("[::1]", 200),
+        ("[::1]:80", 200),
+    ] {
+        let head = format!("Host: {host}\r\nUpgrade: h2c\r\nConnection: close");
+        let answer = ask(started.http, &format!("GET / HTTP/1.1\r\n{head}\r\n\r\n")).await;
+        assert!(answer.starts_with(&format!("HTTP/1.1 {code}")), "{answer}");
+        assert!(!answer.contains("h2c"), "{answer}");
+    }
+}
