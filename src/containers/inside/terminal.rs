@@ -1,12 +1,17 @@
 //! Terminals for containers. They are created in the container's own `/dev/pts`, so that `tty` and `screen` find them.
+//!
+//! `/dev` may be a volume that another container changes meanwhile. So no link is followed there, and the console is
+//! mounted from one open file to another: by its path, `/proc` could be mounted in its place (CVE-2025-52565).
 
-use std::fs;
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 
-use rustix::fs::{Gid, Mode, OFlags, Uid};
+use rustix::fs::{CWD, Gid, Mode, OFlags, ResolveFlags, Uid, openat2};
+use rustix::io::Errno;
+use rustix::mount::{OpenTreeFlags, open_tree};
 use rustix::pty::{OpenptFlags, ioctl_tiocgptpeer, unlockpt};
 
+use super::root::attach;
 use super::{Context, Failure, Report};
 use crate::wire::Wire;
 
@@ -15,8 +20,8 @@ const TTY_GROUP: u32 = 5;
 
 /// Creates a terminal that a user owns. Returns the master side and the program's side.
 pub(super) fn open(owner: u32, root_user: u32) -> io::Result<(OwnedFd, OwnedFd)> {
-    let flags = OFlags::RDWR | OFlags::NOCTTY | OFlags::CLOEXEC;
-    let watcher = rustix::fs::open("/dev/pts/ptmx", flags, Mode::empty())?;
+    let flags = OFlags::RDWR | OFlags::NOCTTY;
+    let watcher = open_without_links("/dev/pts/ptmx", flags, Mode::empty())?;
     unlockpt(&watcher)?;
     let flags = OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC;
     let program = ioctl_tiocgptpeer(&watcher, flags)?;
@@ -34,10 +39,27 @@ pub(super) fn take(owner: u32, root_user: u32, wire: &Wire) -> Result<(), Failur
         rustix::stdio::dup2_stdin(&program)?;
         rustix::stdio::dup2_stdout(&program)?;
         rustix::stdio::dup2_stderr(&program)?;
-        let name = rustix::termios::ttyname(&program, Vec::new())?;
-        fs::write("/dev/console", "")?;
-        rustix::mount::mount_bind(name, "/dev/console")?;
+        show_as_console(&program)?;
         wire.send(&Report::Terminal, &[watcher.as_fd()])
     };
     taken().context(|| "cannot make a terminal".to_owned())
+}
+
+/// Mounts a terminal at `/dev/console`.
+fn show_as_console(terminal: &OwnedFd) -> Result<(), Errno> {
+    const CONSOLE: &str = "/dev/console";
+    let new = OFlags::CREATE | OFlags::EXCL | OFlags::WRONLY;
+    let target = match open_without_links(CONSOLE, new, Mode::from(0o644)) {
+        Err(Errno::EXIST) => open_without_links(CONSOLE, OFlags::PATH, Mode::empty())?,
+        made => made?,
+    };
+    let flags = OpenTreeFlags::OPEN_TREE_CLONE
+        | OpenTreeFlags::OPEN_TREE_CLOEXEC
+        | OpenTreeFlags::AT_EMPTY_PATH;
+    attach(open_tree(terminal, "", flags)?, target)
+}
+
+fn open_without_links(path: &str, flags: OFlags, mode: Mode) -> Result<OwnedFd, Errno> {
+    let flags = flags | OFlags::CLOEXEC;
+    openat2(CWD, path, flags, mode, ResolveFlags::NO_SYMLINKS)
 }

@@ -314,6 +314,36 @@ fn a_volume_at_dev_stays_as_it_is() {
     assert_eq!(fs::read_dir(&volume).unwrap().count(), 1);
 }
 
+/// CVE-2025-52565: another container could exchange such links while the console is mounted, and get a writable `/proc`.
+#[test]
+fn a_terminal_is_not_made_behind_links() {
+    let node = Node::new();
+    let description = SandboxDescription {
+        hostname: "shared".to_owned(),
+        share_processes: true,
+        ..SandboxDescription::default()
+    };
+    let sandbox = node.containers().create_sandbox("shared", &description);
+    let sandbox = sandbox.unwrap();
+    let volume = node.directory.path().join("volume");
+    fs::create_dir(&volume).unwrap();
+    let beside = |place: &str, script: &str| ContainerDescription {
+        namespaces: sandbox.namespaces(),
+        mounts: vec![mounted(place, MountSource::Host(volume.clone()), false)],
+        ..shell(script)
+    };
+    let script = "ln -s /proc/$$/root/dev/pts /data/pts && echo ready; exec sleep 100";
+    node.start("helper", &beside("/data", script));
+    node.until_said("helper", "ready\n");
+    let wanted = ContainerDescription {
+        terminal: true,
+        ..beside("/dev", "true")
+    };
+    let refused = node.try_start("thief", &ImageConfig::default(), &wanted);
+    let said = refused.unwrap_err().to_string();
+    assert!(said.contains("cannot make a terminal"), "{said}");
+}
+
 #[test]
 fn what_needs_the_hosts_users_is_refused_in_a_user_namespace() {
     let node = Node::new();
