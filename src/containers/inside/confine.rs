@@ -70,7 +70,7 @@ pub(super) fn own_standard_files(owner: u32) -> Result<(), Failure> {
 /// it would need `no_new_privs`, which breaks `sudo`.
 pub(super) fn confine(config: &Config) -> Result<(), Failure> {
     limit(config)?;
-    drop_capabilities(&config.process.capabilities.bounding)?;
+    let kept = drop_capabilities(&config.process.capabilities.bounding)?;
     if config.process.no_new_privileges {
         rustix::thread::set_no_new_privs(true).context(|| "cannot set no_new_privs".to_owned())?;
     }
@@ -92,7 +92,20 @@ pub(super) fn confine(config: &Config) -> Result<(), Failure> {
         rustix::thread::set_thread_res_gid(gid, gid, gid)?;
         rustix::thread::set_thread_res_uid(uid, uid, uid)
     };
-    become_user().context(|| format!("cannot become user {}:{}", user.uid, user.gid))
+    become_user().context(|| format!("cannot become user {}:{}", user.uid, user.gid))?;
+    use_only(kept).context(|| "cannot give up capabilities".to_owned())
+}
+
+/// Gives up all other capabilities before exec, which looks for the program with the caller's. With `SYS_PTRACE` it would
+/// find the host's files at `/proc/<pid>/root` of a container that is starting in the same pid namespace.
+fn use_only(kept: CapabilitySet) -> Result<(), Errno> {
+    let left = rustix::thread::capabilities(None)?.permitted & kept;
+    let sets = CapabilitySets {
+        effective: left,
+        permitted: left,
+        inheritable: CapabilitySet::empty(),
+    };
+    rustix::thread::set_capabilities(None, sets)
 }
 
 fn limit(config: &Config) -> Result<(), Failure> {
@@ -120,8 +133,8 @@ fn limit(config: &Config) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Removes all other capabilities from the bounding set: then not even root has them after exec.
-fn drop_capabilities(kept: &[String]) -> Result<(), Failure> {
+/// Removes all other capabilities from the bounding set: then not even root has them after exec. Returns the kept ones.
+fn drop_capabilities(kept: &[String]) -> Result<CapabilitySet, Failure> {
     let mut numbers = Vec::new();
     for name in kept {
         numbers.push(capabilities::number(name).context(|| "capabilities".to_owned())?);
@@ -144,5 +157,9 @@ fn drop_capabilities(kept: &[String]) -> Result<(), Failure> {
         rustix::thread::set_capabilities(None, CapabilitySets { inheritable, ..now })?;
         rustix::thread::clear_ambient_capability_set()
     };
-    dropped().context(|| "cannot drop capabilities".to_owned())
+    dropped().context(|| "cannot drop capabilities".to_owned())?;
+    let bits = numbers
+        .iter()
+        .fold(0_u64, |all, number| all | (1_u64 << *number));
+    Ok(CapabilitySet::from_bits_retain(bits))
 }

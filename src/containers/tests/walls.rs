@@ -87,6 +87,27 @@ fn a_command_has_the_containers_rights_and_no_more() {
     assert_eq!(said, expected);
 }
 
+/// With the runtime's capabilities, exec finds the host's programs below `/proc`. A closed folder shows whose it uses.
+#[test]
+fn a_program_is_looked_for_with_the_containers_rights() {
+    let node = Node::new();
+    let closed = node.directory.path().join("closed");
+    fs::create_dir(&closed).unwrap();
+    symlink("/bin/busybox", closed.join("true")).unwrap();
+    fs::set_permissions(&closed, Permissions::from_mode(0o700)).unwrap();
+    std::os::unix::fs::chown(&closed, Some(1_000), Some(1_000)).unwrap();
+    let wanted = |dropped: &str| ContainerDescription {
+        command: vec!["/closed/true".to_owned()],
+        capabilities_drop: vec![dropped.to_owned()],
+        mounts: vec![mounted("/closed", MountSource::Host(closed.clone()), true)],
+        ..ContainerDescription::default()
+    };
+    assert_eq!(node.run("may", &wanted("NET_RAW")).0.code, Some(0));
+    let refused = node.try_start("may-not", &ImageConfig::default(), &wanted("ALL"));
+    let said = refused.unwrap_err().to_string();
+    assert!(said.contains("Permission denied"), "{said}");
+}
+
 #[test]
 fn the_host_cannot_be_changed() {
     let node = Node::new();
