@@ -15,7 +15,7 @@ use crate::bundle::{self, Plan};
 use crate::containers::Containers;
 use crate::error::{Context, Error, StartError};
 use crate::helper;
-use crate::inside::{EnterCommand, Entered, Failure};
+use crate::inside::{EnterCommand, Entered, Failure, no_input};
 use crate::oci::Config;
 use crate::wire::Wire;
 
@@ -131,7 +131,7 @@ fn pipes(has_stdin: bool) -> io::Result<Pipes> {
         let (read, write) = pipe_with(PipeFlags::CLOEXEC)?;
         (read, Some(write))
     } else {
-        (std::fs::File::open("/dev/null")?.into(), None)
+        (no_input()?, None)
     };
     let (our_stdout, stdout) = pipe_with(PipeFlags::CLOEXEC)?;
     let (our_stderr, stderr) = pipe_with(PipeFlags::CLOEXEC)?;

@@ -30,6 +30,7 @@ use crate::processes::set_oom_score;
 use crate::wire::Wire;
 
 pub(crate) use enter::{Command as EnterCommand, Entered, enter};
+pub(crate) use mounts::no_input;
 pub(crate) use root::{attach, clone_tree, hold, read_image_file};
 
 /// Why a container's command does not run.
@@ -97,12 +98,13 @@ fn build_and_execute(directory: &Path, wire: &Wire) -> Result<std::convert::Infa
     Cgroup::at(&config.linux.cgroups_path)
         .enter()
         .context(|| "cannot enter the cgroup".to_owned())?;
-    if plan.stdin {
-        let stdin = directory.join(crate::keeper::STDIN);
-        let opened =
-            fs::File::open(&stdin).context(|| format!("cannot open {}", stdin.display()))?;
-        rustix::stdio::dup2_stdin(&opened).context(|| "cannot take standard input".to_owned())?;
-    }
+    let input = if plan.stdin {
+        fs::File::open(directory.join(crate::keeper::STDIN)).map(OwnedFd::from)
+    } else {
+        no_input()
+    };
+    let input = input.context(|| "cannot open standard input".to_owned())?;
+    rustix::stdio::dup2_stdin(input).context(|| "cannot take standard input".to_owned())?;
     confine::choose_profile(&config)?;
     let users = enter_namespaces(&config)?;
     let root = root::mount(directory, &plan, users.as_ref())?;

@@ -5,7 +5,7 @@
 
 use std::fs;
 use std::io;
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::path::Path;
 
 use kagero_system_calls::{MountChange, change_mount};
@@ -275,6 +275,14 @@ fn host_device(name: &str) -> io::Result<OwnedFd> {
     };
     change_mount(device.as_fd(), change)?;
     Ok(device)
+}
+
+/// Opens `/dev/null` as a container's standard input. By the host's own mount, root in the container could change its
+/// mode and owner through `/proc/self/fd/0`.
+pub(crate) fn no_input() -> io::Result<OwnedFd> {
+    let device = host_device("null")?;
+    let opened = fs::File::open(format!("/proc/self/fd/{}", device.as_raw_fd()))?;
+    Ok(opened.into())
 }
 
 /// Fills an empty `/dev`.

@@ -149,6 +149,16 @@ fn the_host_cannot_be_changed() {
     assert_eq!((before.mode(), before.uid()), (after.mode(), after.uid()));
 }
 
+#[test]
+fn the_hosts_null_device_cannot_be_changed_as_standard_input() {
+    let node = Node::new();
+    // It has this mode already, so a failure of this test does no harm.
+    let script = "cat; chmod 666 /proc/self/fd/0 2>/dev/null || echo refused";
+    assert_eq!(node.run("first", &shell(script)).1, "refused\n");
+    node.start("web", &shell("exec sleep 100"));
+    assert_eq!(node.exec("web", script), "refused\n");
+}
+
 /// With `CAP_SYS_ADMIN` a container can mount a file system on which device nodes work. Its cgroup still refuses all but a
 /// few devices: here the kernel's log, which a privileged container can open.
 #[test]
