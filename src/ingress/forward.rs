@@ -324,7 +324,9 @@ impl Forwarder {
             Protocol::Https | Protocol::Grpcs => "https",
         };
         let mut request = Request::new(source.upload());
-        *request.uri_mut() = format!("{scheme}://{endpoint}{path}").parse().ok()?;
+        // In one text, a path such as `@127.0.0.1/` would name another server.
+        let uri = Uri::builder().scheme(scheme).authority(endpoint);
+        *request.uri_mut() = uri.path_and_query(path).build().ok()?;
         *request.method_mut() = parts.method.clone();
         *request.headers_mut() = parts.headers.clone();
         if is_grpc(protocol) {

@@ -262,6 +262,9 @@ impl Entry {
                 Some(groups) => groups.expand(&braced(target), &mut new),
                 None => new.push_str(target),
             }
+            if !new.starts_with('/') {
+                new.insert(0, '/');
+            }
             encode(&new)
         });
         Some(Found {
@@ -401,6 +404,7 @@ mod tests {
             ("/something(/|$)(.*)", "/$2", "/somethings", None),
             ("/a/(.*)", "/b$1c", "/a/x", Some("/bxc")),
             ("/a", "/", "/a/b", Some("/")),
+            ("/a/(.*)", "$1", "/a/@127.0.0.1/b", Some("/@127.0.0.1/b")),
         ];
         for (path, target, asked, expected) in cases {
             let (table, _) = Table::new(vec![rewriting(path, target)]);

@@ -222,7 +222,8 @@ impl<'a> Rules<'a> {
             let is_near = name
                 .parse::<IpAddr>()
                 .is_ok_and(|address| !is_outside(address));
-            if is_near || name.is_empty() || name.contains(['/', '@', '[']) {
+            let is_of_name = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);
+            if is_near || name.is_empty() || !name.bytes().all(is_of_name) {
                 return Err(format!(
                     "it stands for {name:?}, which does not name another machine"
                 ));

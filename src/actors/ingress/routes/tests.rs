@@ -246,6 +246,7 @@ fn a_service_may_be_a_name_outside_or_inside_of_the_cluster() {
     assert_eq!(found("web.b.svc", 80), inside);
     assert_eq!(found("web.b.svc", 81), (text(""), http, true, 2));
     assert_eq!(found("127.0.0.1", 6443), (text(""), http, true, 1));
+    assert_eq!(found("127.0.0.1:80#", 80), (text(""), http, true, 1));
 }
 
 #[test]
