@@ -71,7 +71,8 @@ impl Service<Name> for Outside {
 pub fn is_outside(address: IpAddr) -> bool {
     let address = address.to_canonical();
     let is_near = match address {
-        IpAddr::V4(address) => address.is_link_local(),
+        // Azure has a second metadata service at a public address.
+        IpAddr::V4(address) => address.is_link_local() || address.octets() == [168, 63, 129, 16],
         IpAddr::V6(address) => {
             // Those of AWS and Google. By IPv4 they are at a link-local address.
             let is_metadata_service = matches!(
@@ -202,6 +203,7 @@ mod tests {
             ("127.0.0.53", false),
             ("::ffff:127.0.0.1", false),
             ("169.254.169.254", false),
+            ("168.63.129.16", false),
             ("0.0.0.0", false),
             ("::1", false),
             ("fe80::1", false),

@@ -15,7 +15,7 @@
 //!                        ip saddr 127.0.0.0/8 oifname "kg*" masquerade       # localhost:PORT on the host
 //!                        ip saddr RANGE oifname != "kg*" masquerade }        # the outside
 //!   chain forward      { type filter hook forward priority filter                                 # its metadata service
-//!                        iifname "kg*" ip daddr 169.254.169.254 th dport 80 ip saddr != @cloud drop; … }
+//!                        iifname "kg*" ip daddr 169.254.169.254 th dport != 53 ip saddr != @cloud ct state new drop; … }
 //!   chain input        { type filter hook input priority filter
 //!                        # pods do not reach what listens on the host's 127.0.0.1, neighbours not the pods' DNS server
 //!                        iifname "kg*" ip daddr 127.0.0.0/8 ct state != established,related drop
@@ -402,21 +402,22 @@ const METADATA_SERVICES: [IpAddr; 4] = [
 ];
 
 /// Whoever asks a metadata service is the machine: he gets its identity, which may start and stop others, and its user data,
-/// which may have the cluster's secret. Other ports are name servers.
+/// which may have the cluster's secret. Only its name server is open: Azure's also answers at port 32526. Pods may answer
+/// it, because the health checks of Azure's load balancers come from there.
 fn drop_to_metadata(service: IpAddr) -> Vec<Expression> {
-    const HTTP: u16 = 80;
+    const DNS: u16 = 53;
     let family = IpFamily::of(service);
-    vec![
+    let asked = [
         meta(Meta::InputDevice, R0),
         equal(R0, DEVICES.as_bytes()),
         payload(Part::Destination(family), R0),
         equal(R0, &octets(service)),
         payload(Part::DestinationPort, R0),
-        equal(R0, &HTTP.to_be_bytes()),
+        differs(R0, &DNS.to_be_bytes()),
         payload(Part::Source(family), R0),
         lookup_absent(CLOUD, R0),
-        verdict(&Verdict::Drop),
-    ]
+    ];
+    [&asked[..], &is_new(R0), &[verdict(&Verdict::Drop)]].concat()
 }
 
 /// The node's address for its pods is on no device of the machine's own networks, but Linux answers for it there, too: whoever

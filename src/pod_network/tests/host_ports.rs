@@ -263,10 +263,12 @@ fn a_pod_does_not_get_the_machines_identity_from_the_cloud() {
     outside.sh("ip addr add 169.254.169.254/32 dev lo");
     node.sh("ip route add 169.254.169.254 via 198.51.100.2");
     outside.serve("0.0.0.0:80", "identity");
+    outside.serve("0.0.0.0:32526", "settings");
     outside.serve("0.0.0.0:53", "names");
     let identity = "identity saw 198.51.100.1";
     assert_eq!(node.ask("169.254.169.254:80").unwrap(), identity);
     assert!(pod.hears_nothing_from("169.254.169.254:80"));
+    assert!(pod.hears_nothing_from("169.254.169.254:32526"));
     let names = pod.ask("169.254.169.254:53").unwrap();
     assert_eq!(names, "names saw 198.51.100.1");
     node.sh("nft flush chain ip kagero-a forward");

@@ -48,8 +48,8 @@ const TABLE: &str = r#"table ip kagero-a {
 
 	chain forward {
 		type filter hook forward priority filter; policy accept;
-		iifname "kg*" ip daddr 169.254.169.254 th dport 80 ip saddr != @cloud drop
-		iifname "kg*" ip daddr 168.63.129.16 th dport 80 ip saddr != @cloud drop
+		iifname "kg*" ip daddr 169.254.169.254 th dport != 53 ip saddr != @cloud ct state ! established,related drop
+		iifname "kg*" ip daddr 168.63.129.16 th dport != 53 ip saddr != @cloud ct state ! established,related drop
 	}
 
 	chain input {
