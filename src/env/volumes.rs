@@ -88,7 +88,8 @@ impl VolumeStore {
         self.run_dir.join("pods").join(uid)
     }
 
-    fn disk_dir(&self, uid: &str) -> PathBuf {
+    /// A pod's directory on disk.
+    pub fn disk_dir(&self, uid: &str) -> PathBuf {
         self.data_dir.join("pods").join(uid)
     }
 

@@ -86,7 +86,7 @@ impl DockerRuntime {
         let pid =
             pid.ok_or_else(|| SandboxError::Engine("the pause container has ended".into()))?;
         let (id, spec) = (id.to_owned(), spec.clone());
-        let pod_dir = self.volumes.pod_dir(&spec.pod.uid);
+        let pod_dir = pod_files::place(&self.volumes, &spec.pod.uid);
         let connected = aside(move || {
             let namespace = PathBuf::from(format!("/proc/{pid}/ns/net"));
             let ips = network.connect(&namespace, &id, &spec)?;
@@ -99,7 +99,7 @@ impl DockerRuntime {
 
     /// Adds the pod's own `/etc/hosts` and the like, which the engine does not write without a network.
     pub(super) fn mount_pod_files(&self, body: &mut ContainerCreateBody, spec: &ContainerSpec) {
-        let pod_dir = self.volumes.pod_dir(&spec.pod.uid);
+        let pod_dir = pod_files::place(&self.volumes, &spec.pod.uid);
         if self.network.is_none() || !pod_files::are_in(&pod_dir) {
             return;
         }

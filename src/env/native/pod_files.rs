@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use kagero_containers::{Mount, MountSource};
 
 use crate::agent::SandboxSpec;
+use crate::env::volumes::{CLOSED_MODE, VolumeStore, make_dirs};
 
 const HOSTS: &str = "hosts";
 const HOSTNAME: &str = "hostname";
@@ -19,6 +20,17 @@ const MODE: u32 = 0o644;
 /// Where systemd-resolved writes the name servers that it asks. `/etc/resolv.conf` then names only itself, at an address
 /// that a pod does not reach.
 const RESOLVED: &str = "/run/systemd/resolve/resolv.conf";
+
+/// The pod's directory that has its files. It is on disk, because containers may write to them, and a full run directory
+/// would stop the node. Earlier versions wrote them there, and their pods may still run.
+pub(in crate::env) fn place(volumes: &VolumeStore, uid: &str) -> PathBuf {
+    let in_memory = volumes.pod_dir(uid);
+    if are_in(&in_memory) {
+        in_memory
+    } else {
+        volumes.disk_dir(uid)
+    }
+}
 
 /// The directory of a pod's files, in the pod's directory.
 fn directory(pod_dir: &Path) -> PathBuf {
@@ -33,7 +45,7 @@ pub(in crate::env) fn write(
     node: Option<IpAddr>,
 ) -> io::Result<()> {
     let directory = directory(pod_dir);
-    fs::create_dir_all(&directory)?;
+    make_dirs(&directory, CLOSED_MODE)?;
     let mut hosts = match addresses {
         [] => fs::read_to_string("/etc/hosts").unwrap_or_default(),
         _ => "127.0.0.1\tlocalhost\n::1\tlocalhost ip6-localhost ip6-loopback\n".to_owned(),
@@ -99,4 +111,20 @@ pub(in crate::env) fn mounts(
     mounts
         .filter(|mount| !is_taken(&mount.destination))
         .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn files_that_containers_may_write_to_are_on_disk() {
+        let dir = tempfile::tempdir().unwrap();
+        let volumes = VolumeStore::new(dir.path().join("run"), dir.path().join("data"));
+        assert_eq!(place(&volumes, "u"), volumes.disk_dir("u"));
+        let earlier = directory(&volumes.pod_dir("u"));
+        fs::create_dir_all(&earlier).unwrap();
+        fs::write(earlier.join(HOSTS), "").unwrap();
+        assert_eq!(place(&volumes, "u"), volumes.pod_dir("u"));
+    }
 }

@@ -51,7 +51,7 @@ impl Parts {
         }
         let sandbox = created.map_err(engine)?;
         let started = self.connect(&sandbox, spec).and_then(|ips| {
-            let pod_dir = self.volumes.pod_dir(&spec.pod.uid);
+            let pod_dir = pod_files::place(&self.volumes, &spec.pod.uid);
             let node = self.network.address();
             pod_files::write(&pod_dir, spec, &ips, node).map_err(engine)?;
             Ok(ips)
@@ -232,7 +232,8 @@ impl Parts {
             });
         }
         let is_taken = |path: &str| mounts.iter().any(|mount| mount.destination == path);
-        let own = pod_files::mounts(&self.volumes.pod_dir(uid), is_taken, spec.read_only_root);
+        let pod_dir = pod_files::place(&self.volumes, uid);
+        let own = pod_files::mounts(&pod_dir, is_taken, spec.read_only_root);
         Ok(own.into_iter().chain(mounts).collect())
     }
 
