@@ -52,7 +52,11 @@ impl<'a> Correction<'a> {
             let Some(found) = look(below, path)? else {
                 continue;
             };
-            let here = fs::symlink_metadata(layer.join(path))?;
+            // A later entry of the archive may have put a link there or above it, which may lead to the node's files.
+            let here = look(std::slice::from_ref(&layer), path)?.map(|here| here.facts);
+            let Some(here) = here.filter(Metadata::is_dir) else {
+                continue;
+            };
             let owner_and_mode = |facts: &Metadata| (facts.mode(), facts.uid(), facts.gid());
             if found.facts.is_symlink()
                 || (found.facts.is_dir() && owner_and_mode(&found.facts) != owner_and_mode(&here))
@@ -91,6 +95,13 @@ impl<'a> Correction<'a> {
 
     /// Makes a directory with those above it, all as they should look.
     fn directory(&self, path: &Path, to: &Path) -> io::Result<()> {
+        if path.components().count() > DEPTH_MAX {
+            return Err(Errno::NAMETOOLONG.into());
+        }
+        // Those above come first: the kernel follows a link in the middle of a path.
+        if let Some(above) = path.parent() {
+            self.directory(above, to)?;
+        }
         match fs::symlink_metadata(to.join(path)) {
             Ok(facts) if facts.is_dir() => return Ok(()),
             // Continuing would follow a link of the image, which may lead anywhere.
@@ -103,10 +114,6 @@ impl<'a> Correction<'a> {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => return Err(error),
         }
-        if path.components().count() > DEPTH_MAX {
-            return Err(Errno::NAMETOOLONG.into());
-        }
-        self.directory(path.parent().unwrap_or(Path::new("")), to)?;
         fs::create_dir(to.join(path))?;
         self.describe(path, to)
     }
@@ -223,4 +230,52 @@ fn resolve(stack: &[PathBuf], path: &Path) -> io::Result<PathBuf> {
         }
     }
     Ok(done)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The folders `node` (with `folder/secret`), `below`, `layer` and `to`.
+    fn folders(root: &Path) -> [PathBuf; 4] {
+        let all = ["node", "below", "layer", "to"].map(|name| root.join(name));
+        for one in &all {
+            fs::create_dir(one).unwrap();
+        }
+        fs::create_dir(all[0].join("folder")).unwrap();
+        fs::write(all[0].join("folder/secret"), "").unwrap();
+        all
+    }
+
+    #[test]
+    fn a_link_in_place_of_a_directory_brings_no_file_of_the_node_into_the_image() {
+        let root = tempfile::tempdir().unwrap();
+        let [node, below, layer, _] = folders(root.path());
+        symlink("/loot", below.join("a")).unwrap();
+        symlink(node.join("folder"), layer.join("a")).unwrap();
+        fs::create_dir(below.join("b")).unwrap();
+        symlink("/loot", below.join("b/folder")).unwrap();
+        symlink(&node, layer.join("b")).unwrap();
+        let undescribed = BTreeSet::from(["a", "b/folder"].map(PathBuf::from));
+        let below = [below];
+        let found = Correction::find(&below, layer, &undescribed).unwrap();
+        assert!(found.is_none());
+    }
+
+    #[test]
+    fn no_file_of_an_image_is_put_behind_one_of_its_links() {
+        let root = tempfile::tempdir().unwrap();
+        let [node, below, layer, to] = folders(root.path());
+        for (name, target) in [("a", "/t"), ("b", "/t/out/folder")] {
+            symlink(target, below.join(name)).unwrap();
+            fs::create_dir(layer.join(name)).unwrap();
+        }
+        symlink(&node, layer.join("a/out")).unwrap();
+        fs::write(layer.join("b/planted"), "").unwrap();
+        let undescribed = BTreeSet::from(["a", "b"].map(PathBuf::from));
+        let below = [below];
+        let found = Correction::find(&below, layer, &undescribed).unwrap();
+        found.unwrap().write(&to).unwrap_err();
+        assert!(!node.join("folder/planted").exists());
+    }
 }
