@@ -207,8 +207,8 @@ impl Claims {
     ///
     /// # Errors
     /// Why the token is not valid any more, as a sentence without a full stop.
-    pub fn user(&self, view: &View, now: Timestamp) -> Result<User, String> {
-        let now = now.as_second();
+    pub fn user(&self, view: &View, wall: Timestamp) -> Result<User, String> {
+        let now = wall.as_second();
         if self.iss != ISSUER {
             return Err("this token was made for something else".to_owned());
         }
@@ -220,28 +220,14 @@ impl Claims {
         if now < self.nbf.saturating_sub(LEEWAY_SECONDS) {
             return Err("this token begins in the future: compare the clocks".to_owned());
         }
+        self.check_bound(view, wall)?;
         let Bound {
             namespace,
             node,
             pod,
-            secret,
             serviceaccount: account,
+            ..
         } = &self.bound;
-        let bound = [
-            ("serviceaccounts", "ServiceAccount", Some(account)),
-            ("pods", "pod", pod.as_ref()),
-            ("secrets", "Secret", secret.as_ref()),
-        ];
-        for (plural, what, to) in bound {
-            let Some(to) = to else { continue };
-            let object = find(view, plural, namespace, &to.name);
-            if object.is_none_or(|object| text(&object, "/metadata/uid") != to.uid) {
-                return Err(format!(
-                    "this token ended with its {what} {:?}, which is gone",
-                    to.name
-                ));
-            }
-        }
         let mut user = User::service_account(namespace, &account.name);
         user.uid.clone_from(&account.uid);
         let mut tell = |key: &str, value: String| {
@@ -257,6 +243,40 @@ impl Claims {
             tell("node-name", node.name.clone());
         }
         Ok(user)
+    }
+
+    /// Checks that the objects are still there to which the token is bound. As in Kubernetes, one that only a finalizer
+    /// keeps does not count: whoever has the token may have added that.
+    ///
+    /// # Errors
+    /// Which one is gone, as a sentence without a full stop.
+    pub fn check_bound(&self, view: &View, now: Timestamp) -> Result<(), String> {
+        let own = &self.bound;
+        let bound = [
+            (
+                "serviceaccounts",
+                "ServiceAccount",
+                Some(&own.serviceaccount),
+            ),
+            ("pods", "pod", own.pod.as_ref()),
+            ("secrets", "Secret", own.secret.as_ref()),
+        ];
+        let is_over = |object: &Value| {
+            let end = text(object, "/metadata/deletionTimestamp").parse::<Timestamp>();
+            end.is_ok_and(|end| now.as_second() > end.as_second() + LEEWAY_SECONDS)
+        };
+        for (plural, what, to) in bound {
+            let Some(to) = to else { continue };
+            let object = find(view, plural, &own.namespace, &to.name);
+            let object = object.filter(|object| text(object, "/metadata/uid") == to.uid);
+            if object.as_ref().is_none_or(is_over) {
+                return Err(format!(
+                    "this token ended with its {what} {:?}, which is gone",
+                    to.name
+                ));
+            }
+        }
+        Ok(())
     }
 }
 
@@ -416,6 +436,11 @@ mod tests {
         );
         assert!(why(&world, 661).contains("ended at"));
         assert!(why(&world, -61).contains("clocks"));
+        let deleted =
+            json!({"deletionTimestamp": now.to_string(), "finalizers": ["a.example/stay"]});
+        world.merge("pods/default/p", json!({ "metadata": deleted }));
+        assert!(claims.user(&world.view(), now).is_ok());
+        assert!(why(&world, 61).contains("pod \"p\", which is gone"));
         world.remove("pods/default/p");
         assert!(why(&world, 0).contains("pod \"p\", which is gone"));
         world.remove("serviceaccounts/default/ci");
