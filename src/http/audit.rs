@@ -139,7 +139,7 @@ fn describe(
     let extensions = request.extensions();
     let identity = extensions.get::<Identity>();
     let user = identity.map(|identity| shown(&identity.user.name));
-    let sender = identity.and_then(|identity| identity.sender.as_deref().map(shown));
+    let sender = identity.and_then(|identity| Some(shown(&identity.sender.as_ref()?.name)));
     let mut line = json!({
         "time": time::text(context.wall()),
         "auditId": id,

@@ -15,6 +15,7 @@ use actix_web::{HttpMessage, HttpRequest, web};
 
 use super::context::Context;
 use crate::env::network::Certificate;
+use crate::resource::account_token::Claims;
 use crate::resource::rbac::{
     AUTHENTICATED, Access, MASTERS, SERVICE_ACCOUNT, Target, UNAUTHENTICATED, User,
 };
@@ -32,7 +33,9 @@ pub(super) struct Identity {
     /// The user in whose name the request is done.
     pub(super) user: User,
     /// The real sender, if the request impersonates another user.
-    pub(super) sender: Option<String>,
+    pub(super) sender: Option<Box<User>>,
+    /// What the sender's token says, if he is a ServiceAccount.
+    pub(super) claims: Option<Box<Claims>>,
 }
 
 impl Identity {
@@ -46,8 +49,9 @@ impl Identity {
         if context.state.signer.keys().is_none() {
             not_from_a_web_page(request.headers())?;
             let user = User::new("system:admin", &[MASTERS, AUTHENTICATED]);
-            return Ok(Self { user, sender: None });
+            return Ok(Self::new(user, None));
         }
+        let mut claims = None;
         let user = if let Some(certificate) = certificate {
             if let Some(problem) = &certificate.problem {
                 return Err(Self::unknown(problem));
@@ -61,8 +65,10 @@ impl Identity {
                 ..User::default()
             }
         } else if let Some(token) = bearer(request.headers()) {
-            let user = context.bearer(token, &[]).await;
-            user.map_err(|why| Self::unknown(&why))?.0
+            let found = context.bearer(token, &[]).await;
+            let (user, _, said) = found.map_err(|why| Self::unknown(&why))?;
+            claims = said.map(Box::new);
+            user
         } else {
             let why = "send a client certificate or a bearer token of this cluster";
             return Err(Self::unknown(why));
@@ -78,15 +84,20 @@ impl Identity {
             let why = "this user was revoked: ask an administrator for another name";
             return Err(Self::unknown(why));
         }
-        Ok(Self { user, sender: None })
+        Ok(Self::new(user, claims))
+    }
+
+    fn new(user: User, claims: Option<Box<Claims>>) -> Self {
+        Self {
+            user,
+            sender: None,
+            claims,
+        }
     }
 
     /// The identity of all clients in a cluster without a secret, where nobody can authenticate.
     pub(super) fn anybody() -> Self {
-        Self {
-            user: User::new(ANONYMOUS, &[UNAUTHENTICATED]),
-            sender: None,
-        }
+        Self::new(User::new(ANONYMOUS, &[UNAUTHENTICATED]), None)
     }
 
     /// The identity that `rights` has found out.

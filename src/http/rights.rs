@@ -119,14 +119,26 @@ impl Context {
         Err(policy.refusal(&identity.user, access))
     }
 
-    /// Whether a client still has a right that he has used.
+    /// Whether a client still has a right that he has used, and may still be the user who has it.
     async fn keeps(&self, identity: &Identity, access: &Access<'_>) -> bool {
-        let is_master = identity.user.is_master();
-        let Ok(policy) = self.policy().await else {
-            return is_master;
+        let Ok(view) = self.view(Consistency::AtLeast(0)).await else {
+            return identity.user.is_master();
         };
-        let sender = identity.sender.as_ref().unwrap_or(&identity.user.name);
-        !policy.is_revoked(sender) && (is_master || policy.allows(&identity.user, access))
+        if let Some(claims) = &identity.claims
+            && claims.check_bound(&view, self.wall()).is_err()
+        {
+            return false;
+        }
+        let policy = self.rights.at(view);
+        let user = &identity.user;
+        if let Some(sender) = identity.sender.as_deref() {
+            let needed = identity::impersonations(user);
+            if !sender.is_master() && !needed.iter().all(|one| policy.allows(sender, one)) {
+                return false;
+            }
+        }
+        let sender = identity.sender.as_deref().unwrap_or(user);
+        !policy.is_revoked(&sender.name) && (user.is_master() || policy.allows(user, access))
     }
 
     /// Answers 403 unless the client may do this, and then waits for a seat. Dropping the result frees the seat.
@@ -202,7 +214,7 @@ async fn identify(context: &Context, request: &ServiceRequest) -> Result<Identit
             context.check(&identity, &access).await?;
         }
         let sender = std::mem::replace(&mut identity.user, user);
-        identity.sender = Some(sender.name);
+        identity.sender = Some(Box::new(sender));
     }
     if !path.starts_with("/api/") && !path.starts_with("/apis/") {
         context

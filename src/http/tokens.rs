@@ -28,7 +28,8 @@ use crate::resource::request::time;
 const KEYS: &str = "/openid/v1/jwks";
 
 impl Context {
-    /// The user whom a bearer token names, and the audiences that are common to the token and `wanted`.
+    /// The user whom a bearer token names, the audiences that are common to the token and `wanted`, and its claims if
+    /// it is a ServiceAccount's.
     ///
     /// # Errors
     /// Why nobody is, as a sentence without a full stop.
@@ -36,7 +37,7 @@ impl Context {
         &self,
         token: &str,
         wanted: &[String],
-    ) -> Result<(User, Vec<String>), String> {
+    ) -> Result<(User, Vec<String>, Option<Claims>), String> {
         if let Some(login) = &self.state.login
             && let Some(user) = login.user(token, self.wall().as_second()).await
         {
@@ -45,7 +46,7 @@ impl Context {
             if audiences.is_empty() {
                 return Err("this token is for somebody else".to_owned());
             }
-            return Ok((user?, audiences));
+            return Ok((user?, audiences, None));
         }
         let claims = self.state.signer.keys().and_then(|keys| keys.claims(token));
         let claims = claims.and_then(|claims| serde_json::from_slice::<Claims>(&claims).ok());
@@ -56,7 +57,8 @@ impl Context {
         }
         let view = self.view(Consistency::AtLeast(0)).await;
         let view = view.map_err(|status| status.message)?;
-        Ok((claims.user(&view, self.wall())?, audiences))
+        let user = claims.user(&view, self.wall())?;
+        Ok((user, audiences, Some(claims)))
     }
 
     fn token_keys(&self) -> Result<Rc<TokenKeys>, Status> {
@@ -116,7 +118,7 @@ pub(super) async fn review(context: &Context, spec: &Value) -> Result<Value, Sta
     }
     let wanted = spec.audiences.unwrap_or_default();
     Ok(match context.bearer(&token, &wanted).await {
-        Ok((user, audiences)) => {
+        Ok((user, audiences, _)) => {
             json!({"authenticated": true, "user": user_info(&user), "audiences": audiences})
         }
         Err(why) => json!({"user": {}, "error": why}),

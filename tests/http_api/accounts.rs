@@ -19,7 +19,7 @@ use kagero_trust::{Allowed, Authorities, ClusterSecret, JoinTokens, OwnKey, Real
 use ring::signature::{ECDSA_P256_SHA256_FIXED, UnparsedPublicKey};
 use serde_json::{Value, json};
 
-use crate::support::client::{Answer, Api, get, patch, post, send, start};
+use crate::support::client::{Answer, Api, Lines, get, patch, post, send, start};
 use crate::support::{Backend, state};
 
 const ACCOUNTS: &str = "/api/v1/namespaces/default/serviceaccounts";
@@ -192,6 +192,32 @@ async fn a_token_says_who_asks_until_its_account_is_gone() {
     );
     let request = post(&open, &format!("{ACCOUNTS}/default/token"), &json!({})).await;
     request.fails(400, "BadRequest");
+}
+
+#[actix_web::test]
+async fn a_watch_ends_with_the_account_of_its_token() {
+    let (_backend, open, strict, token) = ci().await;
+    let rbac = "/apis/rbac.authorization.k8s.io/v1";
+    let rule = json!({"verbs": ["watch"], "apiGroups": [""], "resources": ["secrets"]});
+    let role = json!({"metadata": {"name": "r"}, "rules": [rule]});
+    post(&open, &format!("{rbac}/clusterroles"), &role).await;
+    let binding = json!({
+        "metadata": {"name": "r"}, "roleRef": {"kind": "ClusterRole", "name": "r"},
+        "subjects": [{"kind": "Group", "name": "system:serviceaccounts"}],
+    });
+    post(&open, &format!("{rbac}/clusterrolebindings"), &binding).await;
+    let request = TestRequest::get()
+        .uri("/api/v1/secrets?watch=true")
+        .insert_header(("authorization", format!("Bearer {token}")));
+    let answer = actix_web::dev::Service::call(&strict, request.to_request()).await;
+    let answer = answer.unwrap();
+    assert_eq!(answer.status(), 200);
+    let mut lines = Lines {
+        body: answer.into_body(),
+        read: Vec::new(),
+    };
+    send(&open, TestRequest::delete().uri(&format!("{ACCOUNTS}/ci"))).await;
+    assert_eq!(lines.next().await, None);
 }
 
 /// Thousands of requests at once on one connection would keep the node busy.
