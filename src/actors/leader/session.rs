@@ -371,7 +371,7 @@ fn request(report: &PodReport) -> Result<Request, serde_json::Error> {
     if report.gone {
         return Ok(remove_pod(&key, &report.uid));
     }
-    let status = serde_json::from_slice(&report.status)?;
+    let status = Value::Object(serde_json::from_slice(&report.status)?);
     Ok(report_pod(&key, &report.uid, status))
 }
 

@@ -120,7 +120,7 @@ pub fn remove_pod(key: &ObjectKey, uid: &str) -> Request {
 }
 
 /// The write of a pod's status as its node reports it. The UID in it protects a newer pod of the same name. Conditions
-/// that others have set (readiness gates) stay; everything else is as the node reports it.
+/// that others have set (readiness gates) stay; everything else is as the node reports it. `status` must be an object.
 pub fn report_pod(key: &ObjectKey, uid: &str, mut status: Value) -> Request {
     if let Some(conditions) = status["conditions"].as_array_mut() {
         for name in PASSING {

@@ -379,3 +379,18 @@ async fn a_node_whose_clock_is_off_stays_ready_and_has_a_condition_until_it_is_s
         leader.wait_for("nodes/", 1, is_told).await;
     }
 }
+
+#[test]
+fn a_status_that_is_no_object_is_unreadable() {
+    let report = |status: &'static str| PodReport {
+        namespace: "a".to_owned(),
+        name: "web".to_owned(),
+        uid: "1".to_owned(),
+        status: Bytes::from_static(status.as_bytes()),
+        gone: false,
+    };
+    assert!(request(&report("{}")).is_ok());
+    for status in ["1", "[]", "true", r#""text""#] {
+        assert!(request(&report(status)).is_err(), "{status}");
+    }
+}
