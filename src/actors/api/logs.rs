@@ -16,7 +16,7 @@ use crate::actors::protocol::errors::stopping;
 use crate::actors::protocol::messages::{Consistency, LogStream, OpenLog, Read};
 use crate::actors::protocol::node_messages::ReadLog;
 use crate::actors::protocol::registration::registered;
-use crate::actors::protocol::wire::{FromDialler, FromListener};
+use crate::actors::protocol::wire::{Contact, FromDialler, FromListener};
 use crate::env::frames::{ConnectionError, Inbox, Outbox};
 use crate::env::network::Network;
 use crate::resource::Status;
@@ -56,12 +56,12 @@ async fn open_log(
     read: Recipient<Read>,
     open: OpenLog,
 ) -> Result<LogStream, Status> {
-    let address = address_of(&read, &open.node).await?;
+    let Contact { address, token, .. } = contact_of(&read, &open.node).await?;
     let unreachable = |reason: String| {
         Status::internal(format!("node {} cannot be reached: {reason}", open.node))
     };
     let opening = async {
-        let dialled = dial_node(network.as_ref(), &address, &open.node).await;
+        let dialled = dial_node(network.as_ref(), &address, &open.node, token.as_deref()).await;
         let ((outbox, mut inbox), _) = dialled.map_err(|error| unreachable(error.to_string()))?;
         outbox
             .send(&FromDialler::ReadLog(open.clone()))
@@ -127,7 +127,7 @@ fn reason(frame: Option<Result<FromListener, ConnectionError>>) -> Option<Status
     }
 }
 
-pub(super) async fn address_of(read: &Recipient<Read>, node: &str) -> Result<String, Status> {
+pub(super) async fn contact_of(read: &Recipient<Read>, node: &str) -> Result<Contact, Status> {
     let view = read.send(Read(Consistency::AtLeast(0))).await;
     let view = view.map_err(|_| stopping())??;
     let unknown = || Status::internal(format!("node {node:?} is not known"));
@@ -135,7 +135,7 @@ pub(super) async fn address_of(read: &Recipient<Read>, node: &str) -> Result<Str
     let node: Node = serde_json::from_slice(&record.value)
         .map_err(|error| Status::internal(format!("node {node:?} cannot be read: {error}")))?;
     registered(&node)
-        .map(|(_, contact)| contact.address)
+        .map(|(_, contact)| contact)
         .ok_or_else(unknown)
 }
 

@@ -14,13 +14,13 @@ use futures::future::LocalBoxFuture;
 use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
 
-use super::logs::{Logs, address_of};
+use super::logs::{Logs, contact_of};
 use crate::actors::protocol::dial::dial_node;
 use crate::actors::protocol::errors::stopping;
 use crate::actors::protocol::streams::{
     ConnectStream, FromPod, OpenStream, STREAM_PIECES_MAX, ToPod,
 };
-use crate::actors::protocol::wire::{FromDialler, FromListener};
+use crate::actors::protocol::wire::{Contact, FromDialler, FromListener};
 use crate::env::exec::{Exec, ExecError, ExecOutput, TerminalSize};
 use crate::env::frames::{Inbox, Outbox};
 use crate::resource::Status;
@@ -34,12 +34,13 @@ impl Handler<OpenStream> for Logs {
     fn handle(&mut self, open: OpenStream, _: &mut Self::Context) -> Self::Result {
         let (network, read) = (Rc::clone(&self.network), self.read.clone());
         Box::pin(async move {
-            let address = address_of(&read, &open.node).await?;
+            let Contact { address, token, .. } = contact_of(&read, &open.node).await?;
             let unreachable = |reason: String| {
                 Status::internal(format!("node {} cannot be reached: {reason}", open.node))
             };
             let opening = async {
-                let dialled = dial_node(network.as_ref(), &address, &open.node).await;
+                let dialled =
+                    dial_node(network.as_ref(), &address, &open.node, token.as_deref()).await;
                 let ((outbox, mut inbox), _) =
                     dialled.map_err(|error| unreachable(error.to_string()))?;
                 let asked = outbox.send(&FromDialler::Stream(ToPod::Open(open.clone())));

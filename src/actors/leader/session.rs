@@ -106,6 +106,8 @@ pub(super) struct Target {
     pub(super) name: String,
     pub(super) id: PeerId,
     pub(super) address: String,
+    /// The token with which it joined, if it is a worker.
+    pub(super) token: Option<String>,
     /// The range of its pods, according to the store.
     pub(super) pod_range: Option<String>,
     pub(super) machine: Machine,
@@ -214,8 +216,8 @@ impl NodeSession {
 
     fn dial(&mut self, ctx: &mut Context<Self>) {
         let (network, address) = (self.around.network.clone(), self.target.address.clone());
-        let node = self.target.name.clone();
-        let dialling = async move { dial_node(network.as_ref(), &address, &node).await };
+        let (node, token) = (self.target.name.clone(), self.target.token.clone());
+        let dialling = async move { dial_node(&*network, &address, &node, token.as_deref()).await };
         // A connection belongs to this thread and cannot be sent in a message, so the future calls a method instead.
         ctx.spawn(
             dialling

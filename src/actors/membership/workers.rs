@@ -23,6 +23,7 @@ use crate::env::clock::Clock;
 use crate::env::entropy::Entropy;
 use crate::env::network::{Network, Speaker};
 use crate::env::signer::Signer;
+use crate::raft::PeerId;
 use crate::resource::Status;
 use crate::resource::account_token::PodTokens;
 use crate::resource::cache::pods;
@@ -71,6 +72,19 @@ pub(super) fn may_have_name(view: &View, name: &str) -> Result<(), Status> {
             "the node {name:?} has the cluster's secret: give this one another --name, or, if that one will never come back: \
              kubectl delete node {name}"
         )));
+    }
+    Ok(())
+}
+
+/// Refuses a worker the incarnation of another node. The leader would take its silence, or its words, for that node's.
+pub(super) fn may_have_id(view: &View, name: &str, id: PeerId) -> Result<(), Status> {
+    let text = id.to_string();
+    let finder = memmem::Finder::new(&text);
+    let nodes = view.range("nodes/").map(|(_, record)| &record.value);
+    let candidates = nodes.filter(|node| finder.find(node).is_some());
+    let mut holders = candidates.filter_map(|node| registration::node(node));
+    if holders.any(|(_, own, other)| own == id && other.name != name) {
+        return Err(forbidden(format!("another node has the incarnation {id}")));
     }
     Ok(())
 }
@@ -280,7 +294,6 @@ mod tests {
     use crate::actors::testing::host::contact;
     use crate::actors::testing::store::write;
     use crate::env::data_plane::mode::{PodNetworkInfo, PodNetworkMode};
-    use crate::raft::PeerId;
     use crate::resource::Verb;
     use crate::store::Store;
 
@@ -325,5 +338,13 @@ mod tests {
         assert!(may_have_name(&view, "n5").is_ok(), "nobody has it");
         let refused = may_have_name(&view, "n1").unwrap_err();
         assert!(refused.message.contains("kubectl delete node n1"));
+    }
+
+    #[test]
+    fn a_worker_never_gets_another_nodes_incarnation() {
+        let view = two_nodes();
+        assert!(may_have_id(&view, "n4", PeerId(4)).is_ok(), "it asks again");
+        assert!(may_have_id(&view, "n5", PeerId(5)).is_ok());
+        assert!(may_have_id(&view, "n5", PeerId(1)).is_err());
     }
 }

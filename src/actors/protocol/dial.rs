@@ -61,17 +61,21 @@ pub(crate) async fn dial(
     }
 }
 
-/// Like [`dial`], but only to the node with this name. So another worker that has taken over the address does not
-/// receive data that is not for it.
+/// Like [`dial`], but only to the node that has registered with this name and token; a member has no token. So another
+/// worker that has taken over the address does not receive data that is not for it, and a worker that names a member's
+/// address does not have its pods sent there.
 pub(crate) async fn dial_node(
     network: &dyn Network,
     address: &str,
     node: &str,
+    token: Option<&str>,
 ) -> Result<(Connection, Speaker), DialError> {
     let (connection, speaker) = dial_any(network, address, None).await?;
     match &speaker {
-        Speaker::Member => Ok((connection, speaker)),
-        Speaker::Worker(own) if own.node == node => Ok((connection, speaker)),
+        Speaker::Member if token.is_none() => Ok((connection, speaker)),
+        Speaker::Worker(own) if own.node == node && token == Some(own.token.as_str()) => {
+            Ok((connection, speaker))
+        }
         _ => Err(dial_error("another node answers there")),
     }
 }

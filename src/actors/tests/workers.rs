@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use tokio::time::timeout;
 
 use crate::actors::protocol::commit::Commit;
-use crate::actors::protocol::dial::{Connection, dial};
+use crate::actors::protocol::dial::{Connection, dial, dial_node};
 use crate::actors::protocol::images::{ImageCall, PushedImage};
 use crate::actors::protocol::messages::{LogOptions, OpenLog};
 use crate::actors::protocol::recovery::{BeginEpoch, MakePromise, Promise};
@@ -371,4 +371,23 @@ async fn a_strangers_large_frame_is_not_read() {
     outbox.send(&FromDialler::Call { id: 1, call }).unwrap();
     let answer = inbox.next().await;
     assert!(!matches!(answer, Some(Ok(_))), "{answer:?}");
+}
+
+/// Otherwise a worker that names a member's address has its own session opened there, and the member stops its pods.
+#[actix::test]
+async fn only_the_registered_node_is_taken_for_it() {
+    tokio::time::pause();
+    let wires = Wires::default();
+    let _hosts = member_and_worker(&wires).await;
+    let leader = wires.network_as(Speaker::Member, &secret());
+    for (at, name, token, expected) in [
+        (1, "n1", None, true),
+        (4, "n4", Some("spot"), true),
+        (1, "n4", Some("spot"), false),
+        (4, "n4", Some("another"), false),
+        (4, "n4", None, false),
+    ] {
+        let dialled = dial_node(&*leader, &peer_address(at), name, token).await;
+        assert_eq!(dialled.is_ok(), expected, "{name} with {token:?} at {at}");
+    }
 }

@@ -93,6 +93,7 @@ impl Dispatcher {
             name: name.clone(),
             id,
             address: address.clone(),
+            token: contact.token,
             pod_range: pod_range.clone(),
             machine: Machine {
                 id: contact.machine_id,

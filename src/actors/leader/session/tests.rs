@@ -49,6 +49,7 @@ fn target() -> Target {
         name: "n1".into(),
         id: PeerId(1),
         address: ADDRESS.into(),
+        token: None,
         pod_range: None,
         machine: Machine {
             id: "machine".into(),
