@@ -25,7 +25,7 @@ use crate::actors::protocol::dial::{Connection, DialError, dial_node};
 use crate::actors::protocol::messages::{SUBMIT_REQUESTS_MAX, Submit};
 use crate::actors::protocol::node_messages::{HeldPod, PodReport, WireAssignment, WireMap};
 use crate::actors::protocol::registration::{patch_status, remove_pod, report_pod};
-use crate::actors::protocol::wire::{FromListener, ToLeader, ToNode};
+use crate::actors::protocol::wire::{ToLeader, ToNode};
 use crate::control::EventFilter;
 use crate::env::clock::Clock;
 use crate::env::entropy::Entropy;
@@ -35,11 +35,13 @@ use crate::raft::{ClusterId, PeerId, Term};
 use crate::resource::{ObjectKey, Reply, Request, Status};
 use frames::{in_parts, pass_on};
 use guard::Guard;
+use listening::listen;
 use readiness::Readiness;
 
 mod describe;
 mod frames;
 mod guard;
+mod listening;
 mod notes;
 pub(super) mod readiness;
 mod termination_notice;
@@ -232,7 +234,7 @@ impl NodeSession {
         ctx: &mut Context<Self>,
     ) {
         match result {
-            Ok(((outbox, mut inbox), speaker)) => {
+            Ok(((outbox, inbox), speaker)) => {
                 self.guard = Guard::against(&speaker, &*self.around.network);
                 let (sender, receiver) = mpsc::channel(MESSAGES_MAX);
                 tokio::task::spawn_local(pass_on(receiver, outbox, self.target.name.clone()));
@@ -244,18 +246,7 @@ impl NodeSession {
                     leader: self.target.leader.clone(),
                     pod_range: self.target.pod_range.clone(),
                 });
-                let me = ctx.address();
-                let listening = async move {
-                    let reason = loop {
-                        match inbox.next().await {
-                            Some(Ok(FromListener::Link(up))) => me.do_send(Heard(up)),
-                            Some(Ok(other)) => break format!("unexpected frame {other:?}"),
-                            Some(Err(error)) => break error.to_string(),
-                            None => break "closed".to_owned(),
-                        }
-                    };
-                    me.do_send(SessionClosed(reason));
-                };
+                let listening = listen(inbox, ctx.address(), self.guard.is_some());
                 ctx.spawn(listening.into_actor(self));
             }
             Err(error) => {
@@ -431,7 +422,7 @@ impl Handler<Heard> for NodeSession {
             self.outbox = None;
             return;
         }
-        let up = match &self.guard {
+        let up = match &mut self.guard {
             Some(guard) => guard.hear(up),
             None => up,
         };

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use kagero_trust::Seals;
 use serde::Deserialize;
 
-use crate::actors::protocol::node_messages::{HeldPod, WireAssignment};
+use crate::actors::protocol::node_messages::{HeldPod, NodeDescription, WireAssignment};
 use crate::actors::protocol::wire::ToLeader;
 use crate::env::network::{Network, Speaker};
 use crate::resource::ObjectKey;
@@ -19,6 +19,8 @@ pub(super) struct Guard {
     seals: Seals,
     /// By UID.
     pods: BTreeMap<String, ObjectKey>,
+    /// The worker has opened the session.
+    is_open: bool,
 }
 
 #[derive(Deserialize)]
@@ -49,6 +51,7 @@ impl Guard {
             node: node.to_owned(),
             seals,
             pods: BTreeMap::new(),
+            is_open: false,
         }
     }
 
@@ -78,8 +81,14 @@ impl Guard {
         self.seals.fits(&held.seal, &self.node, &held.pod)
     }
 
+    fn believe(&self, mut description: NodeDescription) -> NodeDescription {
+        let usage = &mut description.usage;
+        usage.retain(|pod| self.pods.contains_key(&pod.uid));
+        description
+    }
+
     /// Removes from a message what the worker cannot know.
-    pub(super) fn hear(&self, said: ToLeader) -> ToLeader {
+    pub(super) fn hear(&mut self, said: ToLeader) -> ToLeader {
         let before = count(&said);
         let believed = match said {
             ToLeader::Holds(mut pods) => {
@@ -94,17 +103,13 @@ impl Guard {
                 notes.retain(|pod| self.owns(&pod.uid, &pod.namespace, &pod.name));
                 ToLeader::Notes(notes)
             }
-            ToLeader::Opened(mut description) => {
-                description
-                    .usage
-                    .retain(|pod| self.pods.contains_key(&pod.uid));
-                ToLeader::Opened(description)
+            ToLeader::Opened(description) if !self.is_open => {
+                self.is_open = true;
+                ToLeader::Opened(self.believe(description))
             }
-            ToLeader::Alive(mut description) => {
-                description
-                    .usage
-                    .retain(|pod| self.pods.contains_key(&pod.uid));
-                ToLeader::Alive(description)
+            // Each `Opened` makes the leader send all pods and Secrets, so only the first one counts.
+            ToLeader::Opened(description) | ToLeader::Alive(description) => {
+                ToLeader::Alive(self.believe(description))
             }
             ToLeader::Refused(_) | ToLeader::Evicting(_) => said,
         };
@@ -209,5 +214,13 @@ mod tests {
         assert_eq!(count(&hear("spot-1", &held)), 1);
         assert_eq!(count(&hear("spot-1", &invented)), 0);
         assert_eq!(count(&hear("spot-2", &held)), 0, "it was another node's");
+    }
+
+    #[test]
+    fn a_worker_opens_a_session_once() {
+        let mut guard = guard("spot-1");
+        let mut open = || guard.hear(ToLeader::Opened(NodeDescription::default()));
+        assert!(matches!(open(), ToLeader::Opened(_)));
+        assert!(matches!(open(), ToLeader::Alive(_)));
     }
 }

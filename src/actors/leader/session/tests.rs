@@ -8,7 +8,7 @@ use super::*;
 use crate::actors::leader::controllers::ControllerHost;
 use crate::actors::protocol::dial::{Greeted, greet};
 use crate::actors::protocol::node_messages::NodeDescription;
-use crate::actors::protocol::wire::FromDialler;
+use crate::actors::protocol::wire::{FromDialler, FromListener};
 use crate::actors::test_leader::Handle;
 use crate::actors::testing::network::Wires;
 use crate::control::{Controller, NodeLifecycle};

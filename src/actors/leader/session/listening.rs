@@ -1,0 +1,95 @@
+//! Passes a node's messages on to its session. A worker's are read at a limited rate, because an attacker may control it,
+//! and the session shares its thread with Raft. What they say is checked in `guard.rs`.
+
+use std::time::Duration;
+
+use actix::Addr;
+use tokio::time::{Instant, sleep_until};
+
+use super::{Heard, NodeSession, SessionClosed};
+use crate::actors::protocol::wire::{FromListener, ToLeader};
+use crate::env::frames::Inbox;
+
+/// A worker's messages in a second. A pod that starts causes about five.
+const MESSAGES_PER_SECOND: u32 = 250;
+/// So many bytes of pods count as one more message.
+const MESSAGE_BYTES: usize = 16 << 10;
+
+/// Listens until the connection ends.
+pub(super) async fn listen(
+    mut inbox: Inbox<FromListener>,
+    session: Addr<NodeSession>,
+    is_worker: bool,
+) {
+    let mut rate = Rate::new();
+    let reason = loop {
+        match inbox.next().await {
+            Some(Ok(FromListener::Link(up))) => {
+                let weight = weight(&up);
+                session.do_send(Heard(up));
+                if is_worker {
+                    rate.keep(weight).await;
+                }
+            }
+            Some(Ok(_)) => break "an unexpected frame".to_owned(),
+            Some(Err(error)) => break error.to_string(),
+            None => break "closed".to_owned(),
+        }
+    };
+    session.do_send(SessionClosed(reason));
+}
+
+/// For how many messages this one counts.
+fn weight(up: &ToLeader) -> u32 {
+    let bytes: usize = match up {
+        ToLeader::Holds(pods) => pods
+            .iter()
+            .map(|pod| pod.pod.len() + pod.status.len())
+            .sum(),
+        ToLeader::Reports(reports) => reports.iter().map(|pod| pod.status.len()).sum(),
+        _ => 0,
+    };
+    1 + (bytes / MESSAGE_BYTES) as u32
+}
+
+/// The messages since a moment.
+struct Rate {
+    since: Instant,
+    messages: u32,
+}
+
+impl Rate {
+    fn new() -> Self {
+        Self {
+            since: Instant::now(),
+            messages: 0,
+        }
+    }
+
+    /// Counts messages, and waits if they came too quickly.
+    async fn keep(&mut self, messages: u32) {
+        self.messages += messages;
+        if self.messages >= MESSAGES_PER_SECOND {
+            let due = Duration::from_secs(1) * self.messages / MESSAGES_PER_SECOND;
+            sleep_until(self.since + due).await;
+            *self = Self::new();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[actix::test]
+    async fn a_flood_is_read_slowly_and_a_few_messages_at_once() {
+        tokio::time::pause();
+        let (start, mut rate) = (Instant::now(), Rate::new());
+        rate.keep(MESSAGES_PER_SECOND - 1).await;
+        assert_eq!(start.elapsed(), Duration::ZERO);
+        for _ in 0..3 * MESSAGES_PER_SECOND {
+            rate.keep(1).await;
+        }
+        assert!(start.elapsed() >= Duration::from_secs(3));
+    }
+}
