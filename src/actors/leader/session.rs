@@ -32,8 +32,8 @@ use crate::env::entropy::Entropy;
 use crate::env::frames::Backoff;
 use crate::env::network::{Network, Speaker};
 use crate::raft::{ClusterId, PeerId, Term};
-use crate::resource::{ObjectKey, Reply, Request, Status};
-use frames::{in_parts, pass_on};
+use crate::resource::{ObjectKey, Reply, Request, Status, limits};
+use frames::{PART_BYTES, in_parts, pass_on};
 use guard::Guard;
 use listening::listen;
 use readiness::Readiness;
@@ -330,11 +330,12 @@ impl NodeSession {
         let node = status.clone();
         let node = node.map(|status| patch_status(&self.target.name, status));
         let mut requests: Vec<Request> = node.into_iter().collect();
-        let mut reports = Vec::new();
-        while requests.len() < SUBMIT_REQUESTS_MAX {
+        let (mut reports, mut bytes) = (Vec::new(), 0);
+        while requests.len() < SUBMIT_REQUESTS_MAX && (reports.is_empty() || bytes < PART_BYTES) {
             let Some((_, report)) = self.reports.pop_first() else {
                 break;
             };
+            bytes += report.status.len();
             match request(&report) {
                 Ok(request) => {
                     requests.push(request);
@@ -416,7 +417,7 @@ impl Handler<Heard> for NodeSession {
         if let ToLeader::Refused(reason) = up {
             tracing::info!(
                 node = self.target.name,
-                reason,
+                reason = limits::shown(&reason),
                 "the node refused the session"
             );
             self.outbox = None;

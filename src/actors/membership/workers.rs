@@ -35,6 +35,8 @@ use crate::store::{Revision, View};
 const RENEW_AFTER_SECONDS: u64 = 600;
 /// How long a stranger may stay connected. It can only ask for a certificate.
 const STRANGER_TIMEOUT: Duration = Duration::from_secs(5);
+/// The most bytes of a worker's contact. Every node has a copy, and Nodes are written also when the state is full.
+const CONTACT_BYTES_MAX: usize = 16 << 10;
 /// How often it is checked whether the other end of an open connection was revoked.
 const LOOK: Duration = Duration::from_secs(1);
 
@@ -248,6 +250,11 @@ impl WorkerDesk {
         match speaker {
             // A member may forward another node's request.
             Speaker::Member => Ok(contact),
+            Speaker::Worker(_) if contact.encode().len() > CONTACT_BYTES_MAX => {
+                Err(forbidden(format!(
+                    "this node's addresses, ids and labels take more than {CONTACT_BYTES_MAX} bytes"
+                )))
+            }
             Speaker::Worker(worker) if worker.node == contact.name => Ok(Contact {
                 labels: worker.labels.clone(),
                 may_vote: false,

@@ -8,6 +8,7 @@ use kagero_trust::{Allowed, ClusterSecret, JoinTokens, OwnKey, WorkerCertificate
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
+use crate::actors::membership::workers::WorkerDesk;
 use crate::actors::protocol::commit::Commit;
 use crate::actors::protocol::dial::{Connection, dial, dial_node};
 use crate::actors::protocol::images::{ImageCall, PushedImage};
@@ -390,4 +391,12 @@ async fn only_the_registered_node_is_taken_for_it() {
         let dialled = dial_node(&*leader, &peer_address(at), name, token).await;
         assert_eq!(dialled.is_ok(), expected, "{name} with {token:?} at {at}");
     }
+}
+
+#[test]
+fn a_workers_contact_is_short() {
+    let mut long = contact(4);
+    assert!(WorkerDesk::introduce(&worker(), long.clone(), &contact(1)).is_ok());
+    long.boot_id = "a".repeat(1 << 20);
+    assert!(WorkerDesk::introduce(&worker(), long, &contact(1)).is_err());
 }

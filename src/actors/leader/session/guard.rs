@@ -13,6 +13,19 @@ use crate::actors::protocol::wire::ToLeader;
 use crate::env::network::{Network, Speaker};
 use crate::resource::ObjectKey;
 
+/// The most bytes of a pod's status. That of 256 containers, the most that a pod may have, takes about 200 KB.
+const STATUS_BYTES_MAX: usize = 256 << 10;
+/// The most bytes of all pods that a worker holds from an earlier epoch. The leader decodes them at once.
+const HELD_BYTES_MAX: usize = 16 << 20;
+/// The most characters of a text about the node. Every node has a copy, and Nodes are written also when the state is full.
+const TEXT_CHARS_MAX: usize = 1_024;
+/// The most addresses of a node. It needs one in each family.
+const ADDRESSES_MAX: usize = 4;
+/// The most containers of a pod, of all three kinds, whose usage is kept.
+const CONTAINERS_MAX: usize = 768;
+/// The longest name of a container, in bytes.
+const NAME_BYTES_MAX: usize = 63;
+
 /// The pods of one worker, on one connection.
 pub(super) struct Guard {
     node: String,
@@ -21,6 +34,8 @@ pub(super) struct Guard {
     pods: BTreeMap<String, ObjectKey>,
     /// The worker has opened the session.
     is_open: bool,
+    /// Bytes of the pods that it has said to hold.
+    held_bytes: usize,
 }
 
 #[derive(Deserialize)]
@@ -52,6 +67,7 @@ impl Guard {
             seals,
             pods: BTreeMap::new(),
             is_open: false,
+            held_bytes: 0,
         }
     }
 
@@ -81,9 +97,28 @@ impl Guard {
         self.seals.fits(&held.seal, &self.node, &held.pod)
     }
 
+    /// Counts a pod that the worker holds.
+    fn has_room(&mut self, held: &HeldPod) -> bool {
+        self.held_bytes += held.uid.len() + held.pod.len() + held.status.len();
+        self.held_bytes <= HELD_BYTES_MAX && held.status.len() <= STATUS_BYTES_MAX
+    }
+
     fn believe(&self, mut description: NodeDescription) -> NodeDescription {
         let usage = &mut description.usage;
-        usage.retain(|pod| self.pods.contains_key(&pod.uid));
+        usage.retain(|pod| {
+            let mut names = pod.containers.keys();
+            self.pods.contains_key(&pod.uid)
+                && names.len() <= CONTAINERS_MAX
+                && names.all(|name| name.len() <= NAME_BYTES_MAX)
+        });
+        usage.truncate(self.pods.len());
+        description.addresses.truncate(ADDRESSES_MAX);
+        shorten(&mut description.container_runtime_version);
+        shorten(&mut description.kernel_version);
+        shorten(&mut description.os_image);
+        if let Some(problem) = &mut description.problem {
+            shorten(problem);
+        }
         description
     }
 
@@ -92,11 +127,12 @@ impl Guard {
         let before = count(&said);
         let believed = match said {
             ToLeader::Holds(mut pods) => {
-                pods.retain(|pod| self.gave(pod));
+                pods.retain(|pod| self.gave(pod) && self.has_room(pod));
                 ToLeader::Holds(pods)
             }
             ToLeader::Reports(mut reports) => {
                 reports.retain(|pod| self.owns(&pod.uid, &pod.namespace, &pod.name));
+                reports.retain(|pod| pod.status.len() <= STATUS_BYTES_MAX);
                 ToLeader::Reports(reports)
             }
             ToLeader::Notes(mut notes) => {
@@ -119,10 +155,16 @@ impl Guard {
             tracing::info!(
                 node = self.node,
                 dropped,
-                "a worker spoke of pods that it does not have"
+                "a worker spoke of pods that it does not have, or said too much of them"
             );
         }
         believed
+    }
+}
+
+fn shorten(text: &mut String) {
+    if let Some((end, _)) = text.char_indices().nth(TEXT_CHARS_MAX) {
+        *text = text[..end].to_owned();
     }
 }
 
@@ -222,5 +264,25 @@ mod tests {
         let mut open = || guard.hear(ToLeader::Opened(NodeDescription::default()));
         assert!(matches!(open(), ToLeader::Opened(_)));
         assert!(matches!(open(), ToLeader::Alive(_)));
+    }
+
+    #[test]
+    fn a_worker_does_not_fill_the_leaders_memory() {
+        let (mut guard, mut pods) = (guard("spot-1"), [assignment("1", "web")]);
+        guard.send(true, &mut pods, &[]);
+        let [given] = pods;
+        let held = HeldPod {
+            uid: given.uid,
+            pod: given.pod,
+            status: vec![b' '; STATUS_BYTES_MAX].into(),
+            seal: given.seal,
+        };
+        let believed = count(&guard.hear(ToLeader::Holds(vec![held; 100])));
+        assert!((1..=HELD_BYTES_MAX / STATUS_BYTES_MAX).contains(&believed));
+        let long = NodeDescription {
+            os_image: "a".repeat(1 << 20),
+            ..NodeDescription::default()
+        };
+        assert_eq!(guard.believe(long).os_image.len(), TEXT_CHARS_MAX);
     }
 }

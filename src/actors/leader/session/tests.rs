@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use prometheus::Registry;
 
-use super::frames::{FRAMES_BETWEEN_POLLS, PART_BYTES};
+use super::frames::FRAMES_BETWEEN_POLLS;
 use super::*;
 use crate::actors::leader::controllers::ControllerHost;
 use crate::actors::protocol::dial::{Greeted, greet};
