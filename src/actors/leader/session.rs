@@ -38,6 +38,7 @@ use guard::Guard;
 use listening::listen;
 use readiness::Readiness;
 
+mod addresses;
 mod describe;
 mod frames;
 mod guard;
@@ -112,6 +113,8 @@ pub(super) struct Target {
     pub(super) token: Option<String>,
     /// The range of its pods, according to the store.
     pub(super) pod_range: Option<String>,
+    /// The ranges of all pods.
+    pub(super) pod_cidr: Option<String>,
     pub(super) machine: Machine,
     pub(super) cluster: ClusterId,
     pub(super) term: Term,
@@ -235,7 +238,7 @@ impl NodeSession {
     ) {
         match result {
             Ok(((outbox, inbox), speaker)) => {
-                self.guard = Guard::against(&speaker, &*self.around.network);
+                self.guard = Guard::against(&speaker, &self.target, &*self.around.network);
                 let (sender, receiver) = mpsc::channel(MESSAGES_MAX);
                 tokio::task::spawn_local(pass_on(receiver, outbox, self.target.name.clone()));
                 (self.outbox, self.opened) = (Some(sender), Instant::now());

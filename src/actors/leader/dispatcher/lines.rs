@@ -95,6 +95,7 @@ impl Dispatcher {
             address: address.clone(),
             token: contact.token,
             pod_range: pod_range.clone(),
+            pod_cidr: contact.pod_cidr,
             machine: Machine {
                 id: contact.machine_id,
                 boot: contact.boot_id,

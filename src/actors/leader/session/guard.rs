@@ -8,6 +8,8 @@ use std::collections::BTreeMap;
 use kagero_trust::Seals;
 use serde::Deserialize;
 
+use super::Target;
+use super::addresses::Addresses;
 use crate::actors::protocol::node_messages::{HeldPod, NodeDescription, WireAssignment};
 use crate::actors::protocol::wire::ToLeader;
 use crate::env::network::{Network, Speaker};
@@ -30,6 +32,7 @@ const NAME_BYTES_MAX: usize = 63;
 pub(super) struct Guard {
     node: String,
     seals: Seals,
+    addresses: Addresses,
     /// By UID.
     pods: BTreeMap<String, ObjectKey>,
     /// The worker has opened the session.
@@ -51,20 +54,29 @@ struct Metadata {
 
 impl Guard {
     /// None against a member.
-    pub(super) fn against(speaker: &Speaker, network: &dyn Network) -> Option<Self> {
+    pub(super) fn against(
+        speaker: &Speaker,
+        target: &Target,
+        network: &dyn Network,
+    ) -> Option<Self> {
         let Speaker::Worker(worker) = speaker else {
             return None;
         };
         let secret = network
             .secret()
             .expect("only who has it recognises a worker");
-        Some(Self::new(&worker.node, Seals::new(&secret)))
+        let (own, all) = (target.pod_range.as_deref(), target.pod_cidr.as_deref());
+        Some(Self {
+            addresses: Addresses::new(&target.address, own, all),
+            ..Self::new(&worker.node, Seals::new(&secret))
+        })
     }
 
     fn new(node: &str, seals: Seals) -> Self {
         Self {
             node: node.to_owned(),
             seals,
+            addresses: Addresses::default(),
             pods: BTreeMap::new(),
             is_open: false,
             held_bytes: 0,
@@ -112,6 +124,7 @@ impl Guard {
                 && names.all(|name| name.len() <= NAME_BYTES_MAX)
         });
         usage.truncate(self.pods.len());
+        description.addresses.retain(|ip| self.addresses.allow(*ip));
         description.addresses.truncate(ADDRESSES_MAX);
         shorten(&mut description.container_runtime_version);
         shorten(&mut description.kernel_version);
@@ -128,11 +141,17 @@ impl Guard {
         let believed = match said {
             ToLeader::Holds(mut pods) => {
                 pods.retain(|pod| self.gave(pod) && self.has_room(pod));
+                for pod in &mut pods {
+                    self.addresses.correct(&mut pod.status);
+                }
                 ToLeader::Holds(pods)
             }
             ToLeader::Reports(mut reports) => {
                 reports.retain(|pod| self.owns(&pod.uid, &pod.namespace, &pod.name));
                 reports.retain(|pod| pod.status.len() <= STATUS_BYTES_MAX);
+                for pod in &mut reports {
+                    self.addresses.correct(&mut pod.status);
+                }
                 ToLeader::Reports(reports)
             }
             ToLeader::Notes(mut notes) => {

@@ -51,6 +51,7 @@ fn target() -> Target {
         address: ADDRESS.into(),
         token: None,
         pod_range: None,
+        pod_cidr: None,
         machine: Machine {
             id: "machine".into(),
             boot: "boot".into(),

@@ -1,0 +1,121 @@
+//! [`Addresses`] knows which addresses a worker may not name for itself or for its pods. Other nodes send packets and requests
+//! there: a member's Ingress proxy would fetch from the member's own metadata service, and pass the answer on.
+//!
+//! Pure. Addresses of other machines are not refused, because nothing proves whose they are.
+
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+
+use bytes::Bytes;
+use kagero_ingress::is_outside;
+use kagero_pod_network::Range;
+use serde::Deserialize;
+use serde_json::{Map, Value};
+
+/// Where Azure tells a machine its configuration. This address is not link-local.
+const AZURE_PLATFORM: IpAddr = IpAddr::V4(Ipv4Addr::new(168, 63, 129, 16));
+
+/// The addresses of one worker.
+#[derive(Default)]
+pub(super) struct Addresses {
+    /// Where the leader has reached it.
+    reached: Option<IpAddr>,
+    /// The ranges of its own pods.
+    own: Vec<Range>,
+    /// The ranges of all pods.
+    all: Vec<Range>,
+}
+
+/// What is read of a pod's status.
+#[derive(Deserialize)]
+struct PodStatus {
+    #[serde(rename = "podIP")]
+    first: Option<String>,
+    #[serde(rename = "podIPs")]
+    all: Option<Vec<PodIp>>,
+}
+
+#[derive(Deserialize)]
+struct PodIp {
+    ip: String,
+}
+
+impl Addresses {
+    /// `address` is `host:port`; ranges have a comma between two.
+    pub(super) fn new(address: &str, own: Option<&str>, all: Option<&str>) -> Self {
+        let ranges = |text: Option<&str>| -> Vec<Range> {
+            let texts = text.unwrap_or_default().split(',');
+            texts.filter_map(|text| text.parse().ok()).collect()
+        };
+        let address = address.replace("localhost:", "127.0.0.1:");
+        Self {
+            reached: address.parse::<SocketAddr>().ok().map(|at| at.ip()),
+            own: ranges(own),
+            all: ranges(all),
+        }
+    }
+
+    /// Whether the worker or one of its pods can have this address.
+    pub(super) fn allow(&self, address: IpAddr) -> bool {
+        let address = address.to_canonical();
+        let is_reached = |at: IpAddr| at == address || (at.is_loopback() && address.is_loopback());
+        let is_in = |ranges: &[Range]| ranges.iter().any(|range| range.contains(address));
+        let is_remote = is_outside(address) && address != AZURE_PLATFORM;
+        self.reached.is_some_and(is_reached) || is_in(&self.own) || (is_remote && !is_in(&self.all))
+    }
+
+    /// Takes the pod's addresses out of a status unless all are allowed. The rest stays, because an honest worker may
+    /// report on a pod from the range that it had before a recovery.
+    pub(super) fn correct(&self, status: &mut Bytes) {
+        let is_allowed =
+            |text: &String| text.is_empty() || text.parse().is_ok_and(|ip| self.allow(ip));
+        let is_right = serde_json::from_slice::<PodStatus>(&status[..]).is_ok_and(|said| {
+            said.first.iter().all(is_allowed)
+                && said.all.iter().flatten().all(|one| is_allowed(&one.ip))
+        });
+        if is_right {
+            return;
+        }
+        let fields = serde_json::from_slice::<Map<String, Value>>(&status[..]);
+        let rest = fields.map(|mut fields| {
+            fields.retain(|name, _| !name.contains("podIP"));
+            Bytes::from(Value::Object(fields).to_string())
+        });
+        *status = rest.unwrap_or_default();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_workers_pod_is_not_in_a_member_or_in_another_nodes_range() {
+        let addresses = Addresses::new("10.0.0.9:7443", Some("10.42.9.0/24"), Some("10.42.0.0/16"));
+        for (address, stays) in [
+            ("10.42.9.5", true),
+            ("10.0.0.9", true),
+            ("172.17.0.2", true),
+            ("10.42.1.5", false),
+            ("127.0.0.1", false),
+            ("169.254.169.254", false),
+            ("::ffff:169.254.169.254", false),
+            ("168.63.129.16", false),
+            ("localhost", false),
+        ] {
+            for (field, value) in [
+                ("podIP", json!(address)),
+                ("podIPs", json!([{"ip": address}])),
+            ] {
+                let mut status = Bytes::from(json!({"phase": "Running", field: value}).to_string());
+                addresses.correct(&mut status);
+                let status: Value = serde_json::from_slice(&status).unwrap();
+                assert_eq!(status["phase"], "Running");
+                assert_eq!(status.get(field).is_some(), stays, "{address}");
+            }
+        }
+        let beside = Addresses::new("127.0.0.1:7443", None, None);
+        assert!(beside.allow(Ipv4Addr::LOCALHOST.into()), "on one machine");
+    }
+}
