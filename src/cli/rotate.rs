@@ -210,9 +210,6 @@ impl RotateArgs {
     fn tell_rest(&self, store: &SecretStore) {
         if self.finish {
             super::print("The old secret is not accepted any more, by any node.\n");
-            tell(
-                "If it was stolen, the thief may still have an open connection. End it by restarting one node after the other: kagero roll",
-            );
             return;
         }
         super::print("All nodes accept the new secret.\n");
@@ -266,7 +263,7 @@ impl Greeting {
 
     /// Whether the node there accepts this secret.
     async fn fits(&self, address: &str) -> bool {
-        // Each time by a new connection: those that are open stay, whatever the secret is.
+        // Each time by a new connection: only a handshake shows what the node accepts now.
         let asking = async {
             let dialled = dial_any(&*self.network, address, None).await;
             let ((outbox, mut inbox), _) = dialled.ok()?;

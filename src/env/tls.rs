@@ -28,7 +28,7 @@ use std::time::{Duration, SystemTime};
 use async_trait::async_trait;
 use kagero_trust::ClusterSecret;
 use rustls::pki_types::ServerName;
-use tokio_rustls::{TlsAcceptor, TlsConnector};
+use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
 pub use keys::WorkerPass;
 pub(super) use keys::provider;
@@ -39,7 +39,7 @@ use super::entropy::Entropy;
 use super::network::{BoxStream, Listener, Network, Speaker};
 use greeter::{Greeter, Greeting};
 use keys::Keys;
-use recheck::Recheck;
+use recheck::{Other, Recheck};
 use verifiers::speaker;
 
 /// The name of every node in handshakes between nodes. Their certificates prove who they are, whatever the name.
@@ -121,7 +121,7 @@ impl Secured {
         }
     }
 
-    /// Uses this pass from now on. Open connections go on.
+    /// Uses this pass from now on. Open connections go on, except those with members whose secret it no longer names.
     pub fn renew(&self, pass: &WorkerPass) -> io::Result<()> {
         let now = SystemTime::from(self.clock.wall());
         *self.keys.borrow_mut() = Keys::of_worker(pass, now, &self.entropy)?;
@@ -129,7 +129,7 @@ impl Secured {
     }
 
     /// Uses this secret from now on, and renews the API's certificate if it is a day old or if the clock has jumped. To be
-    /// called often. Open connections go on, except those of users whose certificates no longer count.
+    /// called often. Open connections go on, except those of users and nodes whose certificates no longer count.
     /// Returns whether the secret is another one than before.
     pub fn refresh(&self, secret: &ClusterSecret) -> io::Result<bool> {
         let now = SystemTime::from(self.clock.wall());
@@ -168,10 +168,11 @@ impl Network for Secured {
         let greeting: Greeting = Rc::new(move |stream| {
             let acceptor = TlsAcceptor::from(keys.borrow().listening.clone());
             let now = SystemTime::from(clock.wall());
+            let recheck = Recheck::new(&keys, clock.clone(), Other::Node);
             Box::pin(async move {
                 let stream = acceptor.accept(stream).await?;
                 let speaker = speaker(stream.get_ref().1.peer_certificates(), now);
-                Ok((Box::new(stream) as BoxStream, None, speaker))
+                Ok((recheck.guard(TlsStream::Server(stream)), None, speaker))
             })
         });
         Ok(Box::new(Greeter::new(listener, greeting)))
@@ -189,13 +190,14 @@ impl Network for Secured {
     async fn connect_to_any(&self, address: &str) -> io::Result<(BoxStream, Speaker)> {
         let stream = self.network.connect(address).await?;
         let connector = TlsConnector::from(self.keys.borrow().dialling.clone());
+        let recheck = Recheck::new(&self.keys, self.clock.clone(), Other::Node);
         let name = ServerName::try_from(NODE).expect("a host name");
         match connector.connect(name, stream).await {
             Ok(stream) => {
                 self.told.borrow_mut().remove(address);
                 let now = SystemTime::from(self.clock.wall());
                 let speaker = speaker(stream.get_ref().1.peer_certificates(), now);
-                Ok((Box::new(stream), speaker))
+                Ok((recheck.guard(TlsStream::Client(stream)), speaker))
             }
             Err(error) => Err(self.explain(address, error)),
         }
@@ -229,7 +231,7 @@ impl Network for Secured {
                 (keys.api.clone(), keys.authorities.clone())
             };
             let now = SystemTime::from(clock.wall());
-            let recheck = Recheck::new(&keys, clock.clone());
+            let recheck = Recheck::new(&keys, clock.clone(), Other::User);
             Box::pin(greeter::greet_client(
                 stream,
                 config,

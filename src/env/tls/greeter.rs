@@ -14,7 +14,7 @@ use kagero_trust::Authorities;
 use rustls::ServerConfig;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
-use tokio_rustls::TlsAcceptor;
+use tokio_rustls::{TlsAcceptor, TlsStream};
 
 use super::first_byte::FirstByte;
 use super::recheck::Recheck;
@@ -121,7 +121,7 @@ pub(super) async fn greet_client(
     let certificate = certificates.and_then(<[_]>::first);
     let certificate = certificate.map(|der| Rc::new(authorities.judge(der, now)));
     let stream: BoxStream = match &certificate {
-        Some(shown) if shown.problem.is_none() => recheck.guard(stream),
+        Some(shown) if shown.problem.is_none() => recheck.guard(TlsStream::Server(stream)),
         _ => Box::new(stream),
     };
     Ok((stream, certificate, Speaker::Stranger))

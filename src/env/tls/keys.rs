@@ -43,6 +43,8 @@ pub(super) struct Keys {
     pub(super) api: Arc<ServerConfig>,
     /// Judges clients' certificates.
     pub(super) authorities: Rc<Authorities>,
+    /// Judges other nodes' certificates.
+    pub(super) nodes: Arc<Nodes>,
 }
 
 impl Keys {
@@ -109,7 +111,7 @@ impl Keys {
             .with_protocol_versions(&[&version::TLS13])
             .map_err(io::Error::other)?
             .dangerous() // its verifier asks rustls' own, for members and for workers
-            .with_custom_certificate_verifier(nodes);
+            .with_custom_certificate_verifier(nodes.clone());
         let dialling = match proof {
             Some(pair) => dialling.with_client_auth_cert(chain(pair), key(pair)),
             None => Ok(dialling.with_no_client_auth()),
@@ -133,6 +135,7 @@ impl Keys {
             dialling: Arc::new(dialling.map_err(io::Error::other)?),
             api: Arc::new(serving),
             authorities: Rc::new(api),
+            nodes,
         })
     }
 }

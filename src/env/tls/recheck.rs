@@ -1,7 +1,8 @@
-//! [`Recheck`] checks a user's certificate again whenever this node gets new keys: with another secret, and once a day. Otherwise a
-//! stolen kubeconfig would keep its rights as long as one connection stays open.
+//! [`Recheck`] checks the certificate of a user or of another node again whenever this node gets new keys: with another secret,
+//! and once a day. Otherwise a stolen kubeconfig, or a stolen secret, would keep its rights as long as one connection stays open.
 //!
-//! Connections between nodes are not checked again. Honest nodes have old ones, too, and writes that are on their way would fail.
+//! Honest nodes lose their connections from before a new secret, too. They connect again, and writes that were on their way
+//! are asked for again, as after a change of the leader.
 //!
 //! It wakes nobody: the connection fails before its next byte is read or written.
 
@@ -14,11 +15,18 @@ use std::task::{Context, Poll};
 use kagero_trust::Authorities;
 use rustls::pki_types::CertificateDer;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio_rustls::server::TlsStream;
+use tokio_rustls::TlsStream;
 
 use super::keys::Keys;
 use crate::env::clock::Clock;
 use crate::env::network::{BoxStream, Stream};
+
+/// Who is at the other end.
+#[derive(Clone, Copy)]
+pub(super) enum Other {
+    User,
+    Node,
+}
 
 /// What one connection needs to be checked again.
 pub(super) struct Recheck {
@@ -26,15 +34,17 @@ pub(super) struct Recheck {
     /// Stands for the keys that have accepted the connection last: new keys have a new one.
     accepted_by: Rc<Authorities>,
     clock: Rc<dyn Clock>,
+    other: Other,
 }
 
 impl Recheck {
     /// Must be made before the handshake, because the keys may change during it.
-    pub(super) fn new(keys: &Rc<RefCell<Keys>>, clock: Rc<dyn Clock>) -> Self {
+    pub(super) fn new(keys: &Rc<RefCell<Keys>>, clock: Rc<dyn Clock>, other: Other) -> Self {
         Self {
             keys: keys.clone(),
             accepted_by: keys.borrow().authorities.clone(),
             clock,
+            other,
         }
     }
 
@@ -51,9 +61,20 @@ impl Recheck {
         if Rc::ptr_eq(&keys.authorities, &self.accepted_by) {
             return Ok(());
         }
-        let (own, now) = (shown.and_then(<[_]>::first), self.clock.wall().into());
-        if let Some(problem) = own.and_then(|own| keys.authorities.judge(own, now).problem) {
-            return Err(io::Error::new(io::ErrorKind::ConnectionAborted, problem));
+        if let Some((own, others)) = shown.and_then(<[_]>::split_first) {
+            match self.other {
+                Other::User => {
+                    let judged = keys.authorities.judge(own, self.clock.wall().into());
+                    if let Some(problem) = judged.problem {
+                        return Err(io::Error::new(io::ErrorKind::ConnectionAborted, problem));
+                    }
+                }
+                // This kind of error does not say that the other process is gone.
+                Other::Node => keys
+                    .nodes
+                    .recognise(own, others)
+                    .map_err(io::Error::other)?,
+            }
         }
         self.accepted_by = keys.authorities.clone();
         Ok(())

@@ -292,3 +292,25 @@ async fn a_users_open_connection_ends_with_the_secret_of_its_certificate() {
         }
     }
 }
+
+#[tokio::test]
+async fn a_nodes_open_connection_ends_with_the_secret_of_its_certificate() {
+    for (secrets, stays) in [(&["one"][..], false), (&["two", "one"][..], true)] {
+        for is_dialled in [true, false] {
+            let (node, other) = (member(&["one"]), member(secrets));
+            let (from, to) = if is_dialled {
+                (&other, &node)
+            } else {
+                (&node, &other)
+            };
+            let mut listener = to.listen("127.0.0.1:0").await.unwrap();
+            let address = listener.local_addr().unwrap().to_string();
+            let (client, server) = tokio::join!(from.connect(&address), listener.accept());
+            let (mut client, mut server) = (client.unwrap(), server.unwrap().0);
+            node.refresh(&secret(&["two", "one"])).unwrap();
+            assert!(carries(&mut client, &mut server).await);
+            node.refresh(&secret(&["two"])).unwrap();
+            assert_eq!(carries(&mut client, &mut server).await, stays);
+        }
+    }
+}

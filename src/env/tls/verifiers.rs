@@ -78,7 +78,7 @@ impl Nodes {
     }
 
     /// Checks a member's certificate, or a worker's, which may have ended.
-    fn recognise(
+    pub(super) fn recognise(
         &self,
         own: &CertificateDer<'_>,
         others: &[CertificateDer<'_>],
