@@ -10,7 +10,7 @@ use std::rc::Rc;
 use std::time::{Duration, SystemTime};
 
 use k8s_openapi::api::core::v1::Pod;
-use kagero_trust::{Allowed, Authorities, JoinTokens, Realm, WorkerCertificate};
+use kagero_trust::{Allowed, Authorities, ClusterSecret, JoinTokens, Realm, WorkerCertificate};
 use memchr::memmem;
 use tokio::sync::watch;
 
@@ -126,6 +126,14 @@ pub(super) fn holds_its_name(view: &View, worker: &WorkerCertificate) -> bool {
     })
 }
 
+/// The keys that answer a token. One of the old secret gets a certificate of the old secret, which ends with it unless the node
+/// joins and renews it.
+fn makers(secret: &ClusterSecret, token: &str) -> JoinTokens {
+    let old = secret.each().get(1).map(JoinTokens::new);
+    let old = old.filter(|old| old.read(token).is_some());
+    old.unwrap_or_else(|| JoinTokens::new(secret))
+}
+
 /// What a token allows, if a node may join with it now.
 fn unexpired(allowed: Option<Allowed>, now: SystemTime) -> Result<Allowed, Status> {
     let allowed = allowed.ok_or_else(|| {
@@ -198,16 +206,23 @@ impl WorkerDesk {
         let secret = self.network.secret();
         let secret =
             secret.ok_or_else(|| forbidden("this cluster has no secret, and no tokens"))?;
-        let tokens = JoinTokens::new(&secret);
         let now = SystemTime::from(self.clock.wall());
         let node = &request.wish.node;
-        let (allowed, process) = match speaker {
-            // A node that has joined may stay, even after its token has expired or the secret was replaced.
-            Speaker::Worker(own) if own.node == *node => {
-                (Allowed::from(&**own), Some(&*own.process))
-            }
-            _ => (unexpired(tokens.read(&request.token), now)?, None),
+        let own = match speaker {
+            Speaker::Worker(own) if own.node == *node => Some(&**own),
+            _ => None,
         };
+        // A node that has joined may stay, even after its token has expired or the secret was replaced. A certificate
+        // without a Node is not enough, because no operator would see that it exists.
+        let joined = own.filter(|own| self.view().is_ok_and(|view| holds_its_name(&view, own)));
+        let (tokens, allowed) = if let Some(own) = joined {
+            (JoinTokens::new(&secret), Allowed::from(own))
+        } else {
+            let tokens = makers(&secret, &request.token);
+            let allowed = unexpired(tokens.read(&request.token), now)?;
+            (tokens, allowed)
+        };
+        let process = own.map(|own| own.process.as_str());
         // Earlier versions gave none.
         let process = process.filter(|process| !process.is_empty());
         let token = &allowed.token;
@@ -353,5 +368,21 @@ mod tests {
         assert!(may_have_id(&view, "n4", PeerId(4)).is_ok(), "it asks again");
         assert!(may_have_id(&view, "n5", PeerId(5)).is_ok());
         assert!(may_have_id(&view, "n5", PeerId(1)).is_err());
+    }
+
+    #[test]
+    fn a_token_of_the_old_secret_gets_nothing_of_the_new_one() {
+        let [old, new] = ["0123456789abcdef", "fedcba9876543210"].map(|half| half.repeat(2));
+        let allowed = Allowed {
+            token: "spot".to_owned(),
+            nodes: Vec::new(),
+            labels: BTreeMap::new(),
+            ends: None,
+        };
+        let both = ClusterSecret::parse(&format!("{new}\n{old}")).unwrap();
+        for text in [old, new] {
+            let token = JoinTokens::new(&ClusterSecret::parse(&text).unwrap()).sign(&allowed);
+            assert_eq!(makers(&both, &token).sign(&allowed), token);
+        }
     }
 }

@@ -294,6 +294,16 @@ async fn a_stolen_token_does_not_open_what_another_living_worker_has() {
     let thief = wires.network_as(process(2), &secret());
     let refused = ask(&*thief, Call::GetTokens(own)).await.unwrap_err();
     assert_eq!(refused.code, 404, "its pods' tokens: {refused:?}");
+    let again = Call::GetCertificate(Box::new(CertificateRequest {
+        token: "none".to_owned(),
+        wish: WorkersWish {
+            node: "n4".to_owned(),
+            labels: BTreeMap::new(),
+        },
+        public_key: OwnKey::new([3; 32]).public.into(),
+    }));
+    let refused = ask(&*thief, again).await.unwrap_err();
+    assert_eq!(refused.code, 403, "a renewal without a Node: {refused:?}");
     let holder = || worker.node.id.to_string();
     for (number, address) in [(5, peer_address(4)), (6, peer_address(6))] {
         let mut edges = env(&wires, number.into());
