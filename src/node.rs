@@ -24,7 +24,7 @@ use crate::actors::membership::joiner::restore::Restoring;
 use crate::actors::membership::joiner::{Introduction, Joiner};
 use crate::actors::membership::leadership_transfer::{Leave, Leaving};
 use crate::actors::membership::voters::Membership;
-use crate::actors::membership::workers::{LastRevoked, WorkerDesk};
+use crate::actors::membership::workers::{CallQueue, LastRevoked, WorkerDesk};
 use crate::actors::metrics::{IngressMetrics, RaftMetrics};
 use crate::actors::protocol::client::RpcClient;
 use crate::actors::protocol::messages::Watch;
@@ -531,6 +531,7 @@ impl Parts {
                 entropy: env.entropy.clone(),
                 known: self.known.clone(),
                 revoked: LastRevoked::default(),
+                queue: CallQueue::default(),
             },
             id,
             contact,

@@ -214,7 +214,7 @@ async fn converse(
                 }
             }
             Some(Ok(FromDialler::Call { id, call })) => {
-                let place = calls.clone().acquire_many_owned(weight(&call)).await;
+                let place = calls.clone().acquire_many_owned(weight(&call, role)).await;
                 let (peer_router, outbox) = (peer_router.clone(), outbox.clone());
                 let speaker = speaker.clone();
                 tokio::task::spawn_local(async move {
@@ -253,10 +253,12 @@ async fn converse(
 }
 
 /// For how many of [`CALLS_MAX`] a call counts. The answers about images are large, so only eight may wait in memory.
-fn weight(call: &Call) -> u32 {
-    match call {
-        Call::Image(_) => CALLS_MAX as u32 / 8,
-        _ => 1,
+/// The same holds for all calls of a worker, so that those of other workers do not wait behind a thousand.
+fn weight(call: &Call, role: Role) -> u32 {
+    if role == Role::Member && !matches!(call, Call::Image(_)) {
+        1
+    } else {
+        CALLS_MAX as u32 / 8
     }
 }
 
@@ -334,6 +336,9 @@ fn not_formed(refused: FormRefused) -> Status {
 
 impl PeerRouter {
     async fn answer(mut self, call: Call, speaker: &Speaker) -> Result<Answer, Status> {
+        if *speaker != Speaker::Member {
+            self.desk.queue.wait().await;
+        }
         match call {
             Call::GetCertificate(request) => self.desk.certify(speaker, &request),
             Call::GetTokens(pod) => self.desk.tokens(speaker, &pod),

@@ -12,7 +12,7 @@ use std::time::{Duration, SystemTime};
 use k8s_openapi::api::core::v1::Pod;
 use kagero_trust::{Allowed, Authorities, ClusterSecret, JoinTokens, Realm, WorkerCertificate};
 use memchr::memmem;
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 
 use crate::actors::protocol::registration;
 use crate::actors::protocol::roles::Role;
@@ -55,6 +55,27 @@ pub struct WorkerDesk {
     pub known: watch::Receiver<Option<ClusterView>>,
     /// What [`Self::known`] named last. Thousands of connections ask every second.
     pub revoked: LastRevoked,
+    /// Keeps their calls from stopping this node.
+    pub queue: CallQueue,
+}
+
+/// Lets calls begin one after the other. All other tasks have a turn between two, because a signature takes a millisecond of
+/// the thread that Raft uses. Clones are the same queue.
+#[derive(Clone)]
+pub struct CallQueue(Rc<Semaphore>);
+
+impl Default for CallQueue {
+    fn default() -> Self {
+        Self(Rc::new(Semaphore::new(1)))
+    }
+}
+
+impl CallQueue {
+    /// Waits until this call may begin.
+    pub async fn wait(&self) {
+        let _first = self.0.acquire().await;
+        tokio::task::yield_now().await;
+    }
 }
 
 /// The list of what was revoked, and the revision of its last change.
@@ -384,5 +405,19 @@ mod tests {
             let token = JoinTokens::new(&ClusterSecret::parse(&text).unwrap()).sign(&allowed);
             assert_eq!(makers(&both, &token).sign(&allowed), token);
         }
+    }
+
+    #[actix::test]
+    async fn other_tasks_have_their_turn_between_many_calls() {
+        let (queue, begun) = (CallQueue::default(), Rc::new(std::cell::Cell::new(0)));
+        for _ in 0..1_000 {
+            let (queue, begun) = (queue.clone(), begun.clone());
+            tokio::task::spawn_local(async move {
+                queue.wait().await;
+                begun.set(begun.get() + 1);
+            });
+        }
+        let other = tokio::task::spawn_local(async move { begun.get() });
+        assert!(other.await.unwrap() < 100);
     }
 }
