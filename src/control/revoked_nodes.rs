@@ -4,6 +4,7 @@
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ConfigMap, Node};
 use rand::RngCore;
+use serde_json::json;
 
 use super::{Controller, Outcome, ReconcileError};
 use crate::resource::cache::nodes::join_token;
@@ -60,8 +61,15 @@ impl Controller for RevokedNodes {
         };
         let list = cache.get::<Partial<ConfigMap>>(&list());
         let revoked = Revoked::read(list.map(|list| &**list.json()));
-        if revoked.nodes.contains(&key.name) || revoked.tokens.contains(&token) {
+        if !revoked.nodes.contains(&key.name) && !revoked.tokens.contains(&token) {
+            return Ok(outcome);
+        }
+        if node.metadata.deletion_timestamp.is_none() {
             outcome.write(WRITER.delete::<Node>(key, &node.metadata));
+        } else {
+            // No finalizer may keep the Node, because its session would go on sending Secrets.
+            let patch = json!({ "metadata": { "uid": node.metadata.uid, "finalizers": null } });
+            outcome.write(WRITER.patch::<Node>(key, patch));
         }
         Ok(outcome)
     }
@@ -69,8 +77,6 @@ impl Controller for RevokedNodes {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
     use crate::control::world::World;
     use crate::resource::cache::nodes::CONTACT;
@@ -86,7 +92,7 @@ mod tests {
             ("c", Some("other")),
         ] {
             let contact = json!({"api": "", "token": token}).to_string();
-            let meta = json!({"name": name, "annotations": {CONTACT: contact}});
+            let meta = json!({"name": name, "finalizers": ["example.com/keep"], "annotations": {CONTACT: contact}});
             world.create("nodes", json!({"metadata": meta}));
         }
         world.settle(&[&RevokedNodes]);
