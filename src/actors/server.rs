@@ -57,6 +57,8 @@ const ACCEPT_PAUSE_MS: u64 = 100;
 const CONNECTIONS_MAX: usize = 16_384;
 /// Connections of strangers among them. Each may hold 150 KB; an honest one ends after one question.
 const STRANGERS_MAX: usize = 512;
+/// How many of them only members get, so that workers cannot keep them out.
+const CONNECTIONS_KEPT: usize = 512;
 /// Calls of one connection that are handled at once. Others stay unread, which slows down a peer that sends too many.
 const CALLS_MAX: usize = 1_024;
 /// The most bytes of a stranger's question: twice the longest join token. To decode the largest frame takes a quarter of a second.
@@ -105,6 +107,10 @@ pub async fn serve(mut listener: Box<dyn Listener>, peer_router: PeerRouter) {
                     address, speaker, ..
                 },
             )) => {
+                if !has_place(&speaker, places.available_permits()) {
+                    tracing::debug!(%address, "closed a connection to the peer port: the rest is kept for members");
+                    continue;
+                }
                 let (peer_router, budget) = (peer_router.clone(), budget.clone());
                 let is_stranger = speaker == Speaker::Stranger;
                 let served = async move {
@@ -153,6 +159,11 @@ pub async fn serve(mut listener: Box<dyn Listener>, peer_router: PeerRouter) {
             }
         }
     }
+}
+
+/// Whether a new connection is served while so many places are free.
+fn has_place(speaker: &Speaker, free: usize) -> bool {
+    *speaker == Speaker::Member || free >= CONNECTIONS_KEPT
 }
 
 /// Logs why a connection ended. Peers come and go; but invalid data comes from another version, or not from a peer.
@@ -503,5 +514,17 @@ impl OpenLog {
     /// The container's name in error messages.
     pub(super) fn container_path(&self) -> String {
         format!("{}/{}/{}", self.namespace, self.pod, self.container)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_last_places_are_for_members() {
+        assert!(has_place(&Speaker::Member, 0));
+        assert!(has_place(&Speaker::Stranger, CONNECTIONS_KEPT));
+        assert!(!has_place(&Speaker::Stranger, CONNECTIONS_KEPT - 1));
     }
 }
