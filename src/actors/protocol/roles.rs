@@ -5,7 +5,7 @@
 //! `membership/pod_certificates.rs`.
 
 use super::images::ImageCall;
-use super::wire::{Answer, Call, FromDialler, Identity};
+use super::wire::{Answer, Call, Contact, FromDialler, Identity};
 use crate::env::network::Speaker;
 use crate::raft::{Configuration, Position, RaftSummary};
 
@@ -90,6 +90,11 @@ impl Answer {
         };
         match self {
             Self::Who(said) if said.contact.name == *node => Some(Self::Who(Identity {
+                contact: Contact {
+                    may_vote: false,
+                    state_quota: 0,
+                    ..said.contact
+                },
                 cluster: None,
                 leader: None,
                 members: Vec::new(),

@@ -15,7 +15,7 @@ use crate::actors::protocol::images::{ImageCall, PushedImage};
 use crate::actors::protocol::messages::{LogOptions, OpenLog};
 use crate::actors::protocol::recovery::{BeginEpoch, MakePromise, Promise};
 use crate::actors::protocol::streams::ToPod;
-use crate::actors::protocol::wire::{Answer, Call, FromDialler, FromListener, ToNode};
+use crate::actors::protocol::wire::{Answer, Call, FromDialler, FromListener, Identity, ToNode};
 use crate::actors::protocol::workers::{CertificateRequest, PodCertificateWish, PodName};
 use crate::actors::testing::host::{Host, contact, env, eventually, obtain, options, peer_address};
 use crate::actors::testing::network::Wires;
@@ -409,4 +409,26 @@ fn a_workers_contact_is_short() {
     assert!(WorkerDesk::introduce(&worker(), long.clone(), &contact(1)).is_ok());
     long.boot_id = "a".repeat(1 << 20);
     assert!(WorkerDesk::introduce(&worker(), long, &contact(1)).is_err());
+}
+
+/// It may have the address of a seed, and the answers of the seeds become a new cluster's first configuration.
+#[test]
+fn a_worker_is_not_believed_about_its_vote_and_its_quota() {
+    let mut contact = contact(4);
+    (contact.may_vote, contact.state_quota) = (true, 1);
+    let said = Answer::Who(Identity {
+        id: PeerId(4),
+        contact,
+        cluster: None,
+        leader: None,
+        members: Vec::new(),
+        called: false,
+        bootstraps: false,
+        apis: Vec::new(),
+        replicas: Vec::new(),
+    });
+    let Some(Answer::Who(who)) = said.believed(&worker()) else {
+        panic!("it has told its own name");
+    };
+    assert_eq!((who.contact.may_vote, who.contact.state_quota), (false, 0));
 }
