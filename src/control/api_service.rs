@@ -1,4 +1,4 @@
-//! [`ApiService`]: keeps the Service `default/kubernetes`, through which pods reach the API, and its endpoints: the nodes.
+//! [`ApiService`]: keeps the Service `default/kubernetes`, through which pods reach the API, and its endpoints: the members.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use serde_json::json;
 use super::endpoints::{Group, SliceOwner, Whole};
 use super::patches::controller_reference;
 use super::{Controller, Outcome, ReconcileError};
-use crate::resource::cache::nodes::{api_address, is_ready};
+use crate::resource::cache::nodes::{api_address, is_ready, join_token};
 use crate::resource::cache::{Cached, Change};
 use crate::resource::plan::first_service_address;
 use crate::resource::{Cache, ObjectKey, ResourceName, Writer};
@@ -88,12 +88,11 @@ impl Controller for ApiService {
             return Ok(outcome);
         };
         if service.metadata.deletion_timestamp.is_none() {
-            let nodes = cache.list::<Node>().map(|(_, node)| node);
-            let nodes: Vec<_> = nodes
-                .filter(|node| is_ready(node))
-                .filter_map(|node| Some((node.metadata.name.clone(), api_address(node)?)))
-                .take(NODES_MAX)
-                .collect();
+            // An attacker may control a worker, and must not draw other nodes' pods to it. It only passes connections on anyway.
+            let mut nodes = apis(cache, false);
+            if nodes.is_empty() {
+                nodes = apis(cache, true);
+            }
             endpoints(cache, &key, service, &nodes, now, &mut outcome);
             slices(cache, key, service, &nodes, &mut outcome);
         }
@@ -123,6 +122,16 @@ fn create(cache: &Cache, key: &ObjectKey, outcome: &mut Outcome) {
 
 /// The name of a node, and the address and port of its API.
 type Api = (Option<String>, std::net::SocketAddr);
+
+/// The APIs of the ready workers, or of the ready members.
+fn apis(cache: &Cache, of_workers: bool) -> Vec<Api> {
+    let nodes = cache.list::<Node>().map(|(_, node)| node);
+    nodes
+        .filter(|node| is_ready(node) && join_token(node).is_some() == of_workers)
+        .filter_map(|node| Some((node.metadata.name.clone(), api_address(node)?)))
+        .take(NODES_MAX)
+        .collect()
+}
 
 fn endpoints(
     cache: &Cache,
@@ -249,6 +258,12 @@ mod tests {
         node(&mut world, "n2", "192.0.2.2:6443", "10.0.0.2");
         node(&mut world, "n3", "192.0.2.3:7443", "10.0.0.3");
         node(&mut world, "alone", "127.0.0.1:6443", "192.0.2.9");
+        node(&mut world, "worker", "192.0.2.8:6443", "192.0.2.8");
+        let contact = json!({"api": "192.0.2.8:6443", "token": "spot"}).to_string();
+        world.merge(
+            "nodes//worker",
+            json!({"metadata": {"annotations": {CONTACT: contact}}}),
+        );
         world.settle(&all);
         let service = world.get("services/default/kubernetes").unwrap();
         assert_eq!(service["spec"]["clusterIP"], "10.43.0.1");
