@@ -16,6 +16,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv6Addr};
 
+use rustix::io::Errno;
+
 use crate::address::{IpFamily, Range, Ranges, bits};
 use crate::error::{KernelError, Step};
 use crate::firewall::{DEVICES, alone, elements};
@@ -239,9 +241,16 @@ impl NodeRoutes {
             .collect();
         for (range, route) in &wanted {
             if ours.get(range) != Some(&route) {
-                self.links
-                    .add_route(route)
-                    .step("add the route to a node")?;
+                let added = self.links.add_route(route);
+                let is_invalid = added
+                    .as_ref()
+                    .is_err_and(|refusal| refusal.errno == Errno::INVAL);
+                if let Some(address) = route.gateway.filter(|_| is_invalid) {
+                    // A broadcast address, for example. One node's wrong address must not cost the routes to the others.
+                    self.distant.insert(address);
+                } else {
+                    added.step("add the route to a node")?;
+                }
             }
         }
         for (range, route) in ours {

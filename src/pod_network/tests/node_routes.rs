@@ -264,3 +264,14 @@ mod debian_kernel {
         assert_eq!(one.machine.sh("wg show interfaces"), "");
     }
 }
+
+#[test]
+fn a_peer_at_the_broadcast_address_is_a_problem_and_no_error() {
+    let [mut one, _two] = Node::pair(false);
+    let range: crate::Range = "10.42.3.0/24".parse().unwrap();
+    let broadcast: IpAddr = "198.51.100.255".parse().unwrap();
+    let peers = std::collections::BTreeMap::from([(range, (broadcast, Way::Direct))]);
+    let routes = &mut one.routes;
+    one.machine.run(|| routes.set_peers(&peers)).unwrap();
+    assert!(one.routes.problem().unwrap().contains("198.51.100.255"));
+}
