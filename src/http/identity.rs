@@ -12,6 +12,7 @@ use std::rc::Rc;
 use actix_web::dev::ServiceRequest;
 use actix_web::http::header::{AUTHORIZATION, HOST, HeaderMap, ORIGIN};
 use actix_web::{HttpMessage, HttpRequest, web};
+use kagero_trust::TokenKeys;
 
 use super::context::Context;
 use crate::env::network::Certificate;
@@ -36,6 +37,33 @@ pub(super) struct Identity {
     pub(super) sender: Option<Box<User>>,
     /// What the sender's token says, if he is a ServiceAccount.
     pub(super) claims: Option<Box<Claims>>,
+    /// That token itself.
+    pub(super) token: Option<AccountToken>,
+}
+
+/// The text of a ServiceAccount's token, which no log shows.
+#[derive(Clone, PartialEq, Eq)]
+pub(super) struct AccountToken(String);
+
+impl std::fmt::Debug for AccountToken {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("AccountToken")
+    }
+}
+
+impl AccountToken {
+    /// Whether one of these keys has signed it. `proved` remembers the keys that did last, because thousands of watches ask.
+    pub(super) fn fits(
+        &self,
+        keys: Option<Rc<TokenKeys>>,
+        proved: &mut Option<Rc<TokenKeys>>,
+    ) -> bool {
+        *proved = keys.filter(|keys| {
+            let is_known = proved.as_ref().is_some_and(|known| Rc::ptr_eq(known, keys));
+            is_known || keys.claims(&self.0).is_some()
+        });
+        proved.is_some()
+    }
 }
 
 impl Identity {
@@ -84,7 +112,11 @@ impl Identity {
             let why = "this user was revoked: ask an administrator for another name";
             return Err(Self::unknown(why));
         }
-        Ok(Self::new(user, claims))
+        let token = bearer(request.headers()).filter(|_| claims.is_some());
+        Ok(Self {
+            token: token.map(|text| AccountToken(text.to_owned())),
+            ..Self::new(user, claims)
+        })
     }
 
     fn new(user: User, claims: Option<Box<Claims>>) -> Self {
@@ -92,6 +124,7 @@ impl Identity {
             user,
             sender: None,
             claims,
+            token: None,
         }
     }
 
@@ -306,5 +339,18 @@ mod tests {
             let headers = [(HOST, "127.0.0.1:6443"), (ORIGIN, origin)];
             assert_eq!(refused(&headers), expected, "{origin}");
         }
+    }
+
+    #[test]
+    fn a_token_that_is_in_use_ends_with_its_secret() {
+        let [old, new] = ["0123456789abcdef", "fedcba9876543210"].map(|half| half.repeat(2));
+        let keys = |lines: &str| {
+            let secret = kagero_trust::ClusterSecret::parse(lines).unwrap();
+            Rc::new(TokenKeys::new(&secret))
+        };
+        let (token, mut proved) = (AccountToken(keys(&old).sign(b"{}")), None);
+        assert!(token.fits(Some(keys(&old)), &mut proved));
+        assert!(token.fits(Some(keys(&format!("{new}\n{old}"))), &mut proved));
+        assert!(!token.fits(Some(keys(&new)), &mut proved));
     }
 }

@@ -238,9 +238,15 @@ pub(super) fn loss(call: &Call, verb: Verb) -> LocalBoxFuture<'static, ()> {
     })
 }
 
-/// Ends when a client has no longer this right.
+/// Ends when a client has no longer this right, or when the secret of his token is gone.
 pub(super) async fn until_lost(context: &Context, identity: &Identity, access: &Access<'_>) {
+    let mut proved = None;
     while context.keeps(identity, access).await {
+        if let Some(token) = &identity.token
+            && !token.fits(context.state.signer.keys(), &mut proved)
+        {
+            return;
+        }
         tokio::time::sleep(LOOK).await;
     }
 }
