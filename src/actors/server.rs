@@ -61,7 +61,7 @@ const STRANGERS_MAX: usize = 512;
 const CONNECTIONS_KEPT: usize = 512;
 /// Calls of one connection that are handled at once. Others stay unread, which slows down a peer that sends too many.
 const CALLS_MAX: usize = 1_024;
-/// The most bytes of a stranger's question: twice the longest join token. To decode the largest frame takes a quarter of a second.
+/// The most bytes of a stranger's or a worker's question: twice the longest join token. To decode the largest frame takes a quarter of a second.
 const STRANGERS_FRAME_BYTES_MAX: usize = 32 << 10;
 
 /// The actors that handle frames.
@@ -118,10 +118,13 @@ pub async fn serve(mut listener: Box<dyn Listener>, peer_router: PeerRouter) {
                     match greet_within(stream, &budget).await {
                         Ok(Greeted {
                             outbox,
-                            inbox,
+                            mut inbox,
                             from,
                         }) => {
                             let is_member = speaker == Speaker::Member;
+                            if !is_member {
+                                inbox.limit(STRANGERS_FRAME_BYTES_MAX);
+                            }
                             if let Some(introduction) = from.filter(|_| is_member) {
                                 peer_router.peer.do_send(PeerIntroduced(introduction));
                             }
@@ -182,7 +185,6 @@ async fn answer_once(
     peer_router: PeerRouter,
     speaker: &Speaker,
 ) {
-    inbox.limit(STRANGERS_FRAME_BYTES_MAX);
     if let Some(Ok(FromDialler::Call { id, call })) = inbox.next().await {
         let answer = match call.needs() {
             Role::Stranger => peer_router.answer(call, speaker).await,

@@ -14,6 +14,8 @@ use crate::raft::PeerId;
 
 /// Time limit to connect to a node. On one continent it takes 50 ms.
 const DIAL_MS_MAX: u64 = 1_000;
+/// The most values in a worker's message. The description of a node with 1,000 pods of three containers has 25,000.
+const WORKERS_VALUES_MAX: usize = 1 << 16;
 
 /// The first message on a connection.
 #[derive(Debug, Serialize, Deserialize)]
@@ -103,7 +105,11 @@ pub(crate) async fn dial_any(
             },
         )
         .await?;
-        Ok::<_, ConnectionError>((frames::open(stream), speaker))
+        let (outbox, mut inbox): Connection = frames::open(stream);
+        if speaker != Speaker::Member {
+            inbox.limit_values(WORKERS_VALUES_MAX);
+        }
+        Ok::<_, ConnectionError>(((outbox, inbox), speaker))
     };
     let connected = timeout(Duration::from_millis(DIAL_MS_MAX), connecting).await;
     Ok(connected.map_err(|_| DialError::Late)??)

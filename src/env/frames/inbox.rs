@@ -20,6 +20,7 @@ use tokio::time::{Instant, Sleep, sleep_until};
 
 use super::budget::Share;
 use super::outbox::{Phase, Shared};
+use super::shape::count_values;
 use super::{
     BoxStream, ConnectionError, FAREWELL, FRAME_BYTES_MAX, HEADER_BYTES, HEARTBEAT, Pace, decode,
 };
@@ -34,6 +35,8 @@ pub struct Inbox<R> {
     buffer: BytesMut,
     /// The most bytes of one frame.
     bytes_max: usize,
+    /// The most values of one message, if that is less than for any peer.
+    values_max: Option<usize>,
     share: Share,
     /// The timeout for the peer's silence, kept between polls. It fires only after the runtime has checked the sockets
     /// once more, so an owner that was busy for longer than the timeout still receives what has arrived since.
@@ -54,6 +57,7 @@ impl<R> Inbox<R> {
             read: Some(read),
             buffer: BytesMut::new(),
             bytes_max: FRAME_BYTES_MAX,
+            values_max: None,
             share,
             deadline: None,
             shared,
@@ -65,6 +69,12 @@ impl<R> Inbox<R> {
     /// Lowers the limit for a frame, for a peer that is not trusted. A larger one ends the connection before it is read.
     pub fn limit(&mut self, bytes_max: usize) {
         self.bytes_max = self.bytes_max.min(bytes_max);
+    }
+
+    /// Lowers the limit for the values in a message, for a peer that is not trusted but sends large frames. To decode a value
+    /// can take a microsecond.
+    pub fn limit_values(&mut self, values_max: usize) {
+        self.values_max = Some(values_max);
     }
 
     fn end(&mut self, phase: Phase) {
@@ -112,6 +122,12 @@ impl<R: DeserializeOwned> Inbox<R> {
                 }
                 _ if body.len() < bytes => return Ok(None),
                 _ => {
+                    if let Some(max) = self.values_max
+                        && count_values(&body[..bytes]).is_ok_and(|values| values > max)
+                    {
+                        let why = format!("it has more than {max} values");
+                        return Err(ConnectionError::Unreadable(why));
+                    }
                     let message = decode(&body[..bytes])?;
                     self.buffer.advance(HEADER_BYTES + bytes);
                     self.share.hold(self.buffer.len());

@@ -43,6 +43,11 @@ enum Header {
 
 /// Checks that `message` is exactly one value, within the limits.
 pub(super) fn check(message: &[u8]) -> Result<(), InvalidFrame> {
+    count_values(message).map(drop)
+}
+
+/// Like [`check`], and returns the number of values.
+pub(super) fn count_values(message: &[u8]) -> Result<usize, InvalidFrame> {
     let mut rest = message;
     // For each open level: how many values are still to come.
     let mut open = [0_usize; MESSAGE_DEPTH_MAX + 1];
@@ -51,7 +56,10 @@ pub(super) fn check(message: &[u8]) -> Result<(), InvalidFrame> {
     loop {
         while open[depth] == 0 {
             if depth == 0 {
-                return rest.is_empty().then_some(()).ok_or(InvalidFrame::Trailing);
+                return rest
+                    .is_empty()
+                    .then_some(values)
+                    .ok_or(InvalidFrame::Trailing);
             }
             depth -= 1;
         }

@@ -327,3 +327,21 @@ proptest! {
         runtime.build().unwrap().block_on(test);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_peer_that_is_not_trusted_may_send_fewer_values() {
+    local(async {
+        let (one, mut peer) = duplex(FRAME_BYTES_MAX);
+        let (_outbox, mut inbox) = open::<(), serde_json::Value>(Box::new(one));
+        inbox.limit_values(3);
+        for (message, fits) in [
+            (&[0x92_u8, 1, 2][..], true),
+            (&[0x93_u8, 1, 2, 3][..], false),
+        ] {
+            peer.write_u32(message.len() as u32).await.unwrap();
+            peer.write_all(message).await.unwrap();
+            assert_eq!(inbox.next().await.unwrap().is_ok(), fits);
+        }
+    })
+    .await;
+}

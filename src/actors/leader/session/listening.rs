@@ -14,6 +14,8 @@ use crate::env::frames::Inbox;
 const MESSAGES_PER_SECOND: u32 = 250;
 /// So many bytes of pods count as one more message.
 const MESSAGE_BYTES: usize = 16 << 10;
+/// What the usage of a pod or a container counts for, in bytes.
+const USAGE_BYTES: usize = 64;
 
 /// Listens until the connection ends.
 pub(super) async fn listen(
@@ -47,6 +49,10 @@ fn weight(up: &ToLeader) -> u32 {
             .map(|pod| pod.pod.len() + pod.status.len())
             .sum(),
         ToLeader::Reports(reports) => reports.iter().map(|pod| pod.status.len()).sum(),
+        ToLeader::Opened(description) | ToLeader::Alive(description) => {
+            let containers = description.usage.iter().map(|pod| 1 + pod.containers.len());
+            containers.sum::<usize>() * USAGE_BYTES
+        }
         _ => 0,
     };
     1 + (bytes / MESSAGE_BYTES) as u32
