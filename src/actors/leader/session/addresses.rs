@@ -3,16 +3,13 @@
 //!
 //! Pure. Addresses of other machines are not refused, because nothing proves whose they are.
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, SocketAddr};
 
 use bytes::Bytes;
 use kagero_ingress::is_outside;
 use kagero_pod_network::Range;
 use serde::Deserialize;
 use serde_json::{Map, Value};
-
-/// Where Azure tells a machine its configuration. This address is not link-local.
-const AZURE_PLATFORM: IpAddr = IpAddr::V4(Ipv4Addr::new(168, 63, 129, 16));
 
 /// The addresses of one worker.
 #[derive(Default)]
@@ -59,8 +56,9 @@ impl Addresses {
         let address = address.to_canonical();
         let is_reached = |at: IpAddr| at == address || (at.is_loopback() && address.is_loopback());
         let is_in = |ranges: &[Range]| ranges.iter().any(|range| range.contains(address));
-        let is_remote = is_outside(address) && address != AZURE_PLATFORM;
-        self.reached.is_some_and(is_reached) || is_in(&self.own) || (is_remote && !is_in(&self.all))
+        self.reached.is_some_and(is_reached)
+            || is_in(&self.own)
+            || (is_outside(address) && !is_in(&self.all))
     }
 
     /// Takes the pod's addresses out of a status unless all are allowed. The rest stays, because an honest worker may
@@ -116,6 +114,9 @@ mod tests {
             }
         }
         let beside = Addresses::new("127.0.0.1:7443", None, None);
-        assert!(beside.allow(Ipv4Addr::LOCALHOST.into()), "on one machine");
+        assert!(
+            beside.allow(IpAddr::from([127_u8, 0, 0, 1])),
+            "on one machine"
+        );
     }
 }
