@@ -12,6 +12,7 @@ use reqwest::redirect::Policy;
 use reqwest::{Certificate, Client};
 use serde::Deserialize;
 use tokio::sync::Mutex;
+use tokio::task::JoinHandle;
 
 use super::clock::Clock;
 
@@ -33,12 +34,21 @@ struct Discovery {
 
 /// An issuer.
 pub struct Issuer {
-    url: String,
-    client: Client,
+    server: Server,
     clock: Rc<dyn Clock>,
     known: RefCell<Known>,
-    /// One request reads the keys, and the others that need them wait for it.
-    reading: Mutex<()>,
+    /// One request has the keys read, and the others that need them wait for it.
+    reading: Mutex<Option<Reading>>,
+}
+
+/// The task that reads the keys. It goes on when the client leaves, who could otherwise start it again and again.
+type Reading = JoinHandle<Result<IssuerKeys, String>>;
+
+/// Where the keys are read.
+#[derive(Clone)]
+struct Server {
+    url: String,
+    client: Client,
 }
 
 #[derive(Default)]
@@ -70,11 +80,13 @@ impl Issuer {
             client = client.tls_certs_only(trusted.map_err(|error| error.to_string())?);
         }
         Ok(Self {
-            url: url.to_owned(),
-            client: client.build().map_err(|error| error.to_string())?,
+            server: Server {
+                url: url.to_owned(),
+                client: client.build().map_err(|error| error.to_string())?,
+            },
             clock,
             known: RefCell::default(),
-            reading: Mutex::new(()),
+            reading: Mutex::new(None),
         })
     }
 
@@ -84,45 +96,61 @@ impl Issuer {
     /// Why that is not known, as a sentence without a full stop.
     pub async fn claims(&self, token: &str) -> Result<Vec<u8>, String> {
         let known = self.known.borrow().keys.claims(token);
-        let known = match known {
+        match known {
             Ok(claims) if self.is_fresh() => return Ok(claims),
             Err(wrong) if !matches!(wrong, Unproven::UnknownKey(_)) => {
                 return Err(wrong.to_string());
             }
-            known => known,
-        };
-        let _turn = self.reading.lock().await;
+            _ => {}
+        }
+        let mut reading = self.reading.lock().await;
+        self.finish(&mut reading).await;
         let now = self.clock.now();
         let tried = self.known.borrow().tried;
         if tried.is_none_or(|tried| now.saturating_sub(tried) >= PAUSE) {
-            let read = self.read().await;
-            let mut last = self.known.borrow_mut();
-            last.tried = Some(now);
-            match read {
-                Ok(keys) => (last.keys, last.read, last.problem) = (keys, Some(now), None),
-                Err(problem) => {
-                    tracing::warn!(
-                        issuer = self.url,
-                        problem,
-                        "cannot read the keys for logins"
-                    );
-                    last.problem = Some(problem);
-                }
-            }
+            self.known.borrow_mut().tried = Some(now);
+            let server = self.server.clone();
+            *reading = Some(tokio::spawn(async move { server.read().await }));
+            self.finish(&mut reading).await;
         }
         let last = self.known.borrow();
-        let claims = last.keys.claims(token).or(known);
-        claims.map_err(|wrong| match &last.problem {
-            Some(problem) => format!("the keys of {} cannot be read: {problem}", self.url),
-            None => wrong.to_string(),
-        })
+        last.keys
+            .claims(token)
+            .map_err(|wrong| match &last.problem {
+                Some(problem) => {
+                    format!("the keys of {} cannot be read: {problem}", self.server.url)
+                }
+                None => wrong.to_string(),
+            })
+    }
+
+    /// Waits for the keys if they are being read, and keeps them.
+    async fn finish(&self, reading: &mut Option<Reading>) {
+        let Some(task) = reading.as_mut() else { return };
+        let read = task.await.unwrap_or_else(|error| Err(error.to_string()));
+        *reading = None;
+        let mut last = self.known.borrow_mut();
+        let tried = last.tried;
+        match read {
+            Ok(keys) => (last.keys, last.read, last.problem) = (keys, tried, None),
+            Err(problem) => {
+                tracing::warn!(
+                    issuer = self.server.url,
+                    problem,
+                    "cannot read the keys for logins"
+                );
+                last.problem = Some(problem);
+            }
+        }
     }
 
     fn is_fresh(&self) -> bool {
         let read = self.known.borrow().read;
         read.is_some_and(|read| self.clock.now().saturating_sub(read) < FRESH)
     }
+}
 
+impl Server {
     async fn read(&self) -> Result<IssuerKeys, String> {
         let url = self.url.trim_end_matches('/');
         let url = format!("{url}/.well-known/openid-configuration");

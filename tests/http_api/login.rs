@@ -2,10 +2,13 @@
 
 use std::cell::RefCell;
 use std::rc::Rc;
+use std::time::Duration;
 
 use actix_web::test::{TestRequest, init_service};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use futures::FutureExt;
+use kagero::env::clock::SystemClock;
 use kagero::env::issuer::Issuer;
 use kagero::http::{Login, LoginRules, State};
 use kagero_trust::{ClusterSecret, TokenKeys};
@@ -92,4 +95,24 @@ async fn people_log_in_by_a_provider_and_have_the_rights_of_their_groups() {
     let refused = list("https://elsewhere.example", "dev", "kagero").await;
     refused.fails(401, "Unauthorized");
     assert_eq!(hooks.paths().len(), 2, "the keys were read once");
+}
+
+#[actix_web::test]
+async fn the_keys_are_read_once_although_the_client_leaves() {
+    let secret = ClusterSecret::parse(&"fedcba9876543210".repeat(2)).unwrap();
+    let keys = TokenKeys::new(&secret);
+    let (hooks, url, authority) = provider(&keys).await;
+    let issuer = Issuer::new(&url, &authority, Rc::new(SystemClock::new())).unwrap();
+    let token = keys.sign(b"{}");
+    assert!(issuer.claims(&token).now_or_never().is_none());
+    let asked = async {
+        while hooks.paths().is_empty() {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(10), asked)
+        .await
+        .unwrap();
+    assert_eq!(issuer.claims(&token).await.unwrap(), b"{}");
+    assert_eq!(hooks.paths().len(), 2);
 }
