@@ -395,7 +395,8 @@ pub(super) fn reply_to(query: &Message) -> Message {
     let mut reply = Message::response(query.metadata.id, query.metadata.op_code);
     reply.metadata = Metadata::response_from_request(&query.metadata);
     reply.metadata.recursion_available = true;
-    reply.add_queries(query.queries.iter().cloned());
+    // A query with more questions is refused, and they may not fit into a reply.
+    reply.add_queries(query.queries.iter().take(1).cloned());
     if query.edns.is_some() {
         reply.set_edns(Edns::new());
     }

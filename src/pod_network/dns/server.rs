@@ -237,10 +237,12 @@ fn failure(query: &Message, over: Transport) -> Vec<u8> {
     write(reply, query, over)
 }
 
+/// A message that cannot be written becomes SERVFAIL. Its parts come from pods and from name servers that they choose.
 fn encode(message: &Message) -> Vec<u8> {
-    message
-        .to_vec()
-        .expect("it is made of names and records that were valid one by one")
+    message.to_vec().unwrap_or_else(|_| {
+        let bare = Message::error_msg(message.metadata.id, OpCode::Query, ResponseCode::ServFail);
+        bare.to_vec().expect("a header alone always fits")
+    })
 }
 
 /// Writes a reply. One too long for UDP keeps as many answers as fit, for clients that do not ask again over TCP (musl
@@ -292,6 +294,28 @@ impl Tasks {
         *its_own -= 1;
         if *its_own == 0 {
             self.clients.remove(&client);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use hickory_proto::rr::RecordType;
+
+    use super::*;
+
+    #[test]
+    fn more_questions_than_fit_into_a_reply_get_a_short_one() {
+        let mut query = Message::new(7, MessageType::Query, OpCode::Query);
+        for number in 0..2_000 {
+            let label = format!("{number:060}");
+            let name = Name::from_ascii(format!("{label}.{label}.")).unwrap();
+            query.add_query(Query::query(name, RecordType::A));
+        }
+        for bytes in [encode(&query), failure(&query, Transport::Udp)] {
+            assert!(bytes.len() < 512, "{}", bytes.len());
+            let reply = Message::from_vec(&bytes).unwrap();
+            assert_eq!(reply.metadata.response_code, ResponseCode::ServFail);
         }
     }
 }
