@@ -165,7 +165,9 @@ impl<'a> ControllerRefManager<'a> {
         let mut claimed = Vec::new();
         for (key, object) in cache.owned_by::<T>(uid) {
             let meta = object.meta();
-            if controller_of(meta).is_none_or(|owner| owner.uid != uid) {
+            // Somebody in another namespace may name this owner, too.
+            let is_foreign = key.namespace != self.namespace;
+            if is_foreign || controller_of(meta).is_none_or(|owner| owner.uid != uid) {
                 continue;
             }
             if matches(object) {

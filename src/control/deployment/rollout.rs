@@ -104,5 +104,5 @@ fn is_behind(set: &ReplicaSet) -> bool {
 fn has_pods(cache: &Cache, set: &ReplicaSet) -> bool {
     let uid = set.metadata.uid.as_deref().unwrap_or_default();
     let mut pods = cache.owned_by::<Pod>(uid);
-    pods.any(|(_, pod)| !is_terminated(pod))
+    pods.any(|(_, pod)| pod.metadata.namespace == set.metadata.namespace && !is_terminated(pod))
 }

@@ -53,6 +53,22 @@ fn creates_what_is_missing_and_says_so() {
     );
 }
 
+#[test]
+fn a_pod_of_another_namespace_is_no_replica() {
+    let mut world = world(1);
+    let set = world.get("replicasets.apps/default/web").unwrap();
+    world.create("namespaces", json!({"metadata": {"name": "other"}}));
+    let mut fake = pod("fake", json!({"app": "web"}));
+    fake["metadata"]["namespace"] = json!("other");
+    fake["metadata"]["ownerReferences"] = json!([{
+        "apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "web", "uid": set["metadata"]["uid"], "controller": true,
+    }]);
+    world.create("pods", fake);
+    world.settle(&[&ReplicaSets]);
+    assert_eq!(world.pods().len(), 2, "none is one too many");
+    assert_eq!(status(&world)["replicas"], 1);
+}
+
 /// A ReplicationController does the same as a ReplicaSet; its selector is a plain map.
 fn controller() -> World {
     let mut world = World::new();
