@@ -3,9 +3,10 @@
 use std::fs;
 use std::io;
 use std::os::fd::OwnedFd;
+use std::path::Path;
 
 use rustix::event::{PollFd, PollFlags, Timespec};
-use rustix::process::{Pid, PidfdFlags, pidfd_open};
+use rustix::process::{Pid, PidfdFlags, Signal, kill_process, pidfd_open};
 use serde::{Deserialize, Serialize};
 
 /// One process of the host.
@@ -30,6 +31,22 @@ pub(crate) fn set_oom_score(score: i32) -> io::Result<()> {
     match fs::write("/proc/self/oom_score_adj", score.to_string()) {
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(()),
         written => written,
+    }
+}
+
+/// Kills the children of a thread that are stopped and have this command line. `thread` is its directory in `/proc`.
+pub(crate) fn kill_stopped_children(thread: &Path, command_line: &[u8]) {
+    let children = fs::read_to_string(thread.join("children")).unwrap_or_default();
+    for child in children.split_whitespace() {
+        let read = |name: &str| fs::read(format!("/proc/{child}/{name}")).unwrap_or_default();
+        let is_stopped = String::from_utf8_lossy(&read("stat")).contains(") T ");
+        if is_stopped
+            && read("cmdline") == command_line
+            && let Some(pid) = child.parse::<i32>().ok().and_then(Pid::from_raw)
+        {
+            // A process that has ended is no error.
+            let _ = kill_process(pid, Signal::KILL);
+        }
     }
 }
 
@@ -60,6 +77,32 @@ impl Process {
             Ok(handle)
         } else {
             Err(gone())
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::process::Command;
+
+    use super::*;
+
+    #[test]
+    fn only_a_stopped_child_with_that_command_line_is_killed() {
+        let thread = fs::canonicalize("/proc/thread-self").unwrap();
+        let start = |seconds: &str| Command::new("sleep").arg(seconds).spawn().unwrap();
+        let [mut stopped, mut other, mut running] = ["100", "101", "100"].map(start);
+        for child in [&stopped, &other] {
+            kill_process(Pid::from_child(child), Signal::STOP).unwrap();
+        }
+        // Signals take a moment.
+        while stopped.try_wait().unwrap().is_none() {
+            kill_stopped_children(&thread, b"sleep\x00100\x00");
+        }
+        for child in [&mut other, &mut running] {
+            assert!(child.try_wait().unwrap().is_none());
+            child.kill().unwrap();
+            child.wait().unwrap();
         }
     }
 }

@@ -5,6 +5,8 @@ use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::time::Duration;
 
 use jiff::Timestamp;
 use rustix::event::{PollFd, PollFlags, Timespec};
@@ -18,13 +20,15 @@ use super::log::{Lines, Log};
 use super::{Answer, PID_FILE, Processes, RUNTIME_LOG, STDIN, Start, answer};
 use crate::bundle::{self, Running};
 use crate::inside::Failure;
-use crate::processes::Process;
+use crate::processes::{Process, kill_stopped_children};
 use crate::wire::Wire;
 
 /// Bytes that are copied at once: what a pipe holds.
 const PIECE_BYTES: usize = 64 << 10;
 /// Pieces that can be left when a container ends: the largest pipe that users can make, 1 MiB, and some more.
 const LAST_PIECES_MAX: usize = 32;
+/// How long the keeper waits for a child that was stopped before exec. It serves no other container meanwhile.
+const STOPPED_MAX: Duration = Duration::from_secs(1);
 
 /// An output of a container.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -332,12 +336,37 @@ fn spawn(
     command.stdin(stdin).stdout(stdout).stderr(stderr);
     match &start.processes {
         Processes::Own => kagero_system_calls::enter_new_namespaces(UnshareFlags::NEWPID)?,
-        Processes::Of(path) => move_into_link_name_space(fs::File::open(path)?.as_fd(), None)?,
+        Processes::Of(path) => return spawn_beside(&mut command, &fs::File::open(path)?, own_pids),
         Processes::Host => return command.spawn(),
     }
     let child = command.spawn();
     move_into_link_name_space(own_pids.as_fd(), None)?;
     child
+}
+
+/// Starts a process in the pid namespace of other containers. They may stop it before exec, for which this thread waits;
+/// another thread then kills it.
+fn spawn_beside(
+    command: &mut Command,
+    pids: &fs::File,
+    own_pids: &OwnedFd,
+) -> io::Result<std::process::Child> {
+    let thread = fs::canonicalize("/proc/thread-self")?;
+    // Until exec, the child has this process' command line.
+    let command_line = fs::read("/proc/self/cmdline")?;
+    std::thread::scope(|scope| -> io::Result<std::process::Child> {
+        let (_starting, started) = mpsc::channel::<()>();
+        // The kernel makes no thread while children would get another pid namespace, so this comes first.
+        std::thread::Builder::new().spawn_scoped(scope, move || {
+            while started.recv_timeout(STOPPED_MAX) == Err(RecvTimeoutError::Timeout) {
+                kill_stopped_children(&thread, &command_line);
+            }
+        })?;
+        move_into_link_name_space(pids.as_fd(), None)?;
+        let child = command.spawn();
+        move_into_link_name_space(own_pids.as_fd(), None)?;
+        child
+    })
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
