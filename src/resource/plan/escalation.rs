@@ -1,6 +1,8 @@
 //! Refuses roles and bindings that grant more than their writer may do (`rbac/escalation.rs`), and Services that take
 //! over connections to other servers.
 
+use std::collections::BTreeSet;
+
 use serde_json::Value;
 
 use super::Job;
@@ -8,6 +10,7 @@ use crate::resource::kinds::registry;
 use crate::resource::rbac::{self, Access, GROUP, Policy, RoleRef, Rule, User};
 use crate::resource::request::Status;
 use crate::resource::schema::json::remove;
+use crate::store::View;
 
 /// Checks a role or a binding before it is written; `stored` is the one that it replaces.
 pub(super) fn check(job: &Job<'_>, object: &Value, stored: Option<&Value>) -> Result<(), Status> {
@@ -15,7 +18,8 @@ pub(super) fn check(job: &Job<'_>, object: &Value, stored: Option<&Value>) -> Re
         return Ok(());
     };
     if job.kind.kind == "Service" {
-        return outside_addresses(job, &user, object, stored);
+        outside_addresses(job, &user, object, stored)?;
+        return balanced_ports(job, &user, object, stored);
     }
     if job.kind.group != GROUP {
         return Ok(());
@@ -84,13 +88,7 @@ fn outside_addresses(
     let Some(new) = now.find(|address| !before.contains(address)) else {
         return Ok(());
     };
-    let access = Access::to(
-        "update",
-        "",
-        "services/status",
-        job.namespace().unwrap_or_default(),
-    );
-    if Policy::of(job.view).allows(user, &access) {
+    if may_divert(job, user) {
         return Ok(());
     }
     let name = object["metadata"]["name"].as_str().unwrap_or_default();
@@ -99,6 +97,80 @@ fn outside_addresses(
          can add one"
     );
     Err(Status::forbidden(job.kind, name, &why))
+}
+
+fn may_divert(job: &Job<'_>, user: &User) -> bool {
+    let namespace = job.namespace().unwrap_or_default();
+    let access = Access::to("update", "", "services/status", namespace);
+    Policy::of(job.view).allows(user, &access)
+}
+
+/// A port's number and protocol.
+type Port = (u64, String);
+
+/// A Service of type `LoadBalancer` gets its ports at the nodes' addresses, also those that another Service has there. So
+/// a port of another namespace needs the same right as `externalIPs`.
+fn balanced_ports(
+    job: &Job<'_>,
+    user: &User,
+    object: &Value,
+    stored: Option<&Value>,
+) -> Result<(), Status> {
+    let before = stored.map(balanced).unwrap_or_default();
+    let new = &balanced(object) - &before;
+    if new.is_empty() {
+        return Ok(());
+    }
+    let namespace = job.namespace().unwrap_or_default();
+    let taken = taken_by_others(job.view, namespace, &new);
+    let Some((number, protocol)) = taken.filter(|_| !may_divert(job, user)) else {
+        return Ok(());
+    };
+    let name = object["metadata"]["name"].as_str().unwrap_or_default();
+    let why = format!(
+        "spec.ports: a Service of another namespace has {number}/{protocol} at the nodes' addresses: choose another port, \
+         or ask somebody who may update services/status"
+    );
+    Err(Status::forbidden(job.kind, name, &why))
+}
+
+/// One of these ports that a Service of another namespace has at the nodes' addresses.
+fn taken_by_others(view: &View, namespace: &str, wanted: &BTreeSet<Port>) -> Option<Port> {
+    let own = format!("services/{namespace}/");
+    for (key, record) in view.range("services/") {
+        // Most Services have no such port, and are not decoded.
+        let text = std::str::from_utf8(&record.value).unwrap_or_default();
+        if key.starts_with(&own) || !(text.contains("LoadBalancer") || text.contains("nodePort")) {
+            continue;
+        }
+        let other: Value = serde_json::from_str(text).unwrap_or_default();
+        let mut all = balanced(&other)
+            .into_iter()
+            .chain(ports(&other, "nodePort"));
+        if let Some(port) = all.find(|port| wanted.contains(port)) {
+            return Some(port);
+        }
+    }
+    None
+}
+
+/// The ports of a Service, if the nodes are its load balancer.
+fn balanced(service: &Value) -> BTreeSet<Port> {
+    let spec = &service["spec"];
+    if spec["type"] == "LoadBalancer" && spec["loadBalancerClass"].is_null() {
+        ports(service, "port")
+    } else {
+        BTreeSet::new()
+    }
+}
+
+fn ports(service: &Value, field: &str) -> BTreeSet<Port> {
+    let all = service["spec"]["ports"].as_array().into_iter().flatten();
+    let all = all.filter_map(|port| {
+        let protocol = port["protocol"].as_str().unwrap_or("TCP");
+        Some((port[field].as_u64()?, protocol.to_owned()))
+    });
+    all.collect()
 }
 
 fn read<T: serde::de::DeserializeOwned>(value: &Value) -> Result<T, Status> {
@@ -115,4 +187,29 @@ fn is_housekeeping(object: &Value, stored: &Value) -> bool {
         rest
     };
     rest(object) == rest(stored)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::control::world::World;
+
+    #[test]
+    fn a_load_balancer_does_not_get_the_ports_of_another_namespace() {
+        let mut world = World::new();
+        let ports = json!([{"port": 5432, "nodePort": 30080}]);
+        let spec = json!({"type": "LoadBalancer", "ports": ports});
+        let meta = json!({"name": "db", "namespace": "default"});
+        world.create("services", json!({"metadata": meta, "spec": spec}));
+        let is_taken = |namespace: &str, port: Value| {
+            let service = json!({"spec": {"type": "LoadBalancer", "ports": [port]}});
+            taken_by_others(&world.view(), namespace, &balanced(&service)).is_some()
+        };
+        assert!(is_taken("other", json!({"port": 5432})));
+        assert!(is_taken("other", json!({"port": 30080})));
+        assert!(!is_taken("other", json!({"port": 5432, "protocol": "UDP"})));
+        assert!(!is_taken("default", json!({"port": 5432})));
+    }
 }
