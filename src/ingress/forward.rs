@@ -516,8 +516,8 @@ mod tests {
     fn no_request_tries_only_the_endpoints_of_a_machine_that_has_half_of_them() {
         for count in 2..40 {
             for turn in (0..count).chain([usize::MAX]) {
-                let tries = 0..ENDPOINTS_TRIED_MAX;
-                let mut tried = tries.map(|failed| endpoint_to_try(turn, failed, count));
+                let failures = 0..ENDPOINTS_TRIED_MAX;
+                let mut tried = failures.map(|failed| endpoint_to_try(turn, failed, count));
                 assert!(tried.any(|at| at >= count / 2), "{turn} of {count}");
             }
         }
