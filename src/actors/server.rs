@@ -392,11 +392,10 @@ impl PeerRouter {
                 .map(Answer::Described),
             Call::Measure => {
                 let measured = self.store_service.send(MeasureForwarded).await;
-                measured.map_err(stopping)?.map(|usage| {
-                    let nodes = usage.iter();
-                    let nodes = nodes.map(|(name, usage)| (name.clone(), (**usage).clone()));
-                    Answer::Measured(nodes.collect())
-                })
+                let usage = measured.map_err(stopping)??;
+                let nodes = usage.iter();
+                let nodes = nodes.map(|(name, usage)| (name.clone(), (**usage).clone()));
+                Ok(Answer::Measured(nodes.collect()))
             }
             Call::GetRecoveryReport => {
                 let said = self

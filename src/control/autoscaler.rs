@@ -322,7 +322,7 @@ fn measure(
     status: &mut HorizontalPodAutoscalerStatus,
     now: Timestamp,
 ) -> Option<(i32, String)> {
-    let pods = cache.pods_matching(&key.namespace, |labels| target.selector.matches(labels));
+    let pods = cache.pods_matching(&key.namespace, |pod| target.selector.matches(pod.labels()));
     let pods: Vec<&Pod> = pods.map(|(_, pod)| &**pod).collect();
     let metrics = spec.metrics.as_deref().unwrap_or_default();
     let (mut found, mut failed) = (Vec::new(), Vec::new());

@@ -130,7 +130,7 @@ fn selected<'a>(
         key: key.clone(),
         reason,
     })?;
-    let pods = cache.pods_matching(&key.namespace, |labels| selector.matches(labels));
+    let pods = cache.pods_matching(&key.namespace, |pod| selector.matches(pod.labels()));
     Ok(pods.collect())
 }
 

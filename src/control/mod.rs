@@ -173,9 +173,8 @@ pub trait Controller: Send + Sync {
 pub const DEPENDENTS_MAX: usize = 500;
 
 /// The keys of the first [`DEPENDENTS_MAX`] objects.
-fn next_keys<'a, T>(objects: impl Iterator<Item = (&'a ObjectKey, T)>) -> Vec<ObjectKey> {
-    let next = objects.take(DEPENDENTS_MAX);
-    next.map(|(key, _)| key.clone()).collect()
+fn next_keys<'a>(keys: impl Iterator<Item = &'a ObjectKey>) -> Vec<ObjectKey> {
+    keys.take(DEPENDENTS_MAX).cloned().collect()
 }
 
 /// The objects that want to adopt an object, among those that were asked.

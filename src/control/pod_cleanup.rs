@@ -50,8 +50,8 @@ impl Controller for PodCleanup {
 
     fn dependents(&self, owner: &str, cache: &Cache, last: Option<&ObjectKey>) -> Vec<ObjectKey> {
         match owner.strip_prefix(NODE) {
-            Some(node) => next_keys(cache.pods_on_after(node, last)),
-            None => next_keys(cache.owned_after::<Pod>(owner, last)),
+            Some(node) => next_keys(cache.pod_summaries_on(node, last).map(|(key, _)| key)),
+            None => next_keys(cache.owned_keys::<Pod>(owner, last)),
         }
     }
 

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::patches::controller_reference;
 use super::{EventSource, Level, Outcome, event};
-use crate::resource::cache::{Cached, Change, controller_of};
+use crate::resource::cache::{Cached, Change};
 use crate::resource::request::names;
 use crate::resource::schema::json::memory_bytes;
 use crate::resource::{Cache, Deletion, ObjectKey, Request, ResourceName, Writer};
@@ -179,11 +179,8 @@ pub(crate) fn is_ending(cache: &Cache, namespace: &str) -> bool {
 /// The objects of one kind whose pods are on a changed node.
 pub(crate) fn owners_on(kind: &str, change: &Change, cache: &Cache) -> Vec<ObjectKey> {
     let owners: BTreeSet<ObjectKey> = cache
-        .pods_on(&change.key.name)
-        .filter_map(|(key, pod)| {
-            let owner = controller_of(pod.meta()).filter(|owner| owner.kind == kind)?;
-            Some(ObjectKey::new(&key.namespace, &owner.name))
-        })
+        .pod_summaries_on(&change.key.name, None)
+        .filter_map(|(key, pod)| Some(ObjectKey::new(&key.namespace, pod.controller(kind)?)))
         .collect();
     owners.into_iter().collect()
 }

@@ -352,14 +352,14 @@ impl Cache {
         entries.map(|(key, entry)| (key, entry.object()))
     }
 
-    /// The pods of a namespace whose labels match, by name. Decodes no others.
+    /// The pods of a namespace whose summary matches, by name. Decodes no others.
     pub fn pods_matching<'a>(
         &'a self,
         namespace: &'a str,
-        matches: impl Fn(Option<&BTreeMap<String, String>>) -> bool,
+        matches: impl Fn(&PodSummary) -> bool,
     ) -> impl Iterator<Item = (&'a ObjectKey, &'a Arc<Pod>)> {
         let pods = self.pods.in_namespace(namespace);
-        pods.filter(move |(_, pod)| matches(pod.summary().and_then(PodSummary::labels)))
+        pods.filter(move |(_, pod)| pod.summary().is_some_and(&matches))
             .map(|(key, pod)| (key, pod.object()))
     }
 
@@ -372,13 +372,14 @@ impl Cache {
         pods.filter_map(|(key, pod)| Some((key, pod.summary()?)))
     }
 
-    /// The summaries of the pods that are bound to a node. Decodes none.
+    /// The summaries of the pods that are bound to a node, after this key. Decodes none.
     pub fn pod_summaries_on<'a>(
         &'a self,
         node: &str,
-    ) -> impl Iterator<Item = &'a PodSummary> + use<'a> {
-        let keys = self.pods_by_node.keys_after(node, None);
-        keys.filter_map(|key| self.pods.objects.get(key)?.summary())
+        last: Option<&ObjectKey>,
+    ) -> impl Iterator<Item = (&'a ObjectKey, &'a PodSummary)> + use<'a> {
+        let keys = self.pods_by_node.keys_after(node, last);
+        keys.filter_map(|key| Some((key, self.pods.objects.get(key)?.summary()?)))
     }
 
     /// How many pods are in memory in their decoded form. Looks at all pods.
@@ -392,18 +393,17 @@ impl Cache {
         &'a self,
         uid: &str,
     ) -> impl Iterator<Item = (&'a ObjectKey, &'a Arc<T>)> {
-        self.owned_after(uid, None)
+        let keys = self.owned_keys::<T>(uid, None);
+        keys.filter_map(|key| T::table(self).get(key))
     }
 
-    /// Those of them after this key.
-    pub fn owned_after<'a, T: Cached>(
+    /// The keys of those of them after this key. Decodes no pod.
+    pub fn owned_keys<'a, T: Cached>(
         &'a self,
         uid: &str,
         last: Option<&ObjectKey>,
-    ) -> impl Iterator<Item = (&'a ObjectKey, &'a Arc<T>)> + use<'a, T> {
-        let table = T::table(self);
-        let keys = table.owned.keys_after(uid, last);
-        keys.filter_map(|key| table.get(key))
+    ) -> impl Iterator<Item = &'a ObjectKey> + use<'a, T> {
+        T::table(self).owned.keys_after(uid, last)
     }
 
     /// The objects of a kind in one namespace without a managing controller, by name. Controllers may adopt them.
@@ -422,16 +422,7 @@ impl Cache {
         &'a self,
         node: &str,
     ) -> impl Iterator<Item = (&'a ObjectKey, &'a Arc<Pod>)> {
-        self.pods_on_after(node, None)
-    }
-
-    /// Those of them after this key.
-    pub fn pods_on_after<'a>(
-        &'a self,
-        node: &str,
-        last: Option<&ObjectKey>,
-    ) -> impl Iterator<Item = (&'a ObjectKey, &'a Arc<Pod>)> + use<'a> {
-        let keys = self.pods_by_node.keys_after(node, last);
+        let keys = self.pods_by_node.keys_after(node, None);
         keys.filter_map(|key| self.pods.get(key))
     }
 

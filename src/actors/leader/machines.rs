@@ -120,8 +120,8 @@ impl Leading {
         let nodes = self.cache.list();
         let silent = nodes.filter(|(_, node)| !is_ready(node));
         let lost = silent.map(|(key, _)| {
-            let pods = self.cache.pod_summaries_on(&key.name);
-            pods.filter(|pod| pod.is_active()).count()
+            let pods = self.cache.pod_summaries_on(&key.name, None);
+            pods.filter(|(_, pod)| pod.is_active()).count()
         });
         self.pending.len() + lost.sum::<usize>()
     }

@@ -531,7 +531,9 @@ impl Scheduler {
             return;
         };
         let held = std::mem::take(&mut leading.held);
-        let pods = leading.cache.list::<Pod>();
+        let pods = leading.cache.pod_summaries_after(None);
+        let pods = pods.filter(|(_, pod)| pod.node_name().is_none());
+        let pods = pods.filter_map(|(key, _)| Some((key, leading.cache.get::<Pod>(key)?)));
         let is_held = |pod: &Pod| {
             pod.metadata
                 .uid

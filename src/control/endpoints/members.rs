@@ -19,8 +19,8 @@ pub(super) fn pods<'a>(
     namespace: &'a str,
     selector: &'a BTreeMap<String, String>,
 ) -> impl Iterator<Item = &'a Arc<Pod>> {
-    let pods = cache.pods_matching(namespace, |labels| {
-        labels.is_some_and(|labels| selects(selector, labels))
+    let pods = cache.pods_matching(namespace, |pod| {
+        pod.labels().is_some_and(|labels| selects(selector, labels))
     });
     let pods = pods.map(|(_, pod)| pod);
     pods.filter(|pod| !is_terminated(pod) && addresses(pod).next().is_some())

@@ -9,20 +9,29 @@ use std::sync::{Arc, OnceLock};
 
 use k8s_openapi::api::core::v1::Pod;
 
-use super::pods::{condition, is_active, node_name, phase};
-use super::{Cached, decode};
+use super::pods::{condition, is_active, is_unique, node_name, phase};
+use super::storage::claims_of;
+use super::{Cached, controller_of, decode};
 use crate::store::{Record, Revision};
 
 type Labels = BTreeMap<String, String>;
 
 /// What the cache knows of a pod without decoding it. It is for code that looks through many pods.
 #[derive(Clone, Debug)]
+#[expect(
+    clippy::struct_excessive_bools,
+    reason = "they do not depend on each other"
+)]
 pub struct PodSummary {
     /// Shared with the neighbour by name if that has the same, as pods of one workload do.
     labels: Option<Arc<Labels>>,
     node: Option<Box<str>>,
     phase: Box<str>,
+    /// The kind and the name of the controller that manages it.
+    controller: Option<(Box<str>, Box<str>)>,
     is_active: bool,
+    is_unique: bool,
+    has_claims: bool,
     /// The scheduler has found no node for it, and tries again.
     is_unschedulable: bool,
 }
@@ -42,7 +51,11 @@ impl PodSummary {
             is_unschedulable: node.is_none() && is_refused,
             node,
             phase: phase(pod).into(),
+            controller: controller_of(&pod.metadata)
+                .map(|one| ((*one.kind).into(), (*one.name).into())),
             is_active: is_active(pod),
+            is_unique: is_unique(pod),
+            has_claims: claims_of(pod).next().is_some(),
         }
     }
 
@@ -64,6 +77,22 @@ impl PodSummary {
     /// Whether the pod has neither finished nor is being deleted.
     pub fn is_active(&self) -> bool {
         self.is_active
+    }
+
+    /// Whether at most one pod with its name may run.
+    pub fn is_unique(&self) -> bool {
+        self.is_unique
+    }
+
+    /// Whether it uses a PersistentVolumeClaim.
+    pub fn has_claims(&self) -> bool {
+        self.has_claims
+    }
+
+    /// The name of the controller that manages it, if that is of this kind.
+    pub fn controller(&self, kind: &str) -> Option<&str> {
+        let (own, name) = self.controller.as_ref()?;
+        (**own == *kind).then_some(name)
     }
 }
 

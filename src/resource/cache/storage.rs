@@ -122,7 +122,7 @@ pub fn claims_of(pod: &Pod) -> impl Iterator<Item = Claimed> {
 
 /// The pods with a node that use a claim. Pods without a node may still have to wait for it.
 pub fn users<'a>(cache: &'a Cache, claim: &'a ObjectKey) -> impl Iterator<Item = &'a Arc<Pod>> {
-    let pods = cache.in_namespace::<Pod>(&claim.namespace);
+    let pods = cache.pods_matching(&claim.namespace, super::PodSummary::has_claims);
     let pods = pods.map(|(_, pod)| pod);
     pods.filter(|pod| node_name(pod).is_some() && claims_of(pod).any(|of| of.claim == claim.name))
 }

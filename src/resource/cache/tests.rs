@@ -256,13 +256,13 @@ fn only_pods_in_use_stay_decoded_and_no_answer_changes() {
     assert_eq!(cache.pod_summaries_after(None).count(), 2_000);
     assert_eq!(
         cache
-            .pod_summaries_on("n1")
-            .filter(|pod| pod.is_active())
+            .pod_summaries_on("n1", None)
+            .filter(|(_, pod)| pod.is_active())
             .count(),
         2_000
     );
     assert_eq!(cache.decoded_pods(), 0, "summaries need no decoding");
-    let is_even = |labels: Option<&BTreeMap<String, String>>| labels.unwrap()["even"] == "true";
+    let is_even = |pod: &PodSummary| pod.labels().unwrap()["even"] == "true";
     for _ in 0..3 {
         assert_eq!(cache.pods_matching("ns0", is_even).count(), 1_000);
         sweep_all(&mut cache, &mut release);

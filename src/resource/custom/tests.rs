@@ -63,6 +63,15 @@ fn a_transition_rule_holds_for_unchanged_values_too() {
 }
 
 #[test]
+fn a_rule_with_an_optional_old_value_also_holds_for_new_objects() {
+    let rule = json!({"rule": "oldSelf.hasValue() || self == 0", "optionalOldSelf": true});
+    let starts_at_zero = json!({"type": "integer", "x-kubernetes-validations": [rule]});
+    assert_eq!(blamed(&starts_at_zero, Value::Null, json!(0)), [""; 0]);
+    assert_eq!(blamed(&starts_at_zero, Value::Null, json!(1)), ["spec"]);
+    assert_eq!(blamed(&starts_at_zero, json!(0), json!(1)), [""; 0]);
+}
+
+#[test]
 fn only_nullable_items_may_be_null() {
     let list =
         |nullable| json!({"type": "array", "items": {"type": "string", "nullable": nullable}});

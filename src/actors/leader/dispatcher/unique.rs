@@ -71,8 +71,8 @@ struct Release {
 impl LeaderState {
     /// Whether unique pods are bound to a node.
     fn has_unique(&self, node: &str) -> bool {
-        let mut pods = self.cache.pods_on(node);
-        pods.any(|(_, pod)| is_unique(pod))
+        let mut pods = self.cache.pod_summaries_on(node, None);
+        pods.any(|(_, pod)| pod.is_unique())
     }
 
     /// Whether no node can have run a pod before it was bound, here, in this term. Its name was free then, because a

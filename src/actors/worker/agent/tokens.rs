@@ -27,6 +27,7 @@ use crate::env::entropy::Entropy;
 use crate::env::signer::Signer;
 use crate::resource::ObjectKey;
 use crate::resource::account_token::PodTokens;
+use crate::resource::cache::pods::is_terminated;
 use crate::resource::cache::reads::Read;
 use crate::resource::node_reads::{NodeObjects, NodeReads};
 use crate::resource::pod_certificate::carrier;
@@ -129,6 +130,7 @@ impl Tokens {
             let known = self.pods.remove(uid).or_else(|| before.remove(uid));
             let known = known.filter(|known| known.tokens == tokens && known.reads == reads);
             let name = |name: &Option<String>| name.clone().unwrap_or_default();
+            let has_ended = is_terminated(pod);
             let mut pod = known.unwrap_or_else(|| OfPod {
                 read: Read::Tokens(ObjectKey::new(name(&meta.namespace), name(&meta.name))),
                 tokens,
@@ -143,6 +145,10 @@ impl Tokens {
                     .collect(),
                 made: None,
             });
+            if has_ended {
+                // The leader would refuse them.
+                pod.certificates.clear();
+            }
             pod.make(self.maker.as_mut(), &self.objects, now);
             desired.maps.push((pod.read.clone(), pod.made.clone()));
             self.pods.insert(uid.clone(), pod);

@@ -257,3 +257,12 @@ fn as_many_warnings_as_fit_a_request_are_cut() {
     let containers = vec![json!({"volumeDevices": [{}]}); 50_000];
     assert_eq!(of_pod(json!({ "containers": containers })).len(), 100);
 }
+
+#[test]
+fn a_kind_that_nothing_acts_on_says_so_when_an_object_is_created() {
+    let kind = find("storage.k8s.io", "v1", "csidrivers").unwrap();
+    let object = json!({"spec": {}});
+    let why = format!("CSIDriver: {}", kind.rules.idle.unwrap());
+    assert_eq!(warnings(kind, &object, None), [why]);
+    assert_eq!(warnings(kind, &object, Some(&object)), [""; 0]);
+}

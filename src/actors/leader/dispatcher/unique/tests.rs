@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use super::*;
+use crate::actors::epoch::initial_state::InitialState;
 use crate::actors::leader::controllers::ControllerHost;
 use crate::actors::membership::last_contact::NodeContact;
 use crate::actors::metrics::ClusterMetrics;
@@ -19,7 +20,7 @@ use crate::actors::testing::peer::silent_peer;
 use crate::control::PodCleanup;
 use crate::env::clock::SystemClock;
 use crate::env::entropy::Entropy;
-use crate::resource::cache::{Cached, Partial};
+use crate::resource::cache::{Cached, Partial, PodRelease};
 use crate::resource::{Deletion, Options, ResourceName};
 
 fn pod(name: &str, owners: &Value) -> Value {
@@ -122,4 +123,20 @@ fn only_what_asks_no_node_is_held_back() {
         found(&request(Partial::<ConfigMap>::PREFIX, "db-0", Some(0))),
         None
     );
+}
+
+#[test]
+fn the_answer_to_a_poll_decodes_no_pod() {
+    let mut world = crate::control::world::World::new();
+    for at in 0..501 {
+        world.create("pods", pod(&format!("web-{at}"), &json!([])));
+    }
+    let mut leading = LeaderState::new(InitialState::default(), Duration::ZERO);
+    leading.cache = world.cache;
+    let mut release = PodRelease::default();
+    for _ in 0..2 {
+        while !release.sweep(&mut leading.cache).is_finished {}
+    }
+    assert!(!leading.has_unique("gone"));
+    assert_eq!(leading.cache.decoded_pods(), 0);
 }
