@@ -17,6 +17,7 @@ use crate::actors::protocol::commit::{EVENTS_MAX, Refused};
 use crate::actors::protocol::wire::Contact;
 use crate::env::machine::Machine;
 use crate::raft::{Configuration, PeerId};
+use crate::resource::rbac::REVOKED;
 use crate::store::{Event, Operation, RECORD_BYTES, Transaction, View};
 
 use pressure::{MemoryPressure, Pressure};
@@ -197,7 +198,8 @@ fn need(view: &View, operation: &Operation) -> Need {
         Need::Removal
     } else if growth > UPKEEP_BYTES_MAX {
         Need::Optional
-    } else if before.is_some_and(|before| marks(&before.value)) {
+    } else if key == REVOKED || before.is_some_and(|before| marks(&before.value)) {
+        // A worker that has filled the state must not keep its operator from revoking it.
         Need::Removal
     } else if VITAL.iter().any(|prefix| key.starts_with(prefix)) {
         Need::Vital

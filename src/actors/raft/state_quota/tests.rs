@@ -218,3 +218,11 @@ fn the_default_is_a_share_of_the_memory() {
     assert_eq!(default_quota(1 << 40), DEFAULT_BYTES_MAX);
     assert_eq!(default_quota(1 << 20), QUOTA_BYTES_MIN);
 }
+
+#[test]
+fn a_worker_can_be_revoked_when_it_has_used_up_the_reserve() {
+    let mut cluster = cluster();
+    cluster.fill("pods/a/", 100_000);
+    cluster.fill("nodes//spot-", 1_000);
+    cluster.write(put(REVOKED, object(false, 2_000))).unwrap();
+}
