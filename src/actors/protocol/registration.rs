@@ -71,6 +71,16 @@ pub fn register(existing: Option<&(Node, Revision)>, id: PeerId, contact: &Conta
                 incarnation: id.to_string(),
                 ..announced
             });
+            // Otherwise a worker would have the labels of another token, by taking the name of a node that is gone.
+            let earlier = registered(before).filter(|_| contact.token.is_some());
+            for key in earlier
+                .into_iter()
+                .flat_map(|(_, earlier)| earlier.labels.into_keys())
+            {
+                if metadata["labels"].get(&key).is_none() {
+                    metadata["labels"][key.as_str()] = Value::Null;
+                }
+            }
             metadata["resourceVersion"] = json!(revision.to_string());
             metadata["annotations"][EVICTION] =
                 json!(announced.as_ref().map(TerminationNotice::encode));
@@ -214,5 +224,21 @@ mod tests {
         let mut replaced = contact(4);
         replaced.machine_id = "another".into();
         assert_eq!(kept(&replaced), None);
+    }
+
+    #[test]
+    fn a_worker_inherits_no_label_of_another_token() {
+        let mut earlier = contact(4);
+        earlier.labels.insert("pci".to_owned(), "yes".to_owned());
+        let Verb::Create(node) = register(None, PeerId(1), &earlier).verb else {
+            panic!("it is new");
+        };
+        let before = (serde_json::from_value(node).unwrap(), 7);
+        let mut later = contact(4);
+        later.token = Some("spot".to_owned());
+        let Verb::Patch(_, patch) = register(Some(&before), PeerId(2), &later).verb else {
+            panic!("it patches");
+        };
+        assert_eq!(patch["metadata"]["labels"].get("pci"), Some(&Value::Null));
     }
 }
