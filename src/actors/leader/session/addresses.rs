@@ -61,6 +61,18 @@ impl Addresses {
             || (is_outside(address) && !is_in(&self.all))
     }
 
+    /// Keeps those of the node's addresses that are allowed. The first is the one where it was reached, as an honest node says:
+    /// nodes with the same first address count as one machine, and get each other's local connections.
+    pub(super) fn correct_node(&self, addresses: &mut Vec<IpAddr>) {
+        addresses.retain(|address| self.allow(*address));
+        if let Some(reached) = self.reached.filter(|reached| is_outside(*reached))
+            && addresses.first() != Some(&reached)
+        {
+            addresses.retain(|address| *address != reached);
+            addresses.insert(0, reached);
+        }
+    }
+
     /// Takes the pod's addresses out of a status unless all are allowed. The rest stays, because an honest worker may
     /// report on a pod from the range that it had before a recovery.
     pub(super) fn correct(&self, status: &mut Bytes) {
@@ -118,5 +130,13 @@ mod tests {
             beside.allow(IpAddr::from([127_u8, 0, 0, 1])),
             "on one machine"
         );
+    }
+
+    #[test]
+    fn a_worker_is_on_the_machine_where_it_was_reached() {
+        let ip = |text: &str| text.parse::<IpAddr>().unwrap();
+        let mut said = vec![ip("169.254.169.254"), ip("10.0.0.1"), ip("10.0.0.9")];
+        Addresses::new("10.0.0.9:7443", None, None).correct_node(&mut said);
+        assert_eq!(said, [ip("10.0.0.9"), ip("10.0.0.1")]);
     }
 }

@@ -124,7 +124,7 @@ impl Guard {
                 && names.all(|name| name.len() <= NAME_BYTES_MAX)
         });
         usage.truncate(self.pods.len());
-        description.addresses.retain(|ip| self.addresses.allow(*ip));
+        self.addresses.correct_node(&mut description.addresses);
         description.addresses.truncate(ADDRESSES_MAX);
         shorten(&mut description.container_runtime_version);
         shorten(&mut description.kernel_version);
