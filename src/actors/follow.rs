@@ -18,6 +18,7 @@ use tokio::sync::watch;
 
 use super::membership::joiner::Joiner;
 use super::membership::joiner::apis::FindReplicas;
+use super::membership::workers::{CallQueue, WorkerDesk};
 use super::protocol::dial::dial;
 use super::protocol::wire::{FromDialler, FromListener};
 use super::protocol::workers::NewsPart;
@@ -57,10 +58,11 @@ const EPOCH: u64 = 1 << 23;
 
 /// Sends a node all changes until it disconnects, or until this member no longer hears a leader.
 pub(super) async fn tell_follower(
-    known: watch::Receiver<Option<ClusterView>>,
+    desk: WorkerDesk,
     outbox: &Outbox<FromListener>,
     inbox: &mut Inbox<FromDialler>,
 ) {
+    let WorkerDesk { known, queue, .. } = desk;
     let hears_leader = |known: &watch::Receiver<Option<ClusterView>>| {
         let known = known.borrow();
         let soft_state = known.as_ref().map(|known| &known.soft_state);
@@ -72,14 +74,14 @@ pub(super) async fn tell_follower(
         }
     };
     tokio::select! {
-        () = tell(Replica::new(known.clone()), outbox) => {}
+        () = tell(Replica::new(known.clone()), outbox, &queue) => {}
         () = outdated => {}
         // A follower sends nothing more, so the connection has ended.
         _ = inbox.next() => {}
     }
 }
 
-async fn tell(mut replica: Replica, outbox: &Outbox<FromListener>) {
+async fn tell(mut replica: Replica, outbox: &Outbox<FromListener>, queue: &CallQueue) {
     let mut with_policies = false;
     while let Some(news) = replica.next().await {
         let has_policies = news.view.range(POLICIES).next().is_some();
@@ -90,13 +92,15 @@ async fn tell(mut replica: Replica, outbox: &Outbox<FromListener>) {
                 let value = record.as_ref().map(|record| &record.value);
                 for_follower(key, value, has_policies)
             });
-            send(outbox, parts(false, changes)).await
+            send(outbox, parts(false, changes), None).await
         } else {
             let kinds = KINDS.into_iter().chain([POLICIES, NAMESPACES, PODS]);
             let all = kinds.flat_map(|kind| news.view.range(kind));
             let all = all
                 .filter_map(|(key, record)| for_follower(key, Some(&record.value), has_policies));
-            send(outbox, parts(true, all)).await
+            // A worker may ask for the whole state on hundreds of connections at once.
+            queue.wait().await;
+            send(outbox, parts(true, all), Some(queue)).await
         };
         if !is_sent {
             return;
@@ -106,14 +110,21 @@ async fn tell(mut replica: Replica, outbox: &Outbox<FromListener>) {
 }
 
 /// Sends parts as they are made. False if the follower has left.
-async fn send(outbox: &Outbox<FromListener>, parts: impl Iterator<Item = NewsPart>) -> bool {
+async fn send(
+    outbox: &Outbox<FromListener>,
+    parts: impl Iterator<Item = NewsPart>,
+    queue: Option<&CallQueue>,
+) -> bool {
     for part in parts {
         let sent = outbox.send_when_ready(&FromListener::News(part)).await;
         if sent.is_err() {
             return false;
         }
         // Gives other tasks their turn even if the connection accepts everything at once.
-        tokio::task::yield_now().await;
+        match queue {
+            Some(queue) => queue.wait().await,
+            None => tokio::task::yield_now().await,
+        }
     }
     true
 }

@@ -254,7 +254,7 @@ async fn converse(
                 return serve_stream(agent, open, &outbox, &mut inbox).await;
             }
             Some(Ok(FromDialler::Follow)) => {
-                return tell_follower(peer_router.desk.known, &outbox, &mut inbox).await;
+                return tell_follower(peer_router.desk, &outbox, &mut inbox).await;
             }
             Some(Ok(FromDialler::LogTaken(_) | FromDialler::Stream(_))) | None => break,
             Some(Err(error)) => break tell_end(&error, address),
