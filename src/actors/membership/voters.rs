@@ -18,7 +18,7 @@ use super::cloud::InstanceStatuses;
 use super::formation::ask_who;
 use super::last_contact::{LastContact, NodeContact};
 use super::leadership_transfer::{Leave, Leaving, ShutdownTransfer, successor};
-use super::workers::{may_have_id, may_have_key, may_have_name};
+use super::workers::{is_no_members_name, may_have_id, may_have_key, may_have_name};
 use crate::actors::protocol::client::RpcClient;
 use crate::actors::protocol::errors::{not_leader, stopping};
 use crate::actors::protocol::messages::{Applied, BecameLeader, LostLeadership, Submit};
@@ -399,6 +399,7 @@ impl Handler<Admit> for Membership {
             };
             if asking.contact.token.is_some() {
                 may_have_name(&view, &asking.contact.name)?;
+                is_no_members_name(&status.configuration, &asking.contact.name)?;
                 may_have_id(&view, &asking.contact.name, asking.id)?;
                 may_have_key(&view, &asking.contact)?;
             }

@@ -23,7 +23,7 @@ use crate::env::clock::Clock;
 use crate::env::entropy::Entropy;
 use crate::env::network::{Network, Speaker};
 use crate::env::signer::Signer;
-use crate::raft::PeerId;
+use crate::raft::{Configuration, PeerId};
 use crate::resource::Status;
 use crate::resource::account_token::PodTokens;
 use crate::resource::cache::pods;
@@ -94,6 +94,19 @@ pub(super) fn may_have_name(view: &View, name: &str) -> Result<(), Status> {
         return Err(forbidden(format!(
             "the node {name:?} has the cluster's secret: give this one another --name, or, if that one will never come back: \
              kubectl delete node {name}"
+        )));
+    }
+    Ok(())
+}
+
+/// Like [`may_have_name`], for members that have no Node: it was deleted, or the cluster has just formed. Such a member would
+/// take itself for superseded, and end.
+pub(super) fn is_no_members_name(members: &Configuration, name: &str) -> Result<(), Status> {
+    let contacts = members.contacts.values();
+    let mut contacts = contacts.filter_map(|bytes| Contact::decode(bytes).ok());
+    if contacts.any(|contact| contact.name == name && contact.may_vote) {
+        return Err(forbidden(format!(
+            "a member of the cluster has the name {name:?}: give this node another --name"
         )));
     }
     Ok(())
@@ -419,5 +432,19 @@ mod tests {
         }
         let other = tokio::task::spawn_local(async move { begun.get() });
         assert!(other.await.unwrap() < 100);
+    }
+
+    #[test]
+    fn a_worker_never_gets_the_name_of_a_member_without_a_node() {
+        let member = Contact {
+            may_vote: true,
+            ..contact(1)
+        };
+        let members = Configuration {
+            contacts: BTreeMap::from([(PeerId(1), member.encode())]),
+            ..Configuration::default()
+        };
+        assert!(is_no_members_name(&members, "n4").is_ok());
+        assert!(is_no_members_name(&members, "n1").is_err());
     }
 }
