@@ -39,8 +39,11 @@ impl Holder {
     /// Whether the decision needs to know which process answers at the holder's address.
     pub(super) fn is_to_be_asked(&self, asking: &Admit) -> bool {
         let is_worker = asking.contact.token.is_some();
-        self.is_on_machine_of(asking)
-            && (asking.again || is_worker || !self.is_at_address_of(asking))
+        // A worker that is not ready does not count as heard, but it may run.
+        if is_worker && !asking.again {
+            return true;
+        }
+        self.is_on_machine_of(asking) && (asking.again || !self.is_at_address_of(asking))
     }
 
     /// Whether the asking process gets the name. `occupant` is the process that answers at the holder's address, if
@@ -73,7 +76,7 @@ impl Holder {
                 Ok(())
             };
         }
-        if self.heard {
+        if self.heard || occupant == Some(self.id) {
             return Err(self.refuse(asking, "machine"));
         }
         Ok(())
@@ -231,8 +234,19 @@ mod tests {
             heard: true,
             ..BESIDE
         };
+        let not_ready = Case {
+            worker: true,
+            heard: false,
+            ..ELSEWHERE
+        };
         let cases = [
             ("a restart in place", answers(worker, NEWCOMER), (0, true)),
+            ("the holder is gone", not_ready, (0, true)),
+            (
+                "it runs, not ready",
+                answers(not_ready, HOLDER),
+                (403, true),
+            ),
             (
                 "the holder lives there",
                 answers(worker, HOLDER),
