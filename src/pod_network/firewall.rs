@@ -19,7 +19,8 @@
 //!   chain input        { type filter hook input priority filter
 //!                        # pods do not reach what listens on the host's 127.0.0.1, neighbours not the pods' DNS server
 //!                        iifname "kg*" ip daddr 127.0.0.0/8 ct state != established,related drop
-//!                        ip daddr GATEWAY iifname != "kg*" iifname != "lo" ct state != established,related drop }
+//!                        ip daddr GATEWAY iifname != "kg*" iifname != "lo" ct state != established,related drop
+//!                        iifname "kg0" ip daddr GATEWAY th dport 53 drop; … }
 //! }
 //! ```
 //!
@@ -47,6 +48,7 @@ use crate::netlink::expression::{
     reject, source_is_forged, verdict,
 };
 use crate::netlink::nftables::{Element, Field, Hook, Nftables, Point, Transaction, Value, Values};
+use crate::{overlay, wireguard};
 
 /// The beginning of the names of all devices that Kagero creates.
 pub const DEVICES: &str = "kg";
@@ -321,7 +323,15 @@ fn fixed_part(table: Transaction, range: Range) -> Transaction {
         })
         .add_chain(LAST_CHAIN, hook("filter", Point::Input, 0))
         .add_rule(LAST_CHAIN, &guard_loopback(family))
-        .add_rule(LAST_CHAIN, &drop_strangers(gateway(range)));
+        .add_rule(LAST_CHAIN, &drop_strangers(gateway(range)))
+        .add_rule(
+            LAST_CHAIN,
+            &drop_far_questions(gateway(range), overlay::DEVICE),
+        )
+        .add_rule(
+            LAST_CHAIN,
+            &drop_far_questions(gateway(range), wireguard::DEVICE),
+        );
     match family {
         IpFamily::V4 => table,
         IpFamily::V6 => table
@@ -433,6 +443,21 @@ fn drop_strangers(gateway: IpAddr) -> Vec<Expression> {
         differs(R0, LOOPBACK_DEVICE),
     ];
     [&others[..], &is_new(R0), &[verdict(&Verdict::Drop)]].concat()
+}
+
+/// Pods ask the DNS server of their own machine. A question that comes from another machine may be a stranger's, who has used that
+/// one as his router.
+fn drop_far_questions(gateway: IpAddr, tunnel: &str) -> Vec<Expression> {
+    const DNS: u16 = 53;
+    vec![
+        meta(Meta::InputDevice, R0),
+        equal(R0, format!("{tunnel:\0<16}").as_bytes()), // a device's name has 16 bytes
+        payload(Part::Destination(IpFamily::of(gateway)), R0),
+        equal(R0, &octets(gateway)),
+        payload(Part::DestinationPort, R0),
+        equal(R0, &DNS.to_be_bytes()),
+        verdict(&Verdict::Drop),
+    ]
 }
 
 /// An element for each of these addresses that is of the family.

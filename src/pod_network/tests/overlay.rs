@@ -86,6 +86,16 @@ fn pods_of_two_machines_reach_each_other() {
     );
 }
 
+#[test]
+fn no_other_machine_asks_the_pods_dns_server() {
+    let (one, two) = Node::pair();
+    two.machine.serve("10.42.2.1:53", "names");
+    two.machine.serve("10.42.2.1:6443", "api");
+    assert!(two.pod.ask("10.42.2.1:53").is_ok());
+    assert!(one.pod.ask("10.42.2.1:6443").is_ok());
+    assert!(one.pod.hears_nothing_from("10.42.2.1:53"));
+}
+
 /// A packet to the overlay's port, with one of a pod 10.42.1.9 to 10.42.2.2 in it (VXLAN-GPE, IPv4, UDP to port 99).
 pub fn forged() -> Vec<u8> {
     let mut packet = vec![0x0c, 0, 0, 1, 0, 0, 0, 0];
