@@ -474,6 +474,19 @@ pub(crate) fn remove_alike(headers: &mut HeaderMap, names: &[&str]) {
     }
 }
 
+/// Browsers send each cookie by itself in HTTP/2, and backends expect them in one line (RFC 9113, 8.2.3).
+fn join_cookies(headers: &mut HeaderMap) {
+    if headers.get_all(header::COOKIE).iter().count() < 2 {
+        return;
+    }
+    let cookies = headers.get_all(header::COOKIE).iter();
+    let cookies: Vec<&[u8]> = cookies.map(HeaderValue::as_bytes).collect();
+    let line = cookies.join(&b"; "[..]);
+    if let Ok(line) = HeaderValue::from_bytes(&line) {
+        headers.insert(header::COOKIE, line);
+    }
+}
+
 pub(crate) fn headers_for_backend(
     headers: &mut HeaderMap,
     host: &str,
@@ -482,6 +495,7 @@ pub(crate) fn headers_for_backend(
 ) {
     strip(headers);
     remove_alike(headers, &OF_PROXIES);
+    join_cookies(headers);
     // The client was told to go on as soon as its body was read.
     headers.remove(header::EXPECT);
     if let Some(protocol) = upgrade {

@@ -358,12 +358,15 @@ async fn http2_by_tls_reaches_a_backend_that_speaks_grpc() {
     tokio::spawn(connection);
     let request = Request::post("https://a.example.com/pkg.Service/Method")
         .header(header::TE, "trailers")
+        .header(header::COOKIE, "a=1")
+        .header(header::COOKIE, "b=2")
         .body(Empty::<Bytes>::new());
     let answer = sender.send_request(request.unwrap()).await.unwrap();
     assert_eq!(answer.status(), 200);
     let told = answer.into_body().collect().await.unwrap().to_bytes();
     let told = String::from_utf8(told.to_vec()).unwrap();
     assert!(told.starts_with("POST /pkg.Service/Method\n"), "{told}");
+    assert!(told.contains("cookie: a=1; b=2\n"), "{told}");
     assert!(
         told.contains("te: trailers") && told.contains("x-forwarded-proto: https"),
         "{told}"
