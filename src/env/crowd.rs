@@ -74,12 +74,6 @@ impl Crowd {
         }
     }
 
-    /// How many connections an address has.
-    pub fn count(&self, from: IpAddr) -> usize {
-        let places = self.0.borrow();
-        places.addresses.get(&from).map_or(0, BTreeMap::len)
-    }
-
     /// Whether a place is free, or an address has more than `few`.
     pub fn has_room(&self, few: usize) -> bool {
         let places = self.0.borrow();
@@ -130,7 +124,6 @@ mod tests {
         let [modest, greedy, late] = [1_u8, 2, 3].map(|last| IpAddr::from([10, 0, 0, last]));
         let [first, second, third, fourth] =
             [modest, greedy, greedy, late].map(|from| crowd.admit(from, ready(())));
-        assert_eq!(crowd.count(greedy), 1);
         assert!(crowd.has_room(0) && !crowd.has_room(1));
         assert_eq!(second.await, None);
         for stays in [first, third, fourth] {

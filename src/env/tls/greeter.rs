@@ -25,10 +25,8 @@ use crate::env::network::{BoxStream, Certificate, Listener, Remote, Speaker};
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Handshakes at once. Further clients wait in the kernel's queue.
 const HANDSHAKES_MAX: usize = 256;
-/// Handshakes at once with one address, so that one that never finishes any does not keep the others out.
-const HANDSHAKES_OF_ONE_MAX: usize = HANDSHAKES_MAX / 4;
-/// An address that has more unfinished handshakes than this gives way to clients in the kernel's queue. Otherwise four silent
-/// addresses would keep everybody out. A node opens three connections at once.
+/// An address that has more unfinished handshakes than this gives way to clients in the kernel's queue. Its newest ones stay,
+/// because behind a balancer or a worker all clients have one address. A node opens three connections at once.
 const HANDSHAKES_KEPT: usize = 4;
 /// The first byte of a TLS connection: a handshake's record.
 const HANDSHAKE: u8 = 0x16;
@@ -60,10 +58,6 @@ impl Greeter {
     }
 
     fn begin(&mut self, stream: BoxStream, address: SocketAddr) {
-        if self.crowd.count(address.ip()) >= HANDSHAKES_OF_ONE_MAX {
-            tracing::debug!(%address, "closed a connection: its machine has {HANDSHAKES_OF_ONE_MAX} unfinished handshakes");
-            return;
-        }
         let greeted = timeout(HANDSHAKE_TIMEOUT, (self.greeting)(stream));
         let greeted = self.crowd.admit(address.ip(), greeted);
         self.unfinished.push(Box::pin(async move {
@@ -182,9 +176,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_few_silent_addresses_keep_nobody_waiting() {
-        let honest = SocketAddr::from(([10, 0, 1, 1], 1));
+        // It shares its address with half of the silent ones.
+        let honest = SocketAddr::from(([10, 0, 0, 1], 1));
         let silent =
-            (0..2 * HANDSHAKES_MAX).map(|n| SocketAddr::from(([10, 0, 0, (n % 8) as u8], 2)));
+            (0..2 * HANDSHAKES_MAX).map(|n| SocketAddr::from(([10, 0, 0, (n % 2) as u8], 2)));
         let queue = Queue(std::iter::once(honest).chain(silent).collect(), Vec::new());
         let greeting: Greeting = Rc::new(|stream| Box::pin(read_a_byte(stream)));
         let mut greeter = Greeter::new(Box::new(queue), greeting);
