@@ -35,12 +35,11 @@ pub(crate) fn find(wanted: &str, passwd: &str, group: &str) -> Result<User, User
     };
     let number: Option<u32> = wanted_user.parse().ok();
     let mut users = passwd.lines().filter_map(PasswdLine::parse);
-    let known = users.find(|line| line.name == wanted_user).or_else(|| {
-        passwd
-            .lines()
-            .filter_map(PasswdLine::parse)
-            .find(|line| Some(line.uid) == number)
-    });
+    // A number is never a name: an image could call its root `1000`, and run as root in spite of `runAsUser`.
+    let known = match number {
+        Some(uid) => users.find(|line| line.uid == uid),
+        None => users.find(|line| line.name == wanted_user),
+    };
     let uid = known.as_ref().map(|line| line.uid).or(number);
     let uid = uid.ok_or_else(|| UserError::User(wanted_user.to_owned()))?;
     let gid = match wanted_group {
@@ -94,9 +93,11 @@ fn groups(text: &str) -> impl Iterator<Item = (&str, u32, &str)> {
 }
 
 fn find_group(wanted: &str, text: &str) -> Result<u32, UserError> {
+    if let Ok(gid) = wanted.parse::<u32>() {
+        return Ok(gid);
+    }
     let named = groups(text).find(|(name, ..)| *name == wanted);
-    let number = || wanted.parse().ok();
-    let gid = named.map(|(_, gid, _)| gid).or_else(number);
+    let gid = named.map(|(_, gid, _)| gid);
     gid.ok_or_else(|| UserError::Group(wanted.to_owned()))
 }
 
@@ -133,6 +134,12 @@ mod tests {
         assert_eq!(find(""), (0, 0, vec![0], "/root".to_owned()));
         assert_eq!(find("5000"), (5000, 0, vec![0], "/".to_owned()));
         assert_eq!(find("5000:6"), (5000, 6, vec![6], "/".to_owned()));
+    }
+
+    #[test]
+    fn an_image_cannot_give_a_number_to_root_as_its_name() {
+        let user = find("1000:1000", "1000:x:0:0::/:/bin/sh\n", "1000:x:0:\n").unwrap();
+        assert_eq!((user.ids.uid, user.ids.gid), (1000, 1000));
     }
 
     #[test]
