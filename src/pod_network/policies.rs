@@ -26,13 +26,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use crate::address::{IpFamily, Range, octets};
+use crate::address::{IpFamily, Range, bits, octets};
 use crate::error::{KernelError, Step};
 use crate::firewall::{POD_DEVICES, alone, elements, itself};
 use crate::host_port::Protocol;
 use crate::netlink::expression::{
-    Expression, Meta, Part, Register, Verdict, at_least, at_most, both_addresses, compare_range,
-    differs, equal, is_new, lookup, lookup_absent, meta, payload, verdict, verdict_map,
+    Expression, Meta, Part, Register, Verdict, at_least, at_most, both_addresses, equal, is_new,
+    lookup, lookup_absent, meta, payload, verdict, verdict_map,
 };
 use crate::netlink::nftables::{Element, Field, Hook, Nftables, Point, Transaction, Value, Values};
 
@@ -279,37 +279,70 @@ fn add_forward(table: Transaction) -> Transaction {
         .add_rule(LAST_CHAIN, &new)
 }
 
-/// The rules that let these connections go on: one for each range of ports.
+/// The rules that let these connections go on: one for each range of addresses and of ports.
 fn rules_of(
     allowed: &Allowed,
     (family, peer): (IpFamily, Part),
     sets: &BTreeMap<&BTreeSet<IpAddr>, String>,
 ) -> Vec<Vec<Expression>> {
-    let peers = match &allowed.peers {
-        Peers::All => Vec::new(),
-        Peers::Pods(pods) => vec![payload(peer, R0), lookup(&sets[&**pods], R0)],
-        Peers::Block { range, .. } if range.family() != family => return Vec::new(),
+    let between = |(first, last): (u128, u128)| {
+        vec![
+            payload(peer, R0),
+            at_least(R0, &octets(family.address(first))),
+            at_most(R0, &octets(family.address(last))),
+        ]
+    };
+    let peers: Vec<Vec<Expression>> = match &allowed.peers {
+        Peers::All => vec![Vec::new()],
+        Peers::Pods(pods) => vec![vec![payload(peer, R0), lookup(&sets[&**pods], R0)]],
+        Peers::Block { range, .. } if range.family() != family => Vec::new(),
+        // One rule cannot name all exceptions: with more than 128 expressions, the kernel refuses the whole table.
         Peers::Block { range, except } => {
-            let except = except.iter().filter(|part| part.family() == family);
-            let outside = except.flat_map(|part| compare_range(peer, differs, *part, R0));
-            let inside = compare_range(peer, equal, *range, R0);
-            inside.into_iter().chain(outside).collect()
+            remains(*range, except).into_iter().map(between).collect()
         }
     };
-    let goes_on = verdict(&Verdict::Return);
-    if allowed.ports.is_empty() {
-        return vec![[&peers[..], &[goes_on]].concat()];
-    }
     let through = |ports: &Ports| {
-        let ports = [
+        vec![
             meta(Meta::Protocol, R0),
             equal(R0, &[ports.protocol.number()]),
             payload(Part::DestinationPort, R0),
             at_least(R0, &ports.first.to_be_bytes()),
             at_most(R0, &ports.last.to_be_bytes()),
-            goes_on.clone(),
-        ];
-        [&peers[..], &ports].concat()
+        ]
     };
-    allowed.ports.iter().map(through).collect()
+    let mut ports: Vec<Vec<Expression>> = allowed.ports.iter().map(through).collect();
+    if allowed.ports.is_empty() {
+        ports.push(Vec::new());
+    }
+    let goes_on = [verdict(&Verdict::Return)];
+    let mut rules = Vec::new();
+    for who in &peers {
+        for port in &ports {
+            rules.push([&who[..], &port[..], &goes_on[..]].concat());
+        }
+    }
+    rules
+}
+
+/// The first and the last address of each part that exceptions leave of a range, as numbers.
+fn remains(range: Range, except: &BTreeSet<Range>) -> Vec<(u128, u128)> {
+    let ends = |range: &Range| {
+        let own_bits = bits(Range::one(range.first()).mask()) ^ bits(range.mask());
+        (bits(range.first()), bits(range.first()) | own_bits)
+    };
+    let holes = except.iter().filter(|part| part.family() == range.family());
+    let holes: BTreeSet<(u128, u128)> = holes.map(ends).collect();
+    let (mut next, last) = ends(&range);
+    let mut parts = Vec::new();
+    for (begin, end) in holes {
+        if begin > next {
+            parts.push((next, last.min(begin - 1)));
+        }
+        if end >= last {
+            return parts;
+        }
+        next = next.max(end + 1);
+    }
+    parts.push((next, last));
+    parts
 }

@@ -224,7 +224,50 @@ pub(super) fn pod_policies(cluster: &Cluster) -> PodPolicies {
             }
         }
     }
+    let pods = here
+        .iter()
+        .map(|(key, _, address)| (key.namespace.as_str(), *address));
+    cut_off_greedy(&mut judged, pods);
     judged
+}
+
+/// The most rules of the kernel for one namespace's pods on a machine. All rules are written at once, and some 35,000 fit.
+/// With more, no namespace's policies would change any more.
+const RULES_MAX: usize = 5_000;
+
+/// Takes all connections of a direction from those pods for which their namespace has no rules left.
+fn cut_off_greedy<'a>(judged: &mut PodPolicies, pods: impl Iterator<Item = (&'a str, IpAddr)>) {
+    let rules_of = |allowed: &Allowed| {
+        let parts = match &allowed.peers {
+            Peers::Block { except, .. } => except.len() + 1,
+            Peers::All | Peers::Pods(_) => 1,
+        };
+        parts * allowed.ports.len().max(1)
+    };
+    let mut used = BTreeMap::<&str, usize>::new();
+    // Pods that may do the same share their rules.
+    let mut counted = BTreeSet::<(&str, bool, BTreeSet<Allowed>)>::new();
+    for (namespace, address) in pods {
+        let Some(policy) = judged.get_mut(&address) else {
+            continue;
+        };
+        for (is_egress, all) in [(false, &mut policy.ingress), (true, &mut policy.egress)] {
+            let Some(all) = all else { continue };
+            let chain = (namespace, is_egress, all.clone());
+            if counted.contains(&chain) {
+                continue;
+            }
+            let rules: usize = all.iter().map(rules_of).sum();
+            let before = used.entry(namespace).or_default();
+            if *before + rules <= RULES_MAX {
+                *before += rules;
+                counted.insert(chain);
+            } else {
+                tracing::error!(namespace, %address, "a pod is cut off: its namespace's NetworkPolicies need more than {RULES_MAX} rules");
+                all.clear();
+            }
+        }
+    }
 }
 
 impl Cluster {
@@ -421,6 +464,20 @@ mod tests {
             namespaces: vec![namespace("a"), namespace("b")],
             nodes: ["n1".to_owned()].into(),
         })
+    }
+
+    #[test]
+    fn a_namespace_cannot_use_up_the_kernels_rules() {
+        let allowed = |count: u16| {
+            let ports: Vec<Value> = (1..=count).map(|port| json!({"port": port})).collect();
+            let block = |third: u16| json!({"ipBlock": {"cidr": format!("10.9.{third}.0/24")}});
+            let from: Vec<Value> = (0..count).map(block).collect();
+            let spec = json!({"podSelector": {}, "policyTypes": ["Ingress"], "ingress": [{"from": from, "ports": ports}]});
+            let judged = policies_of(spec);
+            [2, 3, 4].map(|last| judged[&address(last)].ingress.as_ref().map(BTreeSet::len))
+        };
+        assert_eq!(allowed(70), [Some(70), Some(70), None]);
+        assert_eq!(allowed(71), [Some(0), Some(0), None]);
     }
 
     fn address(last: u8) -> IpAddr {

@@ -124,6 +124,19 @@ fn only_who_is_allowed_reaches_a_pod_and_only_through_the_named_ports() {
         ports: tcp(80, 80),
     }));
     assert_eq!(node.reaching(80), ["3", "outside", "node"]);
+    // As many as the API takes. One rule with all of them was refused, or too long for netlink.
+    let others =
+        (0..1_022).map(|number| format!("10.{}.{}.0/25", 100 + number / 250, number % 250));
+    let all = others.chain(["10.42.1.3/32", "255.0.0.0/8"].map(str::to_owned));
+    let block = Peers::Block {
+        range: "0.0.0.0/0".parse().unwrap(),
+        except: all.map(|part| part.parse().unwrap()).collect(),
+    };
+    node.limit(Some(Allowed {
+        peers: block,
+        ports: tcp(80, 80),
+    }));
+    assert_eq!(node.reaching(80), ["4", "outside", "node"]);
 }
 
 #[test]
