@@ -36,7 +36,8 @@ const INTERRUPTED: u16 = 0x10;
 const LISTINGS_MAX: usize = 20;
 /// The kernel fills at most 32 KiB of a listing at once.
 const ANSWER_BYTES: usize = 64 * 1024;
-/// What may be sent in one piece; a transaction of nftables is one. Memory is taken only while it is sent.
+/// What may be sent in one piece without asking for more; a transaction of nftables is one. Memory is taken only while it
+/// is sent.
 pub const SENT_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// Which part of the kernel a socket talks to.
@@ -205,6 +206,10 @@ impl Socket {
         for message in messages {
             self.sequence = self.sequence.wrapping_add(1);
             message.write(self.sequence, &mut bytes);
+        }
+        if bytes.len() > SENT_BYTES_MAX {
+            // One namespace's Services may need this much, and without room no Service would be written.
+            sockopt::set_socket_send_buffer_size_force(&self.socket, bytes.len())?;
         }
         rustix::io::retry_on_intr(|| rustix::net::send(&self.socket, &bytes, SendFlags::empty()))?;
         Ok(first)

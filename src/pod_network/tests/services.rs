@@ -300,3 +300,20 @@ mod debian_kernel {
         assert_eq!(&heard, b"hello");
     }
 }
+
+/// Sixty such Services with a hundred ports each were too long for the socket, and a node then served no Service at all.
+#[test]
+fn a_table_of_more_than_sixteen_megabytes_is_written() {
+    let mut node = Node::new();
+    let sticky = |port: u16| {
+        let binding = Binding {
+            address: Some([10, 43, 0, 20].into()),
+            protocol: Protocol::Tcp,
+            port,
+        };
+        (binding, backends(&[3], true))
+    };
+    let all: BTreeMap<Binding, Backends> = (1..=6_000).map(sticky).collect();
+    node.services.replace(&all).unwrap();
+    assert!(node.pods[0].ask(WEB).unwrap().starts_with('3'));
+}
