@@ -2,12 +2,17 @@
 //! for each call.
 //!
 //! The error says whether a call was certainly not sent (safe to retry on another node) or may have been executed.
+//!
+//! A connection ends with the secret that opened it (`env/tls/recheck.rs`), and its open calls would be lost. So while the
+//! secret is replaced, new calls go to a new connection every second, and the old one stays until its calls are answered.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::time::Duration;
 
 use actix::prelude::*;
 use futures::future::LocalBoxFuture;
+use kagero_trust::ClusterSecret;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
@@ -21,6 +26,8 @@ use crate::resource::Status;
 const CALLS_WAITING_MAX: usize = 4_096;
 /// Calls of callers that gave up are removed only once there are this many calls.
 const SWEEP_MIN: usize = 64;
+/// While the secret is replaced, no call is sent on a connection that is older than this.
+pub const RENEWED_AFTER: Duration = Duration::from_secs(1);
 
 /// Send a request to the node at an address.
 #[derive(Message)]
@@ -85,11 +92,28 @@ struct Line {
     sweep_at: usize,
     /// Tells messages of this connection from late ones of an earlier connection to the same address.
     attempt: u64,
+    /// The secrets that this node had when it began to connect.
+    secrets: Secrets,
+    /// When `secrets` was last compared with this node's.
+    compared: Instant,
+}
+
+/// The fingerprints of a node's secrets: none on a worker, two while one replaces the other.
+type Secrets = Vec<String>;
+
+fn secrets(network: &dyn Network) -> Secrets {
+    let all = network.secret().map(|secret| secret.each());
+    all.iter()
+        .flatten()
+        .map(ClusterSecret::fingerprint)
+        .collect()
 }
 
 impl Line {
-    fn new(attempt: u64) -> Self {
+    fn new(attempt: u64, secrets: Secrets) -> Self {
         Self {
+            secrets,
+            compared: Instant::now(),
             outbox: None,
             speaker: Speaker::Stranger,
             queued: Vec::new(),
@@ -97,6 +121,20 @@ impl Line {
             sweep_at: SWEEP_MIN,
             attempt,
         }
+    }
+
+    /// Whether the connection may rest on a secret that will soon be removed. Asks for `own` once a second at most.
+    fn is_outdated(&mut self, own: impl FnOnce() -> Secrets) -> bool {
+        if self.compared.elapsed() < RENEWED_AFTER {
+            return false;
+        }
+        self.compared = Instant::now();
+        self.secrets.len() > 1 || self.secrets != own()
+    }
+
+    /// Whether a caller still waits for an answer.
+    fn is_awaited(&self) -> bool {
+        self.asked.values().any(|waiting| !waiting.is_closed())
     }
 
     /// Removes the calls whose callers have given up, each time that the number of calls has doubled.
@@ -113,6 +151,8 @@ impl Line {
 pub struct RpcClient {
     network: Rc<dyn Network>,
     lines: BTreeMap<String, Line>,
+    /// Outdated lines that take no more calls but still have some, by their attempts.
+    retired: BTreeMap<u64, Line>,
     next_id: u64,
     attempts: u64,
 }
@@ -142,6 +182,7 @@ impl RpcClient {
         Self {
             network,
             lines: BTreeMap::new(),
+            retired: BTreeMap::new(),
             next_id: 0,
             attempts: 0,
         }
@@ -224,9 +265,22 @@ impl RpcClient {
     }
 
     fn line(&mut self, address: &str, attempt: u64) -> Option<&mut Line> {
-        self.lines
+        let current = self.lines.get_mut(address);
+        let current = current.filter(|line| line.attempt == attempt);
+        current.or_else(|| self.retired.get_mut(&attempt))
+    }
+
+    /// Retires the open line to an address if it is outdated, and closes retired ones for which nobody waits.
+    fn retire(&mut self, address: &str) {
+        let open = self
+            .lines
             .get_mut(address)
-            .filter(|line| line.attempt == attempt)
+            .filter(|line| line.outbox.is_some());
+        if open.is_some_and(|line| line.is_outdated(|| secrets(&*self.network))) {
+            let line = self.lines.remove(address);
+            self.retired.extend(line.map(|line| (line.attempt, line)));
+        }
+        self.retired.retain(|_, line| line.is_awaited());
     }
 }
 
@@ -247,6 +301,7 @@ impl Handler<RpcRequest> for RpcClient {
         ctx: &mut Self::Context,
     ) -> Self::Result {
         let (waiting, answer) = oneshot::channel();
+        self.retire(&address);
         let fresh = !self.lines.contains_key(&address);
         if fresh {
             self.attempts += 1;
@@ -254,7 +309,7 @@ impl Handler<RpcRequest> for RpcClient {
         }
         let attempt = self.attempts;
         let line = self.lines.entry(address.clone());
-        let line = line.or_insert_with(|| Line::new(attempt));
+        let line = line.or_insert_with(|| Line::new(attempt, secrets(&*self.network)));
         line.sweep();
         if line.asked.len() + line.queued.len() >= CALLS_WAITING_MAX {
             let reason = format!("{CALLS_WAITING_MAX} calls wait for {address} already");
@@ -357,6 +412,36 @@ impl Handler<Disconnected> for RpcClient {
             let _ = waiting.send(Err(RpcError::Lost(reason.clone())));
         }
         // Lines to machines that no longer exist must not accumulate.
-        self.lines.remove(&address);
+        if self.retired.remove(&attempt).is_none() {
+            self.lines.remove(&address);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_line_is_renewed_while_and_after_the_secret_is_replaced() {
+        let secrets = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
+        let cases: [(&[&str], &[&str], bool); 6] = [
+            (&[], &[], false),
+            (&["old"], &["old"], false),
+            (&["old"], &["new", "old"], true),
+            (&["new", "old"], &["new", "old"], true),
+            (&["new", "old"], &["new"], true),
+            (&["old"], &["new"], true),
+        ];
+        for (opened, now, expected) in cases {
+            let mut line = Line::new(1, secrets(opened));
+            assert!(!line.is_outdated(|| secrets(now)), "it is new");
+            tokio::time::advance(RENEWED_AFTER).await;
+            assert_eq!(
+                line.is_outdated(|| secrets(now)),
+                expected,
+                "{opened:?} {now:?}"
+            );
+        }
     }
 }

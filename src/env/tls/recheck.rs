@@ -1,8 +1,8 @@
 //! [`Recheck`] checks the certificate of a user or of another node again whenever this node gets new keys: with another secret,
 //! and once a day. Otherwise a stolen kubeconfig, or a stolen secret, would keep its rights as long as one connection stays open.
 //!
-//! Honest nodes lose their connections from before a new secret, too. They connect again, and writes that were on their way
-//! are asked for again, as after a change of the leader.
+//! Honest nodes lose their connections from before a new secret, too. They connect again. No write is lost, because
+//! `actors/protocol/client.rs` has moved its calls to new connections before.
 //!
 //! It wakes nobody: the connection fails before its next byte is read or written.
 
