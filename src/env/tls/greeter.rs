@@ -1,5 +1,6 @@
 //! [`Greeter`]: a listener that shakes hands with many clients at once, and returns those that have finished.
 
+use std::collections::VecDeque;
 use std::io;
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -13,7 +14,7 @@ use futures::stream::FuturesUnordered;
 use kagero_trust::Authorities;
 use rustls::ServerConfig;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep_until, timeout};
 use tokio_rustls::{TlsAcceptor, TlsStream};
 
 use super::first_byte::FirstByte;
@@ -28,6 +29,8 @@ const HANDSHAKES_MAX: usize = 256;
 /// An address that has more unfinished handshakes than this gives way to clients in the kernel's queue. Its newest ones stay,
 /// because behind a balancer or a worker all clients have one address. A node opens three connections at once.
 const HANDSHAKES_KEPT: usize = 4;
+/// No handshake gives way until [`HANDSHAKES_MAX`] have had this time, so that honest clients that come at once just wait.
+const HANDSHAKE_PATIENCE: Duration = Duration::from_millis(500);
 /// The first byte of a TLS connection: a handshake's record.
 const HANDSHAKE: u8 = 0x16;
 /// How much of a request in plain HTTP is read before it is answered. If it were not read, the answer might be lost.
@@ -45,6 +48,8 @@ pub(super) struct Greeter {
     unfinished: FuturesUnordered<LocalBoxFuture<'static, (SocketAddr, Greeted)>>,
     /// Counts the unfinished ones.
     crowd: Crowd,
+    /// When the last [`HANDSHAKES_MAX`] began.
+    begun: VecDeque<Instant>,
 }
 
 impl Greeter {
@@ -54,10 +59,15 @@ impl Greeter {
             greeting,
             unfinished: FuturesUnordered::new(),
             crowd: Crowd::new(HANDSHAKES_MAX),
+            begun: VecDeque::new(),
         }
     }
 
     fn begin(&mut self, stream: BoxStream, address: SocketAddr) {
+        if self.begun.len() == HANDSHAKES_MAX {
+            self.begun.pop_front();
+        }
+        self.begun.push_back(Instant::now());
         let greeted = timeout(HANDSHAKE_TIMEOUT, (self.greeting)(stream));
         let greeted = self.crowd.admit(address.ip(), greeted);
         self.unfinished.push(Box::pin(async move {
@@ -79,18 +89,26 @@ impl Listener for Greeter {
 
     async fn accept(&mut self) -> io::Result<(BoxStream, Remote)> {
         loop {
-            tokio::select! {
+            let is_full = self.unfinished.len() >= HANDSHAKES_MAX;
+            let first = self.begun.front().copied().filter(|_| is_full);
+            let next = async {
+                if let Some(first) = first {
+                    sleep_until(first + HANDSHAKE_PATIENCE).await;
+                }
+                self.listener.accept().await
+            };
+            let arrived = tokio::select! {
                 Some((address, greeted)) = self.unfinished.next(), if !self.unfinished.is_empty() => {
                     match greeted {
                         Ok((stream, certificate, speaker)) => return Ok((stream, Remote { address, certificate, speaker })),
                         Err(error) => tracing::debug!(%address, %error, "a client did not finish its handshake"),
                     }
+                    continue;
                 }
-                arrived = self.listener.accept(), if self.crowd.has_room(HANDSHAKES_KEPT) => {
-                    let (stream, Remote { address, .. }) = arrived?;
-                    self.begin(stream, address);
-                }
-            }
+                arrived = next, if self.crowd.has_room(HANDSHAKES_KEPT) => arrived,
+            };
+            let (stream, Remote { address, .. }) = arrived?;
+            self.begin(stream, address);
         }
     }
 }
@@ -185,5 +203,21 @@ mod tests {
         let mut greeter = Greeter::new(Box::new(queue), greeting);
         let accepted = timeout(HANDSHAKE_TIMEOUT / 2, greeter.accept()).await;
         assert_eq!(accepted.unwrap().unwrap().1.address, honest);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn honest_clients_of_one_address_are_all_served_when_they_come_at_once() {
+        let clients = vec![SocketAddr::from(([10, 0, 0, 1], 1)); 3 * HANDSHAKES_MAX];
+        let greeting: Greeting = Rc::new(|stream| {
+            Box::pin(async {
+                tokio::time::sleep(HANDSHAKE_PATIENCE / 5).await;
+                read_a_byte(stream).await
+            })
+        });
+        let mut greeter = Greeter::new(Box::new(Queue(clients, Vec::new())), greeting);
+        for _ in 0..3 * HANDSHAKES_MAX {
+            let accepted = timeout(HANDSHAKE_TIMEOUT, greeter.accept()).await;
+            assert!(accepted.is_ok_and(|accepted| accepted.is_ok()));
+        }
     }
 }
