@@ -18,7 +18,7 @@ use tokio::time::{sleep_until, timeout};
 use crate::State;
 use crate::bodies::{AnswerBody, Download, Source, text};
 use crate::external_auth::AuthHeaders;
-use crate::path::{climbs, normal};
+use crate::path::{climbs, lenient, normal};
 use crate::server::Spawner;
 use crate::table::{AddressRanges, Protocol, Route};
 use crate::upstream::Upstream;
@@ -49,7 +49,7 @@ const FORWARDED_PORT: HeaderName = HeaderName::from_static("x-forwarded-port");
 const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 const REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
 /// These and their relatives, which backends and authentication servers believe, too. CGI turns `proxy` into `HTTP_PROXY`.
-const OF_PROXIES: [&str; 14] = [
+const OF_PROXIES: [&str; 16] = [
     "forwarded",
     "proxy",
     "x-forwarded-for",
@@ -62,7 +62,9 @@ const OF_PROXIES: [&str; 14] = [
     "x-forwarded-ssl",
     "x-forwarded-uri",
     "x-original-forwarded-for",
+    "x-original-url",
     "x-real-ip",
+    "x-rewrite-url",
     "x-scheme",
 ];
 
@@ -125,6 +127,13 @@ impl Forwarder {
             return say(StatusCode::BAD_REQUEST, "the path must not contain `..`");
         }
         let route = found.route;
+        let other = lenient(&path).and_then(|path| state.table.find(&name, &path));
+        if other.is_some_and(|other| !Arc::ptr_eq(other.route, route)) {
+            return say(
+                StatusCode::BAD_REQUEST,
+                "without its `;` and `\\` the path leads elsewhere",
+            );
+        }
         if let Some(refusal) = self.refuse(route, &request, &host, client) {
             return refusal;
         }

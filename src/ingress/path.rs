@@ -31,6 +31,24 @@ pub(crate) fn normal(path: &str) -> Option<Cow<'_, str>> {
     Some(Cow::Owned(normal))
 }
 
+/// A normal path as Java and Windows read it, without what follows a `;` in an element and with `/` for `\`. `None` if it has neither.
+pub(crate) fn lenient(path: &str) -> Option<String> {
+    path.contains([';', '\\']).then(|| {
+        let elements = path
+            .split(['/', '\\'])
+            .filter_map(|element| element.split(';').next());
+        let elements: Vec<_> = elements
+            .filter(|element| !["", "."].contains(element))
+            .collect();
+        let end = if path.ends_with('/') && !elements.is_empty() {
+            "/"
+        } else {
+            ""
+        };
+        format!("/{}{end}", elements.join("/"))
+    })
+}
+
 /// Whether a backend may read an element as `..`: Windows and Node.js take `\` for `/`, and Java drops what follows `;`.
 fn is_parent(element: &str) -> bool {
     let mut parts = element.split('\\');
@@ -75,6 +93,14 @@ pub(crate) fn encode(path: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn some_backends_read_semicolons_and_backslashes_otherwise() {
+        for path in ["/admin;x/y", "/.;/admin/y", "/admin\\y", "/;/admin/y;a=b"] {
+            assert_eq!(lenient(path).as_deref(), Some("/admin/y"), "{path}");
+        }
+        assert_eq!(lenient("/admin/y"), None);
+    }
 
     #[test]
     fn one_path_has_one_spelling() {

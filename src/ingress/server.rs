@@ -11,7 +11,7 @@ use std::fmt;
 use std::future::Future;
 use std::io;
 use std::net::{IpAddr, SocketAddr, TcpListener};
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
@@ -302,14 +302,25 @@ impl Entrance {
             }
         });
         let serving = builder.serve_connection_with_upgrades(TokioIo::new(stream), service);
+        let mut serving = pin!(serving);
         tokio::select! {
-            served = serving => if let Err(error) = served {
+            served = serving.as_mut() => if let Err(error) = served {
                 tracing::trace!(%error, "a connection ended early");
             },
-            () = until_idle(&used, HEAD_MAX) => tracing::trace!("closed an idle connection"),
+            () = until_idle(&used, HEAD_MAX) => {
+                // The client is told first, and a request that is just on its way is still answered.
+                serving.as_mut().graceful_shutdown();
+                tokio::select! {
+                    _ = serving => {}
+                    () = until_idle(&used, GOODBYE_MAX) => {}
+                }
+            }
         }
     }
 }
+
+/// How long an idle connection stays after its client was told that it ends.
+const GOODBYE_MAX: Duration = Duration::from_secs(5);
 
 /// Ends when a connection has had no request for a whole `interval`. A request sets `used`, and has a clone of it until it is
 /// answered. hyper's own limit counts neither before the first bytes, which tell the version of HTTP, nor for HTTP/2.
