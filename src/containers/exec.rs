@@ -4,8 +4,10 @@
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::process::{Child, Command, Stdio};
+use std::time::Duration;
 
 use rustix::fs::MemfdFlags;
+use rustix::net::sockopt::{Timeout, set_socket_timeout};
 use rustix::pipe::{PipeFlags, pipe_with};
 use rustix::process::{Pid, PidfdFlags, pidfd_open};
 use rustix::pty::{OpenptFlags, ioctl_tiocgptpeer, openpt, unlockpt};
@@ -18,6 +20,9 @@ use crate::helper;
 use crate::inside::{EnterCommand, Entered, Failure, no_input};
 use crate::oci::Config;
 use crate::wire::Wire;
+
+/// How long a command may take to start. The container can stop it before exec, and would hold the caller's thread for ever.
+const START_MAX: Duration = Duration::from_secs(20);
 
 /// A command to run in a container, with the container's user, directory and environment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -194,7 +199,11 @@ pub(crate) fn start(
         wire: None,
     };
     wire.send(&(), &files).context(cannot)?;
-    match wire.receive().context(cannot)? {
+    let limit = |most| set_socket_timeout(&wire, Timeout::Recv, most).map_err(io::Error::from);
+    limit(Some(START_MAX)).context(cannot)?;
+    let entered = wire.receive().context(cannot)?;
+    limit(None).context(cannot)?;
+    match entered {
         Some((Entered::Started, mut files)) => {
             if let Some(terminal) = files.pop() {
                 let copy = || terminal.try_clone().context(cannot);
