@@ -59,6 +59,8 @@ const CONNECTIONS_MAX: usize = 16_384;
 const STRANGERS_MAX: usize = 512;
 /// How many of them only members get, so that workers cannot keep them out.
 const CONNECTIONS_KEPT: usize = 512;
+/// Connections of workers. Beyond that, the address with the most loses one, so that one worker cannot keep the others out.
+const WORKERS_MAX: usize = CONNECTIONS_MAX / 2;
 /// Calls of one connection that are handled at once. Others stay unread, which slows down a peer that sends too many.
 const CALLS_MAX: usize = 1_024;
 /// The most bytes of a stranger's or a worker's question: twice the longest join token. To decode the largest frame takes a quarter of a second.
@@ -97,7 +99,7 @@ pub struct PeerRouter {
 pub async fn serve(mut listener: Box<dyn Listener>, peer_router: PeerRouter) {
     let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let budget = Budget::default();
-    let strangers = Crowd::new(STRANGERS_MAX);
+    let (strangers, workers) = (Crowd::new(STRANGERS_MAX), Crowd::new(WORKERS_MAX));
     loop {
         let place = places.clone().acquire_owned().await;
         match listener.accept().await {
@@ -113,6 +115,7 @@ pub async fn serve(mut listener: Box<dyn Listener>, peer_router: PeerRouter) {
                 }
                 let (peer_router, budget) = (peer_router.clone(), budget.clone());
                 let is_stranger = speaker == Speaker::Stranger;
+                let is_member = speaker == Speaker::Member;
                 let served = async move {
                     let _place = place;
                     match greet_within(stream, &budget).await {
@@ -121,7 +124,6 @@ pub async fn serve(mut listener: Box<dyn Listener>, peer_router: PeerRouter) {
                             mut inbox,
                             from,
                         }) => {
-                            let is_member = speaker == Speaker::Member;
                             if !is_member {
                                 inbox.limit(STRANGERS_FRAME_BYTES_MAX);
                             }
@@ -150,10 +152,11 @@ pub async fn serve(mut listener: Box<dyn Listener>, peer_router: PeerRouter) {
                         Err(error) => tell_end(&error, address),
                     }
                 };
-                if is_stranger {
-                    tokio::task::spawn_local(strangers.admit(address.ip(), served));
-                } else {
+                if is_member {
                     tokio::task::spawn_local(served);
+                } else {
+                    let crowd = if is_stranger { &strangers } else { &workers };
+                    tokio::task::spawn_local(crowd.admit(address.ip(), served));
                 }
             }
             Err(error) => {

@@ -74,7 +74,10 @@ impl Joiner {
     ) {
         let attempt = self.bootstrap.clone();
         let (cluster, configuration) = attempt.unwrap_or_else(|| {
-            let seeds = identities.values().map(|who| (who.id, who.contact.clone()));
+            // A worker at a seed's address may claim a voter's id. Of two with one id, the later one stays.
+            let mut seeds: Vec<_> = identities.values().collect();
+            seeds.sort_by_key(|who| who.contact.may_vote);
+            let seeds = seeds.into_iter().map(|who| (who.id, who.contact.clone()));
             let wanted = self.introduction.voters_wanted;
             let configuration = first_configuration(seeds.collect(), wanted);
             let cluster = cluster.unwrap_or_else(|| self.fresh_cluster());
