@@ -75,6 +75,27 @@ fn push_step(path: &mut String, step: Step<'_>) {
     }
 }
 
+/// Whether clients in Go can read a time. jiff takes more forms, and one such time fails a client's whole list.
+fn is_go_time(text: &str) -> bool {
+    /// The beginning of the year 0. An offset can lead before it.
+    const FIRST_SECOND: i64 = -62_167_219_200;
+    /// Each digit is the largest one that may be in its place.
+    const FORM: &str = "9999-99-99T99:99:59";
+    let fits = |(byte, most): (u8, u8)| {
+        byte == most || (most.is_ascii_digit() && (b'0'..most).contains(&byte))
+    };
+    let has_form = text.len() > FORM.len() && text.bytes().zip(FORM.bytes()).all(fits);
+    let time = text.parse::<jiff::Timestamp>();
+    has_form && time.is_ok_and(|time| time.as_second() >= FIRST_SECOND)
+}
+
+/// Whether a quantity is like `1e-999999999`, with either sign. Clients in Go compute all its digits, and so never finish.
+fn has_huge_exponent(text: &str) -> bool {
+    const DIGITS_MAX: usize = 3;
+    let exponent = text.rsplit_once(['e', 'E']);
+    exponent.is_some_and(|(_, exponent)| exponent.trim_start_matches(['+', '-']).len() > DIGITS_MAX)
+}
+
 #[derive(Default)]
 struct Walk<'a> {
     steps: Vec<Step<'a>>,
@@ -129,7 +150,7 @@ impl<'a> Walk<'a> {
                 // If the number is only too large, the value is wrong, not its type.
                 let number = value.is_number()
                     || text.is_some_and(|t| Quantity::parse(t) != Err(QuantityError::Syntax));
-                if !number {
+                if !number || text.is_some_and(has_huge_exponent) {
                     self.unreadable(QuantityError::Syntax.to_string());
                 }
                 return;
@@ -174,7 +195,7 @@ impl<'a> Walk<'a> {
     }
 
     fn time(&mut self, text: &str) {
-        if text.parse::<jiff::Timestamp>().is_err() {
+        if !is_go_time(text) {
             let shown: String = text.chars().take(MAX_SHOWN_CHARS).collect();
             self.unreadable(format!(
                 "parsing time {shown:?} as \"2006-01-02T15:04:05Z07:00\": cannot parse {shown:?}"

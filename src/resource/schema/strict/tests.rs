@@ -131,3 +131,22 @@ fn problems_are_bounded() {
     let object = json!({"spec": many});
     assert_eq!(problems("v1", "Pod", &object).len(), MAX_PROBLEMS);
 }
+
+#[test]
+fn nothing_is_stored_that_clients_in_go_cannot_read() {
+    for time in [
+        "2020-01-01 00:00:00Z",
+        "2020-01-01T00:00Z",
+        "2016-12-31T23:59:60Z",
+        "-009999-01-02T02:00:00Z",
+        "0000-01-01T00:00:00+01:00",
+    ] {
+        let object = json!({"status": {"startTime": time}});
+        assert!(
+            message("v1", "Pod", &object).starts_with("parsing time"),
+            "{time}"
+        );
+    }
+    let object = json!({"spec": {"overhead": {"cpu": "1e-999999999"}}});
+    assert!(message("v1", "Pod", &object).starts_with("quantities must match"));
+}
