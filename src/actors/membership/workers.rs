@@ -28,6 +28,7 @@ use crate::resource::Status;
 use crate::resource::account_token::PodTokens;
 use crate::resource::cache::pods;
 use crate::resource::rbac::{REVOKED, Revoked};
+use crate::resource::request::names;
 use crate::store::{Revision, View};
 
 /// When a worker asks for the next certificate, long before its own ends. So while the secret is being replaced, all workers know
@@ -123,6 +124,14 @@ pub(super) fn may_have_id(view: &View, name: &str, id: PeerId) -> Result<(), Sta
         return Err(forbidden(format!("another node has the incarnation {id}")));
     }
     Ok(())
+}
+
+/// Refuses invalid values of labels. A second registration is not validated, and no client could cordon such a Node.
+fn may_have_labels(labels: &BTreeMap<String, String>) -> Result<(), Status> {
+    let complaint = labels.values().find_map(|value| names::label_value(value));
+    complaint.map_or(Ok(()), |why| {
+        Err(forbidden(format!("--node-labels: {why}")))
+    })
 }
 
 /// Refuses a worker the WireGuard key of another worker: that one's pods would be cut off. A member keeps its key anyway.
@@ -262,6 +271,7 @@ impl WorkerDesk {
         let token = &allowed.token;
         let view = self.view()?;
         may_have_name(&view, node)?;
+        may_have_labels(&request.wish.labels)?;
         let revoked = self.revoked(&view);
         if revoked.tokens.contains(token) {
             return Err(forbidden(format!(
@@ -446,5 +456,12 @@ mod tests {
         };
         assert!(is_no_members_name(&members, "n4").is_ok());
         assert!(is_no_members_name(&members, "n1").is_err());
+    }
+
+    #[test]
+    fn a_worker_chooses_no_invalid_label() {
+        let zone = |value: &str| BTreeMap::from([("zone".to_owned(), value.to_owned())]);
+        assert!(may_have_labels(&zone("a")).is_ok());
+        assert!(may_have_labels(&zone("a b")).is_err());
     }
 }

@@ -126,6 +126,14 @@ impl Guard {
         usage.truncate(self.pods.len());
         self.addresses.correct_node(&mut description.addresses);
         description.addresses.truncate(ADDRESSES_MAX);
+        // With a larger quantity the Node is invalid, and no client can cordon it.
+        for amount in [
+            &mut description.memory_bytes,
+            &mut description.disk_bytes,
+            &mut description.pods_max,
+        ] {
+            *amount = (*amount).min(i64::MAX as u64);
+        }
         shorten(&mut description.container_runtime_version);
         shorten(&mut description.kernel_version);
         shorten(&mut description.os_image);
@@ -303,5 +311,15 @@ mod tests {
             ..NodeDescription::default()
         };
         assert_eq!(guard.believe(long).os_image.len(), TEXT_CHARS_MAX);
+    }
+
+    #[test]
+    fn a_workers_capacity_is_a_valid_quantity() {
+        let huge = NodeDescription {
+            memory_bytes: u64::MAX,
+            ..NodeDescription::default()
+        };
+        let believed = guard("spot-1").believe(huge);
+        assert!(i64::try_from(believed.memory_bytes).is_ok());
     }
 }
