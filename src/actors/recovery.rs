@@ -181,14 +181,15 @@ impl RecoveryAnswers {
         let silent = self
             .contacts
             .iter()
-            .filter(|(id, _)| !self.answers(&id.to_string()));
+            .filter(|(id, contact)| !self.answers(&id.to_string(), &contact.name));
         silent.map(|(id, contact)| (*id, contact.clone().into()))
     }
 
-    /// Whether an incarnation answers. `id` is its text form.
-    fn answers(&self, id: &str) -> bool {
+    /// Whether an incarnation answers. `id` is its text form. The name must fit too, because a worker can tell any id, but only
+    /// its own name.
+    fn answers(&self, id: &str, name: &str) -> bool {
         let mut said = self.reports.values();
-        said.any(|said| said.id.to_string() == id)
+        said.any(|said| said.id.to_string() == id && said.process.name == name)
     }
 }
 
@@ -204,7 +205,9 @@ impl Dependencies {
             .inquire(everybody.values().map(|node| node.address.clone()))
             .await?;
         let gone = cloud::gone_members(&*self.cloud, heard.silent()).await;
-        let silent = everybody.into_iter().filter(|(id, _)| !heard.answers(id));
+        let silent = everybody
+            .into_iter()
+            .filter(|(id, node)| !heard.answers(id, &node.name));
         self.must_be_gone(silent.collect(), &heard).await?;
         let processes = heard.contacts.iter();
         let processes = processes
@@ -539,4 +542,25 @@ fn contacts(configuration: &Configuration) -> impl Iterator<Item = (PeerId, Cont
         .contacts
         .iter()
         .filter_map(|(id, bytes)| Some((*id, Contact::decode(bytes).ok()?)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::actors::testing::host::contact;
+
+    #[test]
+    fn a_node_does_not_answer_for_another_one() {
+        let (mut heard, worker) = (RecoveryAnswers::default(), contact(4));
+        let said = RecoveryReport {
+            id: PeerId(1),
+            process: process(&worker),
+            contact: worker.encode(),
+            recovers: false,
+            summary: None,
+        };
+        heard.hear(worker.address.clone(), said);
+        assert!(heard.answers(&PeerId(1).to_string(), &worker.name));
+        assert!(!heard.answers(&PeerId(1).to_string(), &contact(1).name));
+    }
 }
