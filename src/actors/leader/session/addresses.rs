@@ -36,6 +36,12 @@ struct PodIp {
     ip: String,
 }
 
+/// The host of `host:port`, unless it is a name.
+fn host(address: &str) -> Option<IpAddr> {
+    let address = address.replace("localhost:", "127.0.0.1:");
+    address.parse::<SocketAddr>().ok().map(|at| at.ip())
+}
+
 impl Addresses {
     /// `address` is `host:port`; ranges have a comma between two.
     pub(super) fn new(address: &str, own: Option<&str>, all: Option<&str>) -> Self {
@@ -43,12 +49,18 @@ impl Addresses {
             let texts = text.unwrap_or_default().split(',');
             texts.filter_map(|text| text.parse().ok()).collect()
         };
-        let address = address.replace("localhost:", "127.0.0.1:");
         Self {
-            reached: address.parse::<SocketAddr>().ok().map(|at| at.ip()),
+            reached: host(address),
             own: ranges(own),
             all: ranges(all),
         }
+    }
+
+    /// Believes a worker at loopback only if the leader is there too, because a NodePort leads from loopback to other machines.
+    pub(super) fn seen_from(mut self, leader: &str) -> Self {
+        let is_near = host(leader).is_some_and(|leader| !is_outside(leader));
+        self.reached = self.reached.filter(|at| is_near || is_outside(*at));
+        self
     }
 
     /// Whether the worker or one of its pods can have this address.
@@ -138,5 +150,15 @@ mod tests {
         let mut said = vec![ip("169.254.169.254"), ip("10.0.0.1"), ip("10.0.0.9")];
         Addresses::new("10.0.0.9:7443", None, None).correct_node(&mut said);
         assert_eq!(said, [ip("10.0.0.9"), ip("10.0.0.1")]);
+    }
+
+    #[test]
+    fn a_node_port_at_loopback_proves_nothing() {
+        let allows_loopback = |leader: &str| {
+            let addresses = Addresses::new("127.0.0.1:30080", None, None).seen_from(leader);
+            addresses.allow(IpAddr::from([127_u8, 0, 0, 1]))
+        };
+        assert!(allows_loopback("127.0.0.1:7443"));
+        assert!(!allows_loopback("10.0.0.1:7443"));
     }
 }

@@ -67,7 +67,7 @@ impl Guard {
             .expect("only who has it recognises a worker");
         let (own, all) = (target.pod_range.as_deref(), target.pod_cidr.as_deref());
         Some(Self {
-            addresses: Addresses::new(&target.address, own, all),
+            addresses: Addresses::new(&target.address, own, all).seen_from(&target.leader),
             ..Self::new(&worker.node, Seals::new(&secret))
         })
     }
