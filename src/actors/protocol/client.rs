@@ -375,7 +375,7 @@ impl Handler<Answered> for RpcClient {
             id,
             answer,
         }: Answered,
-        _: &mut Self::Context,
+        ctx: &mut Self::Context,
     ) {
         let Some(line) = self.line(&address, attempt) else {
             return;
@@ -388,6 +388,14 @@ impl Handler<Answered> for RpcClient {
             });
             // The caller's deadline may have passed.
             let _ = waiting.send(believed);
+        } else if line.speaker != Speaker::Member {
+            // Otherwise a worker could keep this thread busy with decoding.
+            let reason = "it answers what nobody has asked".to_owned();
+            ctx.notify(Disconnected {
+                address,
+                attempt,
+                reason,
+            });
         }
     }
 }

@@ -4,13 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::{Duration, SystemTime};
 
+use actix::Actor;
 use kagero_trust::{Allowed, ClusterSecret, JoinTokens, OwnKey, WorkerCertificate, WorkersWish};
 use serde_json::{Value, json};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use crate::actors::membership::workers::WorkerDesk;
+use crate::actors::protocol::client::{RpcClient, RpcError, RpcRequest};
 use crate::actors::protocol::commit::Commit;
-use crate::actors::protocol::dial::{Connection, dial, dial_node};
+use crate::actors::protocol::dial::{Connection, dial, dial_node, greet};
 use crate::actors::protocol::images::{ImageCall, PushedImage};
 use crate::actors::protocol::messages::{LogOptions, OpenLog};
 use crate::actors::protocol::recovery::{BeginEpoch, MakePromise, Promise};
@@ -431,4 +433,29 @@ fn a_worker_is_not_believed_about_its_vote_and_its_quota() {
         panic!("it has told its own name");
     };
     assert_eq!((who.contact.may_vote, who.contact.state_quota), (false, 0));
+}
+
+#[actix::test]
+async fn a_worker_that_answers_unasked_loses_the_connection() {
+    tokio::time::pause();
+    let (wires, address) = (Wires::default(), peer_address(4));
+    let network = wires.network_as(worker(), &secret());
+    let mut listener = network.listen(&address).await.unwrap();
+    let client = RpcClient::new(wires.network_as(Speaker::Member, &secret())).start();
+    let asked = client.send(RpcRequest {
+        address,
+        call: Call::Who,
+        deadline: Instant::now() + Duration::from_secs(60),
+    });
+    let lying = async {
+        let greeted = greet(listener.accept().await.unwrap().0).await.unwrap();
+        let answer = Ok(Answer::Formed);
+        let sent = greeted
+            .outbox
+            .send(&FromListener::Answer { id: 999, answer });
+        sent.unwrap();
+        greeted
+    };
+    let (asked, _open) = tokio::join!(timeout(Duration::from_secs(2), asked), lying);
+    assert!(matches!(asked, Ok(Ok(Err(RpcError::Lost(_))))));
 }

@@ -14,8 +14,8 @@ use crate::env::frames::Inbox;
 const MESSAGES_PER_SECOND: u32 = 250;
 /// So many bytes of pods count as one more message.
 const MESSAGE_BYTES: usize = 16 << 10;
-/// What the usage of a pod or a container counts for, in bytes.
-const USAGE_BYTES: usize = 64;
+/// What each entry of a list counts for, in bytes.
+const ENTRY_BYTES: usize = 64;
 
 /// Listens until the connection ends.
 pub(super) async fn listen(
@@ -46,14 +46,18 @@ fn weight(up: &ToLeader) -> u32 {
     let bytes: usize = match up {
         ToLeader::Holds(pods) => pods
             .iter()
-            .map(|pod| pod.pod.len() + pod.status.len())
+            .map(|pod| ENTRY_BYTES + pod.pod.len() + pod.status.len())
             .sum(),
-        ToLeader::Reports(reports) => reports.iter().map(|pod| pod.status.len()).sum(),
+        ToLeader::Reports(reports) => reports
+            .iter()
+            .map(|pod| ENTRY_BYTES + pod.status.len())
+            .sum(),
+        ToLeader::Notes(notes) => notes.len() * ENTRY_BYTES,
         ToLeader::Opened(description) | ToLeader::Alive(description) => {
             let containers = description.usage.iter().map(|pod| 1 + pod.containers.len());
-            containers.sum::<usize>() * USAGE_BYTES
+            (containers.sum::<usize>() + description.addresses.len()) * ENTRY_BYTES
         }
-        _ => 0,
+        ToLeader::Refused(_) | ToLeader::Evicting(_) => 0,
     };
     1 + (bytes / MESSAGE_BYTES) as u32
 }
