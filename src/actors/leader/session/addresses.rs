@@ -11,6 +11,9 @@ use kagero_pod_network::Range;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
+/// A pod has one address of each family. Every node keeps all of them for NetworkPolicies.
+const POD_ADDRESSES_MAX: usize = 2;
+
 /// The addresses of one worker.
 #[derive(Default)]
 pub(super) struct Addresses {
@@ -92,6 +95,7 @@ impl Addresses {
             |text: &String| text.is_empty() || text.parse().is_ok_and(|ip| self.allow(ip));
         let is_right = serde_json::from_slice::<PodStatus>(&status[..]).is_ok_and(|said| {
             said.first.iter().all(is_allowed)
+                && said.all.iter().flatten().count() <= POD_ADDRESSES_MAX
                 && said.all.iter().flatten().all(|one| is_allowed(&one.ip))
         });
         if is_right {
@@ -160,5 +164,13 @@ mod tests {
         };
         assert!(allows_loopback("127.0.0.1:7443"));
         assert!(!allows_loopback("10.0.0.1:7443"));
+    }
+
+    #[test]
+    fn a_pod_has_few_addresses() {
+        let many = vec![json!({"ip": "172.17.0.2"}); POD_ADDRESSES_MAX + 1];
+        let mut status = Bytes::from(json!({ "podIPs": many }).to_string());
+        Addresses::default().correct(&mut status);
+        assert_eq!(&status[..], b"{}");
     }
 }
