@@ -206,7 +206,7 @@ async fn converse(
 ) {
     let outbox = Rc::new(outbox);
     let calls = Arc::new(Semaphore::new(CALLS_MAX));
-    let given_up = Rc::new(Notify::new());
+    let (given_up, mut has_warned) = (Rc::new(Notify::new()), false);
     let (leader_session, mut session_id) = (peer_router.leader_session.clone(), None);
     loop {
         let frame = tokio::select! {
@@ -216,8 +216,7 @@ async fn converse(
         };
         match frame {
             Some(Ok(frame)) if role < frame.needs() => {
-                tracing::warn!(%address, ?role, "refused what only others may send");
-                let FromDialler::Call { id, .. } = frame else {
+                let Some(id) = refused_call(&frame, address, &mut has_warned) else {
                     break;
                 };
                 reply(&outbox, id, Err(not_allowed(speaker))).await;
@@ -265,6 +264,17 @@ async fn converse(
     }
     if let Some(session_id) = session_id {
         leader_session.do_send(SessionEnded { session_id });
+    }
+}
+
+/// The id of a refused frame, if it is a call. Only the first refusal of a connection is logged, so that no worker fills the log.
+fn refused_call(frame: &FromDialler, address: SocketAddr, has_warned: &mut bool) -> Option<u64> {
+    if !std::mem::replace(has_warned, true) {
+        tracing::warn!(%address, "refused a worker what only members may send");
+    }
+    match frame {
+        FromDialler::Call { id, .. } => Some(*id),
+        _ => None,
     }
 }
 
