@@ -362,9 +362,7 @@ fn not_formed(refused: FormRefused) -> Status {
 
 impl PeerRouter {
     async fn answer(mut self, call: Call, speaker: &Speaker) -> Result<Answer, Status> {
-        if *speaker != Speaker::Member {
-            self.desk.queue.wait().await;
-        }
+        self.desk.until_turn(speaker).await;
         match call {
             Call::GetCertificate(request) => self.desk.certify(speaker, &request),
             Call::GetTokens(pod) => self.desk.tokens(speaker, &pod),

@@ -240,6 +240,13 @@ impl WorkerDesk {
         }
     }
 
+    /// Waits until a call of this node may begin. Those of members never wait.
+    pub async fn until_turn(&self, speaker: &Speaker) {
+        if *speaker != Speaker::Member {
+            self.queue.wait().await;
+        }
+    }
+
     /// Gives a worker a certificate for its token.
     pub fn certify(
         &self,
