@@ -131,9 +131,28 @@ pub(super) fn silent<'a>(
     silent.map(String::as_str)
 }
 
+/// The error text if the seeds are not as many nodes as addresses.
+pub(super) fn mixed_up(identities: &BTreeMap<String, Identity>) -> Option<String> {
+    shared_name(identities).or_else(|| shared_process(identities))
+}
+
+/// The error text if one process answers at two seeds. A certificate does not name an address, so anybody on the way can
+/// send a node's questions back to it. It would find all seeds empty, and replace the living cluster by a snapshot.
+fn shared_process(identities: &BTreeMap<String, Identity>) -> Option<String> {
+    let mut seen: BTreeMap<PeerId, &str> = BTreeMap::new();
+    identities.iter().find_map(|(address, who)| {
+        let other = seen.insert(who.id, address)?;
+        let name = &who.contact.name;
+        Some(format!(
+            "the node {name:?} answers at both {other} and {address}: name each node once in --seeds; if you did, somebody \
+             redirects this node's connections"
+        ))
+    })
+}
+
 /// The error text if two seeds have the same name. Only one of them could be a node, and a cluster of both would take
 /// each for the other's next process.
-pub(super) fn shared_name(identities: &BTreeMap<String, Identity>) -> Option<String> {
+fn shared_name(identities: &BTreeMap<String, Identity>) -> Option<String> {
     let mut named: BTreeMap<&str, &Identity> = BTreeMap::new();
     identities.values().find_map(|who| {
         let Contact { name, address, .. } = &who.contact;

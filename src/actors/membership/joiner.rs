@@ -13,7 +13,7 @@ use actix::prelude::*;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::formation::{Patience, ask_who, have_answered, shared_name, silent};
+use super::formation::{Patience, ask_who, have_answered, mixed_up, silent};
 use crate::actors::protocol::client::RpcClient;
 use crate::actors::protocol::wire::{Contact, Identity};
 use crate::actors::raft::peer::StartRaft;
@@ -163,7 +163,7 @@ enum Next {
     BootstrapAnew,
     /// Give up such an attempt, because another node is about to bootstrap a cluster.
     Yield,
-    /// Log this error instead of bootstrapping a cluster: two seeds have the same name.
+    /// Log this error instead of bootstrapping a cluster: two seeds have the same name, or are one process.
     Refuse(String),
     /// Ask again later.
     Wait,
@@ -353,7 +353,7 @@ impl Joiner {
             let mut living = identities.values().map(|who| who.id);
             !living.all(|id| attempt.contacts.contains_key(&id))
         };
-        match (&self.bootstrap, shared_name(identities)) {
+        match (&self.bootstrap, mixed_up(identities)) {
             (Some(attempt), _) if !(all_answered && all_empty && replaced(attempt)) => {
                 Next::Bootstrap
             }

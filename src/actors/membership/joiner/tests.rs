@@ -154,10 +154,10 @@ async fn seeds_of_one_name_found_nothing_and_say_so() {
     let same = said[&one].clone();
     said.insert(three, same);
     joiner.bootstrap = None;
-    assert_eq!(
-        joiner.next(&said),
-        Next::Bootstrap,
-        "one seed of two addresses"
+    let reflected = joiner.next(&said);
+    assert!(
+        matches!(&reflected, Next::Refuse(why) if why.contains("answers at both")),
+        "{reflected:?}"
     );
 }
 
