@@ -245,7 +245,10 @@ impl Claim {
         };
         let alive = said.values().any(|said| said.id == self.claimant);
         let dead = !alive && !self.address.is_empty() && said.values().any(is_successor);
-        let all_answered = self.seeds.iter().all(|seed| said.contains_key(seed));
+        // Each with a process of its own, because anybody on the way can send two questions to one.
+        let answered = self.seeds.iter().filter_map(|seed| said.get(seed));
+        let answered: BTreeSet<PeerId> = answered.map(|said| said.id).collect();
+        let all_answered = answered.len() == self.seeds.len();
         gave_up || dead && all_answered && !left
     }
 
@@ -427,6 +430,7 @@ mod tests {
             "it left something"
         );
         assert!(!void(Formation, died, None, false), "its seed is silent");
+        assert!(!void(Formation, died, died, false), "one answers for both");
         assert!(
             !void(Formation, died, seed(later), false),
             "its seed goes on"
