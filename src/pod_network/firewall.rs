@@ -333,7 +333,7 @@ fn fixed_part(table: Transaction, range: Range) -> Transaction {
             &drop_far_questions(gateway(range), wireguard::DEVICE),
         );
     match family {
-        IpFamily::V4 => table,
+        IpFamily::V4 => table.add_rule(LAST_CHAIN, &drop_from_loopback()),
         IpFamily::V6 => table
             .add_chain("sources", hook("filter", Point::PreRouting, -300))
             .add_rule("sources", &drop_forged()),
@@ -387,6 +387,14 @@ fn guard_loopback(family: IpFamily) -> Vec<Expression> {
         ),
     };
     [&which[..], &to_loopback, &is_new(R0), &[end]].concat()
+}
+
+/// `route_localnet` also lets in packets that claim to come from 127.0.0.1, which programs on the host may trust.
+fn drop_from_loopback() -> Vec<Expression> {
+    let family = IpFamily::V4;
+    let ours = [meta(Meta::InputDevice, R0), equal(R0, DEVICES.as_bytes())];
+    let claims = compare_range(Part::Source(family), equal, family.loopback(), R0);
+    [&ours[..], &claims, &[verdict(&Verdict::Drop)]].concat()
 }
 
 /// A pod may send only from the address whose route leads to its device. A link-local address has no such route.

@@ -58,6 +58,7 @@ const TABLE: &str = r#"table ip kagero-a {
 		ip daddr 10.42.1.1 iifname != "kg*" iifname != "lo" ct state ! established,related drop
 		iifname "kg0" ip daddr 10.42.1.1 th dport 53 drop
 		iifname "kg1" ip daddr 10.42.1.1 th dport 53 drop
+		iifname "kg*" ip saddr 127.0.0.0/8 drop
 	}
 }
 "#;
