@@ -489,3 +489,18 @@ async fn neither_an_odd_host_nor_an_upgrade_leads_past_the_rules() {
         assert!(!answer.contains("h2c"), "{answer}");
     }
 }
+
+#[tokio::test]
+async fn little_of_a_backends_answer_is_read_at_once() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let started = start(vec![("/", route(&[listener.local_addr().unwrap()]))]);
+    tokio::spawn(async move {
+        // A head must fit into the buffer, so it shows its size.
+        let head = format!("HTTP/1.1 204 \r\nA: {}\r\n\r\n", "a".repeat(300 << 10));
+        while let Ok((mut stream, _)) = listener.accept().await {
+            assert!(stream.read(&mut [0; 1_000]).await.unwrap() > 0);
+            let _ = stream.write_all(head.as_bytes()).await;
+        }
+    });
+    assert!(get(started.http, "/").await.starts_with("HTTP/1.1 502"));
+}

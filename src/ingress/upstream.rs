@@ -32,6 +32,13 @@ const CONNECT_MAX: Duration = Duration::from_secs(2);
 /// How long an unused connection is kept, and how many for each endpoint.
 const IDLE_MAX: Duration = Duration::from_secs(30);
 const IDLE_PER_ENDPOINT_MAX: usize = 64;
+/// Bytes read from a backend at once, and so the largest head of an answer. With hyper's 400 KB, a download that its client
+/// does not read holds 1.3 MB.
+const READ_BYTES_MAX: usize = 64 << 10;
+/// How much of one answer an HTTP/2 backend may send ahead, bytes.
+const STREAM_WINDOW_BYTES: u32 = 128 << 10;
+/// The same for all answers of one connection. Many clients share it, and those who read nothing must not stop the others.
+const CONNECTION_WINDOW_BYTES: u32 = 1 << 30;
 
 /// Sends requests to endpoints.
 #[derive(Clone, Debug)]
@@ -100,6 +107,9 @@ impl Upstream {
         builder
             .timer(TokioTimer::new())
             .pool_timer(TokioTimer::new())
+            .http1_max_buf_size(READ_BYTES_MAX)
+            .http2_initial_stream_window_size(STREAM_WINDOW_BYTES)
+            .http2_initial_connection_window_size(CONNECTION_WINDOW_BYTES)
             .pool_idle_timeout(IDLE_MAX)
             .pool_max_idle_per_host(IDLE_PER_ENDPOINT_MAX);
         let http1 = builder.build(connector().enable_http1().wrap_connector(tcp.clone()));
