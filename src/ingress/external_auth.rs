@@ -279,6 +279,7 @@ fn question<B>(request: &Request<B>, asked: &Asked, auth: &str, client: Client) 
         (ORIGINAL_METHOD, request.method().as_str()),
         (REDIRECT, asked.path),
     ] {
+        remove_alike(&mut parts.headers, &[name.as_str()]);
         if let Ok(value) = HeaderValue::try_from(value) {
             parts.headers.insert(name, value);
         }

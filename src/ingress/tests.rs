@@ -381,6 +381,7 @@ async fn auth_server() -> Route {
         let told = (get("x-original-method"), get("content-length"));
         assert_eq!(told, ("POST", ""));
         assert!(get("x-original-url").ends_with("/app?a"));
+        assert_eq!(get("x_original_url"), "");
         let code = get("cookie").parse().unwrap_or(401);
         let answer = Response::builder().status(code);
         let answer = answer.header("x-user", "me").header("set-cookie", "new");
@@ -420,7 +421,7 @@ async fn another_server_may_decide_who_passes() {
     ]);
     let ask = async |path: &str, cookie: &str| {
         let head = "Host: a\r\nX-User: root\r\nX_User: root\r\nForwarded: for=root\r\nX_Real_IP: root\r\n\
-                    Connection: close, x-user\r\nContent-Length: 3";
+                    X_Original_URL: /open\r\nConnection: close, x-user\r\nContent-Length: 3";
         let request = format!("POST {path}?a HTTP/1.1\r\n{head}\r\nCookie: {cookie}\r\n\r\nabc");
         ask(started.http, &request).await
     };
