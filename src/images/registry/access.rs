@@ -235,10 +235,11 @@ impl Asked<'_> {
             ))
         };
         let mut url: Url = self.realm.parse().map_err(|_| malformed())?;
-        if login.is_some() && url.scheme() != "https" && self.from.scheme() == "https" {
-            let reason = format!(
-                "the registry wants our password sent unencrypted to {url}; that is refused"
-            );
+        // Also without a password: the registry gets the token, and could name a program on the node's loopback or the
+        // cloud's metadata service.
+        if url.scheme() != "https" && self.from.scheme() == "https" {
+            let reason =
+                format!("the registry names the unencrypted token server {url}; that is refused");
             return Err(ImageError::Unauthorized(reason));
         }
         let service = self.service.iter().map(|service| ("service", *service));
@@ -284,5 +285,25 @@ impl Asked<'_> {
             token.token
         };
         header(&format!("Bearer {either}"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::registry::Source;
+
+    #[tokio::test]
+    async fn a_registry_with_tls_gets_no_token_of_a_server_without() {
+        let http = Source::origin("a.example").client(Duration::from_secs(1));
+        let from: Url = "https://a.example/v2/".parse().unwrap();
+        let asked = Asked {
+            realm: "http://127.0.0.1:1/token",
+            service: None,
+            scope: "repository:a:pull",
+            from: &from,
+        };
+        let refused = asked.token(&http.unwrap(), None).await.unwrap_err();
+        assert!(refused.to_string().contains("unencrypted"), "{refused}");
     }
 }
