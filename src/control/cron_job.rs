@@ -264,7 +264,8 @@ impl<'a> Turn<'a> {
         let mut since = self.last_scheduled().unwrap_or(created);
         if let Some(deadline) = self.spec.starting_deadline_seconds {
             // What is older is too late. A missed start is not made up for after that.
-            since = since.max(self.now - SignedDuration::from_secs(deadline));
+            let oldest = self.now.checked_sub(SignedDuration::from_secs(deadline));
+            since = since.max(oldest.unwrap_or(since));
         }
         let Some(due) = schedule.last(since, self.now, &zone) else {
             return;

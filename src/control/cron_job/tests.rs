@@ -77,6 +77,9 @@ fn after_a_long_absence_only_the_last_missed_job_starts() {
     late.pass(Duration::from_secs(3_600 + 90));
     late.settle(&[&CronJobs]);
     assert_eq!(late.names::<Job>(), [""; 0], "it is too late");
+    let mut patient = world(json!({"startingDeadlineSeconds": i64::MAX}));
+    minutes(&mut patient, 1);
+    assert_eq!(patient.names::<Job>().len(), 1);
 }
 
 #[test]
