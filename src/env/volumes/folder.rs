@@ -1,8 +1,9 @@
 //! The folders of PersistentVolumes: they outlive their pods, and this process.
 
+use std::ffi::CStr;
 use std::fs;
 use std::io;
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
@@ -120,14 +121,25 @@ fn give_all(dir: &OwnedFd, group: Gid, depth: usize) -> Result<(), Errno> {
                 Err(error) => return Err(error),
             }
         } else if entry.file_type() == FileType::RegularFile {
-            let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
-            if let Ok(file) = openat(dir, name, flags, Mode::empty()) {
-                let mode = rustix::fs::fstat(&file)?.st_mode | 0o660;
-                rustix::fs::fchmod(&file, Mode::from_raw_mode(mode & 0o7777))?;
-            }
+            open_to_group(dir, name)?;
         }
     }
     Ok(())
+}
+
+/// Lets owner and group read and write a file. It is not opened for that: a pod may have put a device in its place, and
+/// to open a watchdog restarts the machine.
+fn open_to_group(dir: &OwnedFd, name: &CStr) -> Result<(), Errno> {
+    let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+    let Ok(file) = openat(dir, name, flags, Mode::empty()) else {
+        return Ok(());
+    };
+    let mode = rustix::fs::fstat(&file)?.st_mode;
+    if FileType::from_raw_mode(mode) != FileType::RegularFile {
+        return Ok(());
+    }
+    let held = format!("/proc/self/fd/{}", file.as_raw_fd());
+    rustix::fs::chmod(held, Mode::from_raw_mode((mode | 0o660) & 0o7777))
 }
 
 #[cfg(test)]
@@ -152,6 +164,20 @@ mod tests {
         let missing = ready(Path::new(&path), None, true).unwrap_err().to_string();
         assert!(missing.contains(&path), "{missing}");
         remove(&all, "pvc-1_default_data").unwrap();
+    }
+
+    #[test]
+    fn what_has_taken_a_files_place_is_left_alone() {
+        let dir = tempfile::tempdir().unwrap();
+        let open = rustix::fs::open(dir.path(), DIRECTORY, Mode::empty()).unwrap();
+        let mode_after = |name: &CStr, kind: FileType| {
+            rustix::fs::mknodat(&open, name, kind, Mode::RUSR, 0).unwrap();
+            open_to_group(&open, name).unwrap();
+            let found = rustix::fs::statat(&open, name, AtFlags::empty()).unwrap();
+            found.st_mode & 0o777
+        };
+        assert_eq!(mode_after(c"file", FileType::RegularFile), 0o660);
+        assert_eq!(mode_after(c"other", FileType::Fifo), 0o400);
     }
 
     #[test]
