@@ -16,7 +16,7 @@ use crate::host_port::Protocol;
 use crate::kernel;
 use crate::links::{Link, Links, ROUTE_LOCALNET, Route};
 use crate::netlink::expression::{
-    Expression, Meta, Part, Register, Verdict, differs, equal, lookup, lookup_absent, meta,
+    Expression, Meta, Part, Register, Verdict, differs, equal, is_new, lookup, lookup_absent, meta,
     payload, verdict,
 };
 use crate::netlink::nftables::{Field, Hook, Nftables, Point, Transaction, Values};
@@ -186,6 +186,12 @@ impl Overlay {
         let drop = [verdict(&Verdict::Drop)];
         let stranger = [payload(Part::Source(family), R0), lookup_absent(NODES, R0)];
         let to_node = [payload(Part::Destination(family), R0), lookup(NODES, R0)];
+        // A node may have more addresses than the one that the others know.
+        let leaves = [
+            meta(Meta::OutputDevice, R0),
+            differs(R0, DEVICES.as_bytes()),
+        ];
+        let to_outside = [&to_overlay[..], &from_pod, &leaves, &is_new(R0), &drop].concat();
         let hook = |point| {
             Some(Hook {
                 kind: "filter",
@@ -205,7 +211,8 @@ impl Overlay {
             .add_rule(
                 "forward",
                 &[&to_overlay[..], &from_pod, &to_node, &drop].concat(),
-            );
+            )
+            .add_rule("forward", &to_outside);
         let Some(own) = self.own.filter(|_| family == IpFamily::V6) else {
             return table;
         };

@@ -126,7 +126,10 @@ fn a_pod_cannot_use_the_overlay_itself() {
         .unwrap();
     let (_, from) = socket.recv_from(&mut heard).unwrap();
     assert_eq!(from.ip().to_string(), "10.42.1.9", "a node may");
-    one.pod.udp("198.51.100.2:7443").send(&forged()).unwrap();
+    two.machine.sh("ip addr add 198.51.100.22/24 dev eth0");
+    for node in ["198.51.100.2:7443", "198.51.100.22:7443"] {
+        one.pod.udp(node).send(&forged()).unwrap();
+    }
     let heard = socket.recv_from(&mut heard);
     assert!(heard.is_err(), "{heard:?}");
 }
