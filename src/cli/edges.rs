@@ -21,7 +21,9 @@ use crate::env::checkpoint::FileCheckpoint;
 use crate::env::clock::SystemClock;
 use crate::env::cloud::NoCloud;
 use crate::env::data_plane::mode::PodNetworkMode;
-use crate::env::data_plane::{DataPlane, KernelDataPlane, KernelOptions, NoDataPlane};
+use crate::env::data_plane::{
+    DataPlane, KernelDataPlane, KernelOptions, NoDataPlane, OVERLAY_PORT, WIREGUARD_PORT,
+};
 use crate::env::docker::{DockerOptions, DockerRuntime, Program, is_engine_here};
 use crate::env::entropy::Entropy;
 use crate::env::machine::ThisMachine;
@@ -50,10 +52,6 @@ pub const DATA_DIR: &str = "/var/lib/kagero";
 /// The default of `--image-dir`.
 pub const IMAGE_DIR: &str = "/var/lib/kagero/images";
 
-/// The UDP port on which machines pass on pods' packets.
-pub(super) const OVERLAY_PORT: u16 = 7443;
-/// The same for encrypted packets. WireGuard's usual port is left to the machine's owner.
-pub(super) const WIREGUARD_PORT: u16 = 7444;
 /// Names the host's own name servers.
 const RESOLV_CONF: &str = "/etc/resolv.conf";
 

@@ -30,7 +30,7 @@ use super::worker::agent::ServicesChanged;
 use crate::agent::{LinkedPort, ServiceLink, ServiceLinks};
 use crate::control::{EventSource, Level, event};
 use crate::env::clock::Clock;
-use crate::env::data_plane::{DataPlane, Problems};
+use crate::env::data_plane::{DataPlane, OVERLAY_PORT, Problems, WIREGUARD_PORT};
 use crate::env::entropy::Entropy;
 use crate::env::network::Network;
 use crate::resource::ObjectKey;
@@ -239,8 +239,8 @@ impl ServiceProxy {
 }
 
 /// The addresses and ports of a node that no Service may take: where its process listens for other nodes and for
-/// clients, where people log in, and Ingresses' ports while it serves them. Otherwise anybody who may write a Service
-/// of type `LoadBalancer` could take these ports on all nodes, and the cluster would fall apart.
+/// clients, where people log in, where pods' packets arrive, and Ingresses' ports while it serves them. Otherwise anybody who
+/// may write a Service of type `LoadBalancer` could take these ports on all nodes, and the cluster would fall apart.
 fn reserved(node: &Node) -> Vec<(IpAddr, u16)> {
     const SSH: u16 = 22;
     const HTTP: [u16; 2] = [80, 443];
@@ -254,7 +254,7 @@ fn reserved(node: &Node) -> Vec<(IpAddr, u16)> {
     let named = named.filter_map(|address| address.address.parse().ok());
     let addresses = named.chain(listens.iter().map(SocketAddr::ip));
     let mut ports: Vec<u16> = listens.iter().map(SocketAddr::port).collect();
-    ports.push(SSH);
+    ports.extend([SSH, OVERLAY_PORT, WIREGUARD_PORT]);
     if serves(&node.metadata) {
         ports.extend(HTTP);
     }

@@ -364,3 +364,14 @@ fn each_family_of_a_service_leads_to_the_endpoints_of_that_family() {
     let four = routes(&with(json!(["10.43.0.20"])), &slices, &place());
     assert_eq!(lines(&four), ["*:30080 10.42.1.2:8080", expected[1]]);
 }
+
+/// A node opens them only when it first needs them, and a Service that was there before would keep them.
+#[test]
+fn the_ports_of_pods_packets_are_the_nodes_own() {
+    let addresses = json!([{"type": "InternalIP", "address": "10.0.0.1"}]);
+    let node = json!({"metadata": {"name": "n1"}, "status": {"addresses": addresses}});
+    let reserved = super::reserved(&serde_json::from_value(node).unwrap());
+    for port in [7443, 7444] {
+        assert!(reserved.contains(&([10, 0, 0, 1].into(), port)), "{port}");
+    }
+}

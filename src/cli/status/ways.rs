@@ -7,8 +7,8 @@ use kagero_pod_network::Way;
 use serde_json::Value;
 
 use crate::actors::protocol::wire::Contact;
-use crate::cli::edges::{OVERLAY_PORT, WIREGUARD_PORT};
 use crate::env::data_plane::mode::{PodNetworkMode, is_public, way};
+use crate::env::data_plane::{OVERLAY_PORT, WIREGUARD_PORT};
 use crate::resource::cache::nodes::CONTACT;
 
 /// One line for each way that some two machines use; none if all nodes share a machine.

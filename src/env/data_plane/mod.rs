@@ -20,6 +20,11 @@ pub use kagero_pod_network::{Allowed, Backends, Binding, Peers, PodPolicy, Ports
 pub use kernel::{KernelDataPlane, KernelOptions};
 use mode::PodNetworkInfo;
 
+/// The UDP port on which machines pass on pods' packets.
+pub const OVERLAY_PORT: u16 = 7443;
+/// The same for encrypted packets. WireGuard's usual port is left to the machine's owner.
+pub const WIREGUARD_PORT: u16 = 7444;
+
 /// What Services lead to now. One without endpoints refuses its connections.
 pub type ServiceChanges = BTreeMap<Binding, Backends>;
 /// What names stand for now; none if there is no such Service any more.
