@@ -28,6 +28,10 @@ const UDP_ANSWER_BYTES_MAX: usize = 1232;
 const TASKS_MAX: usize = 256;
 /// The most of them for one pod, so that others can still ask.
 const TASKS_A_CLIENT: usize = 64;
+/// So many a pod has also beyond [`TASKS_MAX`], which four pods can use up.
+const TASKS_A_CLIENT_MIN: usize = 4;
+/// The most with those: enough for all pods of a node.
+const TASKS_OF_ALL_MAX: usize = TASKS_MAX + 256 * TASKS_A_CLIENT_MIN;
 /// A TCP connection is closed after this silence.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 /// If the system has no memory or files left, trying at once would only take the processor, too.
@@ -273,7 +277,12 @@ impl Tasks {
     /// False if there are too many already.
     fn start(&mut self, client: IpAddr, work: impl Future<Output = ()> + Send + 'static) -> bool {
         let its_own = self.clients.get(&client).copied().unwrap_or_default();
-        if self.tasks.len() >= TASKS_MAX || its_own >= TASKS_A_CLIENT {
+        let most = if its_own < TASKS_A_CLIENT_MIN {
+            TASKS_OF_ALL_MAX
+        } else {
+            TASKS_MAX
+        };
+        if self.tasks.len() >= most || its_own >= TASKS_A_CLIENT {
             return false;
         }
         self.clients.insert(client, its_own + 1);
@@ -303,6 +312,17 @@ mod tests {
     use hickory_proto::rr::RecordType;
 
     use super::*;
+
+    #[tokio::test]
+    async fn greedy_pods_leave_others_some_tasks() {
+        let mut tasks = Tasks::default();
+        let mut started = |last: u8| {
+            let client = IpAddr::from([10, 42, 1, last]);
+            let tries = (0..100).filter(|_| tasks.start(client, std::future::pending()));
+            tries.count()
+        };
+        assert_eq!([2, 3, 4, 5, 6].map(&mut started), [64, 64, 64, 64, 4]);
+    }
 
     #[test]
     fn more_questions_than_fit_into_a_reply_get_a_short_one() {
