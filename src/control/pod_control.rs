@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::patches::controller_reference;
 use super::{EventSource, Level, Outcome, event};
-use crate::resource::cache::{Cached, Change};
+use crate::resource::cache::Change;
 use crate::resource::request::names;
 use crate::resource::schema::json::memory_bytes;
 use crate::resource::{Cache, Deletion, ObjectKey, Request, ResourceName, Writer};
