@@ -106,7 +106,9 @@ async fn a_worker_cannot_ask_for_the_certificate_of_another_nodes_pod() {
     let wires = Wires::default();
     let (member, _worker) = member_and_worker(&wires).await;
     let client = member.client(&wires);
-    node(&client).await;
+    // A pod whose node is not registered yet would be deleted.
+    let is_ready = |node: &Value| node["status"]["conditions"][0]["status"] == "True";
+    items(&client, "/api/v1/nodes", 2, is_ready).await;
     let mut pods = Vec::new();
     for name in ["n4", "n1"] {
         let pod = json!({"metadata": {"name": name}, "spec": spec(name)});
