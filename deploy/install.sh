@@ -15,7 +15,7 @@ Usage: sh install.sh --seeds ADDRESS,… [options]
 
   --seeds ADDRESS,…    the first nodes of the cluster, the same on all machines (port 7443 if none is given)
   --address IP         this machine's address; default: the one among the seeds, otherwise its first one
-  --secret FILE        the cluster's secret, from `kagero secret`; default: ./secret, or the one that is installed
+  --secret FILE        the cluster's secret, from `kagero secret`; default: the one that is installed, otherwise ./secret
   --secret VAULT       or where the node reads it with this machine's identity, so that it is on no disk: azure://VAULT/NAME,
                        aws://REGION/NAME or gcp://PROJECT/NAME. Later runs keep this
   --token FILE         instead of the secret: a join token, from `kagero token`; such a node only runs pods; default: the one
@@ -100,11 +100,12 @@ mkdir -p /etc/kagero
 if [ -z "$secret$token" ] && [ -f /etc/kagero/config.yaml ]; then
   secret=$(sed -n "s|^secret: *[\"']*\([a-z]*://[^\"' ]*\).*|\1|p" /etc/kagero/config.yaml)
 fi
-if [ -z "$secret$token" ]; then
-  if [ -f "$here/secret" ]; then
-    secret=$here/secret
-  elif [ ! -f /etc/kagero/secret ] && [ -f /etc/kagero/token ]; then
+# The file beside this script may be from before `kagero secret rotate`, so it never replaces what is installed.
+if [ -z "$secret$token" ] && [ ! -f /etc/kagero/secret ]; then
+  if [ -f /etc/kagero/token ]; then
     token=/etc/kagero/token
+  elif [ -f "$here/secret" ]; then
+    secret=$here/secret
   fi
 fi
 place=/etc/kagero/secret
