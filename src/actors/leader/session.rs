@@ -502,6 +502,9 @@ impl Handler<Assign> for NodeSession {
         if self.complete {
             if let Some(guard) = &mut self.guard {
                 guard.send(full, &mut upsert, &remove);
+                let changed = if full { &[][..] } else { &upsert[..] };
+                self.outbox
+                    .take_if(|outbox| guard.is_behind(MESSAGES_MAX - outbox.capacity(), changed));
             }
             self.send_all(in_parts(full, maps, upsert, remove));
             if poll {

@@ -3,7 +3,7 @@
 //!
 //! Messages of members are not checked: members have the cluster's secret, and could write everything themselves.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use kagero_trust::Seals;
 use serde::Deserialize;
@@ -19,6 +19,8 @@ use crate::resource::ObjectKey;
 const STATUS_BYTES_MAX: usize = 256 << 10;
 /// The most bytes of all pods that a worker holds from an earlier epoch. The leader decodes them at once.
 const HELD_BYTES_MAX: usize = 16 << 20;
+/// The most bytes of changed pods that wait for a worker. With more it is better to send everything again.
+const WAITING_BYTES_MAX: usize = 16 << 20;
 /// The most characters of a text about the node. Every node has a copy, and Nodes are written also when the state is full.
 const TEXT_CHARS_MAX: usize = 1_024;
 /// The most addresses of a node. It needs one in each family.
@@ -39,6 +41,8 @@ pub(super) struct Guard {
     is_open: bool,
     /// Bytes of the pods that it has said to hold.
     held_bytes: usize,
+    /// Bytes of changed pods in each of the last assignments, the oldest first.
+    sent: VecDeque<usize>,
 }
 
 #[derive(Deserialize)]
@@ -80,6 +84,7 @@ impl Guard {
             pods: BTreeMap::new(),
             is_open: false,
             held_bytes: 0,
+            sent: VecDeque::new(),
         }
     }
 
@@ -98,6 +103,17 @@ impl Guard {
                 self.pods.insert(assignment.uid.clone(), key);
             }
         }
+    }
+
+    /// Counts changed pods that are sent while so many messages wait. True if too much waits: each report of a worker comes
+    /// back to it as a changed pod, so one that reads slowly could fill the leader's memory.
+    pub(super) fn is_behind(&mut self, waiting: usize, changed: &[WireAssignment]) -> bool {
+        let taken = self.sent.len().saturating_sub(waiting);
+        self.sent.drain(..taken);
+        let bytes: usize = self.sent.iter().sum();
+        self.sent
+            .push_back(changed.iter().map(|one| one.pod.len()).sum());
+        bytes > WAITING_BYTES_MAX
     }
 
     fn owns(&self, uid: &str, namespace: &str, name: &str) -> bool {
@@ -321,5 +337,16 @@ mod tests {
         };
         let believed = guard("spot-1").believe(huge);
         assert!(i64::try_from(believed.memory_bytes).is_ok());
+    }
+
+    #[test]
+    fn a_worker_that_reads_slowly_is_given_up() {
+        let large = [WireAssignment {
+            pod: vec![0; 1 << 20].into(),
+            ..assignment("1", "web")
+        }];
+        let mut guard = guard("spot-1");
+        assert!((0..100).all(|_| !guard.is_behind(1, &large)), "it keeps up");
+        assert!((1..100).any(|waiting| guard.is_behind(waiting, &large)));
     }
 }
