@@ -12,8 +12,8 @@ use crate::env::frames::Inbox;
 
 /// A worker's messages in a second. A pod that starts causes about five.
 const MESSAGES_PER_SECOND: u32 = 250;
-/// So many bytes of pods count as one more message.
-const MESSAGE_BYTES: usize = 16 << 10;
+/// So many bytes of pods count as one more message. That allows 1 MB a second.
+const MESSAGE_BYTES: usize = 4 << 10;
 /// What each entry of a list counts for, in bytes.
 const ENTRY_BYTES: usize = 64;
 
