@@ -10,6 +10,7 @@ use rustls::sign::CertifiedKey;
 use serde::Deserialize;
 
 use super::PIECE;
+use super::routes::in_order;
 use crate::resource::ObjectKey;
 use crate::store::{Revision, View};
 
@@ -94,7 +95,8 @@ impl Secrets {
         let (mut hosts, mut unusable) = (BTreeMap::new(), Vec::new());
         let mut before = std::mem::take(&mut self.read);
         let mut since_pause = 0;
-        for (ingress, object) in ingresses {
+        // The oldest comes first, so that no new one replaces the certificate of its host.
+        for (ingress, object) in in_order(ingresses.collect()) {
             for (secret, names) in secrets_of(ingress, object) {
                 since_pause += 1 + names.len();
                 if since_pause >= PIECE {
@@ -157,6 +159,26 @@ mod tests {
     fn put(store: &mut Store, value: &serde_json::Value) {
         let value = value.to_string();
         write(store, "secrets/default/cert", Some(&value));
+    }
+
+    #[test]
+    fn the_oldest_ingress_is_asked_first() {
+        let made = |name: &str, time: &str| {
+            let spec = json!({"tls": [{"hosts": ["a"], "secretName": "cert"}]});
+            let object = json!({"metadata": {"creationTimestamp": time}, "spec": spec});
+            let ingress: Ingress = serde_json::from_value(object).unwrap();
+            (ObjectKey::new("default", name), Arc::new(ingress))
+        };
+        let both = [
+            made("new", "2026-02-01T00:00:00Z"),
+            made("old", "2026-01-01T00:00:00Z"),
+        ];
+        let (mut store, mut secrets) = (Store::new(), Secrets::new().unwrap());
+        put(&mut store, &json!({}));
+        let view = store.view();
+        let found = secrets.certificates(&view, both.iter().map(|(key, one)| (key, one)));
+        let (_, unusable) = found.now_or_never().unwrap();
+        assert_eq!(unusable[0].ingress.name, "old");
     }
 
     #[test]
