@@ -144,7 +144,7 @@ impl<'a> View<'a> {
     }
 
     /// The four conditions that the kubelet always sets, and those of a pod that asks for other resources than it has. Conditions
-    /// of other types stay in the store unchanged.
+    /// of other types stay in the store unchanged. A new type also belongs into `CONDITIONS` in `actors/leader/session/guard.rs`.
     fn conditions(&self, phase: &str, wall: Timestamp) -> Vec<PodCondition> {
         let old = self.before.and_then(|status| status.conditions.as_deref());
         let old = old.unwrap_or_default();

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use kagero_trust::Seals;
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 
 use super::Target;
 use super::addresses::Addresses;
@@ -25,8 +26,18 @@ const WAITING_BYTES_MAX: usize = 16 << 20;
 const TEXT_CHARS_MAX: usize = 1_024;
 /// The most addresses of a node. It needs one in each family.
 const ADDRESSES_MAX: usize = 4;
-/// The most containers of a pod, of all three kinds, whose usage is kept.
+/// The most containers of a pod, of all three kinds, whose usage or status is kept.
 const CONTAINERS_MAX: usize = 768;
+/// The conditions that `agent/status.rs` writes. Others belong to controllers, and would pile up in the pod.
+const CONDITIONS: [&str; 7] = [
+    "ContainersReady",
+    "DisruptionTarget",
+    "Initialized",
+    "PodResizeInProgress",
+    "PodResizePending",
+    "PodScheduled",
+    "Ready",
+];
 /// The longest name of a container, in bytes.
 const NAME_BYTES_MAX: usize = 63;
 
@@ -54,6 +65,42 @@ struct Named {
 struct Metadata {
     namespace: String,
     name: String,
+}
+
+/// The lists in a pod's status.
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Lists {
+    conditions: Option<Vec<Condition>>,
+    container_statuses: Option<Vec<IgnoredAny>>,
+    init_container_statuses: Option<Vec<IgnoredAny>>,
+    ephemeral_container_statuses: Option<Vec<IgnoredAny>>,
+    resource_claim_statuses: Option<IgnoredAny>,
+}
+
+#[derive(Deserialize)]
+struct Condition {
+    r#type: String,
+}
+
+/// Whether an agent could have written the lists of this status. To plan one with thousands of entries takes 200 ms.
+fn is_plausible(status: &[u8]) -> bool {
+    let Ok(lists) = serde_json::from_slice::<Lists>(status) else {
+        return false;
+    };
+    let conditions = lists.conditions.unwrap_or_default();
+    let containers = [
+        lists.container_statuses,
+        lists.init_container_statuses,
+        lists.ephemeral_container_statuses,
+    ];
+    let containers: usize = containers.iter().flatten().map(Vec::len).sum();
+    containers <= CONTAINERS_MAX
+        && lists.resource_claim_statuses.is_none()
+        && conditions.len() <= CONDITIONS.len()
+        && conditions
+            .iter()
+            .all(|one| CONDITIONS.contains(&one.r#type.as_str()))
 }
 
 impl Guard {
@@ -173,6 +220,7 @@ impl Guard {
             ToLeader::Reports(mut reports) => {
                 reports.retain(|pod| self.owns(&pod.uid, &pod.namespace, &pod.name));
                 reports.retain(|pod| pod.status.len() <= STATUS_BYTES_MAX);
+                reports.retain(|pod| pod.gone || is_plausible(&pod.status));
                 for pod in &mut reports {
                     self.addresses.correct(&mut pod.status);
                 }
@@ -348,5 +396,18 @@ mod tests {
         let mut guard = guard("spot-1");
         assert!((0..100).all(|_| !guard.is_behind(1, &large)), "it keeps up");
         assert!((1..100).any(|waiting| guard.is_behind(waiting, &large)));
+    }
+
+    #[test]
+    fn a_worker_reports_only_what_an_agent_writes() {
+        let is_taken = |status: serde_json::Value| is_plausible(status.to_string().as_bytes());
+        assert!(is_taken(
+            json!({"conditions": [{"type": "Ready"}], "containerStatuses": [{}]})
+        ));
+        assert!(!is_taken(
+            json!({"conditions": [{"type": "example.com/gate"}]})
+        ));
+        let many = vec![json!({}); CONTAINERS_MAX + 1];
+        assert!(!is_taken(json!({ "containerStatuses": many })));
     }
 }
