@@ -191,12 +191,8 @@ pub(super) fn pod_policies(cluster: &Cluster) -> PodPolicies {
             if direction == "Egress" {
                 let mut allowed = Vec::new();
                 for rule in spec.egress.iter().flatten() {
-                    let rule = cluster.rule(
-                        namespace,
-                        rule.to.as_deref(),
-                        rule.ports.as_deref(),
-                        &mut sets,
-                    );
+                    let (to, ports) = (rule.to.as_deref(), rule.ports.as_deref());
+                    let rule = cluster.rule(namespace, to, ports, &mut sets);
                     allowed.extend(rule.for_egress(&mut sets));
                 }
                 for (.., address) in &limited {
