@@ -3,13 +3,14 @@
 //! A mount with a `subPath` is given to the engine as a path without symbolic links. The engine resolves that path
 //! again, as root, when the container starts. Until then another container that writes to the volume could replace a
 //! directory by a link to the machine's own files. So the containers that write to the pod's volumes are paused during
-//! the start, and no other container of the pod starts at the same time. Paths below a `hostPath` are not protected: a
-//! pod that may mount one path of the host may mount any.
+//! the start, and no other container of the pod starts at the same time. Several pods may share a claim, which is a path
+//! of the host. So for a `subPath` in such a path, all containers of the node that write there are paused. Writers on
+//! other machines (NFS) cannot be.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bollard::Docker;
@@ -30,13 +31,16 @@ use crate::env::volumes::{VolumeStore, aside};
 /// permits.
 const STARTS_MAX: u32 = 1_024;
 
+/// The key of the permits for all containers that mount a path of the host. They are taken after those of the pod.
+const HOST_PATHS: &str = "host paths";
+
 /// The first version of the engine's API that can mount the files of an image.
 const IMAGES_SINCE: (usize, usize) = (1, 48);
 
 /// The starts in progress. Invariant: a container is only paused while the start that paused it holds all permits.
 #[derive(Default)]
 pub(super) struct Starts {
-    /// By the pod's UID.
+    /// By the pod's UID, and [`HOST_PATHS`].
     permits: RefCell<BTreeMap<String, Arc<Semaphore>>>,
 }
 
@@ -56,7 +60,8 @@ impl Starts {
     /// Resumes a paused container, unless a start in progress has paused it. An earlier process may have ended before
     /// it resumed it.
     pub(super) async fn resume(&self, docker: &Docker, uid: &str, id: &str) {
-        if let Ok(turn) = self.permits(uid).try_acquire_owned() {
+        let turn = |key| self.permits(key).try_acquire_owned().ok();
+        if let Some(turn) = turn(uid).zip(turn(HOST_PATHS)) {
             // If this fails, the next listing tries again.
             let _ = docker.unpause_container(id).await;
             drop(turn);
@@ -74,6 +79,8 @@ struct Start {
     docker: Docker,
     volumes: VolumeStore,
     spec: ContainerSpec,
+    /// The label of all containers of this node.
+    scope: String,
     id: String,
     /// The host's paths of its mounts when it was created.
     sources: Vec<PathBuf>,
@@ -96,6 +103,11 @@ impl DockerRuntime {
         let refused = |error: Error| errors::of_start(&error, &spec.sandbox_id);
         self.refuse_images(spec)?;
         let turn = self.starts.turn(&spec.pod.uid, is_below_volume(spec)).await;
+        let mut turn = vec![turn];
+        if host_paths(spec).next().is_some() {
+            let alone = host_paths(spec).any(|(_, is_below)| is_below);
+            turn.push(self.starts.turn(HOST_PATHS, alone).await);
+        }
         let sources = resolve(&self.volumes, spec).await.map_err(config)?;
         let message = spec.message_path.as_ref().map(|_| {
             let uid = &spec.pod.uid;
@@ -112,6 +124,7 @@ impl DockerRuntime {
             docker: self.docker.clone(),
             volumes: self.volumes.clone(),
             spec: spec.clone(),
+            scope: format!("{}={scope}", labels::SCOPE),
             id: id.clone(),
             sources,
         };
@@ -185,12 +198,22 @@ impl Start {
         started
     }
 
-    /// Pauses the pod's containers that write to its volumes. Adds them to `paused`, also if an error follows.
+    /// Pauses the containers that can change the way to a `subPath`. Adds them to `paused`, also if an error follows.
     async fn pause_writers(&self, paused: &mut Vec<String>) -> Result<(), Error> {
         let uid = &self.spec.pod.uid;
-        let label = format!("{}={uid}", labels::POD_UID);
+        let shared = host_paths(&self.spec).filter(|(_, is_below)| *is_below);
+        let shared: Vec<_> = shared.map(|(path, _)| path).collect();
+        let label = if shared.is_empty() {
+            format!("{}={uid}", labels::POD_UID)
+        } else {
+            self.scope.clone()
+        };
         for container in super::containers(&self.docker, label).await? {
-            let Some(id) = container.id.clone().filter(|_| writes(&container, uid)) else {
+            let Some(id) = container
+                .id
+                .clone()
+                .filter(|_| writes(&container, uid, &shared))
+            else {
                 continue;
             };
             paused.push(id.clone());
@@ -209,12 +232,20 @@ fn unless_ended(error: Error) -> Result<(), Error> {
     Err(error)
 }
 
-/// Whether it has a `subPath` mount in one of the pod's own volumes.
+/// Whether it has a `subPath` mount in something that containers can change.
 fn is_below_volume(spec: &ContainerSpec) -> bool {
     let below = |mount: &crate::agent::Mount| {
-        !mount.sub_path.is_empty() && matches!(mount.source, MountSource::Volume(_))
+        !mount.sub_path.is_empty() && !matches!(mount.source, MountSource::Image(_))
     };
     spec.mounts.iter().any(below)
+}
+
+/// The paths of the host that it mounts, each with whether it wants only a `subPath` of it.
+fn host_paths(spec: &ContainerSpec) -> impl Iterator<Item = (&Path, bool)> {
+    spec.mounts.iter().filter_map(|mount| match &mount.source {
+        MountSource::HostPath { path, .. } => Some((Path::new(path), !mount.sub_path.is_empty())),
+        _ => None,
+    })
 }
 
 /// The host's path of each mount. Runs on another thread, because there may be hundreds with deep paths.
@@ -231,13 +262,35 @@ async fn resolve(volumes: &VolumeStore, spec: &ContainerSpec) -> io::Result<Vec<
     aside(resolved).await
 }
 
-/// Whether a container runs and can write to the pod's volumes.
-fn writes(container: &ContainerSummary, uid: &str) -> bool {
+/// Whether a container runs and can write to the pod's volumes, or in one of these paths of the host.
+fn writes(container: &ContainerSummary, uid: &str, shared: &[&Path]) -> bool {
     let volumes = format!("/pods/{uid}/volumes/");
     let mut mounts = container.mounts.iter().flatten();
     container.state == Some(ContainerSummaryStateEnum::RUNNING)
         && mounts.any(|mount| {
             let source = mount.source.as_deref().unwrap_or_default();
-            mount.rw == Some(true) && source.contains(&volumes)
+            let is_shared = shared
+                .iter()
+                .any(|path| Path::new(source).starts_with(path));
+            mount.rw == Some(true) && (source.contains(&volumes) || is_shared)
         })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn another_pods_container_is_paused_if_it_writes_to_the_claim() {
+        let is_paused = |source: &str, is_writable: bool| {
+            let container =
+                json!({"State": "running", "Mounts": [{"Source": source, "RW": is_writable}]});
+            let container = serde_json::from_value(container).unwrap();
+            writes(&container, "uid", &[Path::new("/claims/a")])
+        };
+        assert!(is_paused("/claims/a", true) && is_paused("/claims/a/b", true));
+        assert!(!is_paused("/claims/a", false) && !is_paused("/claims/ab", true));
+    }
 }
