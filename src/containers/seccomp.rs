@@ -60,6 +60,8 @@ const BY_CAPABILITY: [(&[&str], &str); 14] = [
 const CLONE_NEW: u64 = 0x7E02_0000;
 /// Sockets to the machine that the host runs on.
 const AF_VSOCK: u64 = 40;
+/// The number of families of sockets in Linux 6.12.
+const AF_MAX: u64 = 46;
 /// The execution domains that are harmless (`personality`): Linux, its 32-bit kin, and the question for the present
 /// one.
 const PERSONALITIES: [u64; 5] = [0x0, 0x8, 0x2_0000, 0x2_0008, 0xffff_ffff];
@@ -120,14 +122,12 @@ pub(crate) fn default_profile(capabilities: &[String]) -> Seccomp {
     allowed.retain(|name| !is_refused(name) && !is_missed(name) && !is_conditional(name));
 
     let allow = SeccompAction::Allow;
-    let mut rules = vec![
-        rule(&allowed, allow, Vec::new()),
-        rule(
-            &["socket"],
-            allow,
-            vec![argument(AF_VSOCK, SeccompOperator::NotEqual)],
-        ),
-    ];
+    let mut rules = vec![rule(&allowed, allow, Vec::new())];
+    // Each by itself: the filter compares 64 bits and the kernel reads 32, so "all but one" would let that one pass.
+    for family in (0..AF_MAX).filter(|family| *family != AF_VSOCK) {
+        let condition = argument(family, SeccompOperator::Equal);
+        rules.push(rule(&["socket"], allow, vec![condition]));
+    }
     for domain in PERSONALITIES {
         let condition = argument(domain, SeccompOperator::Equal);
         rules.push(rule(&["personality"], allow, vec![condition]));

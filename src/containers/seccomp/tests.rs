@@ -75,6 +75,7 @@ fn the_default_refuses_what_leads_out() {
     assert_eq!(call("clone3", 0), ERROR(ENOSYS));
     assert_eq!(call("socket", 2), ALLOW);
     assert_eq!(call("socket", AF_VSOCK), ERROR(EPERM));
+    assert_eq!(call("socket", (1 << 32) + AF_VSOCK), ERROR(EPERM));
     assert_eq!(call("personality", 0x8), ALLOW);
     assert_eq!(
         call("personality", 0x004_0000),
