@@ -11,6 +11,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;
 use http_body_util::BodyExt as _;
+use kagero::env::tcp::Tcp;
 use memchr::memmem::Finder;
 use serde_json::{Value, json};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
@@ -95,7 +96,7 @@ pub async fn measure(load: Load) -> Result<()> {
         config_map(at as u64, Duration::ZERO)
     })
     .await?;
-    changes(load, &leader, &nodes).await?;
+    changes(load, &leader, &nodes, cluster.leader_client.clone()).await?;
     let empty = cluster.resident_bytes_of_each()?;
     create(&leader, load.pods, PODS, pod).await?;
     statuses(&leader, load.pods).await?;
@@ -123,26 +124,30 @@ pub async fn ready(api: &Api) -> Result<()> {
 }
 
 /// Changes objects while others read and watch them.
-async fn changes(load: Load, leader: &Rc<Api>, nodes: &[Rc<Api>]) -> Result<()> {
+async fn changes(
+    load: Load,
+    leader: &Rc<Api>,
+    nodes: &[Rc<Api>],
+    addresses: Vec<String>,
+) -> Result<()> {
     let began = Instant::now();
-    let (writes, reads, delays) = (
-        Rc::new(Times::default()),
-        Rc::new(Times::default()),
-        Rc::new(Times::default()),
-    );
+    let (writes, delays) = (Rc::new(Times::default()), Rc::new(Times::default()));
     let mut watchers = Vec::new();
     for at in 0..load.watchers {
         let watching = watch(nodes[at % nodes.len()].clone(), began, delays.clone());
         watchers.push(tokio::task::spawn_local(watching));
     }
-    let reader = tokio::task::spawn_local(read(nodes.to_vec(), reads.clone()));
+    // On this thread, reads would wait for the watchers, which take 100,000 changes a second.
+    let reader = tokio::task::spawn_blocking(move || {
+        actix_rt::System::new().block_on(read(&addresses, load.lasting))
+    });
     let mut ticks = interval(Duration::from_secs(1) / load.changes);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Burst);
     let mut writing = Vec::new();
     for turn in 0..u64::from(load.changes) * (WARM_UP + load.lasting).as_secs() {
         ticks.tick().await;
         if turn == u64::from(load.changes) * WARM_UP.as_secs() {
-            for times in [&writes, &reads, &delays] {
+            for times in [&writes, &delays] {
                 times.counts.set(true);
             }
         }
@@ -165,7 +170,7 @@ async fn changes(load: Load, leader: &Rc<Api>, nodes: &[Rc<Api>]) -> Result<()> 
         writer.await??;
     }
     sleep(WARM_UP).await;
-    reader.abort();
+    let reads = reader.await??;
     for watcher in watchers {
         ensure!(
             !watcher.is_finished(),
@@ -174,7 +179,7 @@ async fn changes(load: Load, leader: &Rc<Api>, nodes: &[Rc<Api>]) -> Result<()> 
         );
         watcher.abort();
     }
-    let (writes, reads, delays) = (writes.outcome(), reads.outcome(), delays.outcome());
+    let (writes, delays) = (writes.outcome(), delays.outcome());
     print_times("PUT of an object", &writes);
     print_times("GET of an object", &reads);
     print_times("delay of a watch", &delays);
@@ -210,20 +215,31 @@ async fn watch(api: Rc<Api>, began: Instant, delays: Rc<Times>) -> Result<()> {
     Ok(())
 }
 
-async fn read(nodes: Vec<Rc<Api>>, reads: Rc<Times>) -> Result<()> {
+/// Reads objects at a fixed rate while the changes go on.
+async fn read(addresses: &[String], lasting: Duration) -> Result<Outcome> {
+    let api = |address: &String| Rc::new(Api::new(address, Rc::new(Tcp)));
+    let nodes: Vec<_> = addresses.iter().map(api).collect();
+    let (reads, mut reading) = (Rc::new(Times::default()), Vec::new());
     let mut ticks = interval(Duration::from_secs(1) / READS);
-    for turn in 0_u64.. {
+    for turn in 0..u64::from(READS) * (WARM_UP + lasting).as_secs() {
         ticks.tick().await;
+        reads
+            .counts
+            .set(turn >= u64::from(READS) * WARM_UP.as_secs());
         let (api, reads) = (nodes[turn as usize % nodes.len()].clone(), reads.clone());
-        tokio::task::spawn_local(async move {
+        reading.push(tokio::task::spawn_local(async move {
             let asked = Instant::now();
             let path = format!("{CONFIG_MAPS}/c{}", turn * 7 % OBJECTS);
-            if let Ok((200, _)) = api.request("GET", &path, Bytes::new()).await {
-                reads.add(asked.elapsed());
-            }
-        });
+            let (status, _) = api.request("GET", &path, Bytes::new()).await?;
+            ensure!(status == 200, "{status}");
+            reads.add(asked.elapsed());
+            Ok(())
+        }));
     }
-    Ok(())
+    for one in reading {
+        one.await??;
+    }
+    Ok(reads.outcome())
 }
 
 /// Lists all pods, one list after the other.
