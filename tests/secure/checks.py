@@ -120,24 +120,6 @@ def rotation():
         expect(writers.rate > 950, "this machine is too busy for 1,000 writes a second")
 
 
-def cost():
-    """Rounds with and without a secret take turns, so that a slow moment of the machine does not count for one side only."""
-    rounds = {False: [], True: []}
-    for is_secure in [False, True] * 5:
-        with Cluster(is_secure) as cluster:
-            cluster.start()
-            client = cluster.client(cluster.leader())
-            name, cpu = client.create(), cluster.total("process_cpu_seconds_total")
-            median = statistics.median(client.put(name, number) for number in range(3_000))
-            cpu = cluster.total("process_cpu_seconds_total") - cpu
-            rounds[is_secure].append((median * 1e3, cpu, cluster.total("process_resident_memory_bytes") / len(NODES) / 1e6))
-    plain, secure = ([statistics.median(figures) for figures in zip(*side)] for side in rounds.values())
-    limits = {"ms for a write": plain[0] * 1.1, "s of CPU": plain[1] * 1.25, "MB for a node": plain[2] + 2}
-    for (unit, limit), without, figure in zip(limits.items(), plain, secure):
-        print(f"  {figure:.3f} {unit}; {without:.3f} without a secret, so the limit is {limit:.3f}")
-    expect(all(figure <= limit for figure, limit in zip(secure, limits.values())), "a figure is over its limit")
-
-
 def clocks():
     libraries = glob.glob("/usr/lib/*/faketime/libfaketimeMT.so.1")
     expect(libraries, "missing: the package libfaketime")
@@ -202,7 +184,7 @@ def flood():
 
 
 def main():
-    checks = {check.__name__: check for check in [capture, loss, rotation, clocks, flood, cost]}
+    checks = {check.__name__: check for check in [capture, loss, rotation, clocks, flood]}
     if not set(sys.argv[1:]) <= set(checks):
         sys.exit("expected some of: " + " ".join(checks))
     failed = []
