@@ -180,7 +180,8 @@ mod tests {
             };
             let (near, mut far) = duplex(1);
             if from.port() == 1 {
-                far.write_u8(1).await?;
+                // If this gave way to other tasks, the connection could be lost.
+                tokio::task::unconstrained(far.write_u8(1)).await?;
             }
             self.1.push(Box::new(far));
             Ok((Box::new(near), from.into()))
