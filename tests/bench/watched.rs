@@ -138,6 +138,7 @@ async fn changes(
         watchers.push(tokio::task::spawn_local(watching));
     }
     // On this thread, reads would wait for the watchers, which take 100,000 changes a second.
+    #[expect(clippy::disallowed_methods, reason = "this is no simulation")]
     let reader = tokio::task::spawn_blocking(move || {
         actix_rt::System::new().block_on(read(&addresses, load.lasting))
     });
