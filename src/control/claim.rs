@@ -163,11 +163,9 @@ impl<'a> ControllerRefManager<'a> {
         let uid = self.meta.uid.as_deref().unwrap_or_default();
         let matches = |object: &T| self.selector.matches(object.meta().labels.as_ref());
         let mut claimed = Vec::new();
-        for (key, object) in cache.owned_by::<T>(uid) {
+        for (key, object) in cache.owned_by::<T>(self.namespace, uid) {
             let meta = object.meta();
-            // Somebody in another namespace may name this owner, too.
-            let is_foreign = key.namespace != self.namespace;
-            if is_foreign || controller_of(meta).is_none_or(|owner| owner.uid != uid) {
+            if controller_of(meta).is_none_or(|owner| owner.uid != uid) {
                 continue;
             }
             if matches(object) {

@@ -72,8 +72,7 @@ impl Controller for CronJobs {
             return Ok(outcome);
         }
         let uid = cron.metadata.uid.as_deref().unwrap_or_default();
-        let jobs = cache.owned_by::<Job>(uid);
-        let jobs = jobs.filter(|(own, _)| own.namespace == key.namespace);
+        let jobs = cache.owned_by::<Job>(&key.namespace, uid);
         let jobs = jobs.filter(|(_, job)| {
             let owner = controller_of(&job.metadata);
             job.metadata.deletion_timestamp.is_none() && owner.is_some_and(|owner| owner.uid == uid)

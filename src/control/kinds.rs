@@ -166,7 +166,7 @@ pub(crate) fn any_dependent(
     test: &dyn Fn(&OwnerReference) -> bool,
 ) -> bool {
     each_kind!(T => {
-        let mut dependents = cache.owned_by::<T>(uid);
+        let mut dependents = cache.dependents_of::<T>(uid);
         if dependents.any(|(key, object)| depends(cache, key, object.meta(), uid, test)) {
             return true;
         }
@@ -192,7 +192,7 @@ fn depends(
 /// Whether any object that has this owner is itself being deleted in the foreground.
 pub(crate) fn any_waiting_dependent(cache: &Cache, uid: &str) -> bool {
     each_kind!(T => {
-        if cache.owned_by::<T>(uid).any(|(_, object)| is_waiting(object.meta())) {
+        if cache.dependents_of::<T>(uid).any(|(_, object)| is_waiting(object.meta())) {
             return true;
         }
     });

@@ -120,8 +120,8 @@ fn addresses(cache: &Cache, service: &Service) -> Vec<String> {
 
 fn nodes_with_endpoints(cache: &Cache, service: &Service) -> BTreeSet<String> {
     let uid = service.metadata.uid.as_deref().unwrap_or_default();
-    let slices = cache.owned_by::<EndpointSlice>(uid);
-    let slices = slices.filter(|(_, slice)| slice.metadata.namespace == service.metadata.namespace);
+    let namespace = service.metadata.namespace.as_deref().unwrap_or_default();
+    let slices = cache.owned_by::<EndpointSlice>(namespace, uid);
     let endpoints = slices.flat_map(|(_, slice)| slice.endpoints.clone());
     let ready = endpoints.filter(|endpoint| {
         let conditions = endpoint.conditions.as_ref();

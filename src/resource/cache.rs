@@ -388,8 +388,21 @@ impl Cache {
         pods.filter(|pod| pod.is_decoded()).count()
     }
 
-    /// The objects of a kind that have this UID among their owners, by key.
+    /// The objects of a kind in the owner's namespace that have its UID among their owners, ordered by name.
+    ///
+    /// Objects in other namespaces are left out, because any client can write this UID into its own objects.
     pub fn owned_by<'a, T: Cached>(
+        &'a self,
+        namespace: &str,
+        uid: &str,
+    ) -> impl Iterator<Item = (&'a ObjectKey, &'a Arc<T>)> {
+        let keys = self.owned_keys::<T>(uid, None);
+        keys.filter(move |key| key.namespace == namespace)
+            .filter_map(|key| T::table(self).get(key))
+    }
+
+    /// Like [`Self::owned_by`], but in all namespaces. The garbage collector needs this for cluster-scoped owners.
+    pub fn dependents_of<'a, T: Cached>(
         &'a self,
         uid: &str,
     ) -> impl Iterator<Item = (&'a ObjectKey, &'a Arc<T>)> {

@@ -103,6 +103,7 @@ fn is_behind(set: &ReplicaSet) -> bool {
 
 fn has_pods(cache: &Cache, set: &ReplicaSet) -> bool {
     let uid = set.metadata.uid.as_deref().unwrap_or_default();
-    let mut pods = cache.owned_by::<Pod>(uid);
-    pods.any(|(_, pod)| pod.metadata.namespace == set.metadata.namespace && !is_terminated(pod))
+    let namespace = set.metadata.namespace.as_deref().unwrap_or_default();
+    let mut pods = cache.owned_by::<Pod>(namespace, uid);
+    pods.any(|(_, pod)| !is_terminated(pod))
 }

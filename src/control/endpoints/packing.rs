@@ -99,10 +99,8 @@ impl SliceOwner {
         self.labels
             .insert(SERVICE_NAME.into(), self.service.name.clone());
         self.labels.insert(MANAGED_BY.into(), self.manager.into());
-        let existing = cache.owned_by::<EndpointSlice>(&self.owner.uid);
+        let existing = cache.owned_by::<EndpointSlice>(&self.service.namespace, &self.owner.uid);
         let mut existing: Vec<_> = existing
-            // Anybody may name this owner in his own namespace.
-            .filter(|(key, _)| key.namespace == self.service.namespace)
             .filter(|(_, slice)| slice.metadata.deletion_timestamp.is_none())
             .collect();
         let mut missing = std::mem::take(&mut self.always);

@@ -68,7 +68,7 @@ fn everything(cache: &Cache) -> Vec<String> {
     ];
     for at in 0..4 {
         lines.push(names("node", cache.pods_on(&format!("n{at}"))));
-        lines.push(names("owner", cache.owned_by(&format!("uid-{at}"))));
+        lines.push(names("owner", cache.dependents_of(&format!("uid-{at}"))));
         lines.push(names("namespace", cache.in_namespace(&format!("ns{at}"))));
         lines.push(names("unmanaged", cache.unmanaged_in(&format!("ns{at}"))));
     }
@@ -140,8 +140,9 @@ fn a_change_names_owners_before_and_after() {
         .map(|owner| owner.uid.as_str())
         .collect();
     assert_eq!(uids, ["u1", "u2"]);
-    assert_eq!(cache.owned_by::<Pod>("u1").count(), 0);
-    assert_eq!(cache.owned_by::<Pod>("u2").count(), 1);
+    assert_eq!(cache.owned_by::<Pod>("default", "u1").count(), 0);
+    assert_eq!(cache.owned_by::<Pod>("default", "u2").count(), 1);
+    assert_eq!(cache.owned_by::<Pod>("other", "u2").count(), 0);
 }
 
 #[test]
