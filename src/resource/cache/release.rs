@@ -4,7 +4,6 @@
 //! to the change. If they read it later, it is decoded again and stays as long as they keep reading it.
 
 use std::collections::VecDeque;
-use std::ops::Bound;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
@@ -52,16 +51,15 @@ impl PodRelease {
 
     /// Looks at the next pods, and releases those that were not read since the sweep before.
     pub fn sweep(&mut self, cache: &mut Cache) -> Swept {
-        let pods = cache.pods.objects.clone();
+        let pods = cache.pods.clone();
         let last = self.swept.take();
-        let start = last.as_ref().map_or(Bound::Unbounded, Bound::Excluded);
-        let next = pods.range::<_, ObjectKey>((start, Bound::Unbounded));
-        let next = next.filter(|_| pods.len() > RECENT_CHANGES_MAX);
+        let next = pods.after(last.as_ref());
+        let next = next.filter(|_| pods.objects.len() > RECENT_CHANGES_MAX);
         let mut released = 0;
         for (at, (key, entry)) in next.take(PODS_PER_SWEEP_MAX).enumerate() {
             released += usize::from(!entry.take_read() && release(cache, key, Revision::MAX));
             if at + 1 == PODS_PER_SWEEP_MAX {
-                self.swept = Some(ObjectKey::clone(key));
+                self.swept = Some(key.clone());
             }
         }
         Swept {
