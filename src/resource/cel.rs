@@ -9,10 +9,12 @@
 //! A time limit would not help, because a thread cannot be stopped, and the simulation must repeat exactly.
 
 mod authorizer;
+mod duration;
 mod eval;
 mod functions;
 mod names;
 mod parse;
+mod steps;
 #[cfg(test)]
 mod tests;
 mod tokens;
@@ -24,8 +26,8 @@ use serde_json::Value;
 
 pub use super::custom::pattern::Patterns;
 pub use authorizer::{Rights, authorizer};
+pub(super) use duration::duration;
 use eval::Scope;
-pub(super) use functions::duration;
 use parse::Expression;
 pub use value::{Text, Val};
 

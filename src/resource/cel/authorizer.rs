@@ -8,7 +8,7 @@ use std::rc::Rc;
 
 use serde_json::Value;
 
-use super::eval::Steps;
+use super::steps::Steps;
 use super::value::{Text, Val};
 use crate::resource::rbac::{Access, Authorizer, Target, User};
 use crate::resource::request::names;

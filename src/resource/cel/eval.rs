@@ -6,15 +6,11 @@ use std::rc::Rc;
 
 use super::functions;
 use super::parse::{Expression, Loop, Operator, What};
-use super::value::{Text, Val};
+use super::steps::Steps;
+use super::value::{Text, Val, no_overload};
 
 type Computed<'a> = Result<Val<'a>, String>;
 
-/// The steps that each item of a list costs that an expression makes. So everything that one expression makes fits into
-/// some 50 MB.
-const ITEM_STEPS: usize = 8;
-/// An expression pays one step for so many bytes of a text that it makes.
-const STEP_BYTES: usize = 4;
 /// The names of types, which may be used like variables.
 pub(super) const TYPES: [&str; 12] = [
     "bool",
@@ -31,37 +27,6 @@ pub(super) const TYPES: [&str; 12] = [
     "timestamp",
 ];
 
-/// The steps that an expression may still take.
-pub(super) struct Steps<'s>(&'s mut usize);
-
-impl Steps<'_> {
-    /// Takes steps.
-    pub(super) fn spend(&mut self, steps: usize) -> Result<(), String> {
-        if let Some(left) = self.0.checked_sub(steps) {
-            *self.0 = left;
-            Ok(())
-        } else {
-            *self.0 = 0;
-            Err("the expression takes too many steps for this object".to_owned())
-        }
-    }
-
-    /// Pays for a text of this length, which is about to be made.
-    pub(super) fn spend_on_text(&mut self, bytes: usize) -> Result<(), String> {
-        self.spend(bytes / STEP_BYTES)
-    }
-
-    /// Pays for a list of this length, which is about to be made.
-    pub(super) fn spend_on_items(&mut self, items: usize) -> Result<(), String> {
-        self.spend(items.saturating_mul(ITEM_STEPS))
-    }
-
-    /// The weight of a value, or one more than the steps that are left if it weighs more.
-    pub(super) fn weight(&self, value: &Val<'_>) -> usize {
-        value.weight(self.0.saturating_add(1))
-    }
-}
-
 /// The variables of an expression, and the steps that it may still take.
 pub(super) struct Scope<'a, 's> {
     variables: BTreeMap<&'a str, Val<'a>>,
@@ -72,7 +37,7 @@ impl<'a, 's> Scope<'a, 's> {
     pub(super) fn new(variables: BTreeMap<&'a str, Val<'a>>, steps: &'s mut usize) -> Self {
         Self {
             variables,
-            steps: Steps(steps),
+            steps: Steps::new(steps),
         }
     }
 
@@ -316,7 +281,7 @@ impl<'a, 's> Scope<'a, 's> {
                 (_, Ok(Some(Val::Bool(_)))) => {}
                 (_, Ok(_)) => return Err("a macro needs a condition".to_owned()),
                 // As with `&&` and `||`, another item may decide.
-                (What::All | What::Exists, Err(why)) if *self.steps.0 > 0 => failed = Some(why),
+                (What::All | What::Exists, Err(why)) if self.steps.left() > 0 => failed = Some(why),
                 (_, Err(why)) => return Err(why),
             }
         }
@@ -465,12 +430,4 @@ fn arithmetic<'a>(operator: Operator, a: &Val<'a>, b: &Val<'a>) -> Computed<'a> 
 
 fn overflow() -> String {
     "integer overflow".to_owned()
-}
-
-pub(super) fn no_overload(what: &str, arguments: &[&Val<'_>]) -> String {
-    let types: Vec<&str> = arguments
-        .iter()
-        .map(|argument| argument.type_name())
-        .collect();
-    format!("no such overload: {what} for ({})", types.join(", "))
 }

@@ -10,6 +10,8 @@ use jiff::{SignedDuration, Timestamp};
 use serde_json::{Map, Number, Value};
 
 use super::authorizer::Rights;
+use super::duration::duration;
+use super::steps::Steps;
 use crate::resource::schema::quantity::Quantity;
 
 /// A text. Copying it costs nothing, however long it is.
@@ -297,7 +299,7 @@ impl<'a> Val<'a> {
     fn like(text: &str, other: &Self) -> Option<Self> {
         match other {
             Self::Time(_) => text.parse().ok().map(Self::Time),
-            _ => super::functions::duration(text).map(Self::Duration),
+            _ => duration(text).map(Self::Duration),
         }
     }
 
@@ -363,4 +365,20 @@ fn weigh_all<'a>(values: impl IntoIterator<Item = &'a Value>, left: &mut usize) 
         }
         Val::from(value).weigh(left);
     }
+}
+
+impl Steps<'_> {
+    /// The weight of a value, or one more than the steps that are left if it weighs more.
+    pub(super) fn weight(&self, value: &Val<'_>) -> usize {
+        value.weight(self.left().saturating_add(1))
+    }
+}
+
+/// The error message for a function or operator that does not take arguments of these types.
+pub(super) fn no_overload(what: &str, arguments: &[&Val<'_>]) -> String {
+    let types: Vec<&str> = arguments
+        .iter()
+        .map(|argument| argument.type_name())
+        .collect();
+    format!("no such overload: {what} for ({})", types.join(", "))
 }
