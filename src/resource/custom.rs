@@ -16,6 +16,7 @@ mod expressions;
 mod json_path;
 pub(super) mod pattern;
 mod rivals;
+mod rule;
 pub mod structure;
 #[cfg(test)]
 mod tests;

@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use serde_json::{Map, Value, json};
 
-use super::expressions::Rule;
 use super::pattern::{Pattern, Patterns};
+use super::rule::Rule;
 use crate::resource::cel::CompileError;
 use crate::resource::schema::json::bytes_at_least;
 use crate::resource::schema::json::without_zero_fraction;
