@@ -59,7 +59,6 @@ mod webhooks;
 pub use account::{MAKES_TOKENS, ROOT_CA};
 pub use admission::charged_namespace;
 pub use allocation::{SERVICE_RANGE, first_service_address};
-pub(super) use decode::normalize_metadata;
 pub use definitions::CLEANUP;
 pub use delete::{FOREGROUND, ORPHAN};
 pub use subresources::scale_of;

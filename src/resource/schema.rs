@@ -400,6 +400,7 @@ fn parse_leaf(word: &str, names: &[&str]) -> Option<Leaf> {
 
 pub mod document;
 pub mod json;
+pub(super) mod normalize;
 pub mod protobuf;
 pub mod prune;
 pub mod quantity;

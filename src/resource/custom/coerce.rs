@@ -7,8 +7,8 @@ use serde_json::{Map, Value};
 
 use super::structure::{Schema, Type};
 use crate::resource::limits::{BODY_BYTES_MAX, VALUES_MAX};
-use crate::resource::plan::normalize_metadata;
 use crate::resource::schema::json::without_zero_fraction;
+use crate::resource::schema::normalize::normalize_metadata;
 use crate::resource::schema::strict::ProblemKind;
 
 /// Maximum number of unknown fields that are named, as in strict decoding. All are removed.

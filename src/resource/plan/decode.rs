@@ -4,17 +4,16 @@
 //! The normal form is the same as after Kubernetes' typed decoding: no nulls, unknown fields, managedFields or
 //! redundant zeros; quantities as strings; times in UTC; base64 on one line.
 
-use jiff::Timestamp;
 use serde_json::{Map, Value, json};
 
 use super::super::custom;
 use super::super::kinds::registry::Row;
 use super::super::request::Status;
+use super::super::schema;
 use super::super::schema::json::{bytes_at_least, filled_text, remove};
+use super::super::schema::normalize::{normalize_fields, normalize_metadata};
 use super::super::schema::prune::prune;
-use super::super::schema::quantity::Quantity;
 use super::super::schema::strict::{self, Problem, ProblemKind};
-use super::super::schema::{self, Leaf, Shape, Type};
 use super::super::validate::Causes;
 use super::Job;
 
@@ -203,20 +202,6 @@ fn sent(object: &Value) -> Managed {
     }
 }
 
-/// Brings the metadata of an object without a type into its normal form. Returns what was wrong with it.
-pub(in crate::resource) fn normalize_metadata(metadata: &mut Value) -> Vec<Problem> {
-    if metadata.is_null() {
-        *metadata = json!({});
-    }
-    let ty = schema::metadata();
-    let problems = strict::check_metadata(metadata);
-    normalize_fields(metadata, ty);
-    prune(metadata, ty);
-    remove(metadata, "managedFields");
-    remove(metadata, "selfLink");
-    problems
-}
-
 /// Decodes a body. `validation` is the query parameter `fieldValidation`.
 pub(super) fn decode(
     body: &Value,
@@ -311,53 +296,6 @@ fn judge(
         }
         "Ignore" => Ok(Vec::new()),
         _ => Ok(unknown),
-    }
-}
-
-/// Converts values to their normal form. `prune` later removes redundant ones.
-fn normalize(value: &mut Value, shape: Shape) {
-    match (shape, value) {
-        (Shape::One(leaf), value) => normalize_leaf(value, leaf),
-        (shape, Value::Array(items)) => {
-            items.retain(|item| !item.is_null());
-            for item in items {
-                normalize(item, shape.element());
-            }
-        }
-        (shape, Value::Object(members)) => {
-            members.retain(|_, value| !value.is_null());
-            for (_, value) in members.iter_mut() {
-                normalize(value, shape.element());
-            }
-        }
-        _ => {}
-    }
-}
-
-fn normalize_fields(object: &mut Value, ty: &Type) {
-    for (name, value) in object.as_object_mut().into_iter().flatten() {
-        if let Some(field) = ty.field(name) {
-            normalize(value, field.shape);
-        }
-    }
-}
-
-fn normalize_leaf(value: &mut Value, leaf: Leaf) {
-    match (leaf, value) {
-        (Leaf::Object(id), value) => normalize_fields(value, id.get()),
-        (Leaf::Quantity, value @ (Value::Number(_) | Value::String(_))) => {
-            let text = value
-                .as_str()
-                .map_or_else(|| value.to_string(), str::to_owned);
-            *value = Quantity::canonical(&text).unwrap_or(text).into();
-        }
-        (Leaf::Bytes, Value::String(text)) => text.retain(|c| c != '\n' && c != '\r'),
-        (Leaf::Time | Leaf::MicroTime, Value::String(text)) if !text.ends_with('Z') => {
-            if let Ok(time) = text.parse::<Timestamp>() {
-                *text = time.to_string();
-            }
-        }
-        _ => {}
     }
 }
 
