@@ -28,9 +28,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use bytes::Bytes;
 use serde_json::{Map, Value};
 
-use super::kinds::registry::{Row, Rules, Subresource};
 use super::limits::Exceeded;
-use super::request::names;
 use super::schema::document;
 use super::schema::json::remove;
 use super::validate::Causes;
@@ -180,33 +178,6 @@ pub struct Resource {
     converted: Converted,
 }
 
-const PART_VERBS: &[&str] = &["get", "patch", "update"];
-/// Its kind is the resource's own.
-const STATUS: Subresource = Subresource {
-    name: "status",
-    group: "",
-    version: "",
-    kind: "",
-    verbs: PART_VERBS,
-};
-const SCALE: Subresource = Subresource {
-    name: "scale",
-    group: "autoscaling",
-    version: "v1",
-    kind: "Scale",
-    verbs: PART_VERBS,
-};
-const VERBS: &[&str] = &[
-    "delete",
-    "deletecollection",
-    "get",
-    "list",
-    "patch",
-    "create",
-    "update",
-    "watch",
-];
-
 impl Resource {
     /// The definition that made it.
     pub fn definition(&self) -> &Definition {
@@ -226,39 +197,6 @@ impl Resource {
     /// Whether its schema was read. That takes long, so it must not happen on the thread that Raft uses.
     pub fn is_ready(&self) -> bool {
         self.definition.has_schemas()
-    }
-
-    /// Its row, as if it were in the registry.
-    pub fn row(&self) -> Row<'_> {
-        let (definition, version) = (&*self.definition, self.version());
-        let subresources: &[Subresource] = match (version.has_status, version.scale.is_some()) {
-            (false, false) => &[],
-            (true, false) => &[STATUS],
-            (false, true) => &[SCALE],
-            (true, true) => &[STATUS, SCALE],
-        };
-        Row {
-            group: &definition.group,
-            version: &version.name,
-            kind: &definition.kind,
-            plural: &definition.plural,
-            singular: &definition.singular,
-            short_names: &[],
-            categories: &[],
-            namespaced: definition.namespaced,
-            verbs: VERBS,
-            subresources,
-            columns: &[],
-            cells: |_, _| Vec::new(),
-            fields: &[],
-            rules: Rules {
-                custom: Some(self),
-                name: names::dns_subdomain,
-                generation: true,
-                status_on_create: !version.has_status,
-                ..Rules::NONE
-            },
-        }
     }
 
     /// The schema as the definition has it, with descriptions.

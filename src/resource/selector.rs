@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use serde_json::Value;
 
-use super::kinds::registry::{Row, SelectableField};
+use super::kinds::row::{Row, SelectableField};
 use super::limits::{SELECTOR_REQUIREMENTS_MAX, SELECTOR_VALUES_MAX, shown};
 use super::request::Status;
 use super::request::names;

@@ -3,7 +3,7 @@
 use serde_json::{Map, Value, json};
 
 use crate::resource::custom::structure::{self, Schema};
-use crate::resource::kinds::registry::Row;
+use crate::resource::kinds::row::Row;
 use crate::resource::schema::json::without_zero_fraction;
 use crate::resource::schema::{self, Leaf, Ownership, Presence, Shape, Type};
 

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::Resource;
 use super::json_path::JsonPath;
-use crate::resource::kinds::table::since;
+use crate::resource::request::time::since;
 
 /// A column of a table.
 #[derive(Debug)]

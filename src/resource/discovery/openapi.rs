@@ -13,7 +13,7 @@ use serde_json::{Map, Value, json};
 
 use super::KUBERNETES_MINOR;
 use crate::resource::fnv;
-use crate::resource::kinds::registry::{Row, Subresource};
+use crate::resource::kinds::row::{Row, Subresource};
 use crate::resource::schema::{self, Field, Leaf, Merge, Ownership, Presence, Shape, Type};
 
 /// A kind that the API serves.

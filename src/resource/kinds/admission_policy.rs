@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::{AGE, NAME, VERBS, count, status, text};
-use crate::resource::kinds::registry::{Kind, Rules};
+use crate::resource::kinds::row::{Kind, Rules};
 use crate::resource::kinds::table::{age, name, or};
 use crate::resource::schema::json::{items, member, set_default};
 use crate::resource::validate::admission_policy as rules;

@@ -4,7 +4,7 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use super::{AGE, NAME, VERBS, count, text};
-use crate::resource::kinds::registry::{Kind, Rules, Subresource};
+use crate::resource::kinds::row::{Kind, Rules, Subresource};
 use crate::resource::kinds::table::{age, name};
 use crate::resource::schema::json::{is_filled, member, remove, set_default};
 use crate::resource::validate::autoscaler;

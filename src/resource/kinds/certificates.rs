@@ -4,7 +4,7 @@
 use serde_json::{Value, json};
 
 use super::{AGE, NAME, PLAIN, field, status, text};
-use crate::resource::kinds::registry::{Kind, Rules, Subresource};
+use crate::resource::kinds::row::{Kind, Rules, Subresource};
 use crate::resource::kinds::table::{age, duration, name, or};
 use crate::resource::request::names;
 use crate::resource::schema::json::{carry, member, set_default};

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::{AGE, NAME, VERBS, count, field, text};
 use crate::resource::defaults;
-use crate::resource::kinds::registry::{Kind, Rules, Subresource};
+use crate::resource::kinds::row::{Kind, Rules, Subresource};
 use crate::resource::kinds::table::{age, name};
 use crate::resource::schema::json::items;
 use crate::resource::validate::config;

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::workload::number;
 use super::{AGE, NAME, VERBS, count, text};
-use crate::resource::kinds::registry::{Kind, Rules};
+use crate::resource::kinds::row::{Kind, Rules};
 use crate::resource::kinds::table::{NONE, age, name};
 use crate::resource::validate::{Causes, non_negative};
 

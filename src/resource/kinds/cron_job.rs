@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::workload::{containers, selector};
 use super::{AGE, NAME, VERBS, count, status, text, wide};
 use crate::resource::defaults::batch as defaults;
-use crate::resource::kinds::registry::{Kind, Rules};
+use crate::resource::kinds::row::{Kind, Rules};
 use crate::resource::kinds::table::{NONE, age, name, or, since};
 use crate::resource::validate::batch as validate;
 

@@ -2,7 +2,7 @@
 
 use super::{NAME, VERBS, status, text};
 use crate::resource::custom::definition_rules as rules;
-use crate::resource::kinds::registry::{Kind, Rules};
+use crate::resource::kinds::row::{Kind, Rules};
 use crate::resource::kinds::table::{name, or};
 
 pub(super) const KIND: Kind = Kind {

@@ -4,7 +4,7 @@
 use serde_json::{Value, json};
 
 use super::{AGE, NAME, PLAIN, status, text};
-use crate::resource::kinds::registry::{Kind, Rules};
+use crate::resource::kinds::row::{Kind, Rules};
 use crate::resource::kinds::table::{age, name, or};
 use crate::resource::schema::json::{items, set_default};
 use crate::resource::validate::kept;

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::{AGE, NAME, VERBS, text};
 use crate::resource::defaults;
-use crate::resource::kinds::registry::{Kind, Rules};
+use crate::resource::kinds::row::{Kind, Rules};
 use crate::resource::kinds::table::{NONE, age, name, or};
 use crate::resource::validate::endpoints;
 

@@ -5,7 +5,7 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use super::{NAME, VERBS, field, text, wide};
-use crate::resource::kinds::registry::{Column, Kind, Rules};
+use crate::resource::kinds::row::{Column, Kind, Rules};
 use crate::resource::kinds::table::{name, or, since};
 use crate::resource::request::names;
 use crate::resource::validate::event;

@@ -4,7 +4,7 @@
 use serde_json::{Value, json};
 
 use super::{AGE, NAME, PLAIN, status, text};
-use crate::resource::kinds::registry::{Kind, Rules};
+use crate::resource::kinds::row::{Kind, Rules};
 use crate::resource::kinds::table::{age, name};
 use crate::resource::request::names;
 use crate::resource::schema::json::set_default;

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::{AGE, NAME, PLAIN, count, status, text};
 use crate::resource::flow::EXEMPT;
-use crate::resource::kinds::registry::{Kind, Rules};
+use crate::resource::kinds::row::{Kind, Rules};
 use crate::resource::kinds::table::{age, name, or};
 use crate::resource::rbac::{ADMINS, AUTHENTICATED, MASTERS, UNAUTHENTICATED};
 use crate::resource::schema::json::{member, set_default};

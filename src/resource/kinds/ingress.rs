@@ -7,7 +7,7 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use super::{AGE, NAME, VERBS, status, text};
-use crate::resource::kinds::registry::{Kind, Rules};
+use crate::resource::kinds::row::{Kind, Rules};
 use crate::resource::kinds::table::{NONE, age, name, or};
 use crate::resource::schema::json::{filled_text, is_filled, member, set_default};
 use crate::resource::validate::ingress;

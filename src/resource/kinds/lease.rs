@@ -1,7 +1,7 @@
 //! The registry row of Leases. A Lease names its current holder, which renews it.
 
 use super::{AGE, NAME, VERBS, text};
-use crate::resource::kinds::registry::{Kind, Rules};
+use crate::resource::kinds::row::{Kind, Rules};
 use crate::resource::kinds::table::{age, name, or};
 use crate::resource::validate::config;
 

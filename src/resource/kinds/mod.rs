@@ -10,6 +10,7 @@ mod config;
 mod controller_revision;
 mod cron_job;
 mod custom_definition;
+mod custom_resource;
 mod daemon_set;
 mod deployment;
 mod devices;
@@ -32,6 +33,7 @@ mod rbac;
 pub mod registry;
 mod replica_set;
 mod replication_controller;
+pub mod row;
 mod runtime_class;
 mod service;
 mod service_range;
@@ -43,7 +45,7 @@ mod unstored;
 mod webhook;
 mod workload;
 
-use registry::{Column, Kind, Rules, SelectableField, Subresource};
+use row::{Column, Kind, Rules, SelectableField, Subresource};
 
 /// All rows. The core group is first, as in discovery.
 pub(super) static ALL: &[Kind] = &[

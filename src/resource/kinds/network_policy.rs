@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::{AGE, NAME, VERBS, text};
-use crate::resource::kinds::registry::{Kind, Rules};
+use crate::resource::kinds::row::{Kind, Rules};
 use crate::resource::kinds::table::{NONE, age, name};
 use crate::resource::schema::json::{is_filled, items, member, set_default};
 use crate::resource::selector;

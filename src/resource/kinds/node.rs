@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use super::{AGE, NAME, VERBS, status, text, wide};
-use crate::resource::kinds::registry::{Kind, Rules, SelectableField};
+use crate::resource::kinds::row::{Kind, Rules, SelectableField};
 use crate::resource::kinds::table::{NONE, age, name, or};
 use crate::resource::validate::node;
 

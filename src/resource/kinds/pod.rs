@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::{AGE, NAME, SUB_VERBS, VERBS, field, pod_cells, proxy, status, text, wide};
 use crate::resource::defaults;
-use crate::resource::kinds::registry::{Kind, Rules, SelectableField, Subresource};
+use crate::resource::kinds::row::{Kind, Rules, SelectableField, Subresource};
 use crate::resource::schema::json::{carry, is_filled};
 use crate::resource::validate::{self, pod_update};
 

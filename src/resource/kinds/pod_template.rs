@@ -5,7 +5,7 @@ use serde_json::json;
 use super::workload::of_template;
 use super::{NAME, PLAIN, text};
 use crate::resource::defaults;
-use crate::resource::kinds::registry::{Kind, Rules};
+use crate::resource::kinds::row::{Kind, Rules};
 use crate::resource::kinds::table::{NONE, name};
 use crate::resource::validate::workload;
 

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::{AGE, NAME, VERBS, text};
-use crate::resource::kinds::registry::{Column, Kind, Rules};
+use crate::resource::kinds::row::{Column, Kind, Rules};
 use crate::resource::kinds::table::{age, name, or};
 use crate::resource::schema::json::set_default;
 use crate::resource::validate::priority_class;

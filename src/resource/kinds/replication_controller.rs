@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::workload::{containers, number};
 use super::{AGE, NAME, SCALE, VERBS, count, status, wide};
 use crate::resource::defaults;
-use crate::resource::kinds::registry::{Kind, Rules, SelectableField};
+use crate::resource::kinds::row::{Kind, Rules, SelectableField};
 use crate::resource::kinds::table::{NONE, age, name};
 use crate::resource::validate::workload;
 

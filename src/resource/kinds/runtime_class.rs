@@ -1,7 +1,7 @@
 //! The registry row of RuntimeClasses. What a class does to its pods is in `plan/runtime_class.rs`.
 
 use super::{AGE, NAME, PLAIN, text};
-use crate::resource::kinds::registry::{Kind, Rules};
+use crate::resource::kinds::row::{Kind, Rules};
 use crate::resource::kinds::table::{age, name, or};
 use crate::resource::request::names;
 use crate::resource::validate::{complain, kept};

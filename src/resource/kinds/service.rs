@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::{AGE, NAME, VERBS, field, proxy, status, text, wide};
 use crate::resource::defaults;
-use crate::resource::kinds::registry::{Kind, Rules};
+use crate::resource::kinds::row::{Kind, Rules};
 use crate::resource::kinds::table::{NONE, age, name, or};
 use crate::resource::request::names;
 use crate::resource::schema::json::filled_text;

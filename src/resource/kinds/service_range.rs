@@ -4,7 +4,7 @@
 use serde_json::{Value, json};
 
 use super::{AGE, NAME, VERBS, field, status, text};
-use crate::resource::kinds::registry::{Kind, Rules};
+use crate::resource::kinds::row::{Kind, Rules};
 use crate::resource::kinds::table::{NONE, age, name};
 use crate::resource::request::names;
 use crate::resource::validate::service_range;

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::workload::{containers, number};
 use super::{AGE, NAME, SCALE, VERBS, status, text, wide};
 use crate::resource::defaults;
-use crate::resource::kinds::registry::{Kind, Rules};
+use crate::resource::kinds::row::{Kind, Rules};
 use crate::resource::kinds::table::{age, name};
 use crate::resource::validate::workload;
 

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::{AGE, Column, NAME, VERBS, status, text, wide};
 use crate::resource::cache::storage::{IS_DEFAULT_CLASS, IS_DEFAULT_CLASS_BETA};
 use crate::resource::defaults::storage as defaults;
-use crate::resource::kinds::registry::{Kind, Rules};
+use crate::resource::kinds::row::{Kind, Rules};
 use crate::resource::kinds::table::{age, name, or};
 use crate::resource::validate::storage;
 

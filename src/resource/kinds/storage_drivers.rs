@@ -4,7 +4,7 @@
 use serde_json::{Value, json};
 
 use super::{AGE, Column, NAME, PLAIN, status, text};
-use crate::resource::kinds::registry::{Kind, Rules};
+use crate::resource::kinds::row::{Kind, Rules};
 use crate::resource::kinds::table::{age, name, or};
 use crate::resource::request::names;
 use crate::resource::schema::json::{member, set_default};

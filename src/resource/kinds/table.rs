@@ -5,7 +5,9 @@
 use jiff::Timestamp;
 use serde_json::{Map, Value, json};
 
-use super::registry::{Column, Row};
+use super::row::{Column, Row};
+pub use crate::resource::request::time::duration;
+pub(super) use crate::resource::request::time::since;
 
 /// The text of an empty cell.
 pub(super) const NONE: &str = "<none>";
@@ -92,40 +94,6 @@ pub(super) fn or(value: &Value, empty: &str) -> Value {
     match value.as_str() {
         Some(text) if !text.is_empty() => text.into(),
         _ => empty.into(),
-    }
-}
-
-/// Time since an RFC 3339 time, or `<unknown>`.
-pub(in crate::resource) fn since(time: &Value, now: Timestamp) -> String {
-    let then: Option<Timestamp> = time.as_str().and_then(|text| text.parse().ok());
-    then.map_or_else(
-        || "<unknown>".to_owned(),
-        |then| duration(now.as_second() - then.as_second()),
-    )
-}
-
-/// A duration in seconds as kubectl prints it: two units at most, and only one where two would be too exact.
-pub fn duration(seconds: i64) -> String {
-    const MINUTE: i64 = 60;
-    const HOUR: i64 = 60 * MINUTE;
-    const DAY: i64 = 24 * HOUR;
-    const YEAR: i64 = 365 * DAY;
-    let two = |unit: i64, name: &str, small: i64, small_name: &str| match seconds % unit / small {
-        0 => format!("{}{name}", seconds / unit),
-        rest => format!("{}{name}{rest}{small_name}", seconds / unit),
-    };
-    match seconds {
-        ..-1 => "<invalid>".to_owned(),
-        -1..0 => "0s".to_owned(),
-        0..120 => format!("{seconds}s"),
-        120..600 => two(MINUTE, "m", 1, "s"),
-        600..10_800 => format!("{}m", seconds / MINUTE),
-        10_800..28_800 => two(HOUR, "h", MINUTE, "m"),
-        28_800..172_800 => format!("{}h", seconds / HOUR),
-        172_800..691_200 => two(DAY, "d", HOUR, "h"),
-        691_200..63_072_000 => format!("{}d", seconds / DAY),
-        63_072_000..252_288_000 => two(YEAR, "y", DAY, "d"),
-        _ => format!("{}y", seconds / YEAR),
     }
 }
 

@@ -1,6 +1,6 @@
 //! The rows of what is answered and never stored: reviews (questions about users and their rights), and two old resources.
 
-use super::registry::{Kind, Rules};
+use super::row::{Kind, Rules};
 use super::table::{name, or};
 use super::{NAME, text};
 

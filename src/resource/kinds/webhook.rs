@@ -4,7 +4,7 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use super::{AGE, NAME, VERBS, count};
-use crate::resource::kinds::registry::{Column, Kind, Rules};
+use crate::resource::kinds::row::{Column, Kind, Rules};
 use crate::resource::kinds::table::{age, name};
 use crate::resource::schema::json::{items, member, set_default};
 use crate::resource::validate::webhook;

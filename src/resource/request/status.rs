@@ -7,7 +7,7 @@ use bytes::Bytes;
 use serde_json::{Map, Value, json};
 
 use super::{Annotations, Status};
-use crate::resource::kinds::registry::Row;
+use crate::resource::kinds::row::Row;
 use crate::resource::limits;
 use crate::resource::validate::Causes;
 

@@ -1,6 +1,7 @@
-//! Times in API objects: `meta/v1 Time`, whole seconds in UTC (RFC 3339).
+//! Times in API objects: `meta/v1 Time`, whole seconds in UTC (RFC 3339). Also formats ages for tables.
 
 use jiff::Timestamp;
+use serde_json::Value;
 
 /// The time without its fraction of a second.
 pub fn whole_second(time: Timestamp) -> Timestamp {
@@ -10,4 +11,38 @@ pub fn whole_second(time: Timestamp) -> Timestamp {
 /// The time as text: `2026-01-01T00:00:00Z`.
 pub fn text(time: Timestamp) -> String {
     whole_second(time).to_string()
+}
+
+/// Time since an RFC 3339 time, or `<unknown>`.
+pub(in crate::resource) fn since(time: &Value, now: Timestamp) -> String {
+    let then: Option<Timestamp> = time.as_str().and_then(|text| text.parse().ok());
+    then.map_or_else(
+        || "<unknown>".to_owned(),
+        |then| duration(now.as_second() - then.as_second()),
+    )
+}
+
+/// A duration in seconds as kubectl prints it: two units at most, and only one where two would be too exact.
+pub fn duration(seconds: i64) -> String {
+    const MINUTE: i64 = 60;
+    const HOUR: i64 = 60 * MINUTE;
+    const DAY: i64 = 24 * HOUR;
+    const YEAR: i64 = 365 * DAY;
+    let two = |unit: i64, name: &str, small: i64, small_name: &str| match seconds % unit / small {
+        0 => format!("{}{name}", seconds / unit),
+        rest => format!("{}{name}{rest}{small_name}", seconds / unit),
+    };
+    match seconds {
+        ..-1 => "<invalid>".to_owned(),
+        -1..0 => "0s".to_owned(),
+        0..120 => format!("{seconds}s"),
+        120..600 => two(MINUTE, "m", 1, "s"),
+        600..10_800 => format!("{}m", seconds / MINUTE),
+        10_800..28_800 => two(HOUR, "h", MINUTE, "m"),
+        28_800..172_800 => format!("{}h", seconds / HOUR),
+        172_800..691_200 => two(DAY, "d", HOUR, "h"),
+        691_200..63_072_000 => format!("{}d", seconds / DAY),
+        63_072_000..252_288_000 => two(YEAR, "y", DAY, "d"),
+        _ => format!("{}y", seconds / YEAR),
+    }
 }

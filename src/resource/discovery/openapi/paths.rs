@@ -6,7 +6,7 @@
 use serde_json::{Map, Value, json};
 
 use super::{Served, component, reference};
-use crate::resource::kinds::registry::Subresource;
+use crate::resource::kinds::row::Subresource;
 
 const JSON: &str = "application/json";
 const STATUS: &str = "apimachinery.pkg.apis.meta.v1.Status";

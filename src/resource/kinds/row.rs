@@ -1,0 +1,217 @@
+//! [`Row`]: the description of one resource of the API, with its names, verbs, table columns and rules for writing.
+//!
+//! `plan` applies a row's rules; `table` and `discovery` show the row. `registry` finds rows.
+
+use jiff::Timestamp;
+use serde_json::Value;
+
+use crate::resource::custom;
+use crate::resource::request::{ResourceName, names};
+use crate::resource::validate::{Causes, Check};
+
+/// A row of the registry.
+pub type Kind = Row<'static>;
+
+/// One resource of the API: a row of the registry, or the row that is made for a custom resource (`custom`).
+#[derive(Clone, Copy, Debug)]
+pub struct Row<'a> {
+    /// API group, "" for core.
+    pub group: &'a str,
+    /// API version.
+    pub version: &'a str,
+    /// `Pod`.
+    pub kind: &'a str,
+    /// `pods`.
+    pub plural: &'a str,
+    /// `pod`.
+    pub singular: &'a str,
+    /// `po`.
+    pub short_names: &'static [&'static str],
+    /// `all`.
+    pub categories: &'static [&'static str],
+    /// Whether its objects live in namespaces.
+    pub namespaced: bool,
+    /// Verbs that clients may use.
+    pub verbs: &'static [&'static str],
+    /// Its subresources, e.g. `status` and `scale`.
+    pub subresources: &'static [Subresource],
+    /// Columns of its table.
+    pub columns: &'static [Column],
+    /// Computes the cells of a table row, one for each column.
+    pub(crate) cells: fn(&Value, Timestamp) -> Vec<Value>,
+    /// Fields for selectors, in addition to `metadata.name` and `metadata.namespace`.
+    pub(crate) fields: &'static [SelectableField],
+    /// Rules for writing its objects.
+    pub(crate) rules: Rules<'a>,
+}
+
+/// A part of a resource with its own path, and often its own kind.
+#[derive(Debug)]
+pub struct Subresource {
+    /// Last part of its path, e.g. `scale`.
+    pub name: &'static str,
+    /// Group of its kind, e.g. `autoscaling`.
+    pub group: &'static str,
+    /// Version of its kind, e.g. `v1`.
+    pub version: &'static str,
+    /// Its kind, e.g. `Scale`.
+    pub kind: &'static str,
+    /// Verbs that clients may use.
+    pub verbs: &'static [&'static str],
+}
+
+/// A column of a table.
+#[derive(Debug)]
+pub struct Column {
+    /// Heading; kubectl prints it in capitals.
+    pub name: &'static str,
+    /// `string` or `integer`.
+    pub type_: &'static str,
+    /// A description for users.
+    pub description: &'static str,
+    /// True if it is shown only with `-o wide`.
+    pub wide: bool,
+}
+
+/// A field that a field selector may use.
+#[derive(Debug)]
+pub(crate) struct SelectableField {
+    /// Its name in the selector, e.g. `source`.
+    pub label: &'static str,
+    /// JSON pointers to its value; the first that exists is used.
+    pub pointers: &'static [&'static str],
+    /// Its value if it is absent, e.g. `false`.
+    pub absent: &'static str,
+}
+
+/// Rules for writing a resource's objects.
+#[derive(Clone, Copy, Debug)]
+#[expect(
+    clippy::struct_excessive_bools,
+    reason = "each is true or false for itself"
+)]
+pub(crate) struct Rules<'a> {
+    /// For a custom resource, all that its definition says. Its objects have no type in the schema table.
+    pub custom: Option<&'a custom::Resource>,
+    /// The start of its store keys, if its objects are those of another row.
+    pub stored_as: Option<&'static str>,
+    /// Why nothing in Kagero acts on its objects, for `kubectl explain` and for who creates one.
+    pub idle: Option<&'static str>,
+    /// The format of object names.
+    pub name: names::Rule,
+    /// Whether `metadata.generation` counts changes of the spec.
+    pub generation: bool,
+    /// Whether the client that creates an object may set its status.
+    pub status_on_create: bool,
+    /// Whether a deletion returns the deleted object, and not a `Status`.
+    pub returns_deleted: bool,
+    /// Whether a deletion without a policy leaves the dependents. Kubernetes keeps this for its oldest controllers.
+    pub orphans: bool,
+    /// JSON pointer to the `PodSpec` in its objects.
+    pub pod_spec: Option<&'static str>,
+    /// Adds default values.
+    pub default: fn(&mut Value),
+    /// Sets the initial values of a new object, even if the client sent others.
+    pub prepare: fn(&mut Value),
+    /// Restores fields that a client may not change in an update (new, current).
+    pub carry: fn(&mut Value, &Value),
+    /// Translates a stored object for this row's version, if it is stored as another version's.
+    pub serve: Option<fn(&mut Value)>,
+    /// Validates an object.
+    pub validate: Check,
+    /// Validates a change (new, current).
+    pub validate_update: fn(&Value, &Value, &mut Causes),
+    /// Warnings for the client that writes an object (new, current if there is one), beside those of
+    /// `plan/unsupported_fields.rs`.
+    pub warn: fn(&Value, Option<&Value>) -> Vec<String>,
+}
+
+impl Rules<'_> {
+    /// Default rules, on which each row is based.
+    pub const NONE: Self = Self {
+        custom: None,
+        stored_as: None,
+        idle: None,
+        name: names::dns_subdomain,
+        generation: false,
+        status_on_create: false,
+        returns_deleted: false,
+        orphans: false,
+        pod_spec: None,
+        default: |_| {},
+        prepare: |_| {},
+        carry: |_, _| {},
+        serve: None,
+        validate: |_, _| {},
+        validate_update: |_, _, _| {},
+        warn: |_, _| Vec::new(),
+    };
+}
+
+impl Row<'_> {
+    /// `<plural>[.<group>]`: its name in messages, and the start of its store keys unless another row has its objects.
+    pub fn prefix(&self) -> String {
+        if self.group.is_empty() {
+            return self.plural.to_owned();
+        }
+        format!("{}.{}", self.plural, self.group)
+    }
+
+    /// The start of its store keys.
+    fn store_prefix(&self) -> String {
+        let other = self.rules.stored_as;
+        other.map_or_else(|| self.prefix(), str::to_owned)
+    }
+
+    /// The store key of one object.
+    pub fn key(&self, namespace: Option<&str>, name: &str) -> String {
+        let prefix = self.store_prefix();
+        format!("{prefix}/{}/{name}", namespace.unwrap_or_default())
+    }
+
+    /// The start of the store keys of a list; of all namespaces if `namespace` is `None`.
+    pub fn key_prefix(&self, namespace: Option<&str>) -> String {
+        let prefix = self.store_prefix();
+        match namespace {
+            Some(namespace) => format!("{prefix}/{namespace}/"),
+            None => format!("{prefix}/"),
+        }
+    }
+
+    /// The kind of its lists.
+    pub fn list_kind(&self) -> String {
+        let custom = self
+            .rules
+            .custom
+            .map(|custom| custom.definition().list_kind.clone());
+        custom.unwrap_or_else(|| format!("{}List", self.kind))
+    }
+
+    /// `v1`, `apps/v1`.
+    pub fn api_version(&self) -> String {
+        if self.group.is_empty() {
+            return self.version.to_owned();
+        }
+        format!("{}/{}", self.group, self.version)
+    }
+
+    /// The group, version and plural name used in its URL.
+    pub fn resource_name(&self) -> ResourceName {
+        ResourceName::new(self.group, self.version, self.plural)
+    }
+
+    /// Why nothing in Kagero acts on its objects; `None` if something does.
+    pub fn idle(&self) -> Option<&'static str> {
+        self.rules.idle
+    }
+
+    /// Translates a stored object for clients of this version; `None` if it is stored in this version.
+    pub fn translation(&self) -> Option<fn(&mut Value)> {
+        self.rules.serve
+    }
+
+    /// One of its subresources.
+    pub fn subresource(&self, name: &str) -> Option<&'static Subresource> {
+        self.subresources.iter().find(|sub| sub.name == name)
+    }
+}
