@@ -17,9 +17,10 @@ use super::flow_schemas::{has_level, is_level};
 use super::volumes::local_path;
 use super::{Controller, Outcome, ReconcileError, RootCa};
 use crate::resource::cache::{Cached, Change, CustomObject};
+use crate::resource::flow;
 use crate::resource::kinds::flow_control;
-use crate::resource::kinds::priority_class::SYSTEM_CLASSES;
 use crate::resource::plan::{MAKES_TOKENS, SERVICE_RANGE};
+use crate::resource::validate::priority_class::SYSTEM_CLASSES;
 use crate::resource::{Cache, ObjectKey, ResourceName, Writer};
 
 const WRITER: Writer = Writer {
@@ -160,7 +161,7 @@ fn create_flow_objects(cache: &Cache, outcome: &mut Outcome) {
             _ => has_level(cache, name),
         };
         if !exists {
-            let resource = ResourceName::new(flow_control::GROUP, "v1", plural);
+            let resource = ResourceName::new(flow::GROUP, "v1", plural);
             outcome.write(WRITER.create(resource, "", object));
         }
     }

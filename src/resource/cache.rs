@@ -23,7 +23,6 @@ mod tests;
 pub mod usage;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::sync::Arc;
 
 use imbl::OrdMap;
@@ -46,8 +45,8 @@ use k8s_openapi::api::scheduling::v1::PriorityClass;
 use k8s_openapi::api::storage::v1::StorageClass;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::APIService;
-use serde::{Deserialize, Serialize};
 
+pub use super::object_key::{ObjectKey, split_key};
 use super::outside_metrics::OutsideMetrics;
 use crate::store::{Event, Record, Revision, View};
 
@@ -62,40 +61,6 @@ pub use partial::{Decode, Partial};
 pub use release::{PodRelease, Swept};
 pub use table::Table;
 use usage::ClusterUsage;
-
-/// An object's namespace ("" for cluster-scoped objects) and name.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct ObjectKey {
-    /// Namespace, "" if cluster-scoped.
-    pub namespace: String,
-    /// Name.
-    pub name: String,
-}
-
-impl ObjectKey {
-    /// Makes a key from its parts.
-    pub fn new(namespace: impl Into<String>, name: impl Into<String>) -> Self {
-        Self {
-            namespace: namespace.into(),
-            name: name.into(),
-        }
-    }
-}
-
-impl fmt::Display for ObjectKey {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.namespace.is_empty() {
-            return f.write_str(&self.name);
-        }
-        write!(f, "{}/{}", self.namespace, self.name)
-    }
-}
-
-impl fmt::Debug for ObjectKey {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{self}")
-    }
-}
 
 /// A kind of object that the cache holds.
 pub trait Cached: Decode + k8s_openapi::Resource + Send + Sync + 'static {
@@ -249,13 +214,6 @@ tables! {
     flow_schemas: FlowSchema = "flowschemas.flowcontrol.apiserver.k8s.io",
     custom_definitions: CustomDefinition = "customresourcedefinitions.apiextensions.k8s.io",
     custom_objects: CustomObject = "*",
-}
-
-/// Splits a store key `<prefix>/<namespace>/<name>`.
-pub fn split_key(key: &str) -> Option<(&str, ObjectKey)> {
-    let mut parts = key.splitn(3, '/');
-    let (prefix, namespace, name) = (parts.next()?, parts.next()?, parts.next()?);
-    Some((prefix, ObjectKey::new(namespace, name)))
 }
 
 impl Cache {

@@ -14,9 +14,7 @@ use serde_json::{Map, Value, json};
 
 use super::custom::{Resource, rank};
 use super::kinds::registry::{Row, Subresource, served};
-
-/// The minor version of the Kubernetes release, 1.x, whose API is served.
-pub const KUBERNETES_MINOR: u32 = 33;
+pub use super::version::KUBERNETES_MINOR;
 
 /// This program's version as Kubernetes' clients expect it: with that of Kubernetes' API before it.
 pub fn git_version(version: &str) -> String {

@@ -18,10 +18,11 @@ use serde_json::Value;
 pub use seats::{Place, Refusal, Seats};
 
 use super::fnv;
-pub use super::kinds::flow_control::GROUP;
 use super::rbac::{self, Access, SERVICE_ACCOUNT, Target, User};
 use crate::store::View;
 
+/// The API group of FlowSchemas and PriorityLevelConfigurations.
+pub const GROUP: &str = "flowcontrol.apiserver.k8s.io";
 /// The name of the FlowSchema, and of the level, of administrators.
 pub(crate) const EXEMPT: &str = "exempt";
 

@@ -20,6 +20,7 @@ pub(crate) mod ip_range;
 pub mod kinds;
 pub mod limits;
 pub mod node_reads;
+mod object_key;
 pub mod outside;
 pub mod outside_metrics;
 pub mod patch;
@@ -30,14 +31,15 @@ pub mod request;
 pub mod schema;
 pub mod selector;
 pub mod validate;
+mod version;
 pub(crate) mod webhook;
 
 pub use admission::pod_security::Level as PodSecurity;
 pub use cache::{Cache, ObjectKey};
-pub use kinds::certificates::CLIENT_SIGNER;
 pub use plan::{plan, scale_of};
 pub use request::writer::Writer;
 pub use request::{
     Deletion, Options, PatchType, Plan, PlannedReply, Precondition, Reply, Request, ResourceName,
     Splice, Stamp, Status, Verb,
 };
+pub use validate::certificates::CLIENT_SIGNER;

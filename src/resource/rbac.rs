@@ -20,8 +20,7 @@ use serde::{Deserialize, Serialize};
 pub use authorizer::Authorizer;
 pub use revoked::Revoked;
 
-use super::ObjectKey;
-use super::cache::split_key;
+use super::object_key::{ObjectKey, split_key};
 use crate::store::View;
 
 /// The API group of roles and bindings.

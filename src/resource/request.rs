@@ -16,7 +16,7 @@ use rand::RngCore;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::resource::PodSecurity;
+use crate::resource::admission::pod_security::Level as PodSecurity;
 use crate::resource::outside::Heard;
 use crate::store::{Revision, Transaction};
 

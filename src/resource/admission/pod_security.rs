@@ -10,8 +10,8 @@ use std::str::FromStr;
 
 use serde_json::Value;
 
-use crate::resource::discovery::KUBERNETES_MINOR;
 use crate::resource::validate::Causes;
+use crate::resource::version::KUBERNETES_MINOR;
 
 /// What a pod may do, from everything to little.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]

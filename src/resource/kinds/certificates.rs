@@ -12,8 +12,6 @@ use crate::resource::validate::{certificates, kept};
 
 /// Their API group.
 pub(crate) const GROUP: &str = "certificates.k8s.io";
-/// The signer of certificates with which users of the API say who they are.
-pub const CLIENT_SIGNER: &str = "kubernetes.io/kube-apiserver-client";
 
 pub(super) const SIGNING_REQUEST: Kind = Kind {
     group: GROUP,

@@ -4,15 +4,12 @@
 use serde_json::{Value, json};
 
 use super::{AGE, NAME, PLAIN, count, status, text};
-use crate::resource::flow::EXEMPT;
+use crate::resource::flow::{EXEMPT, GROUP};
 use crate::resource::kinds::row::{Kind, Rules};
 use crate::resource::kinds::table::{age, name, or};
 use crate::resource::rbac::{ADMINS, AUTHENTICATED, MASTERS, UNAUTHENTICATED};
 use crate::resource::schema::json::{member, set_default};
 use crate::resource::validate::flow_control;
-
-/// Their API group.
-pub const GROUP: &str = "flowcontrol.apiserver.k8s.io";
 
 const RULES: Rules<'static> = Rules {
     generation: true,

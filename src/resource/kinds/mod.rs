@@ -28,7 +28,7 @@ mod node;
 mod pod;
 mod pod_cells;
 mod pod_template;
-pub(crate) mod priority_class;
+mod priority_class;
 mod rbac;
 pub mod registry;
 mod replica_set;

@@ -1,4 +1,4 @@
-//! The registry row of PriorityClasses, and the two classes that every cluster has.
+//! The registry row of PriorityClasses.
 
 use serde_json::{Value, json};
 
@@ -7,20 +7,6 @@ use crate::resource::kinds::row::{Column, Kind, Rules};
 use crate::resource::kinds::table::{age, name, or};
 use crate::resource::schema::json::set_default;
 use crate::resource::validate::priority_class;
-
-/// The classes for what the cluster itself needs: name, priority, description. No other class may be as high.
-pub(crate) const SYSTEM_CLASSES: [(&str, i32, &str); 2] = [
-    (
-        "system-cluster-critical",
-        2_000_000_000,
-        "Used for system critical pods that must run in the cluster, but can be moved to another node if necessary.",
-    ),
-    (
-        "system-node-critical",
-        2_000_001_000,
-        "Used for system critical pods that must not be moved from their current node.",
-    ),
-];
 
 pub(super) const KIND: Kind = Kind {
     group: "scheduling.k8s.io",

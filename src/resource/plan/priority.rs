@@ -2,10 +2,10 @@
 
 use serde_json::{Value, json};
 
-use super::super::kinds::priority_class::SYSTEM_CLASSES;
 use super::super::kinds::registry::{self, Kind};
 use super::super::request::Status;
 use super::super::schema::json::filled_text;
+use super::super::validate::priority_class::SYSTEM_CLASSES;
 use super::Job;
 
 const PREEMPTS: &str = "PreemptLowerPriority";

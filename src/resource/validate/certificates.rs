@@ -7,10 +7,11 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
 use super::{Causes, complain, kept};
-use crate::resource::kinds::certificates::CLIENT_SIGNER;
 use crate::resource::request::names;
 use crate::resource::schema::json::filled_text;
 
+/// The signer of the client certificates that authenticate users of the API.
+pub const CLIENT_SIGNER: &str = "kubernetes.io/kube-apiserver-client";
 /// The shortest life that may be asked for, as in Kubernetes.
 const SECONDS_MIN: i64 = 600;
 

@@ -4,7 +4,20 @@ use serde_json::{Value, json};
 
 use super::Causes;
 use super::pod::one_of;
-use crate::resource::kinds::priority_class::SYSTEM_CLASSES;
+
+/// The classes for what the cluster itself needs: name, priority, description. No other class may be as high.
+pub(crate) const SYSTEM_CLASSES: [(&str, i32, &str); 2] = [
+    (
+        "system-cluster-critical",
+        2_000_000_000,
+        "Used for system critical pods that must run in the cluster, but can be moved to another node if necessary.",
+    ),
+    (
+        "system-node-critical",
+        2_000_001_000,
+        "Used for system critical pods that must not be moved from their current node.",
+    ),
+];
 
 /// The highest priority that a user may define, as in Kubernetes.
 const VALUE_MAX: i64 = 1_000_000_000;

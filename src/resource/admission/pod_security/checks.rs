@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use super::Level;
 use crate::resource::cache::pods::METADATA_SERVICE;
-use crate::resource::discovery::KUBERNETES_MINOR;
+use crate::resource::version::KUBERNETES_MINOR;
 
 // 1.34 forbids hosts in probes, 1.35 relaxes some rules for pods with `hostUsers: false`, and 1.37 allows more sysctls.
 const _: () = assert!(KUBERNETES_MINOR == 33, "later versions have more rules");

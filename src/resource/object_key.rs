@@ -1,0 +1,46 @@
+//! [`ObjectKey`]: identifies an object among the objects of its kind.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+/// An object's namespace ("" for cluster-scoped objects) and name.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct ObjectKey {
+    /// Namespace, "" if cluster-scoped.
+    pub namespace: String,
+    /// Name.
+    pub name: String,
+}
+
+impl ObjectKey {
+    /// Makes a key from its parts.
+    pub fn new(namespace: impl Into<String>, name: impl Into<String>) -> Self {
+        Self {
+            namespace: namespace.into(),
+            name: name.into(),
+        }
+    }
+}
+
+impl fmt::Display for ObjectKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.namespace.is_empty() {
+            return f.write_str(&self.name);
+        }
+        write!(f, "{}/{}", self.namespace, self.name)
+    }
+}
+
+impl fmt::Debug for ObjectKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{self}")
+    }
+}
+
+/// Splits a store key `<prefix>/<namespace>/<name>`.
+pub fn split_key(key: &str) -> Option<(&str, ObjectKey)> {
+    let mut parts = key.splitn(3, '/');
+    let (prefix, namespace, name) = (parts.next()?, parts.next()?, parts.next()?);
+    Some((prefix, ObjectKey::new(namespace, name)))
+}
