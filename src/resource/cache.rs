@@ -11,6 +11,7 @@ mod index;
 pub mod ingresses;
 pub mod nodes;
 mod partial;
+mod pod_claims;
 pub mod pods;
 pub mod reads;
 mod release;

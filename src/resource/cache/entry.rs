@@ -9,8 +9,8 @@ use std::sync::{Arc, OnceLock};
 
 use k8s_openapi::api::core::v1::Pod;
 
+use super::pod_claims::claims_of;
 use super::pods::{condition, is_active, is_unique, node_name, phase};
-use super::storage::claims_of;
 use super::{Cached, controller_of, decode};
 use crate::store::{Record, Revision};
 

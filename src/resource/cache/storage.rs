@@ -9,13 +9,14 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{
     Node, NodeSelector, NodeSelectorRequirement, NodeSelectorTerm, ObjectReference,
-    PersistentVolume, PersistentVolumeClaim, PersistentVolumeSpec, Pod, Volume,
+    PersistentVolume, PersistentVolumeClaim, PersistentVolumeSpec, Pod,
 };
 use k8s_openapi::api::storage::v1::StorageClass;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as Text;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use super::Cache;
+pub use super::pod_claims::{Claimed, claimed, claims_of};
 use super::pods::node_name;
 use crate::resource::schema::quantity::Quantity;
 use crate::resource::{ObjectKey, selector};
@@ -81,43 +82,6 @@ pub fn login_secret(volume: &PersistentVolume) -> Option<ObjectKey> {
     let secret = source.node_stage_secret_ref.as_ref()?;
     let key = ObjectKey::new(secret.namespace.clone()?, secret.name.clone()?);
     (source.driver == SMB_DRIVER).then_some(key)
-}
-
-/// A volume of a pod that is a claim.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Claimed {
-    /// The claim's name.
-    pub claim: String,
-    /// The claim is made for this pod, and ends with it.
-    pub ephemeral: bool,
-    /// The pod may only read it.
-    pub read_only: bool,
-}
-
-/// The claim behind a pod's volume; `None` if the volume is something else.
-pub fn claimed(pod: &str, volume: &Volume) -> Option<Claimed> {
-    if let Some(source) = &volume.persistent_volume_claim {
-        return Some(Claimed {
-            claim: source.claim_name.clone(),
-            ephemeral: false,
-            read_only: source.read_only == Some(true),
-        });
-    }
-    volume.ephemeral.as_ref().map(|_| Claimed {
-        claim: format!("{pod}-{}", volume.name),
-        ephemeral: true,
-        read_only: false,
-    })
-}
-
-/// The claims that a pod uses.
-pub fn claims_of(pod: &Pod) -> impl Iterator<Item = Claimed> {
-    let name = pod.metadata.name.as_deref().unwrap_or_default();
-    let volumes = pod
-        .spec
-        .iter()
-        .flat_map(|spec| spec.volumes.iter().flatten());
-    volumes.filter_map(move |volume| claimed(name, volume))
 }
 
 /// The pods with a node that use a claim. Pods without a node may still have to wait for it.

@@ -1,0 +1,40 @@
+//! Finds the PersistentVolumeClaims that the volumes of a pod refer to.
+
+use k8s_openapi::api::core::v1::{Pod, Volume};
+
+/// A volume of a pod that is a claim.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Claimed {
+    /// The claim's name.
+    pub claim: String,
+    /// The claim is made for this pod, and ends with it.
+    pub ephemeral: bool,
+    /// The pod may only read it.
+    pub read_only: bool,
+}
+
+/// The claim behind a pod's volume; `None` if the volume is something else.
+pub fn claimed(pod: &str, volume: &Volume) -> Option<Claimed> {
+    if let Some(source) = &volume.persistent_volume_claim {
+        return Some(Claimed {
+            claim: source.claim_name.clone(),
+            ephemeral: false,
+            read_only: source.read_only == Some(true),
+        });
+    }
+    volume.ephemeral.as_ref().map(|_| Claimed {
+        claim: format!("{pod}-{}", volume.name),
+        ephemeral: true,
+        read_only: false,
+    })
+}
+
+/// The claims that a pod uses.
+pub fn claims_of(pod: &Pod) -> impl Iterator<Item = Claimed> {
+    let name = pod.metadata.name.as_deref().unwrap_or_default();
+    let volumes = pod
+        .spec
+        .iter()
+        .flat_map(|spec| spec.volumes.iter().flatten());
+    volumes.filter_map(move |volume| claimed(name, volume))
+}
