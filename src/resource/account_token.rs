@@ -1,7 +1,7 @@
-//! Tokens of ServiceAccounts: what they say, and whether that still holds.
+//! ServiceAccount tokens: builds their claims, and checks that a token is still valid.
 //!
-//! The claims are those of Kubernetes, which programs in pods read. A token is bound to its account, and often to a pod:
-//! it ends with them. The crate `trust` signs them.
+//! The claims are the same as in Kubernetes, because programs in pods read them. A token is bound to its account, and
+//! often to a pod. It becomes invalid when one of them is deleted. The module `trust` signs the tokens.
 
 use std::collections::BTreeSet;
 
@@ -18,13 +18,13 @@ use crate::store::View;
 
 /// The issuer of all tokens, and their default audience: the address of the API inside of pods.
 pub const ISSUER: &str = "https://kubernetes.default.svc.cluster.local";
-/// The shortest life of a token in seconds, as in Kubernetes.
+/// The shortest lifetime of a token in seconds, as in Kubernetes.
 pub const SECONDS_MIN: i64 = 600;
-/// The longest: 2^32, as in Kubernetes.
+/// The longest lifetime of a token in seconds: 2^32, as in Kubernetes.
 pub const SECONDS_MAX: i64 = 1 << 32;
-/// The type of a Secret that holds a token, and the annotation with the name of its account.
+/// The type of a Secret that holds a token.
 pub const TOKEN_SECRET: &str = "kubernetes.io/service-account-token";
-/// See [`TOKEN_SECRET`].
+/// The annotation that names the account of a Secret of the type [`TOKEN_SECRET`].
 pub const ACCOUNT_NAME: &str = "kubernetes.io/service-account.name";
 /// The default lifetime of a token, in seconds.
 pub const SECONDS_DEFAULT: i64 = 3_600;
@@ -34,11 +34,11 @@ const DAY_SECONDS: i64 = 24 * 3_600;
 /// How much the clocks of two nodes may differ.
 const LEEWAY_SECONDS: i64 = 60;
 
-/// What a token says.
+/// The claims (the payload) of a token.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Claims {
     aud: Vec<String>,
-    /// When it ends, in seconds since 1970.
+    /// The expiry time, in seconds since 1970.
     pub exp: i64,
     iat: i64,
     iss: String,
@@ -49,7 +49,7 @@ pub struct Claims {
     sub: String,
 }
 
-/// To what a token is bound.
+/// The objects that a token is bound to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Bound {
     namespace: String,
@@ -62,7 +62,7 @@ struct Bound {
     serviceaccount: Named,
 }
 
-/// An object that lives as long as its UID.
+/// A reference to an object by name and UID. A new object with the same name does not match it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Named {
     name: String,
@@ -75,7 +75,7 @@ struct Named {
 pub struct Wanted {
     /// The audiences of the token; by default [`ISSUER`].
     pub audiences: Vec<String>,
-    /// How long it lives.
+    /// The lifetime of the token, in seconds.
     pub seconds: i64,
     /// The kind, name and UID (or "") of the object to which it is bound.
     pub bound: Option<(String, String, String)>,
@@ -193,12 +193,12 @@ impl Claims {
         }
     }
 
-    /// For whom the token is.
+    /// All audiences of the token.
     pub fn all_audiences(&self) -> &[String] {
         &self.aud
     }
 
-    /// Which of these audiences the token is for. If none are given, it must be for the API itself.
+    /// Returns those of the `wanted` audiences that the token is for. An empty `wanted` means the API itself.
     pub fn audiences(&self, wanted: &[String]) -> Vec<String> {
         common_audiences(&self.aud, wanted)
     }
@@ -245,11 +245,11 @@ impl Claims {
         Ok(user)
     }
 
-    /// Checks that the objects are still there to which the token is bound. As in Kubernetes, one that only a finalizer
-    /// keeps does not count: whoever has the token may have added that.
+    /// Checks that the objects that the token is bound to still exist. As in Kubernetes, a deleted object that only a
+    /// finalizer keeps counts as gone, because the holder of the token may have added that finalizer.
     ///
     /// # Errors
-    /// Which one is gone, as a sentence without a full stop.
+    /// A sentence without a full stop that names the object that is gone.
     pub fn check_bound(&self, view: &View, now: Timestamp) -> Result<(), String> {
         let own = &self.bound;
         let bound = [
@@ -280,16 +280,16 @@ impl Claims {
     }
 }
 
-/// The tokens that a pod's volumes have.
+/// The tokens that the volumes of a pod ask for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PodTokens {
-    /// The account's UID is not known from the pod.
+    /// The UID of the account is missing here, because the pod does not contain it.
     bound: Bound,
     /// The audience of each token (`None`: the API), and its lifetime in seconds.
     wanted: BTreeSet<(Option<String>, i64)>,
 }
 
-/// The name of a token among those of its pod.
+/// The key that identifies a token among the tokens of its pod.
 pub fn token_key(audience: Option<&str>, seconds: Option<i64>) -> String {
     let seconds = seconds.unwrap_or(SECONDS_DEFAULT);
     format!("{seconds} {}", audience.unwrap_or_default())
@@ -334,18 +334,18 @@ impl PodTokens {
         Some(Self { bound, wanted })
     }
 
-    /// After how many seconds new ones are due: a day, or four fifths of the shortest life.
+    /// The number of seconds after which the tokens are renewed: four fifths of the shortest lifetime, at most a day.
     pub fn renewal_seconds(&self) -> i64 {
         let lives = self
             .wanted
             .iter()
-            .map(|(audience, seconds)| life(audience.as_ref(), *seconds));
+            .map(|(audience, seconds)| lifetime(audience.as_ref(), *seconds));
         lives
             .min()
-            .map_or(DAY_SECONDS, |life| DAY_SECONDS.min(life / 5 * 4))
+            .map_or(DAY_SECONDS, |lifetime| DAY_SECONDS.min(lifetime / 5 * 4))
     }
 
-    /// What each token says, by its [`token_key`]. `None` while this state has no such account.
+    /// The claims of each token, by its [`token_key`]. `None` if the account does not exist in this view.
     pub fn claims(
         &self,
         view: &View,
@@ -358,26 +358,26 @@ impl PodTokens {
         let wanted = self.wanted.iter().map(|(audience, seconds)| {
             let key = token_key(audience.as_deref(), Some(*seconds));
             let audiences = audience.iter().cloned().collect();
-            let life = life(audience.as_ref(), *seconds);
+            let lifetime = lifetime(audience.as_ref(), *seconds);
             (
                 key,
-                Claims::of(bound.clone(), audiences, life, now, entropy),
+                Claims::of(bound.clone(), audiences, lifetime, now, entropy),
             )
         });
         Some(wanted.collect())
     }
 }
 
-/// How long a token of a pod really lives. Many programs read the file that every pod has only once, so it lives for a
-/// year, as in Kubernetes. It ends with its pod all the same.
-fn life(audience: Option<&String>, seconds: i64) -> i64 {
+/// The real lifetime of a pod's token, in seconds. Many programs read the default token file only once, so that token
+/// is valid for a year, as in Kubernetes. It still becomes invalid when its pod is deleted.
+fn lifetime(audience: Option<&String>, seconds: i64) -> i64 {
     if audience.is_none() && seconds == MOUNTED_SECONDS {
         return 365 * DAY_SECONDS;
     }
     seconds.max(SECONDS_MIN)
 }
 
-/// Which of the wanted audiences a token for these is for. If none are wanted, it must be for the API itself.
+/// Returns those of the `wanted` audiences that are also in `own`. An empty `wanted` means the API itself.
 pub fn common_audiences(own: &[String], wanted: &[String]) -> Vec<String> {
     let api = [ISSUER.to_owned()];
     let wanted = if wanted.is_empty() { &api } else { wanted };
@@ -454,7 +454,7 @@ mod tests {
     }
 
     #[test]
-    fn senseless_wishes_are_refused() {
+    fn invalid_token_requests_are_refused() {
         let world = world();
         let ask = |account: &str, seconds: i64, bound: Option<[&str; 3]>| {
             let bound = bound.map(|[kind, name, uid]| (kind.into(), name.into(), uid.into()));

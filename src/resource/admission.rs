@@ -1,7 +1,7 @@
-//! What a namespace allows: how much a container may have (LimitRange), how much all objects together (ResourceQuota),
-//! and what a pod may do to its node (PodSecurity).
+//! The admission rules of a namespace: the resources that one container may use (LimitRange), the resources that all
+//! objects may use together (ResourceQuota), and what a pod may do to its node (PodSecurity).
 //!
-//! Rules about objects only. `plan/admission.rs` finds those of the request's namespace, and applies them.
+//! This module has only the rules. `plan/admission.rs` finds the ones for the request's namespace, and applies them.
 
 pub(crate) mod limit_range;
 pub(crate) mod pod_security;

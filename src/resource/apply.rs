@@ -1,12 +1,12 @@
-//! Server-side apply: who owns which fields of an object (`metadata.managedFields`), and what an applied configuration does
-//! to them. <https://kubernetes.io/docs/reference/using-api/server-side-apply/>
+//! Server-side apply: tracks which field manager owns which fields of an object (`metadata.managedFields`), and merges
+//! applied configurations. <https://kubernetes.io/docs/reference/using-api/server-side-apply/>
 //!
-//! A configuration lists the fields that its author cares about. They are merged into the object, and those that the author
-//! listed the last time and not now are removed, unless somebody else owns them too. If one has another value and somebody
-//! else owns it, that is a conflict.
+//! A configuration lists the fields that its manager cares about. They are merged into the object. Fields that the
+//! manager listed last time and has now left out are removed, unless another manager owns them too. Changing the value
+//! of a field that another manager owns is a conflict.
 //!
-//! Kubernetes notes the owners of every object. Here, where all objects are in memory, an object has none until somebody
-//! applies a configuration to it. All fields that it has then belong to [`BEFORE`].
+//! Kubernetes records managers for every object. Kagero keeps all objects in memory, so an object has no managers
+//! until the first configuration is applied to it. All fields that it has at that time belong to [`BEFORE`].
 
 mod compare;
 mod form;
@@ -21,5 +21,6 @@ pub use managers::{Conflict, Managers, Writer, last_applied};
 pub use merge::{merge, repeated};
 pub use set::Set;
 
-/// The manager of all that an object has when the first configuration is applied to it. Kubernetes calls it so too.
+/// The manager of all fields that an object has when the first configuration is applied to it. Kubernetes uses the
+/// same name.
 pub const BEFORE: &str = "before-first-apply";

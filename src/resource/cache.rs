@@ -1,8 +1,8 @@
 //! [`Cache`], a typed and indexed copy of the store for controllers, scheduler and dispatcher (an informer's store).
 //!
-//! It receives the store's events in order. Each object is decoded once and shared, except that unused pods are released
-//! and decoded again when needed (`entry.rs`). Cloning is cheap, and a clone never
-//! changes. The cache has no work queue: its users decide how to react to changes.
+//! It receives the store's events in order. Each object is decoded once and shared, except that unused pods are
+//! released and decoded again when needed (`entry.rs`). Cloning is cheap, and a clone never changes. The cache has no
+//! work queue: its users decide how to react to changes.
 
 mod custom;
 mod entry;
@@ -90,9 +90,11 @@ pub struct Change {
     pub owners: Vec<Owner>,
     /// Whether it was deleted or is being deleted.
     pub ends: bool,
-    /// Whether dependents may act on it: it is gone, its deletion began, or its finalizers changed meanwhile.
+    /// Whether the deletion has made progress that dependents may have to react to: the object is gone, its deletion
+    /// began, or its finalizers changed during the deletion.
     pub ends_anew: bool,
-    /// Its labels before the change, if it has others now or is gone. Objects that selected it may have to act.
+    /// Its labels before the change, if they changed or the object is gone. Objects that selected it may have to
+    /// react.
     pub labels_before: Option<BTreeMap<String, String>>,
 }
 
@@ -119,9 +121,10 @@ macro_rules! tables {
         pub struct Cache {
             revision: Revision,
             pods_by_node: Index,
-            /// What pods use now. It is not from the store, and is empty except for controllers.
+            /// The current resource usage of nodes and pods. It is not from the store, and only the controllers' cache
+            /// has it.
             usage: ClusterUsage,
-            /// What other API servers have measured. It is not from the store either.
+            /// Metrics from extension API servers. They are not from the store either.
             outside_metrics: OutsideMetrics,
             /// Fingerprints of pod templates, by the UID of the object that has the template.
             fingerprints: OrdMap<Arc<str>, u64>,
@@ -263,22 +266,22 @@ impl Cache {
         self.revision
     }
 
-    /// What nodes and pods use now.
+    /// The current resource usage of nodes and pods.
     pub fn usage(&self) -> &ClusterUsage {
         &self.usage
     }
 
-    /// Takes over what nodes and pods use now.
+    /// Replaces the current resource usage of nodes and pods.
     pub fn set_usage(&mut self, usage: ClusterUsage) {
         self.usage = usage;
     }
 
-    /// What other API servers have measured.
+    /// The metrics from extension API servers.
     pub fn outside_metrics(&self) -> &OutsideMetrics {
         &self.outside_metrics
     }
 
-    /// Takes over what other API servers have measured.
+    /// Replaces the metrics from extension API servers.
     pub fn set_outside_metrics(&mut self, metrics: OutsideMetrics) {
         self.outside_metrics = metrics;
     }
@@ -311,7 +314,7 @@ impl Cache {
         entries.map(|(key, entry)| (key, entry.object()))
     }
 
-    /// The pods of a namespace whose summary matches, by name. Decodes no others.
+    /// The pods of a namespace whose summary matches, ordered by name. Other pods are not decoded.
     pub fn pods_matching<'a>(
         &'a self,
         namespace: &'a str,
@@ -322,7 +325,7 @@ impl Cache {
             .map(|(key, pod)| (key, pod.object()))
     }
 
-    /// The summaries of all pods after this key. Decodes none.
+    /// The summaries of all pods after this key. No pod is decoded.
     pub fn pod_summaries_after<'a>(
         &'a self,
         last: Option<&ObjectKey>,
@@ -331,7 +334,7 @@ impl Cache {
         pods.filter_map(|(key, pod)| Some((key, pod.summary()?)))
     }
 
-    /// The summaries of the pods that are bound to a node, after this key. Decodes none.
+    /// The summaries of the pods that are bound to a node, after this key. No pod is decoded.
     pub fn pod_summaries_on<'a>(
         &'a self,
         node: &str,
@@ -369,7 +372,7 @@ impl Cache {
         keys.filter_map(|key| T::table(self).get(key))
     }
 
-    /// The keys of those of them after this key. Decodes no pod.
+    /// The keys of the objects of [`Self::dependents_of`], starting after `last`. No pod is decoded.
     pub fn owned_keys<'a, T: Cached>(
         &'a self,
         uid: &str,
@@ -428,7 +431,7 @@ impl Cache {
         }
         let either = new.as_deref().or(old.as_deref());
         let uid = either.and_then(|object| object.meta().uid.clone());
-        self.note_template(old.as_deref(), new.as_deref());
+        self.update_fingerprint(old.as_deref(), new.as_deref());
         let (before, after) = (owners(old.as_deref()), owners(new.as_deref()));
         let owners: BTreeSet<Owner> = before.into_iter().chain(after).collect();
         let lives = |object: &Arc<T>| object.meta().deletion_timestamp.is_none();
@@ -453,7 +456,7 @@ impl Cache {
 }
 
 impl Cache {
-    fn note_template<T: Cached + Indexed>(&mut self, old: Option<&T>, new: Option<&T>) {
+    fn update_fingerprint<T: Cached + Indexed>(&mut self, old: Option<&T>, new: Option<&T>) {
         fn uid<T: Cached + Indexed>(object: &T) -> Option<&str> {
             object.template().and(object.meta().uid.as_deref())
         }
@@ -477,7 +480,7 @@ fn decode<T: Cached>(record: &Record) -> Result<T, serde_json::Error> {
     let mut object = T::decode(&record.value)?;
     let meta = object.meta_mut();
     meta.resource_version = Some(record.mod_revision.to_string());
-    // Only the write path asks for them, and they may be larger than the object.
+    // Only the write path needs the managed fields, and they may be larger than the rest of the object.
     meta.managed_fields = None;
     Ok(object)
 }
@@ -532,10 +535,10 @@ impl Indexed for Pod {
     }
 }
 
-macro_rules! by_key_alone {
+macro_rules! not_indexed {
     ($($kind:ty),+ $(,)?) => { $(impl Indexed for $kind {})+ };
 }
-by_key_alone! {
+not_indexed! {
     Namespace, Node, Partial<ConfigMap>, Partial<Secret>, ServiceAccount, ControllerRevision, DaemonSet, StatefulSet,
     ReplicationController, PodDisruptionBudget, CronJob, Job, Lease, Service, Endpoints, EndpointSlice, Ingress,
     IngressClass, PersistentVolume, PersistentVolumeClaim, StorageClass, PriorityClass, Partial<NetworkPolicy>,

@@ -1,12 +1,12 @@
 //! The Common Expression Language (CEL), in which Kubernetes' users write rules. <https://cel.dev>
 //!
-//! This is an interpreter for the part that rules for objects need: all operators and macros, and Kubernetes' functions
-//! for texts, lists, sets, quantities, addresses and URLs. Types are not checked before an expression runs, so a wrong
-//! type is an error of that run.
+//! This interpreter supports the part of CEL that rules for objects need: all operators and macros, and Kubernetes'
+//! functions for strings, lists, sets, quantities, addresses and URLs. Types are not checked before an expression
+//! runs, so a wrong type is a run-time error.
 //!
-//! Why this is our own code, and not the crate `cel`: a stranger may send expressions, so their steps must be counted and
-//! limited. That crate has no such bound: five nested `all` over ten items each keep it busy for a quarter of a second.
-//! A time limit would not help, because a thread cannot be stopped, and the simulation must repeat exactly.
+//! Kagero does not use the crate `cel`, because untrusted clients may send expressions, so their steps must be counted
+//! and limited. That crate has no such limit: five nested `all` over ten items each keep it busy for a quarter of a
+//! second. A time limit would not help, because a thread cannot be stopped, and the simulation must repeat exactly.
 
 mod authorizer;
 mod duration;
@@ -41,7 +41,7 @@ pub struct Program(Expression);
 /// Why an expression cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CompileError {
-    /// It is no expression.
+    /// The text is not a valid expression.
     #[error("Syntax error: {0}")]
     Syntax(String),
     /// It calls a function that this interpreter does not have.
@@ -53,7 +53,7 @@ pub enum CompileError {
 }
 
 impl Program {
-    /// Parses an expression. All expressions of one definition share one limit of memory.
+    /// Parses an expression. All expressions of one definition share one memory limit, which `memory` tracks.
     pub fn parse(text: &str, memory: &mut Patterns) -> Result<Self, CompileError> {
         if text.len() > TEXT_BYTES_MAX {
             let why = format!("an expression may have at most {TEXT_BYTES_MAX} bytes");
@@ -62,7 +62,7 @@ impl Program {
         parse::parse(text, memory).map(Self)
     }
 
-    /// Parses an expression with a limit of memory of its own.
+    /// Parses an expression with a memory limit of its own.
     pub fn parse_alone(text: &str) -> Result<Self, CompileError> {
         Self::parse(text, &mut Patterns::default())
     }
@@ -90,7 +90,7 @@ impl Program {
         }
     }
 
-    /// Computes it. Each step is taken from `steps`; when they are used up, that is an error.
+    /// Evaluates the expression. Each step is subtracted from `steps`; running out of steps is an error.
     pub fn run<'a>(
         &'a self,
         variables: BTreeMap<&'a str, Val<'a>>,
@@ -100,7 +100,7 @@ impl Program {
     }
 }
 
-/// An object as the value of a variable.
+/// Converts a JSON object to a value for a variable.
 pub fn object(value: &Value) -> Val<'_> {
     Val::from(value)
 }

@@ -1,17 +1,17 @@
 //! [`Schedule`]: Kubernetes' cron expressions (those of Go's `robfig/cron`), and when they are due in a time zone.
 //!
-//! The published crates for cron differ in what they accept and in how they treat a change to summer time, so this is
-//! our own. Time zones come from the program itself, because a container may have no `/usr/share/zoneinfo`, and all
-//! nodes must agree.
+//! Kagero has its own parser, because the published cron crates differ in what they accept and in how they treat a
+//! change to summer time. The time zone data is compiled into the program, because a container may have no
+//! `/usr/share/zoneinfo`, and all nodes must agree.
 
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp, Zoned};
 
-/// How far a due time is searched for. 29 February comes at least every eight years.
+/// How far the search for a due time goes. 29 February comes at least every eight years.
 const SEARCH: SignedDuration = SignedDuration::from_hours(24 * 366 * 8);
 const MINUTE: SignedDuration = SignedDuration::from_mins(1);
 
-/// Five fields, or a fixed pause.
+/// A schedule: five cron fields, or a fixed interval.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Schedule {
     /// `@every 90s`.
@@ -28,7 +28,7 @@ pub struct Fields {
     days: u64,
     months: u64,
     weekdays: u64,
-    /// Whether one of the two fields for days allows all. If neither does, a day needs to match only one of them.
+    /// Whether the day-of-month or the day-of-week field is `*`. If neither is, a day needs to match only one of them.
     any_day: bool,
 }
 
@@ -37,7 +37,7 @@ pub struct Fields {
 #[error("{0}")]
 pub struct ScheduleError(String);
 
-/// A field's numbers, and the names for them.
+/// The valid numbers of a field, and their names.
 struct Range {
     min: u32,
     max: u32,
@@ -149,7 +149,7 @@ fn whole_minute(time: Timestamp) -> Timestamp {
     Timestamp::from_second(second).unwrap_or(time)
 }
 
-/// The largest part of a time that does not match.
+/// The largest unit of a time that does not match the schedule.
 enum Miss {
     Day,
     Hour,
@@ -357,7 +357,7 @@ mod tests {
     }
 
     #[test]
-    fn says_what_is_wrong() {
+    fn invalid_schedules_are_explained() {
         for (text, fault) in [
             ("* * * *", "expected exactly 5 fields, found 4: [* * * *]"),
             ("60 * * * *", "end of range (60) above maximum (59): 60"),

@@ -1,11 +1,11 @@
 //! Custom resources: kinds that a CustomResourceDefinition (CRD) adds while the cluster runs.
 //!
-//! A CRD is an object like any other, so its kinds are part of the state at a revision: every node serves the same ones
-//! from the same revision on, and none after the CRD is gone. There is no list of them to keep up to date. [`find`] looks up
-//! the CRD by its name, `<plural>.<group>`, and what was read from its text is remembered for the next request.
+//! A CRD is an object like any other, so its kinds are part of the state at a revision. Every node serves the same
+//! kinds from the same revision on, and stops when the CRD is gone. There is no separate list to keep up to date:
+//! [`find`] looks up the CRD by its name, `<plural>.<group>`, and caches the parsed CRD for the next request.
 //!
-//! Their objects are JSON that a schema describes ([`structure`]). Between versions they are converted by name only, or by a
-//! webhook ([`conversion`]).
+//! Custom objects are JSON that a schema describes ([`structure`]). A conversion between versions either changes only
+//! `apiVersion`, or calls a webhook ([`conversion`]).
 
 mod coerce;
 mod columns;
@@ -44,51 +44,52 @@ use structure::Schema;
 /// The start of the store keys of all CRDs.
 pub const DEFINITIONS: &str = "customresourcedefinitions.apiextensions.k8s.io/";
 
-/// How many bytes of CRDs and of their regular expressions and rules are remembered in the form that requests need, which
-/// takes up to five times as much memory. The CRDs of the largest operators have 0.5 MB each, and most have 20 KB.
-const REMEMBERED_BYTES_MAX: usize = 16 << 20;
+/// The size limit of the cache of parsed CRDs. It counts the bytes of their JSON, regular expressions and rules; the
+/// parsed form takes up to five times as much memory. The CRDs of the largest operators have 0.5 MB each, and most
+/// have 20 KB.
+const CACHE_BYTES_MAX: usize = 16 << 20;
 
-/// What was read from the CRDs that requests needed last, by their names. It only saves work: an entry is used only for the
-/// text from which it was read.
-static REMEMBERED: Mutex<Remembered> = Mutex::new(Remembered {
+/// The most recently used CRDs in parsed form, by name. This cache only saves work: an entry is used only for exactly
+/// the JSON that it was parsed from.
+static CACHE: Mutex<DefinitionCache> = Mutex::new(DefinitionCache {
     clock: 0,
     definitions: BTreeMap::new(),
 });
 
-struct Remembered {
+struct DefinitionCache {
     /// Counts the look-ups.
     clock: u64,
-    /// Each with the time of its last use.
+    /// Each definition with the `clock` value of its last use.
     definitions: BTreeMap<String, (u64, Arc<Definition>)>,
 }
 
-/// Reads a CRD as it is stored; `None` if it cannot be read.
+/// Parses a stored CRD, or takes it from the cache; `None` if it cannot be parsed.
 pub fn read(name: &str, source: &Bytes) -> Option<Arc<Definition>> {
-    let mut remembered = REMEMBERED.lock().unwrap_or_else(PoisonError::into_inner);
-    remembered.clock += 1;
-    let now = remembered.clock;
-    if let Some((used, known)) = remembered.definitions.get_mut(name)
+    let mut cache = CACHE.lock().unwrap_or_else(PoisonError::into_inner);
+    cache.clock += 1;
+    let now = cache.clock;
+    if let Some((used, known)) = cache.definitions.get_mut(name)
         && known.is_from(source)
     {
         *used = now;
         let definition = known.clone();
-        // A schema is read after its definition was remembered, and takes memory only then.
-        if expressions_bytes() > REMEMBERED_BYTES_MAX {
-            forget_oldest(&mut remembered.definitions);
+        // Schemas are parsed lazily, after their definition was cached, so the cache may have grown since.
+        if expressions_bytes() > CACHE_BYTES_MAX {
+            evict_oldest(&mut cache.definitions);
         }
         return Some(definition);
     }
     let definition = Arc::new(Definition::read(source).ok()?);
-    let definitions = &mut remembered.definitions;
+    let definitions = &mut cache.definitions;
     definitions.insert(name.to_owned(), (now, definition.clone()));
-    forget_oldest(definitions);
+    evict_oldest(definitions);
     Some(definition)
 }
 
-/// Forgets the least recently used ones, until the others take no more than [`REMEMBERED_BYTES_MAX`].
-fn forget_oldest(definitions: &mut BTreeMap<String, (u64, Arc<Definition>)>) {
+/// Evicts the least recently used definitions, until the rest take no more than [`CACHE_BYTES_MAX`].
+fn evict_oldest(definitions: &mut BTreeMap<String, (u64, Arc<Definition>)>) {
     let mut bytes: usize = definitions.values().map(|(_, d)| d.bytes()).sum();
-    while bytes > REMEMBERED_BYTES_MAX {
+    while bytes > CACHE_BYTES_MAX {
         let oldest = definitions.iter().min_by_key(|(_, (used, _))| *used);
         let Some(name) = oldest.map(|(name, _)| name.clone()) else {
             break;
@@ -99,7 +100,7 @@ fn forget_oldest(definitions: &mut BTreeMap<String, (u64, Arc<Definition>)>) {
     }
 }
 
-/// Finds a custom resource by the parts of its URL. "" as the version means the one in which its objects are stored.
+/// Finds a custom resource by the parts of its URL. The version "" means the storage version.
 pub fn find(view: &View, group: &str, version: &str, plural: &str) -> Option<Resource> {
     let name = format!("{plural}.{group}");
     let record = view.get(&format!("{DEFINITIONS}/{name}"))?;
@@ -119,7 +120,7 @@ pub fn find(view: &View, group: &str, version: &str, plural: &str) -> Option<Res
     resource.definition.established.then_some(resource)
 }
 
-/// The names and texts of the definitions of a group, or of all.
+/// The name and the JSON of each definition in a group, or in all groups.
 fn texts<'a>(view: &'a View, group: Option<&'a str>) -> impl Iterator<Item = (&'a str, &'a Bytes)> {
     view.range(DEFINITIONS).filter_map(move |(key, record)| {
         let name = key.rsplit('/').next()?;
@@ -129,12 +130,13 @@ fn texts<'a>(view: &'a View, group: Option<&'a str>) -> impl Iterator<Item = (&'
     })
 }
 
-/// How much text [`all`] reads for a group, or for all. Above some ten kilobytes, call it on another thread.
+/// The number of bytes that [`all`] parses for this `group`. Above some tens of kilobytes, call [`all`] on another
+/// thread.
 pub fn work_bytes(view: &View, group: Option<&str>) -> usize {
     texts(view, group).map(|(_, text)| text.len()).sum()
 }
 
-/// Tells the definitions of a state from those of any earlier or later one: their number, and the last change of one.
+/// A value that changes whenever a definition changes: the number of definitions, and their newest revision.
 pub fn stamp(view: &View) -> (usize, Revision) {
     let revisions = view
         .range(DEFINITIONS)
@@ -150,7 +152,7 @@ pub fn of_group<'a>(
     texts(view, Some(group)).filter_map(|(name, text)| Some((name, read(name, text)?)))
 }
 
-/// All custom resources that are served, of a group or of all, in each of their versions; those of one group together.
+/// All served versions of the custom resources in a group, or in all groups. The result is ordered by group.
 pub fn all(view: &View, group: Option<&str>) -> Vec<Resource> {
     let definitions = texts(view, group).filter_map(|(name, text)| {
         let definition = read(name, text)?;
@@ -173,18 +175,18 @@ pub fn all(view: &View, group: Option<&str>) -> Vec<Resource> {
 #[derive(Clone, Debug)]
 pub struct Resource {
     definition: Arc<Definition>,
-    /// The version's place in the definition.
+    /// The index of the version in the definition.
     at: usize,
     converted: Converted,
 }
 
 impl Resource {
-    /// The definition that made it.
+    /// The definition of this resource.
     pub fn definition(&self) -> &Definition {
         &self.definition
     }
 
-    /// What the definition says of this version.
+    /// The settings of this version in the definition.
     pub fn version(&self) -> &Version {
         &self.definition.versions[self.at]
     }
@@ -194,7 +196,7 @@ impl Resource {
         &self.definition.schemas()[self.at]
     }
 
-    /// Whether its schema was read. That takes long, so it must not happen on the thread that Raft uses.
+    /// Whether the schema is already parsed. Parsing takes long, so it must not happen on the thread that Raft uses.
     pub fn is_ready(&self) -> bool {
         self.definition.has_schemas()
     }
@@ -211,13 +213,13 @@ impl Resource {
         }
     }
 
-    /// The cells of its object's table row.
+    /// The cells of an object's table row.
     pub fn cells(&self, object: &Value, now: jiff::Timestamp) -> Vec<Value> {
         cells(&self.version().columns, object, now)
     }
 
-    /// Converts a stored object to what clients of this version see: defaults that the schema has got since it was stored,
-    /// and without fields that this version does not have.
+    /// Converts a stored object to what clients of this version see. Adds defaults that the schema has gained since
+    /// the object was stored, and removes fields that this version does not have.
     pub fn serve(&self, object: &mut Value) {
         if self.has_converter() {
             return self.serve_converted(object);
@@ -239,7 +241,7 @@ impl Resource {
     /// about the unknown fields.
     ///
     /// # Errors
-    /// The object has become larger than one may be.
+    /// The object exceeds a size limit after the defaults were added.
     pub fn normalize(&self, object: &mut Value) -> Result<Vec<String>, Exceeded> {
         let unknown = self.prune(object);
         coerce::drop_nulls(object, self.schema());
@@ -248,8 +250,8 @@ impl Resource {
         Ok(unknown)
     }
 
-    /// Validates an object. What is as in `before` is not checked again, so that an object which an older schema allowed can
-    /// still be changed elsewhere.
+    /// Validates an object. Values that are the same in `before` are not checked again, so that an object which an
+    /// older schema allowed can still be changed in other fields.
     pub fn validate(&self, object: &Value, before: Option<&Value>, causes: &mut Causes) {
         let mut found = Causes::default();
         values::check(object, before, self.schema(), &mut found);
@@ -259,8 +261,8 @@ impl Resource {
         causes.append(found);
     }
 
-    /// Whether a change of the object increases its generation. A change of the metadata does not, nor one of the
-    /// status if that is a subresource.
+    /// Whether a change of the object increases its generation. Changes of the metadata do not count, and neither do
+    /// changes of the status if that is a subresource.
     pub fn is_new_generation(&self, object: &Value, before: &Value) -> bool {
         let rest = |object: &Value| {
             let mut rest = object.clone();
@@ -274,7 +276,8 @@ impl Resource {
         rest(object) != rest(before)
     }
 
-    /// What the subresource `scale` shows: the wanted number of replicas, the number there is, and the pods' selector.
+    /// The values for the subresource `scale`: the desired number of replicas, the current number, and the pods'
+    /// selector.
     pub fn replicas(&self, object: &Value) -> (i64, i64, String) {
         let Some(scale) = &self.version().scale else {
             return (0, 0, String::new());

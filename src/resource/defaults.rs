@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn a_secret_s_plain_texts_become_data() {
+    fn string_data_of_a_secret_becomes_data() {
         let mut object = json!({"data": {"a": "eA==", "b": "eQ=="}, "stringData": {"b": "new"}});
         secret(&mut object);
         assert_eq!(

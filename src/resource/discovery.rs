@@ -1,8 +1,8 @@
-//! API discovery: which resources the server offers. In the aggregated form for current kubectl versions, and in the
-//! older form that `drain`, `can-i` and most libraries still use.
+//! API discovery: lists the resources that the server offers. There is the aggregated form for current kubectl
+//! versions, and the older form that `drain`, `can-i` and most libraries still use.
 //!
-//! Made from the registry and from the definitions of custom resources, which belong to other groups. Does not contain the
-//! server's address, because clients already know it.
+//! The documents are built from the registry and from the definitions of custom resources, which belong to other
+//! groups. They do not contain the server's address, because clients already know it.
 
 pub mod extensions;
 pub mod measured;
@@ -16,7 +16,7 @@ use super::custom::{Resource, rank};
 use super::kinds::registry::{Row, Subresource, served};
 pub use super::version::KUBERNETES_MINOR;
 
-/// This program's version as Kubernetes' clients expect it: with that of Kubernetes' API before it.
+/// Kagero's version in the form that Kubernetes' clients expect, with the Kubernetes version first.
 pub fn git_version(version: &str) -> String {
     format!("v1.{KUBERNETES_MINOR}.0+kagero.{version}")
 }
@@ -210,7 +210,8 @@ fn of<'a, 'b>(
     rows.iter().filter(is)
 }
 
-/// The rows of each group, in the order of the first ones. Thousands of definitions may each have a group of their own.
+/// Groups the rows by API group, in order of first appearance. There may be thousands of groups, one for each
+/// definition.
 fn by_group(rows: Vec<Row<'_>>) -> Vec<(&str, Vec<Row<'_>>)> {
     let (mut places, mut groups) = (BTreeMap::new(), Vec::new());
     for row in rows {
@@ -273,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn the_older_form_says_the_same() {
+    fn the_older_form_has_the_same_content() {
         assert_eq!(api_versions()["versions"], json!(["v1"]));
         let groups = api_group_list(&[]);
         assert_eq!(
@@ -306,7 +307,7 @@ mod tests {
         for core in [true, false] {
             let list = aggregated(core, &[]);
             let items = list["items"].as_array().unwrap().iter();
-            // What is measured is not in the registry.
+            // The metrics API is not in the registry.
             let items = items.filter(|item| item["metadata"]["name"] != measured::GROUP);
             for version in items.flat_map(|item| item["versions"].as_array().unwrap()) {
                 for resource in version["resources"].as_array().unwrap() {

@@ -1,4 +1,5 @@
-//! Which requests go first when a node has too many: FlowSchemas and PriorityLevelConfigurations.
+//! API Priority and Fairness (FlowSchemas and PriorityLevelConfigurations): which requests go first on an overloaded
+//! node.
 //! <https://kubernetes.io/docs/concepts/cluster-administration/flow-control/>
 //!
 //! [`Schemas`] gives a request its priority level and its flow. [`Seats`] decides whether it is served now, waits, or is
@@ -23,7 +24,7 @@ use crate::store::View;
 
 /// The API group of FlowSchemas and PriorityLevelConfigurations.
 pub const GROUP: &str = "flowcontrol.apiserver.k8s.io";
-/// The name of the FlowSchema, and of the level, of administrators.
+/// The name of both the FlowSchema and the priority level for administrators.
 pub(crate) const EXEMPT: &str = "exempt";
 
 /// A FlowSchema whose level exists.
@@ -82,7 +83,7 @@ struct ResourceRule {
 /// The objects of one kind, by name.
 pub type Objects = BTreeMap<String, Value>;
 
-/// The FlowSchemas and the PriorityLevelConfigurations of a state. `plan/read_by_all.rs` bounds them.
+/// The FlowSchemas and the PriorityLevelConfigurations in a view. `plan/read_by_all.rs` limits their number and size.
 pub fn stored(view: &View) -> [Objects; 2] {
     ["flowschemas", "prioritylevelconfigurations"].map(|plural| {
         let prefix = format!("{plural}.{GROUP}/");
@@ -98,7 +99,7 @@ fn text(value: &Value) -> String {
 }
 
 impl Schemas {
-    /// Leaves out those without rules or without a level.
+    /// Collects the FlowSchemas, except those without rules or without an existing priority level.
     pub fn new(schemas: &Objects, levels: &Objects) -> Self {
         let read = |(name, object): (&String, &Value)| {
             let spec = &object["spec"];
@@ -114,12 +115,12 @@ impl Schemas {
             }))
         };
         let mut all: Vec<_> = schemas.iter().filter_map(read).collect();
-        // Equal ones stay in the order of their names.
+        // Schemas with equal precedence stay ordered by name.
         all.sort_by_key(|schema| schema.precedence);
         Self(all)
     }
 
-    /// The first that matches a request. For an administrator it is always `exempt`.
+    /// The first FlowSchema that matches a request. For an administrator it is always `exempt`.
     pub fn find(&self, user: &User, access: &Access<'_>) -> Option<&Arc<Schema>> {
         if user.is_master() {
             return self.0.iter().find(|schema| schema.name == EXEMPT);
@@ -130,7 +131,7 @@ impl Schemas {
 }
 
 impl Schema {
-    /// A number that is the same for all requests of one flow.
+    /// The hash that identifies the flow of a request.
     pub fn flow(&self, user: &User, access: &Access<'_>) -> u64 {
         let apart = match (self.distinguisher.as_str(), access.target) {
             ("ByUser", _) => user.name.as_str(),
@@ -142,7 +143,7 @@ impl Schema {
     }
 }
 
-fn means(written: &str, name: &str) -> bool {
+fn matches_name(written: &str, name: &str) -> bool {
     written == "*" || written == name
 }
 
@@ -160,7 +161,10 @@ impl Rule {
         self.resource_rules.iter().any(|rule| {
             let is_there = match namespace {
                 "" => rule.cluster_scope,
-                _ => rule.namespaces.iter().any(|one| means(one, namespace)),
+                _ => rule
+                    .namespaces
+                    .iter()
+                    .any(|one| matches_name(one, namespace)),
             };
             is_there && rule.what.allows(access)
         })
@@ -170,13 +174,17 @@ impl Rule {
 impl Subject {
     fn is(&self, user: &User) -> bool {
         match (&self.user, &self.group, &self.service_account) {
-            (Some(one), ..) => means(&one.name, &user.name),
-            (_, Some(one), _) => user.groups.iter().any(|group| means(&one.name, group)),
+            (Some(one), ..) => matches_name(&one.name, &user.name),
+            (_, Some(one), _) => user
+                .groups
+                .iter()
+                .any(|group| matches_name(&one.name, group)),
             (.., Some(one)) => {
                 let account = user.name.strip_prefix(SERVICE_ACCOUNT);
                 let account = account.and_then(|account| account.split_once(':'));
-                account
-                    .is_some_and(|(place, name)| place == one.namespace && means(&one.name, name))
+                account.is_some_and(|(place, name)| {
+                    place == one.namespace && matches_name(&one.name, name)
+                })
             }
             _ => false,
         }

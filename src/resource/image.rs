@@ -111,7 +111,7 @@ fn is_host_and_port(text: &str) -> bool {
     host.split('.').all(is_label) && is_port(port)
 }
 
-/// Whether these are lower-case letters and digits, with `.`, `_`, `__` or any number of `-` between them.
+/// Whether the text consists of lower-case letters and digits, with `.`, `_`, `__` or any number of `-` between them.
 fn is_component(text: &str) -> bool {
     let is_inner = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit();
     let bytes = text.as_bytes();

@@ -87,7 +87,7 @@ impl Indexes {
         self.0.last().map(|(_, last)| *last)
     }
 
-    /// Those that are also in the other set.
+    /// The number of indexes that are also in the other set.
     pub fn common(&self, other: &Self) -> usize {
         let mut theirs = other.0.iter().copied().peekable();
         let mut count = 0;
@@ -104,7 +104,7 @@ impl Indexes {
         count
     }
 
-    /// Only the indexes below this number, after the number of completions was lowered.
+    /// The indexes below `end`. This is needed after the number of completions was lowered.
     #[must_use]
     pub fn below(&self, end: i32) -> Self {
         let kept = self.0.iter().filter(|(first, _)| *first < end);
@@ -154,7 +154,7 @@ mod tests {
         }
     }
 
-    /// In any order of insertion it is the same as a set of numbers.
+    /// For any order of insertion, it behaves like an ordinary set of numbers.
     #[test]
     fn is_a_set() {
         let order = [5, 3, 4, 9, 0, 1, 8, 4, 12, 10];

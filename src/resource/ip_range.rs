@@ -1,4 +1,4 @@
-//! [`Range`]: a range of IPv4 or IPv6 addresses, out of which Services and nodes get theirs.
+//! [`Range`]: a range of IPv4 or IPv6 addresses, from which Services and nodes get their addresses.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -7,7 +7,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 pub(crate) struct Range {
     /// The lowest address.
     pub(crate) first: IpAddr,
-    /// How many bits are behind the prefix.
+    /// The number of bits after the prefix.
     pub(crate) host_bits: u32,
 }
 
@@ -29,7 +29,7 @@ impl Range {
         like(self.first, number(self.first).wrapping_add(distance))
     }
 
-    /// How far an address is behind the first; `None` if it is before it, or of the other family.
+    /// The offset of an address from the first one; `None` if it is lower, or of the other family.
     pub(crate) fn distance(&self, address: IpAddr) -> Option<u128> {
         let distance = number(address).checked_sub(number(self.first));
         distance.filter(|_| address.is_ipv4() == self.first.is_ipv4())
@@ -53,7 +53,7 @@ fn number(address: IpAddr) -> u128 {
     }
 }
 
-/// The address with this number, of the same family.
+/// The address with this number, in the same family as `other`.
 fn like(other: IpAddr, number: u128) -> IpAddr {
     match other {
         IpAddr::V4(_) => Ipv4Addr::from(number as u32).into(),

@@ -1,8 +1,8 @@
 //! Limits on what a client may send to the API, each with its unit and its reason.
 //!
-//! Every node holds the whole state in one process, so a request that uses all memory or time of a node can end the
-//! cluster. A request beyond a limit is refused with 4xx, and the error names the field, parameter or header. Limits
-//! are checked while the input is read, before it is processed:
+//! Every node holds the whole state in one process, so a request that uses all memory or time of a node can bring down
+//! the cluster. A request beyond a limit is refused with 4xx, and the error names the field, parameter or header.
+//! Limits are checked while the input is read, before it is processed:
 //!
 //! | input | limits | checked in |
 //! |---|---|---|
@@ -39,10 +39,10 @@ pub const DEPTH_MAX: usize = 64;
 /// copy. A pod has some hundreds.
 pub const VALUES_MAX: usize = 50_000;
 
-/// How many parser events the aliases of a YAML text may stand for, for each byte of the text. A value has one event, an
-/// object or a list two.
+/// The number of parser events that the aliases of a YAML text may expand to, for each byte of the text. A scalar is
+/// one event; an object or a list is two.
 pub const YAML_REPLAYED_PER_BYTE: usize = 8;
-/// Aliases may always stand for this many events, however short the text is.
+/// The number of events that aliases may always expand to, however short the text is.
 pub const YAML_REPLAYED_MIN: usize = 4_096;
 
 /// Longest field name or map key, in bytes. The longest in Kubernetes, of a label or an annotation, has 317.
@@ -106,8 +106,8 @@ pub const SELECTOR_REQUIREMENTS_MAX: usize = 100;
 /// memory. The selector of a list request is limited only by the length of the query.
 pub const SELECTOR_VALUES_MAX: usize = 1_000;
 
-/// Maximum number of terms and requirements in all that a pod says about other pods: its affinity, anti-affinity and topology
-/// spread. All of them are compared with each pod that gets a node, whoever's it is.
+/// Maximum number of terms and requirements in a pod's affinity, anti-affinity and topology spread together. All of
+/// them are compared with each pod that is scheduled, whichever user it belongs to.
 pub const NEIGHBOUR_REQUIREMENTS_MAX: usize = 256;
 
 /// Longest `continue` token, in bytes. It is the base64 of a key, which has at most 400 bytes.
@@ -119,8 +119,8 @@ pub const ACCEPT_BYTES_MAX: usize = 4_096;
 /// How many characters of a client's text an error message repeats: enough to recognise it.
 pub const SHOWN_CHARS_MAX: usize = 120;
 
-/// Longest error message, in bytes. It lists what is wrong, which may be megabytes long. Logs and terminals can handle
-/// this much.
+/// Longest error message, in bytes. A full list of errors could be megabytes long; logs and terminals can handle this
+/// much.
 pub const MESSAGE_BYTES_MAX: usize = 16 * 1024;
 
 /// The beginning of a client's text, for an error message.

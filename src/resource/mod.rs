@@ -1,7 +1,7 @@
 //! Kubernetes objects: kinds, schema, defaults, validation, patches, selectors, and the planning of requests.
 //!
-//! Pure functions: from a request and a view of the store they make a transaction and a reply. This module knows
-//! neither HTTP nor actors.
+//! Everything here is a pure function: a request and a view of the store go in, a transaction and a reply come out.
+//! This module does not depend on HTTP or actors.
 
 pub mod account_token;
 pub(crate) mod admission;

@@ -1,5 +1,5 @@
-//! What a pod reads of cluster-scoped objects: the certificates that ClusterTrustBundles say to trust, and the handler
-//! of its RuntimeClass. Each node finds them in its own copy of the state.
+//! The data that a pod needs from cluster-scoped objects: the certificates of ClusterTrustBundles, and the handler of
+//! its RuntimeClass. Each node reads them from its own copy of the state.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,28 +15,28 @@ use super::selector::Labels;
 use super::validate::certificates::blocks;
 use crate::store::{Revision, View};
 
-/// The key under which a pod has the handler of its RuntimeClass.
+/// The key of the RuntimeClass handler in the result of [`NodeObjects::find`].
 pub const HANDLER: &str = "/handler";
 
-/// What a pod wants of such objects.
+/// The cluster-scoped objects that one pod refers to.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct NodeReads {
     class: Option<String>,
-    /// Also those that carry a `podCertificate` source. They select no bundle.
+    /// Includes the placeholders that carry a `podCertificate` source. Those select no bundle.
     bundles: Vec<ClusterTrustBundleProjection>,
 }
 
 /// The bundles and RuntimeClasses of a cluster.
 #[derive(Debug, Default)]
 pub struct NodeObjects {
-    /// The number of objects and the newest revision among them: another one if anything has changed.
+    /// The number of objects and their newest revision. This pair changes whenever one of the objects changes.
     version: (usize, Revision),
     bundles: Vec<Value>,
     classes: Vec<Value>,
 }
 
 impl NodeReads {
-    /// What a pod wants; `None` if it wants nothing.
+    /// Collects the references of a pod; `None` if it has none.
     pub fn of(pod: &Pod) -> Option<Self> {
         let spec = pod.spec.as_ref()?;
         let class = spec.runtime_class_name.clone();
@@ -49,7 +49,7 @@ impl NodeReads {
 }
 
 impl NodeObjects {
-    /// These bundles and classes, as the API shows them.
+    /// Takes bundles and classes in the form in which the API shows them.
     pub fn new(bundles: Vec<Value>, classes: Vec<Value>) -> Self {
         Self {
             version: (0, 0),
@@ -58,7 +58,7 @@ impl NodeObjects {
         }
     }
 
-    /// Reads them again if any has changed. Returns whether it did.
+    /// Reloads the objects if any of them has changed. Returns whether it reloaded.
     pub fn update(&mut self, view: &View) -> bool {
         let prefix = |group, plural| {
             let kind = registry::find(group, "v1", plural);
@@ -87,7 +87,7 @@ impl NodeObjects {
         true
     }
 
-    /// What a pod gets, by the keys [`HANDLER`] and [`bundle_key`]. What does not exist is absent.
+    /// The data for a pod, under the keys [`HANDLER`] and [`bundle_key`]. Objects that do not exist have no entry.
     pub fn find(&self, wanted: &NodeReads) -> BTreeMap<String, ByteString> {
         let class = wanted.class.as_ref().and_then(|name| {
             let mut classes = self.classes.iter();
@@ -105,7 +105,7 @@ impl NodeObjects {
     /// All certificates that a source selects, each once.
     fn trusted(&self, source: &ClusterTrustBundleProjection) -> Option<String> {
         let labels = source.label_selector.as_ref().map(Labels::of);
-        // As in Kubernetes, no selector means none, and an empty one all.
+        // As in Kubernetes, an absent selector matches no bundle, and an empty selector matches all.
         let labels = labels.transpose().ok()?;
         let is_selected = |bundle: &&Value| {
             if let Some(name) = &source.name {
@@ -128,7 +128,7 @@ impl NodeObjects {
     }
 }
 
-/// The key under which a pod has what a source selects.
+/// The key of a source's certificates in the result of [`NodeObjects::find`].
 pub fn bundle_key(source: &ClusterTrustBundleProjection) -> String {
     let selector = serde_json::to_string(&source.label_selector);
     let part = |text: &Option<String>| text.clone().unwrap_or_default();

@@ -1,9 +1,8 @@
-//! What a write must know from servers outside of the cluster's state: admission webhooks, and those that convert custom
-//! resources.
+//! The calls that a write makes to external servers: admission webhooks and conversion webhooks.
 //!
-//! Planning a write is a pure function, so it can ask nobody. It says which [`Question`]s are open, somebody sends them
-//! (`actors/api/webhooks.rs`), and the write is planned again with the answers ([`Heard`]). An answer counts only for the
-//! very same question: if an object has changed meanwhile, the question is another one, and is asked anew.
+//! Planning a write is a pure function, so it cannot call a server. Instead it returns the open [`Question`]s,
+//! `actors/api/webhooks.rs` sends them, and the write is planned again with the answers ([`Heard`]). An answer is
+//! valid only for an identical question. If an object has changed meanwhile, the question differs and is sent again.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hasher};
@@ -14,18 +13,18 @@ use serde_json::Value;
 
 use super::schema::json::{filled_text, hash};
 
-/// The port of a Service that names none.
+/// The default port of a webhook's Service.
 const HTTPS: u16 = 443;
 
-/// What a server said: JSON, or why there is no answer.
+/// A server's response as JSON, or the reason why there is none.
 pub type Answer = Result<Value, String>;
 
-/// Something to ask a server by POST.
+/// A POST request to a webhook.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Question {
     /// Identifies the question within one write.
     pub id: u64,
-    /// Whom to ask.
+    /// The server to send it to.
     pub server: Server,
     /// The body.
     pub body: Value,
@@ -36,13 +35,14 @@ pub struct Question {
 /// A server that answers by HTTPS: the `clientConfig` of a webhook.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Server {
-    /// Where it is.
+    /// The server's address.
     pub place: Place,
-    /// The authorities that may have signed its certificate, as PEM. Without any, those that the machine trusts.
+    /// The authorities that may have signed its certificate, as PEM. If empty, the machine's trusted authorities are
+    /// used.
     pub ca_bundle: Vec<u8>,
 }
 
-/// Where a server is.
+/// The address of a server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Place {
     /// At a URL that begins with `https://`.
@@ -55,7 +55,7 @@ pub enum Place {
         name: String,
         /// Its port.
         port: u16,
-        /// What to ask for, with a slash at the start.
+        /// The URL path, with a slash at the start.
         path: String,
     },
 }
@@ -95,7 +95,7 @@ impl Server {
     }
 }
 
-/// The bytes of a base64 text; none if it is not one.
+/// Decodes a base64 string. The result is empty if the value is not valid base64.
 pub(crate) fn decoded(text: &Value) -> Vec<u8> {
     use base64::Engine;
     let engine = base64::engine::general_purpose::STANDARD;
@@ -103,19 +103,19 @@ pub(crate) fn decoded(text: &Value) -> Vec<u8> {
     decoded.unwrap_or_default()
 }
 
-/// The answers that a write has got so far, and what must be the same each time it is planned: the clock and the random
-/// numbers. Otherwise a new object would have another UID in each question.
+/// The answers that a write has received so far, plus the time and the random seed. These two must be the same each
+/// time the write is planned. Otherwise a new object would have a different UID in each question.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Heard {
-    /// When the write was planned first.
+    /// The time at which the write was first planned.
     pub now: Timestamp,
-    /// For random numbers. Nobody outside knows it, so nobody can make two questions with the same id.
+    /// The seed for random numbers. It is secret, so a client cannot construct two questions with the same id.
     pub seed: u64,
     answers: BTreeMap<u64, Arc<Answer>>,
 }
 
 impl Heard {
-    /// For a write that is planned for the first time.
+    /// Starts without answers, for a write that is planned for the first time.
     pub fn new(now: Timestamp, seed: u64) -> Self {
         Self {
             now,
@@ -133,16 +133,16 @@ impl Heard {
         self.answers.get(&question).cloned()
     }
 
-    /// The id of a question, and the UID that its answer must have. `who` tells servers apart.
-    pub(crate) fn identify(&self, who: &str, body: &Value) -> (u64, String) {
-        let id = self.id(who, body);
+    /// The id of a question, and the UID that its answer must have. `server` distinguishes the webhooks.
+    pub(crate) fn identify(&self, server: &str, body: &Value) -> (u64, String) {
+        let id = self.id(server, body);
         (id, uuid::Uuid::from_u64_pair(self.seed, id).to_string())
     }
 
-    fn id(&self, who: &str, body: &Value) -> u64 {
+    fn id(&self, server: &str, body: &Value) -> u64 {
         let mut hasher = DefaultHasher::new();
         hasher.write_u64(self.seed);
-        hasher.write(who.as_bytes());
+        hasher.write(server.as_bytes());
         hasher.write_u8(0);
         hash(body, &mut hasher);
         hasher.finish()
@@ -158,13 +158,13 @@ mod tests {
     #[test]
     fn an_answer_is_for_one_question_of_one_write() {
         let mut heard = Heard::new(Timestamp::UNIX_EPOCH, 7);
-        let (body, who) = (json!({"a": 1}), "hook");
-        let id = heard.id(who, &body);
+        let (body, server) = (json!({"a": 1}), "hook");
+        let id = heard.id(server, &body);
         heard.add(id, Ok(json!(true)));
-        assert!(heard.answer(heard.id(who, &body)).is_some());
+        assert!(heard.answer(heard.id(server, &body)).is_some());
         assert!(heard.answer(heard.id("other", &body)).is_none());
-        assert!(heard.answer(heard.id(who, &json!({"a": 2}))).is_none());
-        assert_ne!(Heard::new(Timestamp::UNIX_EPOCH, 8).id(who, &body), id);
+        assert!(heard.answer(heard.id(server, &json!({"a": 2}))).is_none());
+        assert_ne!(Heard::new(Timestamp::UNIX_EPOCH, 8).id(server, &body), id);
     }
 
     #[test]

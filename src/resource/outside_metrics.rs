@@ -1,5 +1,5 @@
-//! Metrics that other API servers have and autoscalers need: [`MetricQuery`], and what the answers mean. They change all the
-//! time, so they are never stored.
+//! [`MetricQuery`]: builds the requests for metrics that autoscalers need from other API servers, and parses the
+//! responses. The metrics change all the time, so they are never stored.
 //!
 //! These are Kubernetes' groups `custom.metrics.k8s.io` and `external.metrics.k8s.io`, which programs such as
 //! prometheus-adapter and KEDA register as APIServices.
@@ -21,15 +21,15 @@ use crate::store::View;
 pub struct MetricQuery {
     /// The autoscaler's namespace.
     pub namespace: String,
-    /// Its name.
+    /// The metric's name.
     pub metric: String,
-    /// Which series of the metric are meant: a label selector, or "" for all.
+    /// A label selector for the series of the metric; "" selects all.
     pub selector: String,
-    /// What it is about.
+    /// What the metric describes.
     pub subject: Subject,
 }
 
-/// What a metric is about.
+/// What a metric describes.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Subject {
     /// The pods that this label selector finds: one value for each.
@@ -50,17 +50,17 @@ pub enum Subject {
 /// A value of a metric.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reading {
-    /// The name of the object that it is of, "" if it is of none.
+    /// The name of the object that the value describes; "" if there is none.
     pub of: String,
-    /// The value in thousandths; a negative one is 0, because no autoscaler has less than no replicas.
+    /// The value in thousandths. A negative value becomes 0, because a number of replicas cannot be negative.
     pub millis: u64,
 }
 
-/// Most values that an answer may have. They are kept in memory.
+/// The maximum number of values in a response. They are kept in memory.
 const READINGS_MAX: usize = 5_000;
 /// The values of a metric, or why they are unknown.
 pub type Readings = Result<Arc<[Reading]>, String>;
-/// What is known of all metrics that autoscalers need. Cheap to clone.
+/// The latest results for all metrics that autoscalers need. Cheap to clone.
 pub type OutsideMetrics = Arc<BTreeMap<MetricQuery, Readings>>;
 
 impl MetricQuery {
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn each_metric_has_its_place() {
+    fn each_metric_has_its_server_and_path() {
         let mut world = World::new();
         let place = |world: &World, subject: Subject| {
             let found = query(subject).place(&world.view());

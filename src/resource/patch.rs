@@ -119,7 +119,7 @@ mod tests {
     use crate::resource::schema;
 
     #[test]
-    fn kinds_without_a_type_know_no_strategic_merge() {
+    fn kinds_without_a_type_reject_strategic_merge() {
         let object = json!({"spec": {"a": 1}});
         let refused = apply(None, &object, PatchType::StrategicMerge, &object).unwrap_err();
         assert_eq!(refused.code(), 415);

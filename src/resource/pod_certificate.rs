@@ -1,5 +1,5 @@
-//! The projected volume source `podCertificate` (KEP-4317): what a pod asks for, the PodCertificateRequest that is made
-//! of it, and what the signer has answered. Keys are not here: only the pod's node has them.
+//! The projected volume source `podCertificate` (KEP-4317): the source in the pod, the PodCertificateRequest that is
+//! built from it, and the signer's response. Private keys are not handled here, because only the pod's node has them.
 
 pub mod carrier;
 
@@ -14,15 +14,15 @@ use super::request::names;
 use super::schema::json::{filled_text, remove};
 use super::validate::certificates::blocks;
 
-/// What a pod asks for: `PodCertificateProjection`.
+/// A pod's request for a certificate: `PodCertificateProjection`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Source {
-    /// Who shall sign.
+    /// The name of the signer.
     pub signer_name: String,
     /// The type of the key, e.g. `ECDSAP256`.
     pub key_type: String,
-    /// The longest life of the certificate. The request's default is 24 hours.
+    /// The maximum lifetime of the certificate, in seconds. The default is 24 hours.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_expiration_seconds: Option<i32>,
     /// The file with the key and then the chain, or "".
@@ -34,28 +34,28 @@ pub struct Source {
     /// The file with the chain, or "".
     #[serde(skip_serializing_if = "String::is_empty")]
     pub certificate_chain_path: String,
-    /// For the signer. Nobody has checked them.
+    /// Annotations that are passed to the signer without being checked.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub user_annotations: BTreeMap<String, String>,
 }
 
-/// What a node has for a source.
+/// The pieces of data that a node keeps for a source.
 #[derive(Clone, Copy, Debug)]
 pub enum Part {
     /// The key in PEM.
     Key,
     /// The certificates in PEM.
     Chain,
-    /// Why there are none.
+    /// The reason why no certificate was issued.
     Refusal,
 }
 
-/// What has become of a request.
+/// The outcome of a PodCertificateRequest.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Verdict {
     /// The signer has not answered yet.
     Pending,
-    /// It has signed.
+    /// The signer has issued a certificate.
     Issued {
         /// The certificates in PEM, the pod's own first.
         chain: String,
@@ -67,7 +67,7 @@ pub enum Verdict {
 }
 
 impl Source {
-    /// Tells it from the pod's other sources. Equal sources share a key and a certificate.
+    /// An id that distinguishes it from the pod's other sources. Equal sources share a key and a certificate.
     pub fn id(&self) -> u64 {
         fnv::hash(fnv::OFFSET, self.text().as_bytes())
     }
@@ -76,7 +76,7 @@ impl Source {
         serde_json::to_string(self).expect("a source serialises into memory")
     }
 
-    /// The key under which a pod has a part, beside its tokens.
+    /// The key under which a part is stored for the pod, next to its tokens.
     pub fn key(&self, part: Part) -> String {
         format!("/certificate {:x} {part:?}", self.id())
     }
@@ -92,7 +92,8 @@ impl Source {
         sources.find(|source| source.id() == id)
     }
 
-    /// The name of its request. A source has one request at a time, so no node can fill the store with them.
+    /// The name of the source's request. A source has only one request at a time, so a node cannot fill the store with
+    /// requests.
     pub fn request_name(&self, pod: &Value) -> String {
         let text = |field: &str| pod["metadata"][field].as_str().unwrap_or_default();
         let hash = fnv::hash(self.id(), text("uid").as_bytes());
@@ -125,7 +126,7 @@ impl Source {
 }
 
 impl Verdict {
-    /// What the status of a request says.
+    /// Reads the outcome from the status of a request.
     pub fn of(request: &Value) -> Self {
         let (status, name) = (&request["status"], &request["metadata"]["name"]);
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
@@ -166,7 +167,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_status_says_what_became_of_a_request() {
+    fn the_status_gives_the_outcome_of_a_request() {
         let of = |kind: &str, mut status: Value| {
             status["conditions"] =
                 json!([{"type": kind, "status": "True", "reason": "Policy", "message": "no"}]);

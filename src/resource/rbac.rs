@@ -1,10 +1,11 @@
-//! Who may do what: RBAC as a pure function of the stored roles and bindings, a [`User`] and what he wants to do
-//! ([`Access`]).
+//! Role-based access control (RBAC), as a pure function of the stored roles and bindings, a [`User`] and the requested
+//! [`Access`].
 //!
-//! Rules only add rights; nothing takes one away. [`Policy`] is an index of the four kinds by user and group, so that a
-//! question takes microseconds, however many bindings there are. Whoever holds one keeps it up to date with
-//! [`Policy::update`]; whoever asks about one request has an [`Authorizer`].
-//! `escalation` decides what somebody may grant to others, `refusal` words a 403.
+//! Rules only add rights; no rule takes one away. [`Policy`] indexes the four RBAC kinds by user and group, so that a
+//! check takes microseconds, however many bindings there are. A long-lived policy is kept up to date with
+//! [`Policy::update`]. For the checks of a single request there is [`Authorizer`].
+//!
+//! `escalation` decides what a user may grant to others, and `refusal` builds the message of a 403.
 
 mod authorizer;
 pub mod escalation;
@@ -25,21 +26,22 @@ use crate::store::View;
 
 /// The API group of roles and bindings.
 pub const GROUP: &str = "rbac.authorization.k8s.io";
-/// Members of this group may do everything, whatever roles say, as in Kubernetes. So nobody can lock them out.
+/// Members of this group may do everything, regardless of roles, as in Kubernetes. So they can never be locked out.
 pub const MASTERS: &str = "system:masters";
 /// The group of all authenticated users.
 pub const AUTHENTICATED: &str = "system:authenticated";
 /// The group of all clients without credentials.
 pub const UNAUTHENTICATED: &str = "system:unauthenticated";
-/// The ConfigMap that names whose credentials were revoked, one per line in its entries `users`, `tokens` and `nodes`.
+/// The store key of the ConfigMap that lists revoked credentials, one name per line in its entries `users`, `tokens`
+/// and `nodes`.
 pub const REVOKED: &str = "configmaps/kube-system/kagero-revoked";
-/// The group whose members the cluster's secret makes. It is bound to `cluster-admin`, but needs no binding: they must get
-/// in before there is any, and after somebody has deleted all.
+/// The group of users whose credentials are made from the cluster's secret. It is bound to `cluster-admin`, but does
+/// not need that binding: its members must have access before any binding exists, and after all bindings were deleted.
 pub const ADMINS: &str = "kagero:admins";
-/// Starts the user name of each ServiceAccount: `system:serviceaccount:<namespace>:<name>`.
+/// The prefix of each ServiceAccount's user name: `system:serviceaccount:<namespace>:<name>`.
 pub const SERVICE_ACCOUNT: &str = "system:serviceaccount:";
 
-/// Somebody who sends requests.
+/// The identity of a client.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct User {
     /// The name that bindings mention.
@@ -48,7 +50,7 @@ pub struct User {
     pub uid: String,
     /// The groups that bindings mention.
     pub groups: Vec<String>,
-    /// What else is known, e.g. the pod of a ServiceAccount.
+    /// Additional information, e.g. the pod of a ServiceAccount's token.
     pub extra: BTreeMap<String, Vec<String>>,
 }
 
@@ -62,14 +64,14 @@ impl User {
         }
     }
 
-    /// A ServiceAccount, with the groups that each has.
+    /// A ServiceAccount, with the groups that every ServiceAccount is in.
     pub fn service_account(namespace: &str, name: &str) -> Self {
         let own = format!("system:serviceaccounts:{namespace}");
         let groups = ["system:serviceaccounts", &own, AUTHENTICATED];
         Self::new(&format!("{SERVICE_ACCOUNT}{namespace}:{name}"), &groups)
     }
 
-    /// Whether he may do everything.
+    /// Whether the user may do everything.
     pub fn is_master(&self) -> bool {
         self.groups
             .iter()
@@ -82,11 +84,11 @@ impl User {
 pub struct Access<'a> {
     /// `get`, `list`, `create`, …; for a path the HTTP method in lower case.
     pub verb: &'a str,
-    /// With what.
+    /// The resource or path that is accessed.
     pub target: Target<'a>,
 }
 
-/// With what somebody wants to do something.
+/// The resource or path that a request accesses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Target<'a> {
     /// A path that is not a resource, e.g. `/metrics`.
@@ -120,7 +122,7 @@ impl<'a> Access<'a> {
         Self { verb, target }
     }
 
-    /// The same for one object.
+    /// Restricts the access to the object with this name.
     #[must_use]
     pub fn named(mut self, object: &'a str) -> Self {
         if let Target::Resource { name, .. } = &mut self.target {
@@ -150,7 +152,7 @@ pub struct Rule {
     /// `pods`, `pods/log`, `*/scale`, or `*` for all resources and their subresources.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub resources: Vec<String>,
-    /// The only objects that the rule is about; none means all.
+    /// The names of the objects that the rule is limited to; empty means all objects.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub resource_names: Vec<String>,
     /// Paths, of which the last character may be `*`.
@@ -162,14 +164,14 @@ fn has(list: &[String], wanted: &str) -> bool {
     list.iter().any(|one| one == "*" || one == wanted)
 }
 
-/// Whether a path of a rule stands for this one.
+/// Whether the path in a rule, which may end with `*`, matches this path.
 fn is_path(rule: &str, path: &str) -> bool {
     let start = rule.strip_suffix('*');
     rule == path || start.is_some_and(|start| path.starts_with(start.trim_end_matches('*')))
 }
 
 impl Rule {
-    /// Rules that allow all.
+    /// Rules that allow everything.
     pub fn everything() -> [Self; 2] {
         let all = || vec!["*".to_owned()];
         let resources = Self {
@@ -216,7 +218,7 @@ impl Rule {
     }
 }
 
-/// The parts of a role that count.
+/// The parts of a role that authorization needs.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 struct Role {
@@ -230,7 +232,7 @@ struct StoredBinding {
     subjects: Option<Vec<Subject>>,
 }
 
-/// The role that a binding gives.
+/// The role that a binding grants.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default)]
 pub struct RoleRef {
@@ -256,7 +258,7 @@ struct Subject {
     namespace: String,
 }
 
-/// A binding, of which `subjects` are in the indexes.
+/// A binding. Its subjects are in the indexes of [`Policy`].
 #[derive(Clone, Debug)]
 struct Binding {
     role: ObjectKey,
@@ -264,7 +266,7 @@ struct Binding {
     groups: Vec<String>,
 }
 
-/// All roles and bindings, indexed by who gets them. The namespace of a ClusterRole or ClusterRoleBinding is "".
+/// All roles and bindings, indexed by their subjects. The namespace of a ClusterRole or ClusterRoleBinding is "".
 ///
 /// Invariant: `users` and `groups` name exactly the bindings in `bindings` that have them as a subject.
 #[derive(Clone, Debug, Default)]
@@ -306,8 +308,8 @@ impl Policy {
         policy
     }
 
-    /// Takes the new value of an object with this store key, or its deletion. Other kinds are ignored. An object that
-    /// cannot be read grants nothing.
+    /// Applies the new value of the object with this store key, or its deletion. Other kinds are ignored. An object
+    /// that cannot be read grants nothing.
     pub fn update(&mut self, key: &str, value: Option<&[u8]>) {
         if key == REVOKED {
             self.revoked = Revoked::read(value).users;
@@ -346,7 +348,7 @@ impl Policy {
                 "User" => users.push(subject.name),
                 "Group" => groups.push(subject.name),
                 "ServiceAccount" => {
-                    // Without a namespace it is one beside the binding.
+                    // A ServiceAccount without a namespace is in the binding's namespace.
                     let namespace = Some(&subject.namespace).filter(|name| !name.is_empty());
                     let namespace = namespace.unwrap_or(&key.namespace);
                     users.push(format!("{SERVICE_ACCOUNT}{namespace}:{}", subject.name));
@@ -368,9 +370,9 @@ impl Policy {
         self.bindings.insert(key, binding);
     }
 
-    /// The rules that apply to a user in a namespace; with "" those that apply everywhere. Each role is returned once,
-    /// even if a thousand bindings give it. Otherwise anybody who may write bindings could make each check take
-    /// seconds.
+    /// The rules that apply to a user in a namespace; for "", the rules that apply everywhere. Each role is returned
+    /// once, even if a thousand bindings grant it. Otherwise any user who may write bindings could make each check
+    /// take seconds.
     pub fn grants<'a>(
         &'a self,
         user: &'a User,
@@ -397,7 +399,8 @@ impl Policy {
             })
     }
 
-    /// The rule that allows a user to do something, if there is one. Does not know that [`MASTERS`] need none.
+    /// The rule that allows this access for a user, if there is one. It does not consider that [`MASTERS`] need no
+    /// rule.
     pub fn grant<'a>(&'a self, user: &'a User, access: &Access<'a>) -> Option<Grant<'a>> {
         let mut grants = self.grants(user, access.namespace());
         // A Role has no paths (`validate/rbac.rs`), and a path has no namespace, so only ClusterRoleBindings give them.
@@ -409,7 +412,7 @@ impl Policy {
         user.is_master() || self.grant(user, access).is_some()
     }
 
-    /// Whether a user's certificates no longer count.
+    /// Whether a user's certificates are revoked.
     pub fn is_revoked(&self, user: &str) -> bool {
         self.revoked.contains(user)
     }
@@ -432,7 +435,7 @@ fn unindex(index: &mut BTreeMap<String, BTreeSet<ObjectKey>>, names: &[String], 
 }
 
 impl Grant<'_> {
-    /// Why something is allowed, in Kubernetes' words.
+    /// The reason why an access is allowed, worded as in Kubernetes.
     pub fn reason(&self) -> String {
         let scope = |key: &ObjectKey| {
             if key.namespace.is_empty() {

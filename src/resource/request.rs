@@ -59,16 +59,17 @@ pub struct Request {
     pub options: Options,
     /// The user who sent it (for managedFields and events), e.g. `system:kagero:deployment-controller`.
     pub user: String,
-    /// His groups. Every client has some; the program's own components have none, and may grant any right.
+    /// The user's groups. Every client has some. The program's own components have none, and may grant any right.
     pub groups: Vec<String>,
 }
 
 /// The user names of this program's own components start with this. Clients never get such a name.
 pub const OWN_USERS: &str = "system:kagero:";
-/// The user that writes what is in the operator's manifests. It alone chooses UIDs, so that an account has the same one after the loss
-/// of everything, and its tokens count again.
+/// The user that writes the objects from the operator's manifests. Only this user may choose UIDs. So an account gets
+/// the same UID after the loss of the whole state, and its tokens are valid again.
 pub const MANIFESTS: &str = "system:kagero:manifests";
-/// As whom this API speaks to servers behind APIServices. Nobody else can have a certificate for it.
+/// The user name with which this API authenticates to the servers behind APIServices. No client can get a certificate
+/// for it.
 pub const FRONT_PROXY: &str = "system:kagero:front-proxy";
 
 impl Request {
@@ -146,8 +147,8 @@ pub struct Options {
     pub field_manager: String,
     /// `force` (server-side apply).
     pub force: bool,
-    /// The answers of admission webhooks. Without it, a client's write is refused if one must be asked, and those of the
-    /// program's own components are not admitted.
+    /// The answers of webhooks so far. If this is `None`, a client's write that needs a webhook is refused, and writes
+    /// of the program's own components skip webhooks and admission policies.
     #[serde(skip)]
     pub heard: Option<Arc<Heard>>,
 }
@@ -186,11 +187,11 @@ pub struct PlannedReply {
     pub splice: Option<Splice>,
     /// Texts for `Warning: 299` headers.
     pub warnings: Vec<String>,
-    /// What policies and webhooks want in the audit log.
+    /// The annotations that policies and webhooks add to the audit log.
     pub annotations: Annotations,
 }
 
-/// What the audit log says about a request beside who sent it, by keys.
+/// The annotations of a request's entry in the audit log, by key.
 pub type Annotations = BTreeMap<String, String>;
 
 /// The resourceVersion to insert into an encoded object.
@@ -211,7 +212,7 @@ pub struct Reply {
     pub body: Bytes,
     /// Texts for `Warning: 299` headers.
     pub warnings: Vec<String>,
-    /// What policies and webhooks want in the audit log.
+    /// The annotations that policies and webhooks add to the audit log.
     pub annotations: Annotations,
     /// The store's revision after the write. A caller can wait until its cache has reached it.
     pub revision: Revision,
@@ -229,7 +230,7 @@ pub struct Status {
     pub message: String,
     /// `details` as JSON text; "" if absent.
     pub details: String,
-    /// What policies and webhooks want in the audit log. It is no part of the answer.
+    /// The annotations that policies and webhooks add to the audit log. They are not sent to the client.
     #[serde(skip)]
     pub annotations: Annotations,
 }

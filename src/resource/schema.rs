@@ -117,8 +117,8 @@ pub struct Field {
     pub shape: Shape,
     /// Its protobuf tag; 0 if it is not in the message (`apiVersion`, `kind`).
     pub tag: u16,
-    /// If `tag` is in an embedded message, the tag of that message; 0 if it is in the type's own message. For a message
-    /// embedded in an embedded one, 256 times the outer tag more.
+    /// If `tag` is in an embedded message, the tag of that message; 0 if it is in the type's own message. If that
+    /// message is itself embedded in another one, 256 times the other one's tag is added.
     pub outer_tag: u16,
     /// Whether it may be absent, and what a zero value then means.
     pub presence: Presence,
@@ -162,7 +162,8 @@ impl Merge {
     }
 }
 
-/// Who owns which part of a list or map under server-side apply (`x-kubernetes-list-type`, `x-kubernetes-map-type`).
+/// How the parts of a list or map can be owned in server-side apply (`x-kubernetes-list-type`,
+/// `x-kubernetes-map-type`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ownership {
     /// Not specified: lists are atomic, maps are not.
@@ -171,7 +172,7 @@ pub enum Ownership {
     Atomic,
     /// Each scalar has its own owner.
     Set,
-    /// Each object has its own owner. The names of the fields that identify the objects, separated by commas.
+    /// Each object has its own owner. The string has the names of the key fields, separated by commas.
     Map(&'static str),
 }
 

@@ -282,7 +282,7 @@ impl Requirement {
     }
 }
 
-/// Splits a label selector into words and signs.
+/// Splits a label selector into words and operators.
 struct Scanner<'a> {
     rest: &'a str,
 }

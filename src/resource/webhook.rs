@@ -1,7 +1,8 @@
-//! Admission webhooks: whom to ask about a write, and what an answer means. And [`policy`]: rules that need no webhook.
+//! Admission webhooks: finds the webhooks to call for a write, and interprets their answers. [`policy`] has the
+//! admission policies, which need no webhook.
 //!
-//! Kubernetes' rules, for `MutatingWebhookConfiguration` and `ValidatingWebhookConfiguration`. When they apply is in
-//! `plan/webhooks.rs`, and the calls themselves are in `actors/api/webhooks.rs`.
+//! This follows Kubernetes' rules for `MutatingWebhookConfiguration` and `ValidatingWebhookConfiguration`.
+//! `plan/webhooks.rs` decides when they run, and `actors/api/webhooks.rs` makes the calls.
 
 pub(crate) mod conditions;
 pub(crate) mod matching;
@@ -23,8 +24,8 @@ pub(crate) use remembered::OBJECTS_MAX as REMEMBERED_MAX;
 use remembered::Remembered;
 pub(crate) use verdict::Verdict;
 
-/// The API group of all that extends admission. Webhooks are never asked about its objects, so that a mistake in one
-/// can be mended.
+/// The API group of webhook configurations and admission policies. Webhooks are never called for its objects, so that
+/// a broken configuration can always be fixed.
 pub const GROUP: &str = "admissionregistration.k8s.io";
 /// Time limit for a webhook that does not set one.
 const SECONDS_DEFAULT: u32 = 10;
@@ -32,9 +33,9 @@ const SECONDS_DEFAULT: u32 = 10;
 /// The two kinds of webhooks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Task {
-    /// They change objects, one after the other.
+    /// Mutating webhooks change objects, one after the other.
     Mutating,
-    /// They only judge.
+    /// Validating webhooks only accept or reject.
     Validating,
 }
 
@@ -50,17 +51,17 @@ impl Task {
 /// A webhook.
 #[derive(Debug)]
 pub(crate) struct Hook {
-    /// `CONFIGURATION/NAME`, which tells it from all others of its kind.
+    /// `CONFIGURATION/NAME`, which is unique among the webhooks of its kind.
     pub id: String,
     /// Its name, for messages.
     pub name: String,
     pub server: Server,
     pub seconds_max: u32,
-    /// The write goes on if it does not answer.
+    /// Whether the write continues if the webhook fails (`failurePolicy: Ignore`).
     pub fails_open: bool,
-    /// It may be asked about a write that is only tried.
+    /// Whether the webhook may be called for a dry run.
     pub takes_dry_runs: bool,
-    /// It wants to see an object again that was changed after it.
+    /// Whether it is called again if the object was changed after its call (`reinvocationPolicy: IfNeeded`).
     pub sees_again: bool,
     /// The version of `AdmissionReview` that it understands.
     pub version: &'static str,
@@ -102,7 +103,7 @@ fn read(configuration: &Value) -> Vec<Arc<Hook>> {
     hooks.collect()
 }
 
-/// All webhooks of a kind, in the order in which they are asked: by the names of their configurations.
+/// All webhooks of a kind, in the order in which they are called: by the names of their configurations.
 pub(crate) fn all(view: &View, task: Task) -> Vec<Arc<Hook>> {
     let configurations = CONFIGURATIONS.all(view, task.prefix(), read);
     let mut all = Vec::new();

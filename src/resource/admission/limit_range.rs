@@ -1,5 +1,5 @@
-//! LimitRanges: the requests and limits of containers that name none, and the minimum and maximum for a container, a
-//! pod or a PersistentVolumeClaim. Kubernetes' admission plug-in `LimitRanger`, with its texts.
+//! Applies LimitRanges: default requests and limits for containers, and the minimum and maximum for a container, a pod
+//! or a PersistentVolumeClaim. Behaves like Kubernetes' admission plug-in `LimitRanger`, with the same messages.
 
 use std::collections::BTreeMap;
 
@@ -14,23 +14,23 @@ use crate::resource::cache::pods::{Part, totals};
 use crate::resource::schema::json::{items, member};
 use crate::resource::schema::quantity::Quantity;
 
-/// The annotation that lists what a pod got from a LimitRange.
-const TOLD: &str = "kubernetes.io/limit-ranger";
+/// The annotation that lists the defaults that a pod got from a LimitRange.
+const DEFAULTS_ANNOTATION: &str = "kubernetes.io/limit-ranger";
 const CONTAINER: &str = "Container";
 const POD: &str = "Pod";
 const CLAIM: &str = "PersistentVolumeClaim";
 
-/// Requests or limits, by resource: the amount, and how it was written.
+/// Requests or limits by resource name: the parsed amount and its original text.
 type Amounts = BTreeMap<String, (Quantity, String)>;
 
-/// Gives the containers of a new pod the requests and limits that they do not name.
+/// Adds the default requests and limits to the containers of a new pod that do not set their own.
 pub(crate) fn set_defaults(range: &LimitRange, pod: &mut Value) {
     let (mut requests, mut limits) = (BTreeMap::new(), BTreeMap::new());
     for item in items_of(range, CONTAINER) {
         requests.extend(item.default_request.iter().flatten());
         limits.extend(item.default.iter().flatten());
     }
-    let mut told = Vec::new();
+    let mut applied = Vec::new();
     for (list, what) in [
         ("containers", "container"),
         ("initContainers", "init container"),
@@ -50,18 +50,18 @@ pub(crate) fn set_defaults(range: &LimitRange, pod: &mut Value) {
                     }
                 }
                 if !set.is_empty() {
-                    told.push(format!("{} {word} for {what} {name}", set.join(", ")));
+                    applied.push(format!("{} {word} for {what} {name}", set.join(", ")));
                 }
             }
         }
     }
-    if !told.is_empty() {
-        let told = format!("LimitRanger plugin set: {}", told.join("; "));
-        member(&mut pod["metadata"], "annotations")[TOLD] = told.into();
+    if !applied.is_empty() {
+        let applied = format!("LimitRanger plugin set: {}", applied.join("; "));
+        member(&mut pod["metadata"], "annotations")[DEFAULTS_ANNOTATION] = applied.into();
     }
 }
 
-/// What in a pod breaks the range.
+/// Returns a message for each way in which a pod violates the range.
 pub(crate) fn faults_of_pod(range: &LimitRange, pod: &PodSpec) -> Vec<String> {
     let mut faults = Vec::new();
     for item in items_of(range, CONTAINER) {
@@ -83,7 +83,7 @@ pub(crate) fn faults_of_pod(range: &LimitRange, pod: &PodSpec) -> Vec<String> {
     faults
 }
 
-/// What in a claim breaks the range.
+/// Returns a message for each way in which a claim violates the range.
 pub(crate) fn faults_of_claim(range: &LimitRange, claim: &PersistentVolumeClaim) -> Vec<String> {
     let spec = claim.spec.as_ref();
     let resources = spec.and_then(|spec| spec.resources.as_ref());
@@ -110,7 +110,7 @@ fn resources(container: &Container) -> (Amounts, Amounts) {
     )
 }
 
-/// The amounts of a list. What cannot be read, validation has refused.
+/// Parses the amounts of a resource list. Validation has already rejected amounts that cannot be parsed.
 fn amounts(list: Option<&BTreeMap<String, Text>>) -> Amounts {
     let list = list.into_iter().flatten();
     let read = |(name, text): (&String, &Text)| {
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn containers_get_what_they_do_not_name() {
+    fn containers_get_defaults_for_unset_resources() {
         let range = range(json!({"type": "Container",
             "default": {"cpu": "500m", "memory": "1Gi"}, "defaultRequest": {"cpu": "100m", "memory": "1Gi"}}));
         let mut both = pod(&json!([
@@ -202,7 +202,7 @@ mod tests {
             json!({"limits": {"cpu": "1", "memory": "2Gi"}, "requests": {"cpu": "1", "memory": "1Gi"}})
         );
         assert_eq!(
-            both["metadata"]["annotations"][TOLD],
+            both["metadata"]["annotations"][DEFAULTS_ANNOTATION],
             "LimitRanger plugin set: cpu, memory request for container a; cpu, memory limit for container a; \
              memory request for container b"
         );
@@ -211,7 +211,7 @@ mod tests {
         assert_eq!(both, whole);
     }
 
-    /// A rule and its amount, what a container requests, its limit, and what is wrong with it.
+    /// Test cases: a rule, its amount, the container's request, its limit, and the expected message.
     const RULES: [(&str, &str, &str, &str, &str); 12] = [
         (
             "min",
@@ -282,7 +282,7 @@ mod tests {
     ];
 
     #[test]
-    fn each_rule_says_what_breaks_it() {
+    fn each_rule_reports_its_violation() {
         let amount = |text: &str| {
             if text.is_empty() {
                 json!({})

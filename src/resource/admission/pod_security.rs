@@ -1,6 +1,7 @@
-//! PodSecurity: what a pod may do to its node. Kubernetes' three levels, with its labels, versions and texts.
+//! PodSecurity limits what a pod may do to its node. It has Kubernetes' three levels, with the same labels, versions
+//! and messages.
 //!
-//! The single rules are in `checks.rs`.
+//! The individual rules are in `checks.rs`.
 
 mod checks;
 
@@ -13,7 +14,7 @@ use serde_json::Value;
 use crate::resource::validate::Causes;
 use crate::resource::version::KUBERNETES_MINOR;
 
-/// What a pod may do, from everything to little.
+/// What a pod may do. The levels are ordered from the most permissive to the strictest.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Level {
     /// Everything, even taking over its node.
@@ -47,7 +48,7 @@ impl fmt::Display for Level {
     }
 }
 
-/// The rules of Kubernetes 1.x, or the latest.
+/// The minor version of Kubernetes (1.x) whose rules apply; `None` means `latest`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Version(Option<u32>);
 
@@ -85,14 +86,14 @@ impl fmt::Display for Rule {
     }
 }
 
-/// The level below which a pod is refused. Workloads are never refused.
+/// The namespace label with the level that a pod must meet to be accepted. Workloads are never refused.
 pub(crate) const ENFORCE: &str = "pod-security.kubernetes.io/enforce";
-/// The level below which the client is warned.
+/// The namespace label with the level that a pod must meet to cause no warning.
 const WARN: &str = "pod-security.kubernetes.io/warn";
-/// The level below which it is written into the audit log.
+/// The namespace label with the level that a pod must meet to cause no entry in the audit log.
 const AUDIT: &str = "pod-security.kubernetes.io/audit";
 
-/// What a namespace says.
+/// The levels that the labels of a namespace set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Policy {
     pub(crate) enforce: Rule,
@@ -100,9 +101,11 @@ pub(crate) struct Policy {
 }
 
 impl Policy {
-    /// Reads the labels of a namespace. `default` applies to a namespace without labels, but not to `kube-system`. Network
-    /// plug-ins and other parts of the cluster run there, and a user who may create pods there can make himself its
-    /// administrator anyway. An invalid label counts as the strictest level, and is added to `causes`.
+    /// Reads the labels of a namespace. An invalid `enforce` label counts as the strictest level. Each invalid label
+    /// is added to `causes`.
+    ///
+    /// `default` applies to a namespace without labels, but not to `kube-system`. Network plug-ins and other parts of
+    /// the cluster run there, and a user who may create pods there can become an administrator anyway.
     pub(crate) fn of(namespace: &Value, default: Level, causes: &mut Causes) -> Self {
         let labels = &namespace["metadata"]["labels"];
         let default = match namespace["metadata"]["name"].as_str() {
@@ -116,13 +119,13 @@ impl Policy {
         let enforce = read(labels, ENFORCE, level(default), Level::Restricted, causes);
         // The level for audits has no effect yet, but a mistake in its label is an error.
         read(labels, AUDIT, level(default), Level::Privileged, causes);
-        // Whoever writes a workload should learn at once that its pods would be refused.
-        let unsaid = if labels[WARN].is_null() {
+        // A client that writes a workload should be warned at once that its pods would be refused.
+        let default_warn = if labels[WARN].is_null() {
             enforce
         } else {
             level(default)
         };
-        let warn = read(labels, WARN, unsaid, Level::Privileged, causes);
+        let warn = read(labels, WARN, default_warn, Level::Privileged, causes);
         Self { enforce, warn }
     }
 }
@@ -149,7 +152,8 @@ fn read(labels: &Value, label: &str, default: Rule, invalid: Level, causes: &mut
     rule
 }
 
-/// What in a pod, or in a template, breaks a rule, each with its reason: `privileged (container "c" must not set …)`.
+/// The rules that a pod or a template violates, each as a reason and details: `privileged (container "c" must not set
+/// …)`.
 #[derive(Debug, Default)]
 pub(crate) struct Violations(Vec<(String, String)>);
 
@@ -165,7 +169,7 @@ impl Violations {
         ))
     }
 
-    /// Whether there are none.
+    /// Whether there are no violations.
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

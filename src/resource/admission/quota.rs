@@ -1,7 +1,7 @@
-//! ResourceQuotas: what an object counts for, and which quotas it counts against. The rules and texts of Kubernetes' quota
-//! evaluators.
+//! ResourceQuotas: computes what an object uses, and which quotas it counts against. The rules and messages are those
+//! of Kubernetes' quota evaluators.
 //!
-//! `plan/admission.rs` adds what a write uses; `control/quotas.rs` takes off what is gone.
+//! `plan/admission.rs` adds the usage of a write; `control/quotas.rs` subtracts the usage of objects that are gone.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
@@ -46,22 +46,22 @@ const MUST_BE_NAMED: usize = 6;
 /// The names under which a quota counts a Service.
 pub(crate) const OF_SERVICES: [&str; 3] =
     ["services", "services.loadbalancers", "services.nodeports"];
-/// The names under which a quota counts a claim: for all classes together, or for one class, whose name and
-/// [`OF_CLASS`] then come first.
+/// The names under which a quota counts claims of all storage classes. For one class, the name has the class name and
+/// [`OF_CLASS`] as a prefix.
 pub(crate) const OF_CLAIMS: [&str; 2] = ["persistentvolumeclaims", "requests.storage"];
 const OF_CLASS: &str = ".storageclass.storage.k8s.io/";
 
-/// An object as far as quotas look at it.
+/// The parts of an object that quotas need.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Object<'a> {
     Pod(&'a Pod),
     Service(&'a Service),
     Claim(&'a PersistentVolumeClaim),
-    /// Any other; only its number counts.
+    /// An object of any other kind. Quotas only count such objects.
     Other,
 }
 
-/// An amount that was summed up with the others of its name: CPU in thousandths, all others in whole units.
+/// Converts a sum to a quantity. Sums of CPU are in thousandths, all other sums in whole units.
 pub(crate) fn amount(name: &str, sum: u64) -> Quantity {
     if name == "cpu" {
         Quantity::thousandths(sum)
@@ -81,8 +81,8 @@ pub(crate) fn text(name: &str, amount: Quantity) -> String {
     }
 }
 
-/// What an object of the kind with this store prefix uses at a time. If that changes without a write, the second value
-/// says when.
+/// The usage of an object of the kind with this store prefix, at the given time. If the usage will change without a
+/// write, the second value says when.
 pub(crate) fn usage(
     prefix: &str,
     object: Object<'_>,
@@ -109,8 +109,8 @@ pub(crate) fn usage(
     (used, changes)
 }
 
-/// Until when a pod still counts; `None` for as long as it exists. So a deleted pod whose node is silent does not use
-/// up the quota for ever.
+/// How much longer a pod counts against quotas; `None` means as long as it exists. The limit ensures that a deleted
+/// pod on an unreachable node does not use up the quota for ever.
 fn ends_in(pod: &Pod, now: Timestamp) -> Option<Duration> {
     if is_terminated(pod) {
         return Some(Duration::ZERO);
@@ -124,7 +124,7 @@ fn ends_in(pod: &Pod, now: Timestamp) -> Option<Duration> {
 fn of_pod(pod: &Pod) -> Amounts {
     let mut used = Amounts::from([("pods".to_owned(), Quantity::whole(1))]);
     let Some(spec) = &pod.spec else { return used };
-    // Validation has refused what cannot be read.
+    // Validation has already rejected amounts that cannot be parsed.
     for (name, sum) in totals(spec, Part::Requests).unwrap_or_default() {
         let sum = amount(name, sum);
         if !is_extended(name) || name.starts_with("hugepages-") {
@@ -197,7 +197,8 @@ pub(crate) fn counts_for(prefix: &str, name: &str) -> bool {
     }
 }
 
-/// The prefixes of the kinds that the controller knows. It must subtract their objects when they are gone.
+/// The store prefixes of the kinds that the quota controller can count. It must subtract their objects when they are
+/// gone.
 static KNOWN: LazyLock<BTreeSet<String>> = LazyLock::new(|| {
     let known =
         |kind: &&Kind| kind.kind != "Event" && cache::untyped_kinds(kind.kind).next().is_none();
@@ -205,8 +206,8 @@ static KNOWN: LazyLock<BTreeSet<String>> = LazyLock::new(|| {
     counted.map(Kind::prefix).collect()
 });
 
-/// Whether the controller knows the objects that count for this name. Each write in a namespace asks this for all names
-/// in its quotas.
+/// Whether the quota controller can count the objects for this name. Each write in a namespace calls this for all
+/// names in the namespace's quotas.
 pub(crate) fn is_counted(name: &str) -> bool {
     match name.strip_prefix("count/") {
         Some(prefix) => KNOWN.contains(prefix),
@@ -214,7 +215,7 @@ pub(crate) fn is_counted(name: &str) -> bool {
     }
 }
 
-/// Whether an object has all scopes of a quota.
+/// Whether an object matches all scopes of a quota.
 pub(crate) fn is_in_scope(quota: &ResourceQuota, object: Object<'_>) -> bool {
     let Some(spec) = &quota.spec else {
         return true;
@@ -257,7 +258,7 @@ fn has_scope(scope: &ScopedResourceSelectorRequirement, object: Object<'_>) -> b
             scope,
             spec.and_then(|spec| spec.priority_class_name.as_deref()),
         ),
-        "CrossNamespacePodAffinity" => looks_elsewhere(pod),
+        "CrossNamespacePodAffinity" => has_cross_namespace_affinity(pod),
         _ => false,
     }
 }
@@ -274,8 +275,8 @@ fn selects(scope: &ScopedResourceSelectorRequirement, value: Option<&str>) -> bo
     }
 }
 
-/// Whether its affinity depends on pods of other namespaces.
-fn looks_elsewhere(pod: &Pod) -> bool {
+/// Whether the pod's affinity depends on pods of other namespaces.
+fn has_cross_namespace_affinity(pod: &Pod) -> bool {
     let affinity = pod.spec.as_ref().and_then(|spec| spec.affinity.as_ref());
     let Some(affinity) = affinity else {
         return false;
@@ -310,7 +311,7 @@ fn looks_elsewhere(pod: &Pod) -> bool {
     terms.iter().any(elsewhere)
 }
 
-/// What the quota allows, as far as it can be counted.
+/// The limits of a quota, without the names that cannot be counted.
 pub(crate) fn hard(quota: &ResourceQuota) -> Amounts {
     let hard = quota.spec.as_ref().and_then(|spec| spec.hard.as_ref());
     let hard = hard
@@ -321,8 +322,8 @@ pub(crate) fn hard(quota: &ResourceQuota) -> Amounts {
     read.collect()
 }
 
-/// What the containers of a new pod must name because the quota counts it, and do not: "must specify …". A pod that asks for
-/// resources as a whole need not name more.
+/// Returns the message "must specify …" if a container of a new pod does not set a resource that the quota counts. A
+/// pod with pod-level resources (`spec.resources`) is exempt.
 pub(crate) fn unnamed(hard: &Amounts, pod: &Pod) -> Option<String> {
     let spec = pod.spec.as_ref().filter(|spec| shared(spec).is_none())?;
     let init = spec.init_containers.iter().flatten();
@@ -332,17 +333,18 @@ pub(crate) fn unnamed(hard: &Amounts, pod: &Pod) -> Option<String> {
         if !hard.contains_key(*name) {
             continue;
         }
-        let silent = containers.iter().filter(|c| !names(c, name));
-        let silent: BTreeSet<&str> = silent.map(|container| container.name.as_str()).collect();
-        if !silent.is_empty() {
-            let silent: Vec<_> = silent.into_iter().collect();
-            missing.push(format!("{name} for: {}", silent.join(",")));
+        let unset = containers.iter().filter(|c| !names(c, name));
+        let unset: BTreeSet<&str> = unset.map(|container| container.name.as_str()).collect();
+        if !unset.is_empty() {
+            let unset: Vec<_> = unset.into_iter().collect();
+            missing.push(format!("{name} for: {}", unset.join(",")));
         }
     }
     (!missing.is_empty()).then(|| format!("must specify {}", missing.join("; ")))
 }
 
-/// Whether a container names what counts for `limits.cpu`, `requests.cpu` or `cpu`.
+/// Whether a container sets the resource that counts for this quota name, such as `limits.cpu`, `requests.cpu` or
+/// `cpu`.
 fn names(container: &Container, name: &str) -> bool {
     let Some(resources) = &container.resources else {
         return false;
@@ -356,7 +358,7 @@ fn names(container: &Container, name: &str) -> bool {
         .is_some_and(|list| list.contains_key(resource))
 }
 
-/// Why a quota refuses to count `wanted` in addition to `used`; `None` if there is room.
+/// The error message if `used` plus `wanted` exceeds the quota; `None` if it fits.
 pub(crate) fn refusal(
     quota: &str,
     wanted: &Amounts,
@@ -382,7 +384,7 @@ pub(crate) fn refusal(
     ))
 }
 
-/// An object decoded as far as quotas look at it.
+/// An object of which only the parts that quotas need are decoded.
 #[derive(Debug)]
 pub(crate) enum Decoded {
     Pod(Box<Pod>),

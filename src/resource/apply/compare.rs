@@ -1,4 +1,4 @@
-//! Tells which fields a write has removed, and which it has added or changed.
+//! Finds the fields that a write has removed, and the fields that it has added or changed.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use super::Form;
 use super::form::List;
 use super::set::Set;
 
-/// What became of an object's fields.
+/// The changes to an object's fields.
 #[derive(Debug, Default)]
 pub(super) struct Comparison {
     /// The fields that are not there any more.
@@ -19,18 +19,18 @@ pub(super) struct Comparison {
 
 /// Compares an object before and after a write.
 pub(super) fn compare(before: &Value, now: &Value, form: Form<'_>) -> Comparison {
-    let mut found = sides(Some(before), Some(now), form);
+    let mut found = compare_values(Some(before), Some(now), form);
     (found.removed.whole, found.written.whole) = (false, false);
     found
 }
 
 /// Compares two values, of which one may be absent.
-fn sides(before: Option<&Value>, now: Option<&Value>, form: Form<'_>) -> Comparison {
+fn compare_values(before: Option<&Value>, now: Option<&Value>, form: Form<'_>) -> Comparison {
     let mut found = Comparison::default();
     if before == now {
         return found;
     }
-    if is_one(before, now, form) {
+    if is_leaf(before, now, form) {
         match now {
             None => found.removed.whole = true,
             Some(_) => found.written.whole = true,
@@ -46,7 +46,10 @@ fn sides(before: Option<&Value>, now: Option<&Value>, form: Form<'_>) -> Compari
             old.and_then(|old| old.get(name)),
             new.and_then(|new| new.get(name)),
         );
-        found.put(&format!("f:{name}"), sides(old, new, form.member(name)));
+        found.put(
+            &format!("f:{name}"),
+            compare_values(old, new, form.member(name)),
+        );
     }
     let (old, new) = (items(before, form), items(now, form));
     for step in old
@@ -58,7 +61,7 @@ fn sides(before: Option<&Value>, now: Option<&Value>, form: Form<'_>) -> Compari
             old.get(step).unwrap_or(&none),
             new.get(step).unwrap_or(&none),
         );
-        found.put(step, same(old, new, form.item()));
+        found.put(step, compare_items(old, new, form.item()));
     }
     found.removed.whole |= now.is_none();
     found.written.whole |= before.is_none();
@@ -72,22 +75,22 @@ impl Comparison {
     }
 }
 
-/// Compares the items of a list that have the same key: normally one, but nothing keeps an update from writing more. Those
-/// have one owner together.
-fn same(old: &[&Value], new: &[&Value], form: Form<'_>) -> Comparison {
+/// Compares the list items that have one key. There is normally one such item, but an update may write duplicates.
+/// Duplicates are owned together, as a single field.
+fn compare_items(old: &[&Value], new: &[&Value], form: Form<'_>) -> Comparison {
     let mut found = Comparison::default();
     match (old.len() > 1, new.len() > 1) {
-        (false, false) => return sides(old.first().copied(), new.first().copied(), form),
+        (false, false) => return compare_values(old.first().copied(), new.first().copied(), form),
         (true, true) => found.written.whole = old != new,
         (true, false) => {
             if let Some(new) = new.first() {
-                found = sides(None, Some(new), form);
+                found = compare_values(None, Some(new), form);
             }
             found.removed.whole = true;
         }
         (false, true) => {
             if let Some(old) = old.first() {
-                found = sides(Some(old), None, form);
+                found = compare_values(Some(old), None, form);
             }
             found.written.whole = true;
         }
@@ -95,8 +98,8 @@ fn same(old: &[&Value], new: &[&Value], form: Form<'_>) -> Comparison {
     found
 }
 
-/// Whether the fields of a value have one owner: it has none, or none that are told apart.
-fn is_one(before: Option<&Value>, now: Option<&Value>, form: Form<'_>) -> bool {
+/// Whether a value is owned as a whole, because both before and after it is a scalar, atomic or empty.
+fn is_leaf(before: Option<&Value>, now: Option<&Value>, form: Form<'_>) -> bool {
     let parts = |value: &Value| match value {
         Value::Object(members) => !form.is_atomic() && !members.is_empty(),
         Value::Array(items) => !matches!(form.list(), List::Atomic) && !items.is_empty(),
@@ -115,7 +118,7 @@ fn names<'a>(
     old.into_iter().flat_map(Map::keys).chain(new)
 }
 
-/// The items of a list by what tells them apart.
+/// Groups the items of a list by their keys.
 fn items<'a>(list: Option<&'a Value>, form: Form<'_>) -> BTreeMap<String, Vec<&'a Value>> {
     let mut items: BTreeMap<String, Vec<&Value>> = BTreeMap::new();
     for item in list.and_then(Value::as_array).into_iter().flatten() {

@@ -1,4 +1,4 @@
-//! [`Form`]: what a type says about the ownership of its parts, for kinds of the schema table and for custom resources.
+//! [`Form`]: how the parts of a value can be owned, according to its type. Covers built-in kinds and custom resources.
 
 use serde_json::{Map, Value, json};
 
@@ -16,14 +16,14 @@ pub enum Form<'a> {
     Value(Shape, Ownership),
     /// A value of a custom resource.
     Custom(&'a Schema),
-    /// Nothing is known: maps are merged, lists replaced.
+    /// The type is unknown: maps are merged, and lists are replaced.
     Any,
 }
 
-/// How the items of a list are told apart.
+/// How the items of a list are identified.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum List<'a> {
-    /// They are not: the list has one owner.
+    /// Items are not identified; the list is owned as a whole.
     Atomic,
     /// By their values.
     Set,
@@ -89,7 +89,7 @@ impl<'a> Form<'a> {
             .map_or_else(|| self.item(), |name| self.member(name))
     }
 
-    /// Whether the type names the member, rather than allowing any.
+    /// Whether the type declares a field with this name. The keys of a map are not declared.
     pub(super) fn names(self, name: &str) -> bool {
         match self {
             Self::Object(ty) => ty.field(name).is_some(),
@@ -98,8 +98,8 @@ impl<'a> Form<'a> {
         }
     }
 
-    /// Adds what Kubernetes' own types always have: an object that is no pointer, and null where a list or map is required. So
-    /// these are nobody's addition.
+    /// Adds the fields that Kubernetes' Go types always have: `{}` for an object that is not a pointer, and null for a
+    /// required list or map. Then no manager is recorded as having added them.
     pub(super) fn complete(self, value: &mut Value) {
         match value {
             Value::Object(members) => {
@@ -126,7 +126,7 @@ impl<'a> Form<'a> {
         }
     }
 
-    /// Whether an object has one owner.
+    /// Whether an object is owned as a whole.
     pub(super) fn is_atomic(self) -> bool {
         match self {
             Self::Value(_, ownership) => ownership == Ownership::Atomic,
@@ -135,7 +135,7 @@ impl<'a> Form<'a> {
         }
     }
 
-    /// How the items of a list are told apart.
+    /// How the items of a list are identified.
     pub(super) fn list(self) -> List<'a> {
         match self {
             Self::Value(_, Ownership::Set) => List::Set,
@@ -171,7 +171,7 @@ impl<'a> Form<'a> {
         }
     }
 
-    /// The value of a key that an item does not name.
+    /// The default for a key field that a list item does not set.
     fn default(self, name: &str) -> Option<Value> {
         match self {
             Self::Custom(schema) => schema.property(name)?.default.as_deref().cloned(),

@@ -9,14 +9,16 @@ use super::merge::{fields_of, merge, prune};
 use super::set::Set;
 use crate::resource::request::time;
 
-/// Most managers that only updated an object, as in Kubernetes. The oldest are then counted as one.
+/// The maximum number of managers that only updated an object, as in Kubernetes. Above it, the oldest are merged into
+/// one.
 const UPDATERS_MAX: usize = 10;
-/// The name of those that are counted as one.
+/// The name of the manager into which the oldest updaters are merged.
 const ANCIENT: &str = "ancient-changes";
-/// Most entries that are read from an object. Whoever may write it may also write these.
+/// The maximum number of entries that are read from an object. Any client that may write the object can also write
+/// them.
 const ENTRIES_MAX: usize = 100;
 
-/// Who writes, and when.
+/// The manager that makes a write, and the time of the write.
 #[derive(Clone, Copy, Debug)]
 pub struct Writer<'a> {
     /// The field manager.
@@ -45,7 +47,7 @@ struct Entry {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Managers(Vec<Entry>);
 
-/// A field that somebody else owns with another value.
+/// A field that a configuration would change, but that another manager owns.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Conflict {
     /// The owner, as in Kubernetes' messages: `"kubectl" using apps/v1`.
@@ -73,15 +75,16 @@ impl Managers {
         Self(entries.filter_map(entry).collect())
     }
 
-    /// Whether nobody owns anything.
+    /// Whether there are no managers.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// The owners of all fields that an object has when the first configuration is applied to it, but for those in `but`.
+    /// The managers of an object to which a configuration is applied for the first time. They own all its fields
+    /// except those in `but`.
     ///
-    /// If its status is written apart, `created` is the object with the status that the server gave it at first. What is still as
-    /// it was then has no owner.
+    /// If the status is a subresource, `created` is the object with its initial status. Status fields that still have
+    /// their initial value get no owner.
     pub fn before(
         object: &Value,
         created: Option<&Value>,
@@ -132,7 +135,8 @@ impl Managers {
     /// Applies a configuration. Returns the new object.
     ///
     /// # Errors
-    /// The fields that others own with another value, unless `force` takes them.
+    /// The conflicts: fields that other managers own and that would change. With `force`, the writer takes them over
+    /// instead.
     pub fn apply(
         &mut self,
         object: &Value,
@@ -153,7 +157,8 @@ impl Managers {
                 owned.add(&entry.fields);
             }
         }
-        // What a type always has is only compared. Stored, it would look like a change of a Deployment's template.
+        // The fields that `complete` adds are used only for comparing. If they were stored, a Deployment's template
+        // would seem to have changed.
         let mut merged = merge(object, config, form);
         if !last.is_empty() {
             merged = prune(&merged, &last, &owned, form);
@@ -182,7 +187,7 @@ impl Managers {
         Ok(merged)
     }
 
-    /// Notes who changed an object by any other write.
+    /// Records the manager of the fields that were changed by a write other than apply.
     pub fn update(&mut self, before: &Value, object: &Value, form: Form<'_>, writer: Writer<'_>) {
         self.fit(form);
         let changes = changed(before, object, form);
@@ -203,7 +208,7 @@ impl Managers {
         self.note(writer, false, fields, true);
     }
 
-    /// Follows the schema of a custom resource, which may have changed since the last write.
+    /// Adapts the field sets to the schema of a custom resource, which may have changed since the last write.
     fn fit(&mut self, form: Form<'_>) {
         if matches!(form, Form::Custom(_)) && !form.is_atomic() {
             for entry in &mut self.0 {
@@ -212,7 +217,7 @@ impl Managers {
         }
     }
 
-    /// Sets what a writer owns. Its time is that of its last write that changed the object.
+    /// Sets the fields that a writer owns. The entry's time is updated only if the write changed the object.
     fn note(&mut self, writer: Writer<'_>, applied: bool, fields: Set, has_changed: bool) {
         let known = self.0.iter().position(|entry| entry.is_of(writer, applied));
         let known = known.map(|at| self.0.remove(at));
@@ -231,7 +236,8 @@ impl Managers {
         *self = std::mem::take(self).tidy();
     }
 
-    /// Removes owners of nothing, sorts the others as Kubernetes does, and joins the oldest of too many.
+    /// Removes managers without fields, sorts the others as Kubernetes does, and merges the oldest if there are too
+    /// many.
     fn tidy(mut self) -> Self {
         self.0.retain(|entry| !entry.fields.is_empty());
         let order = |entry: &Entry| {
@@ -278,12 +284,12 @@ impl Entry {
     }
 }
 
-/// What an update has changed of an object.
+/// The fields that an update has changed.
 fn changed(before: &Value, now: &Value, form: Form<'_>) -> Comparison {
     compare(&complete(before, form), &complete(now, form), form)
 }
 
-/// A copy of an object with what its type always has; null is an object that is not there yet.
+/// A copy of an object with the fields that its type always has. Null stands for an object that does not exist yet.
 fn complete(object: &Value, form: Form<'_>) -> Value {
     let mut object = if object.is_null() {
         Map::new().into()
@@ -294,9 +300,9 @@ fn complete(object: &Value, form: Form<'_>) -> Value {
     object
 }
 
-/// The set without what nobody owns: the type, the name, and what only the server writes.
+/// Removes the fields that no manager owns: the type, the name, and the fields that only the server writes.
 fn stripped(mut fields: Set) -> Set {
-    const OF_THE_SERVER: [&str; 10] = [
+    const SERVER_FIELDS: [&str; 10] = [
         "f:creationTimestamp",
         "f:deletionGracePeriodSeconds",
         "f:deletionTimestamp",
@@ -314,7 +320,7 @@ fn stripped(mut fields: Set) -> Set {
     if let Some(metadata) = fields.below.get_mut("f:metadata") {
         metadata
             .below
-            .retain(|step, _| !OF_THE_SERVER.contains(&step.as_str()));
+            .retain(|step, _| !SERVER_FIELDS.contains(&step.as_str()));
         metadata.whole = false;
         if metadata.is_empty() {
             fields.below.remove("f:metadata");
@@ -323,7 +329,7 @@ fn stripped(mut fields: Set) -> Set {
     fields
 }
 
-/// The fields of the configuration that `kubectl apply` noted in an annotation, when it merged on the client's side.
+/// The fields of the configuration that a client-side `kubectl apply` stored in an annotation.
 pub fn last_applied(object: &Value, form: Form<'_>) -> Set {
     const LAST: &str = "kubectl.kubernetes.io/last-applied-configuration";
     let text = object["metadata"]["annotations"][LAST].as_str();

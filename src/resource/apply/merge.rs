@@ -1,4 +1,4 @@
-//! Merges an applied configuration into an object, and removes what its author has left out this time.
+//! Merges an applied configuration into an object, and removes the fields that its manager no longer lists.
 //!
 //! The results are those of Kubernetes' library structured-merge-diff; `tests/oracle` compares them.
 
@@ -27,7 +27,7 @@ pub fn merge(object: &Value, config: &Value, form: Form<'_>) -> Value {
         (Value::Array(before), Value::Array(items)) if !matches!(form.list(), List::Atomic) => {
             merge_lists(before, items, form).into()
         }
-        // Nothing is no part of a map or list: those of others stay.
+        // Null does not clear a map or list: the entries of other managers stay.
         (Value::Object(members), Value::Null) if !form.is_atomic() && !members.is_empty() => {
             object.clone()
         }
@@ -40,7 +40,8 @@ pub fn merge(object: &Value, config: &Value, form: Form<'_>) -> Value {
     }
 }
 
-/// The items of the configuration keep its order. Those of others stay where they are between the items that both have.
+/// Merges two lists. The items of the configuration keep its order. The items of other managers keep their positions
+/// between the items that both lists have.
 fn merge_lists(before: &[Value], items: &[Value], form: Form<'_>) -> Vec<Value> {
     let steps = |list: &[Value]| -> Vec<_> { list.iter().map(|item| form.step(item)).collect() };
     let (old, new) = (steps(before), steps(items));
@@ -96,7 +97,7 @@ fn merge_lists(before: &[Value], items: &[Value], form: Form<'_>) -> Vec<Value> 
     merged
 }
 
-/// The fields that a configuration has, so that its author owns them.
+/// The fields that a configuration sets. Its manager will own them.
 pub(super) fn fields_of(value: &Value, form: Form<'_>) -> Set {
     let mut set = Set::default();
     match value {
@@ -124,7 +125,7 @@ pub(super) fn fields_of(value: &Value, form: Form<'_>) -> Set {
     set
 }
 
-/// The first list of a configuration with two items that have the same key, and the key.
+/// Finds the first list in a configuration that has two items with the same key. Returns its path and the key.
 pub fn repeated(config: &Value, form: Form<'_>) -> Option<(String, String)> {
     let below = |step: &str, value, form| {
         let (path, key) = repeated(value, form)?;
@@ -150,8 +151,8 @@ pub fn repeated(config: &Value, form: Form<'_>) -> Option<(String, String)> {
     }
 }
 
-/// Removes from an object what an author listed the `last` time, if nobody owns it now. What is below a field that he listed
-/// belongs to it.
+/// Removes the fields that a manager listed the `last` time, unless they are still `owned`. Everything below a removed
+/// field is removed with it.
 pub(super) fn prune(merged: &Value, last: &Set, owned: &Set, form: Form<'_>) -> Value {
     let (last, owned) = (last.with_named(form), owned.with_named(form));
     let fields = |value: &Value| fields_of(value, form).with_named(form);
@@ -163,7 +164,7 @@ pub(super) fn prune(merged: &Value, last: &Set, owned: &Set, form: Form<'_>) -> 
     without(merged, &gone.common(&last), form)
 }
 
-/// The value without the fields of a set. What loses its last part so is null.
+/// Returns the value without the fields in the set. A map or list that becomes empty is replaced by null.
 fn without(value: &Value, set: &Set, form: Form<'_>) -> Value {
     let left = |value: &Value, step: &str, form| match set.below.get(step) {
         Some(fields) if fields.whole => None,

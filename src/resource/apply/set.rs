@@ -8,13 +8,13 @@ use super::Form;
 use super::form::List;
 use crate::resource::limits::KEY_BYTES_MAX;
 
-/// A set of fields below one place of an object.
+/// A set of fields below one position in an object.
 ///
 /// The steps are those of `FieldsV1`: `f:<name>` for a field, `k:<keys as JSON>` for an object in a list, `v:<JSON>` for a
 /// value in a list.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Set {
-    /// Whether the place itself is in the set.
+    /// Whether the position itself is in the set.
     pub(super) whole: bool,
     pub(super) below: BTreeMap<String, Set>,
 }
@@ -25,7 +25,7 @@ impl Set {
         !self.whole && self.below.is_empty()
     }
 
-    /// Reads `fieldsV1`. Whatever is no set of fields is left out.
+    /// Parses `fieldsV1`. Invalid parts are ignored.
     pub fn read(fields: &Value) -> Self {
         let members = fields.as_object();
         let below = members
@@ -102,7 +102,7 @@ impl Set {
         both
     }
 
-    /// The set with the fields of types above its fields. So whoever owns `spec.replicas` has a part in `spec`.
+    /// Adds the declared fields above each field of the set. For example, a set with `spec.replicas` also gets `spec`.
     pub(super) fn with_named(&self, form: Form<'_>) -> Self {
         let mut set = Self {
             whole: self.whole,
@@ -117,7 +117,8 @@ impl Set {
         set
     }
 
-    /// Who owns a part of a map or list that has since become atomic owns all of it. A definition may change so.
+    /// If a map or list has become atomic, the owner of a part of it now owns all of it. This happens when a
+    /// CustomResourceDefinition changes.
     pub(super) fn fit(&mut self, form: Form<'_>) {
         let has_items = || self.below.keys().any(|step| !step.starts_with("f:"));
         if form.is_atomic() || matches!(form.list(), List::Atomic) && has_items() {
@@ -146,7 +147,7 @@ impl Set {
     }
 }
 
-/// A step in Kubernetes' messages.
+/// Formats a step as in Kubernetes' messages.
 pub(super) fn shown(step: &str) -> String {
     match step.split_at_checked(2) {
         Some(("f:", name)) => format!(".{name}"),

@@ -154,7 +154,7 @@ fn too_many_updaters_become_one() {
 
 /// Cases that `tests/oracle` found to differ from Kubernetes.
 #[test]
-fn an_author_owns_just_what_he_wrote() {
+fn a_manager_owns_only_the_fields_that_it_wrote() {
     let config =
         containers(json!([{"name": "a", "env": [{"name": "e", "value": ""}], "command": []}]));
     let (_, managers) = applied(&[("m", config)]);
@@ -282,8 +282,8 @@ fn filled(value: &Value) -> Value {
 }
 
 proptest! {
-    /// Whatever was applied before: afterwards the object has the whole configuration, its manager owns exactly that, and
-    /// nobody owns what is not there.
+    /// After any sequence of applies, the object contains the whole last configuration, its manager owns exactly those
+    /// fields, and no manager owns a field that does not exist.
     #[test]
     fn an_applied_configuration_holds(configs in prop::collection::vec((0..3_usize, spec()), 1..8)) {
         let (mut object, mut managers) = (Value::Null, Managers::default());

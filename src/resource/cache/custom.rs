@@ -1,5 +1,5 @@
-//! Objects of custom resources, and their definitions, as controllers need them: one table for the objects of all kinds,
-//! with nothing but their metadata. Built-in kinds on which no controller acts are in it, too ([`untyped_kinds`]).
+//! Caches custom objects and their definitions for controllers. The objects of all custom kinds share one table, which
+//! has only their metadata. Built-in kinds without a controller are in that table, too ([`untyped_kinds`]).
 
 use std::sync::Arc;
 
@@ -77,7 +77,7 @@ impl CustomDefinition {
         conditions.any(|c| c.type_ == "Established" && c.status == "True")
     }
 
-    /// Whether another definition of the same group is served under one of its names.
+    /// Whether another established definition of the same group uses one of this definition's names.
     pub fn has_rival(&self, cache: &Cache) -> bool {
         let (group, names) = (&self.spec.group, self.spec.names.all());
         let mut others = cache.list::<Self>().map(|(_, other)| other);
@@ -110,7 +110,7 @@ pub struct CustomObject {
     pub metadata: ObjectMeta,
 }
 
-/// No object names this kind: it stands for all.
+/// A placeholder that stands for all custom kinds. No real object has this kind.
 impl Resource for CustomObject {
     const API_VERSION: &'static str = "*";
     const GROUP: &'static str = "*";
@@ -121,12 +121,12 @@ impl Resource for CustomObject {
 }
 
 impl CustomObject {
-    /// Its definition's name and its own, from its key in the table.
+    /// Splits a key of the table into the name of the definition and the name of the object.
     pub fn names(key: &ObjectKey) -> (&str, &str) {
         key.name.split_once('/').unwrap_or_default()
     }
 
-    /// Its resource, in the version in which it is stored, and its name.
+    /// The resource (in its storage version) and the name of the object with this key.
     pub fn place(key: &ObjectKey) -> (ResourceName, &str) {
         let (definition, name) = Self::names(key);
         let (plural, group) = definition.split_once('.').unwrap_or((definition, ""));
@@ -143,13 +143,13 @@ impl CustomObject {
     }
 }
 
-/// Kinds of which there may be very many, and which own nothing and belong to nobody.
-const ALONE: [&str; 2] = ["events", "ipaddresses.networking.k8s.io"];
+/// Kinds that are not cached. They may have very many objects, which neither own other objects nor have owners.
+const NOT_CACHED: [&str; 2] = ["events", "ipaddresses.networking.k8s.io"];
 
-/// The key of an object in [`CustomObject`]'s table; `None` if it is not there.
+/// The key of an object in [`CustomObject`]'s table; `None` if its kind does not belong in that table.
 pub(super) fn key(prefix: &str, key: &ObjectKey) -> Option<ObjectKey> {
     let is_kind = || prefix.contains('.') || find("", "v1", prefix).is_some();
-    let is_here = !ALONE.contains(&prefix) && !has_table(prefix) && is_kind();
+    let is_here = !NOT_CACHED.contains(&prefix) && !has_table(prefix) && is_kind();
     is_here.then(|| ObjectKey::new(&key.namespace, format!("{prefix}/{}", key.name)))
 }
 
@@ -158,12 +158,12 @@ pub fn untyped_kinds(kind: &str) -> impl Iterator<Item = &'static Kind> {
     let named = kinds().iter().filter(move |row| row.kind == kind);
     named.filter(|row| {
         let prefix = row.prefix();
-        row.translation().is_none() && !ALONE.contains(&prefix.as_str()) && !has_table(&prefix)
+        row.translation().is_none() && !NOT_CACHED.contains(&prefix.as_str()) && !has_table(&prefix)
     })
 }
 
 impl Cache {
-    /// The definition of a custom kind, if it is one.
+    /// The definition of a custom kind; `None` if there is no such custom kind.
     pub fn definition(&self, api_version: &str, kind: &str) -> Option<&Arc<CustomDefinition>> {
         let (group, _) = api_version.split_once('/')?;
         let is = |definition: &&Arc<CustomDefinition>| {

@@ -16,14 +16,14 @@ use crate::store::{Record, Revision};
 
 type Labels = BTreeMap<String, String>;
 
-/// What the cache knows of a pod without decoding it. It is for code that looks through many pods.
+/// The facts about a pod that are available without decoding it, for code that scans many pods.
 #[derive(Clone, Debug)]
 #[expect(
     clippy::struct_excessive_bools,
     reason = "they do not depend on each other"
 )]
 pub struct PodSummary {
-    /// Shared with the neighbour by name if that has the same, as pods of one workload do.
+    /// Shared with the previous or next pod by name if their labels are equal, as is usual for pods of one workload.
     labels: Option<Arc<Labels>>,
     node: Option<Box<str>>,
     phase: Box<str>,
@@ -89,7 +89,7 @@ impl PodSummary {
         self.has_claims
     }
 
-    /// The name of the controller that manages it, if that is of this kind.
+    /// The name of the pod's controller, if the controller has this kind.
     pub fn controller(&self, kind: &str) -> Option<&str> {
         let (own, name) = self.controller.as_ref()?;
         (**own == *kind).then_some(name)
@@ -105,13 +105,13 @@ pub(super) enum Entry<T> {
     Lazy(Arc<Lazy<T>>),
 }
 
-/// A pod as the store has it. Invariant: `record` can be decoded, and `object` is empty or the result of that.
+/// A pod in its stored form. Invariant: `record` can be decoded, and `object` is either empty or the decoded `record`.
 #[derive(Debug)]
 pub(super) struct Lazy<T> {
     record: Record,
     summary: PodSummary,
     object: OnceLock<Arc<T>>,
-    /// Whether `object` was read since [`Entry::take_read`] last asked.
+    /// Whether `object` was read since the last call of [`Entry::take_read`].
     is_read: AtomicBool,
 }
 
@@ -135,7 +135,7 @@ impl<T: Cached> Entry<T> {
         }))
     }
 
-    /// The object. Decodes it if it was released, which takes some ten microseconds.
+    /// The object. Decodes it if it was released, which takes tens of microseconds.
     pub(super) fn object(&self) -> &Arc<T> {
         match self {
             Self::Decoded(object) => object,
@@ -171,8 +171,9 @@ impl<T: Cached> Entry<T> {
         lazy.is_some_and(|lazy| lazy.is_read.swap(false, Ordering::Relaxed))
     }
 
-    /// The same pod without its decoded form. `None` if it has none, has changed after this revision, or is unschedulable:
-    /// Raft's thread reads all unschedulable pods at once, and has no time to decode them.
+    /// Returns the entry without its decoded pod. `None` if the pod is already released, has changed after this
+    /// revision, or is unschedulable. Raft's thread reads all unschedulable pods at once, and has no time to decode
+    /// them.
     pub(super) fn released(&self, unchanged_since: Revision) -> Option<Self> {
         let lazy = self.as_lazy().filter(|_| self.is_decoded())?;
         let stays = lazy.summary.is_unschedulable || lazy.record.mod_revision > unchanged_since;

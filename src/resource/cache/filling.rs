@@ -9,7 +9,7 @@ use std::sync::Arc;
 use super::{Cache, Change};
 use crate::store::{Event, Record, View};
 
-/// Maximum number of objects in one piece: some milliseconds, including all work that follows.
+/// Maximum number of objects in one piece. A piece then takes a few milliseconds, including the work that it causes.
 const PIECE_OBJECTS_MAX: usize = 100;
 /// A piece ends when it has this many bytes of values, which is about a millisecond of decoding. The last object may
 /// exceed it by at most 1.5 MB.
@@ -25,7 +25,7 @@ pub struct Filling {
     unread: Option<String>,
 }
 
-/// Changes that came into a cache.
+/// The changes that one step has applied to the cache.
 #[derive(Debug, Default)]
 pub struct Taken {
     /// The changed objects of cached kinds.

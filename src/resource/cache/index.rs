@@ -1,7 +1,7 @@
 //! [`Index`]: finds objects by a value that they share, such as an owner's UID or a node's name.
 //!
-//! One flat set is used and not a map of sets. Most values have only a few objects, and a persistent set for each value
-//! would allocate a tree node with sixteen places.
+//! It is one flat set and not a map of sets. Most values have only a few objects, and a persistent set for each value
+//! would allocate a tree node with sixteen slots.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use super::ObjectKey;
 pub(super) struct Index(OrdSet<(Arc<str>, Arc<ObjectKey>)>);
 
 impl Index {
-    /// Adds an object to a value.
+    /// Records that an object has the value `at`.
     pub(super) fn link(&mut self, at: &str, key: &Arc<ObjectKey>) {
         let known = self.range(at, None).next();
         // All entries with the same value share its text.
@@ -23,12 +23,12 @@ impl Index {
         self.0.insert((at, key.clone()));
     }
 
-    /// Removes an object from a value.
+    /// Records that an object no longer has the value `at`.
     pub(super) fn unlink(&mut self, at: &str, key: &Arc<ObjectKey>) {
         self.0.remove(&(Arc::from(at), key.clone()));
     }
 
-    /// The objects with a value, by key; those after `last`.
+    /// The keys of the objects that have the value `at`, in order, starting after `last`.
     pub(super) fn keys_after<'a>(
         &'a self,
         at: &str,

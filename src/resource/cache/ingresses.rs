@@ -8,9 +8,10 @@ use crate::resource::validate::ingress::CLASS_ANNOTATION;
 
 /// The IngressClass that every cluster has.
 pub const CLASS: &str = "kagero";
-/// The controller that this class names: the nodes' own.
+/// The controller name in this class. It stands for the Ingress controller that is built into the nodes.
 pub const CONTROLLER: &str = "kagero.dev/ingress";
-/// Annotation of a Node that serves Ingresses: the incarnation that does. It does not apply to later incarnations.
+/// Annotation of a Node that serves Ingresses. Its value is the incarnation that serves them; it does not apply to
+/// later incarnations.
 pub const SERVES: &str = "kagero.dev/serves-ingress";
 
 /// The class that an Ingress names, if any.
@@ -21,9 +22,8 @@ pub fn class_of(ingress: &Ingress) -> Option<&str> {
     class.or_else(old)
 }
 
-/// Whether Kagero's nodes serve an Ingress. They leave it to others only if its class exists and names another
-/// controller. So an Ingress that was written for a cluster with another controller works here, until somebody installs
-/// that controller.
+/// Whether Kagero's nodes serve an Ingress. They ignore it only if its class exists and names another controller. So
+/// an Ingress that was written for a cluster with another controller works here, until that controller is installed.
 pub fn is_ours<'a>(
     ingress: &Ingress,
     find_class: impl FnOnce(&str) -> Option<&'a IngressClass>,

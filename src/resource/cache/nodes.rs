@@ -1,6 +1,6 @@
 //! Reads a typed Node: whether it is ready, and whether its machine has a termination notice.
 //!
-//! Scheduler, controllers and dispatcher decide what to do about it. Taints are in `taints.rs`.
+//! The scheduler, the controllers and the dispatcher act on these facts. Taints are in `taints.rs`.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -14,8 +14,8 @@ use crate::resource::ip_range::Range;
 pub const INCARNATION: &str = "kagero.dev/incarnation";
 /// Annotation: how to reach the node's process, as JSON.
 pub const CONTACT: &str = "kagero.dev/contact";
-/// The user that registers nodes. Only this user may write [`INCARNATION`] and [`CONTACT`]. Anybody else who could
-/// write them could make all nodes believe that they have been replaced, and stop.
+/// The user that registers nodes. Only this user may write [`INCARNATION`] and [`CONTACT`]. Otherwise a client could
+/// make all nodes believe that they have been replaced, and they would stop.
 pub const REGISTRAR: &str = "system:kagero:node-link";
 /// Annotation: the termination notice of the node's machine, a [`TerminationNotice`] as JSON. Absent if there is none.
 pub const EVICTION: &str = "kagero.dev/eviction";
@@ -45,7 +45,7 @@ impl TerminationNotice {
 }
 
 /// The termination notice of the node's current incarnation. Unreadable notices and implausible times are ignored,
-/// because anybody who may write Nodes can write them, and leaders calculate with these times.
+/// because any client that may write Nodes can write them, and leaders calculate with these times.
 pub fn eviction(node: &Node) -> Option<TerminationNotice> {
     let annotations = node.metadata.annotations.as_ref()?;
     let text = annotations.get(EVICTION)?;
@@ -120,7 +120,7 @@ pub fn join_token(node: &Node) -> Option<String> {
     contact(node)?.token
 }
 
-/// The address at which others reach the node's API, or at least pods do; `None` if only programs on its own machine do.
+/// The address at which other machines, or at least pods, reach the node's API; `None` if it listens only on loopback.
 pub fn api_address(node: &Node) -> Option<SocketAddr> {
     let contact = contact(node)?;
     let (host, port) = contact.api.rsplit_once(':')?;
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn an_end_is_announced_to_one_incarnation() {
+    fn a_termination_notice_applies_to_one_incarnation() {
         let announced = TerminationNotice {
             incarnation: "0a".into(),
             since: "2026-01-01T00:00:00.5Z".parse().unwrap(),

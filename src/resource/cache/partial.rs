@@ -68,8 +68,8 @@ impl<T: DeserializeOwned + Clone> Decode for T {
             Some(packed) => serde_json::from_value(packed)?,
             None => serde_json::from_slice(json)?,
         };
-        // A list that was read has room for four items at least, and one container takes more than 1 KB. The lists of
-        // a copy have no spare room, which saves about 3 KB for each pod.
+        // A decoded `Vec` has capacity for at least four items, and one container takes more than 1 KB. The lists of a
+        // clone have no spare capacity, which saves about 3 KB for each pod.
         Ok(read.clone())
     }
 }

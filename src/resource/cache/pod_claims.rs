@@ -2,14 +2,14 @@
 
 use k8s_openapi::api::core::v1::{Pod, Volume};
 
-/// A volume of a pod that is a claim.
+/// A pod's volume that refers to a PersistentVolumeClaim.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Claimed {
     /// The claim's name.
     pub claim: String,
-    /// The claim is made for this pod, and ends with it.
+    /// Whether the claim is created for this pod and deleted with it.
     pub ephemeral: bool,
-    /// The pod may only read it.
+    /// Whether the pod may only read the volume.
     pub read_only: bool,
 }
 

@@ -1,6 +1,6 @@
 //! Reads a typed Pod: whether it is active, ready or finished, and which resources it requests.
 //!
-//! Scheduler, controllers and dispatcher decide what to do about it.
+//! The scheduler, the controllers and the dispatcher act on these facts.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -46,8 +46,8 @@ pub fn is_bound(pod: &Pod) -> bool {
     node_name(pod).is_some()
 }
 
-/// The annotation that lets a pod reach the cloud's metadata service, which takes the pod for its machine. Its value is
-/// `allow`.
+/// The annotation that lets a pod reach the cloud's metadata service, which gives the pod the identity of its machine.
+/// Its value is `allow`.
 pub const METADATA_SERVICE: &str = "kagero.dev/metadata-service";
 
 /// The node to which it is bound.
@@ -83,7 +83,7 @@ pub fn condition<'a>(
     conditions.iter().find(|condition| condition.type_ == kind)
 }
 
-/// Whether the conditions in the pod's status satisfy all its readiness gates. There may be many of both.
+/// Whether the conditions in the pod's status satisfy all its readiness gates. Both lists may be long.
 pub fn gates_hold(pod: &Pod) -> bool {
     let spec = pod.spec.as_ref();
     let Some(gates) = spec.and_then(|spec| spec.readiness_gates.as_ref()) else {
@@ -145,8 +145,8 @@ pub fn ephemeral_containers(pod: &Pod) -> Vec<Container> {
 }
 
 /// The resources that the pod requests, by Kubernetes' rule. Containers and sidecars run together. An init container
-/// runs together with the sidecars started before it, so the larger of the two sums counts. What the pod asks for as a whole
-/// (`spec.resources`) counts instead. `overhead` is added to it. Sums are capped at `u64::MAX`.
+/// runs together with the sidecars started before it, so the larger of the two sums counts. Pod-level requests
+/// (`spec.resources`) replace that sum. Then `overhead` is added. Sums are capped at `u64::MAX`.
 pub fn requests(pod: &Pod) -> Result<Requests, QuantityError> {
     let Some(spec) = &pod.spec else {
         return Ok(Requests::default());
@@ -161,11 +161,11 @@ pub fn requests(pod: &Pod) -> Result<Requests, QuantityError> {
     })
 }
 
-/// What its containers may write on the node's disk.
+/// The resource name for the space that a pod's containers may use on the node's disk.
 pub const EPHEMERAL_STORAGE: &str = "ephemeral-storage";
 
-/// What the pod requests besides CPU and memory, by name, without zero amounts: space on the disk, huge pages and devices. No
-/// node has the latter two unless its status lists them (`nvidia.com/gpu`).
+/// The pod's requests other than CPU and memory, by name and without zero amounts: disk space, huge pages and devices.
+/// A node has huge pages and devices (`nvidia.com/gpu`) only if its status lists them.
 pub fn other_requests(pod: &Pod) -> Result<BTreeMap<String, u64>, QuantityError> {
     let Some(spec) = &pod.spec else {
         return Ok(BTreeMap::new());
@@ -176,7 +176,7 @@ pub fn other_requests(pod: &Pod) -> Result<BTreeMap<String, u64>, QuantityError>
     Ok(sums.map(|(name, sum)| (name.to_owned(), sum)).collect())
 }
 
-/// One half of the resources of a container or a pod.
+/// Selects either the requests or the limits of a container or a pod.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Part {
     /// `resources.requests`.
@@ -185,12 +185,12 @@ pub enum Part {
     Limits,
 }
 
-/// Whether a pod can ask for this resource as a whole.
+/// Whether this resource can be set at pod level (`spec.resources`).
 pub fn is_shared(name: &str) -> bool {
     ["cpu", "memory"].contains(&name) || name.starts_with("hugepages-")
 }
 
-/// What a pod asks for as a whole, if it does.
+/// The pod-level resources (`spec.resources`), if the pod sets any.
 pub fn shared(spec: &PodSpec) -> Option<&ResourceRequirements> {
     let resources = spec.resources.as_ref()?;
     let parts = [&resources.requests, &resources.limits];
@@ -350,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_pod_asks_for_as_a_whole_counts_instead() {
+    fn pod_level_requests_replace_those_of_containers() {
         let spec = json!({
             "containers": [container("100m", "10"), container("100m", "10")],
             "resources": {"requests": {"cpu": "1"}, "limits": {"cpu": "2", "memory": "50"}},
@@ -367,7 +367,7 @@ mod tests {
     }
 
     #[test]
-    fn more_than_can_be_counted_is_the_most() {
+    fn sums_saturate_on_overflow() {
         let spec = json!({"containers": [container("9E", "7Ei"), container("9E", "7Ei"), container("1", "7Ei")]});
         let wanted = Requests {
             cpu_millis: u64::MAX,
@@ -383,7 +383,7 @@ mod tests {
     }
 
     #[test]
-    fn gates_hold_by_the_conditions_of_others() {
+    fn readiness_gates_follow_the_pod_conditions() {
         let gates = json!({"containers": [], "readinessGates": [{"conditionType": "a/b"}, {"conditionType": "c"}]});
         let condition = |kind: &str, status: &str| json!({"type": kind, "status": status});
         let holds = |conditions: Vec<Value>| {
@@ -432,7 +432,7 @@ mod tests {
     }
 
     #[test]
-    fn tells_active_ready_and_over_apart() {
+    fn distinguishes_active_ready_and_finished_pods() {
         let ready = pod(
             json!({"containers": [], "nodeName": "n1"}),
             json!({"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]}),

@@ -20,10 +20,10 @@ pub enum Read {
     ConfigMap(ObjectKey),
     /// A Secret.
     Secret(ObjectKey),
-    /// A PersistentVolumeClaim. What is sent is the volume that is bound to it.
+    /// A PersistentVolumeClaim. The leader sends the volume that is bound to it.
     Claim(ObjectKey),
-    /// The tokens and certificates of the pod with this key, and what it reads of cluster-scoped objects (`node_reads`).
-    /// Its own node makes them.
+    /// The tokens and certificates of the pod with this key, and the data that it needs from cluster-scoped objects
+    /// (`node_reads`). The pod's own node produces these.
     Tokens(ObjectKey),
 }
 
@@ -41,7 +41,7 @@ impl Read {
 struct Names {
     config_maps: BTreeSet<String>,
     secrets: BTreeSet<String>,
-    /// Whether it has tokens, or reads cluster-scoped objects.
+    /// Whether the pod has tokens, or needs data from cluster-scoped objects.
     tokens: bool,
 }
 

@@ -1,7 +1,7 @@
 //! [`PodRelease`] drops the decoded form of pods that are not in use, which saves a leader most of its memory.
 //!
-//! It changes no answer of the cache, only how long an answer takes. A changed pod stays decoded while the controllers react
-//! to the change. If they read it later, it is decoded again and stays as long as they keep reading it.
+//! It changes no result of the cache, only how long a read takes. A changed pod stays decoded while the controllers
+//! react to the change. If they read it later, it is decoded again and stays decoded as long as they keep reading it.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -11,9 +11,10 @@ use k8s_openapi::api::core::v1::Pod;
 use super::{Cache, Cached, Change, ObjectKey};
 use crate::store::Revision;
 
-/// The pods of so many last changes stay decoded: about 5 MB. A cluster with no more pods than this is not swept.
+/// The number of most recently changed pods that stay decoded (about 5 MB). A cluster with no more pods than this is
+/// not swept.
 const RECENT_CHANGES_MAX: usize = 500;
-/// Pods that one call of [`PodRelease::sweep`] looks at. To free them takes some milliseconds.
+/// The maximum number of pods that one call of [`PodRelease::sweep`] visits. Freeing them takes a few milliseconds.
 const PODS_PER_SWEEP_MAX: usize = 500;
 
 /// Decides which pods are released.
@@ -21,7 +22,7 @@ const PODS_PER_SWEEP_MAX: usize = 500;
 pub struct PodRelease {
     /// The pods that changed last, the oldest first, each with the cache's revision after that change.
     recent: VecDeque<(ObjectKey, Revision)>,
-    /// The last pod that the sweep under way has looked at.
+    /// The last pod that the current sweep has visited.
     swept: Option<ObjectKey>,
 }
 
@@ -38,7 +39,7 @@ impl PodRelease {
     /// The pause between two sweeps. Autoscalers read their pods every 15 s, so these stay decoded.
     pub const SWEEP_INTERVAL: Duration = Duration::from_secs(30);
 
-    /// Notes the changes that the cache has just applied, and releases the pods of older ones.
+    /// Records the changes that the cache has just applied, and releases the pods of older changes.
     pub fn on_changes(&mut self, cache: &mut Cache, changes: &[Change]) {
         let old = self.recent.len().saturating_sub(RECENT_CHANGES_MAX);
         for (key, revision) in self.recent.drain(..old) {
@@ -49,7 +50,7 @@ impl PodRelease {
         self.recent.extend(pods);
     }
 
-    /// Looks at the next pods, and releases those that were not read since the sweep before.
+    /// Visits the next batch of pods, and releases those that were not read since the previous sweep.
     pub fn sweep(&mut self, cache: &mut Cache) -> Swept {
         let pods = cache.pods.clone();
         let last = self.swept.take();

@@ -1,7 +1,7 @@
 //! Reads PersistentVolumes and their claims: which claims a pod uses, which volume belongs to a claim, and where that
 //! volume can be used.
 //!
-//! Scheduler, controllers, dispatcher and nodes decide what to do about it.
+//! The scheduler, the controllers, the dispatcher and the nodes act on these facts.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -26,9 +26,9 @@ use crate::resource::{ObjectKey, selector};
 pub const LOCAL_PATH: &str = "rancher.io/local-path";
 /// Annotation of a claim: the node on which its volume is made, chosen for the first pod that uses it.
 pub const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
-/// Annotation of a claim: who makes its volume.
+/// Annotation of a claim: the provisioner that is to create its volume.
 pub const STORAGE_PROVISIONER: &str = "volume.kubernetes.io/storage-provisioner";
-/// Annotation of a volume: who made it.
+/// Annotation of a volume: the provisioner that created it.
 pub const PROVISIONED_BY: &str = "pv.kubernetes.io/provisioned-by";
 /// The finalizer that keeps a volume until its node has decided about its folder.
 pub const FOLDER: &str = "kagero.dev/folder";
@@ -54,26 +54,27 @@ pub const FOLLOW: &str = "kagero.dev/follow";
 pub const LEAVING: &str = "kagero.dev/leaving";
 /// Annotation of a volume: its node has saved it. The value is that of [`LEAVING`].
 pub const SAVED: &str = "kagero.dev/saved";
-/// Annotation of a claim: its next volume is filled with what was saved, and with nothing else. The value is that of
-/// [`SAVED`]. The new volume has the annotation, too.
+/// Annotation of a claim: its next volume must be restored from the saved copy. The value is that of [`SAVED`]. The
+/// new volume has the annotation, too.
 pub const RESTORE: &str = "kagero.dev/restore";
-/// Annotation of a claim: when its volume was given up, and it was to get an empty one, in seconds since 1970.
+/// Annotation of a claim: when its volume was abandoned and replaced by an empty one, in seconds since 1970.
 pub const ANEW: &str = "kagero.dev/anew";
-/// Annotation beside [`RESTORE`]: the reclaim policy of the volume, which somebody may have changed.
+/// Annotation beside [`RESTORE`]: the reclaim policy of the old volume, which a user may have changed.
 pub const RECLAIM: &str = "kagero.dev/reclaim-policy";
 /// Annotation beside [`RESTORE`]: the node that saved the volume. It removes its own copy.
 pub const FORMER_NODE: &str = "kagero.dev/former-node";
 
 /// Parameter of a StorageClass of [`LOCAL_PATH`]: what a claim's size means.
 pub const SIZE: &str = "kagero.dev/size";
-/// Value of [`SIZE`]: no more fits into the volume. Otherwise the size only helps to choose among volumes.
+/// Value of [`SIZE`]: the size is a hard limit for the volume. Without it, the size only helps to choose among
+/// volumes.
 pub const ENFORCED: &str = "enforced";
 
-/// The driver of volumes on NFS servers. Nodes mount them without it.
+/// The CSI driver name of volumes on NFS servers. Nodes mount them themselves; the driver need not be installed.
 pub const NFS_DRIVER: &str = "nfs.csi.k8s.io";
-/// The driver of volumes on SMB servers. Nodes mount them without it.
+/// The CSI driver name of volumes on SMB servers. Nodes mount them themselves; the driver need not be installed.
 pub const SMB_DRIVER: &str = "smb.csi.k8s.io";
-/// Begins the attributes in which a node gets the keys of a volume's Secret.
+/// The prefix of the volume attributes in which the leader sends the entries of a volume's Secret to a node.
 pub const LOGIN: &str = "/login/";
 
 /// The Secret with which nodes log in to a volume's SMB server.
@@ -84,7 +85,7 @@ pub fn login_secret(volume: &PersistentVolume) -> Option<ObjectKey> {
     (source.driver == SMB_DRIVER).then_some(key)
 }
 
-/// The pods with a node that use a claim. Pods without a node may still have to wait for it.
+/// The pods that use a claim and are bound to a node. Unbound pods may still have to wait for the claim.
 pub fn users<'a>(cache: &'a Cache, claim: &'a ObjectKey) -> impl Iterator<Item = &'a Arc<Pod>> {
     let pods = cache.pods_matching(&claim.namespace, super::PodSummary::has_claims);
     let pods = pods.map(|(_, pod)| pod);
@@ -107,13 +108,13 @@ pub fn volume_phase(volume: &PersistentVolume) -> &str {
         .unwrap_or_default()
 }
 
-/// The volume that a claim names, filled by a client or by the binder.
+/// The name of the claim's volume, set by a client or by the binder.
 pub fn volume_name(claim: &PersistentVolumeClaim) -> Option<&str> {
     let name = claim.spec.as_ref()?.volume_name.as_deref()?;
     (!name.is_empty()).then_some(name)
 }
 
-/// The claim's class; "" means that it wants none, `None` that it did not say.
+/// The name of the claim's class. "" means explicitly no class; `None` means that the field is not set.
 pub fn class_name(claim: &PersistentVolumeClaim) -> Option<&str> {
     claim.spec.as_ref()?.storage_class_name.as_deref()
 }
@@ -126,7 +127,7 @@ pub fn class_of<'a>(
     cache.get::<StorageClass>(&ObjectKey::new("", class_name(claim)?))
 }
 
-/// The class of claims that name none: the newest of those with the annotation, as in Kubernetes.
+/// The class for claims that name none: the newest class with [`IS_DEFAULT_CLASS`], as in Kubernetes.
 pub fn default_class<'a>(classes: impl Iterator<Item = &'a StorageClass>) -> Option<&'a str> {
     let is_default = |class: &&StorageClass| {
         let names = [IS_DEFAULT_CLASS, IS_DEFAULT_CLASS_BETA];
@@ -149,7 +150,7 @@ pub fn waits_for_pod(class: &StorageClass) -> bool {
     class.volume_binding_mode.as_deref() == Some("WaitForFirstConsumer")
 }
 
-/// A claim's volume, once both belong to each other, and as long as no move to another node has begun.
+/// A claim's volume, if both are bound to each other and no move to another node has begun.
 pub fn bound_volume<'a>(cache: &'a Cache, key: &ObjectKey) -> Option<&'a Arc<PersistentVolume>> {
     let claim = cache.get::<PersistentVolumeClaim>(key)?;
     let name = volume_name(claim).filter(|_| phase(claim) == "Bound")?;
@@ -159,8 +160,8 @@ pub fn bound_volume<'a>(cache: &'a Cache, key: &ObjectKey) -> Option<&'a Arc<Per
     (stays && is_for(owner, &claim.metadata)).then_some(volume)
 }
 
-/// Whether a volume's `claimRef` means this claim. A reference without UID was written by a person, for whichever claim
-/// has the name.
+/// Whether a volume's `claimRef` refers to this claim. A reference without a UID was written by a user, and matches
+/// any claim with that name.
 pub fn is_for(reference: &ObjectReference, claim: &ObjectMeta) -> bool {
     let uid = reference.uid.as_deref().filter(|uid| !uid.is_empty());
     reference.name == claim.name
@@ -173,14 +174,15 @@ pub fn annotation<'a>(meta: &'a ObjectMeta, name: &str) -> Option<&'a str> {
     meta.annotations.as_ref()?.get(name).map(String::as_str)
 }
 
-/// The number of a move in one of the annotations [`LEAVING`], [`SAVED`] and [`RESTORE`]: when it was ordered, in seconds
-/// since 1970.
+/// The id of a move in one of the annotations [`LEAVING`], [`SAVED`] and [`RESTORE`]. It is the time at which the move
+/// was requested, in seconds since 1970.
 pub fn mark(meta: &ObjectMeta, name: &str) -> Option<u64> {
     annotation(meta, name)?.parse().ok()
 }
 
-/// Whether the claim's volume follows its pods. The claim's own word counts more than its class's. It must be a folder that was
-/// made for this claim, and that its class can make again elsewhere.
+/// Whether the claim's volume follows its pods to other nodes. The claim's annotation overrides the parameter of its
+/// class. The volume must be a folder that was created for this claim, and that the class can create again on another
+/// node.
 pub fn follows(
     claim: &PersistentVolumeClaim,
     class: Option<&StorageClass>,
@@ -255,8 +257,8 @@ fn holds(requirement: &NodeSelectorRequirement, actual: Option<&str>) -> bool {
     }
 }
 
-/// The best volume that nobody has claimed yet, for a claim without one: the smallest that is large enough. With a
-/// `node`, only volumes that can be used there count.
+/// The best unclaimed volume for an unbound claim: the smallest that is large enough. If `node` is given, only volumes
+/// that can be used on that node are considered.
 pub fn free_volume<'a>(
     cache: &'a Cache,
     claim: &PersistentVolumeClaim,
@@ -276,7 +278,7 @@ pub fn free_volume<'a>(
     free.min_by_key(|volume| volume.spec.as_ref().map(capacity))
 }
 
-/// What a claim wants and the volume does not have.
+/// The reason why a volume does not satisfy a claim; `None` if it does.
 pub fn mismatch(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> Option<&'static str> {
     let (Some(has), Some(wants)) = (&volume.spec, &claim.spec) else {
         return Some("spec");

@@ -35,7 +35,7 @@ impl<T: Cached> Table<T> {
         Some((key, entry.object()))
     }
 
-    /// The entries after this key, or all.
+    /// The entries after the key `last`; all entries if it is `None`.
     pub(super) fn after<'a>(
         &'a self,
         last: Option<&ObjectKey>,

@@ -1,6 +1,7 @@
 //! Taints of nodes, and which pods tolerate them.
 //!
-//! Scheduler and node life cycle decide what a taint's effect means, because they treat it differently.
+//! The scheduler and the node life cycle controller each interpret a taint's effect, because they treat it
+//! differently.
 
 use k8s_openapi::api::core::v1::{Node, Pod, Taint, Toleration};
 
@@ -14,7 +15,7 @@ pub const UNSCHEDULABLE: &str = "node.kubernetes.io/unschedulable";
 pub const EVICTING: &str = "kagero.dev/evicting";
 /// The node is short of memory.
 pub const MEMORY_PRESSURE: &str = "node.kubernetes.io/memory-pressure";
-/// Conditions of nodes that are short of something, and the taints that follow from them.
+/// The pressure conditions of nodes, each with the taint that it causes.
 pub const PRESSURES: [(&str, &str); 3] = [
     ("MemoryPressure", MEMORY_PRESSURE),
     ("DiskPressure", "node.kubernetes.io/disk-pressure"),
@@ -45,15 +46,15 @@ pub fn tolerations<'a>(pod: &'a Pod, taint: &'a Taint) -> impl Iterator<Item = &
     tolerations.filter(|toleration| covers(toleration, taint))
 }
 
-/// Whether the pod tolerates the taint, even if only for a limited time. A node that is short of memory still takes pods that say
-/// how much they need, as in Kubernetes.
+/// Whether the pod tolerates the taint, even if only for a limited time. As in Kubernetes, every pod that is not
+/// `BestEffort` tolerates memory pressure.
 pub fn tolerates(pod: &Pod, taint: &Taint) -> bool {
     let class = pod
         .status
         .as_ref()
         .and_then(|status| status.qos_class.as_deref());
-    let says_how_much = class.is_some_and(|class| class != "BestEffort");
-    taint.key == MEMORY_PRESSURE && says_how_much || tolerations(pod, taint).next().is_some()
+    let has_resources = class.is_some_and(|class| class != "BestEffort");
+    taint.key == MEMORY_PRESSURE && has_resources || tolerations(pod, taint).next().is_some()
 }
 
 fn covers(toleration: &Toleration, taint: &Taint) -> bool {

@@ -22,7 +22,7 @@ pub fn are_alike(one: &PodTemplateSpec, other: &PodTemplateSpec) -> bool {
         && finalizers(one).eq(finalizers(other))
 }
 
-/// A number that is equal for templates that make equal pods. Valid only within this process.
+/// A hash that is equal for templates that make equal pods. Valid only within this process.
 pub fn fingerprint(template: &PodTemplateSpec) -> u64 {
     let mut hasher = DefaultHasher::new();
     labels(template).for_each(|label| label.hash(&mut hasher));
@@ -63,7 +63,7 @@ mod tests {
     }
 
     #[test]
-    fn templates_are_alike_whose_pods_are_but_for_the_hash_label() {
+    fn templates_are_compared_without_the_hash_label() {
         let labels = json!({"labels": {"app": "web"}});
         let one = template(&labels, "web:1");
         for (metadata, image, alike) in [

@@ -91,7 +91,7 @@ fn the_cache_equals_a_fresh_fill_and_clones_never_change() {
         assert_eq!((changes.len(), unreadable.len()), (events.len(), 0));
         assert_eq!(everything(&clone), before);
         before = everything(&cache);
-        // What one change spoils is still wrong some changes later.
+        // Checking every few steps is enough, because an error stays in the cache for several changes.
         if step % 8 == 0 {
             assert_eq!(before, everything(&Cache::fill(&store.view()).0));
         }
@@ -146,7 +146,7 @@ fn a_change_names_owners_before_and_after() {
 }
 
 #[test]
-fn a_change_tells_whether_the_object_ends() {
+fn a_change_reports_whether_the_object_is_being_deleted() {
     let mut store = Store::new();
     let (mut cache, _) = Cache::fill(&store.view());
     let mut ends = |object: Option<Value>| {

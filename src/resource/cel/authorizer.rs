@@ -13,12 +13,12 @@ use super::value::{Text, Val};
 use crate::resource::rbac::{Access, Authorizer, Target, User};
 use crate::resource::request::names;
 
-/// What a check costs: up to a millisecond, if hundreds of bindings give something to the user.
+/// The cost of one check, which takes up to a millisecond if hundreds of bindings apply to the user.
 const CHECK_STEPS: usize = 20_000;
-/// What each of these values costs, by its size in memory.
+/// The cost of creating one [`Rights`] value, based on its size in memory.
 const VALUE_STEPS: usize = 32;
 
-/// Its functions. All are methods.
+/// The functions of the library. All are methods.
 pub(super) const NAMES: [&str; 14] = [
     "allowed",
     "check",
@@ -36,14 +36,14 @@ pub(super) const NAMES: [&str; 14] = [
     "subresource",
 ];
 
-/// Whose rights are asked for: the sender's, or those of a ServiceAccount.
+/// The user whose rights are checked: the sender of the request, or a ServiceAccount.
 #[derive(Clone, Debug)]
-pub struct Whose<'a> {
+pub struct Principal<'a> {
     rules: &'a Authorizer<'a>,
     account: Option<Rc<User>>,
 }
 
-/// A resource that somebody may want to use.
+/// The resource that a check is about.
 #[derive(Clone, Debug)]
 pub struct Resource<'a> {
     group: Text<'a>,
@@ -56,28 +56,28 @@ pub struct Resource<'a> {
 /// A value of the library.
 #[derive(Clone, Debug)]
 pub enum Rights<'a> {
-    /// `authorizer`, with the request if it is about its sender.
-    Authorizer(Whose<'a>, Option<&'a Value>),
+    /// `authorizer`. It has the request if the checked user is the request's sender.
+    Authorizer(Principal<'a>, Option<&'a Value>),
     /// `authorizer.path('/healthz')`.
-    Path(Whose<'a>, Text<'a>),
+    Path(Principal<'a>, Text<'a>),
     /// `authorizer.group('apps')`.
-    Group(Whose<'a>, Text<'a>),
+    Group(Principal<'a>, Text<'a>),
     /// `authorizer.group('apps').resource('deployments')`.
-    Resource(Whose<'a>, Resource<'a>),
-    /// The result of a check: why it is allowed, or nothing.
+    Resource(Principal<'a>, Resource<'a>),
+    /// The result of a check: the reason why it is allowed, or `None` if it is denied.
     Decision(Option<String>),
 }
 
 /// The variable `authorizer`. `request` has the fields of an `AdmissionRequest`.
 pub fn authorizer<'a>(rules: &'a Authorizer<'a>, request: &'a Value) -> Val<'a> {
-    let sender = Whose {
+    let sender = Principal {
         rules,
         account: None,
     };
     Val::Rights(Rc::new(Rights::Authorizer(sender, Some(request))))
 }
 
-impl Whose<'_> {
+impl Principal<'_> {
     fn check(&self, access: &Access<'_>) -> Option<String> {
         let user = self.account.as_deref().unwrap_or(self.rules.sender());
         self.rules.decide(user, access)
@@ -98,7 +98,7 @@ impl<'a> Rights<'a> {
 
     /// `authorizer.requestResource`: the resource that the request is about.
     pub(super) fn field(&self, name: &str) -> Option<Val<'a>> {
-        let Self::Authorizer(whose, Some(request)) = self else {
+        let Self::Authorizer(principal, Some(request)) = self else {
             return None;
         };
         let text = |value: &'a Value| Text::Borrowed(value.as_str().unwrap_or_default());
@@ -110,7 +110,7 @@ impl<'a> Rights<'a> {
             namespace: text(&request["namespace"]),
             name: text(&request["name"]),
         };
-        let found = Self::Resource(whose.clone(), resource);
+        let found = Self::Resource(principal.clone(), resource);
         (name == "requestResource").then(|| Val::Rights(Rc::new(found)))
     }
 
@@ -155,14 +155,16 @@ impl<'a> Rights<'a> {
             {
                 return empty();
             }
-            (Self::Authorizer(whose, _), "path", [path]) => Self::Path(whose.clone(), path.clone()),
-            (Self::Authorizer(whose, _), "group", [group]) => {
-                Self::Group(whose.clone(), group.clone())
+            (Self::Authorizer(principal, _), "path", [path]) => {
+                Self::Path(principal.clone(), path.clone())
             }
-            (Self::Authorizer(whose, _), "serviceAccount", [namespace, name]) => {
-                return Some(service_account(whose, namespace, name));
+            (Self::Authorizer(principal, _), "group", [group]) => {
+                Self::Group(principal.clone(), group.clone())
             }
-            (Self::Group(whose, group), "resource", [resource]) => {
+            (Self::Authorizer(principal, _), "serviceAccount", [namespace, name]) => {
+                return Some(service_account(principal, namespace, name));
+            }
+            (Self::Group(principal, group), "resource", [resource]) => {
                 let unset = || Text::Borrowed("");
                 let resource = Resource {
                     group: group.clone(),
@@ -171,9 +173,9 @@ impl<'a> Rights<'a> {
                     namespace: unset(),
                     name: unset(),
                 };
-                Self::Resource(whose.clone(), resource)
+                Self::Resource(principal.clone(), resource)
             }
-            (Self::Resource(whose, resource), "check", [verb]) => {
+            (Self::Resource(principal, resource), "check", [verb]) => {
                 let target = Target::Resource {
                     group: &resource.group,
                     resource: &resource.plural,
@@ -181,13 +183,13 @@ impl<'a> Rights<'a> {
                     namespace: &resource.namespace,
                     name: &resource.name,
                 };
-                Self::Decision(whose.check(&Access { verb, target }))
+                Self::Decision(principal.check(&Access { verb, target }))
             }
-            (Self::Path(whose, path), "check", [verb]) => {
+            (Self::Path(principal, path), "check", [verb]) => {
                 let target = Target::Path(path);
-                Self::Decision(whose.check(&Access { verb, target }))
+                Self::Decision(principal.check(&Access { verb, target }))
             }
-            (Self::Resource(whose, resource), _, [text]) => {
+            (Self::Resource(principal, resource), _, [text]) => {
                 let mut resource = resource.clone();
                 match name {
                     "subresource" => resource.subresource = text.clone(),
@@ -196,7 +198,7 @@ impl<'a> Rights<'a> {
                     "fieldSelector" | "labelSelector" => {}
                     _ => return None,
                 }
-                Self::Resource(whose.clone(), resource)
+                Self::Resource(principal.clone(), resource)
             }
             _ => return None,
         }))
@@ -204,7 +206,7 @@ impl<'a> Rights<'a> {
 }
 
 fn service_account<'a>(
-    whose: &Whose<'a>,
+    principal: &Principal<'a>,
     namespace: &str,
     name: &str,
 ) -> Result<Rights<'a>, String> {
@@ -214,9 +216,9 @@ fn service_account<'a>(
     if names::dns_label(namespace).is_some() {
         return Err("Invalid service account namespace".to_owned());
     }
-    let account = Whose {
+    let account = Principal {
         account: Some(Rc::new(User::service_account(namespace, name))),
-        ..whose.clone()
+        ..principal.clone()
     };
     Ok(Rights::Authorizer(account, None))
 }
@@ -262,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_questions_are_errors() {
+    fn invalid_checks_are_errors() {
         for (text, why) in [
             ("authorizer.path(' ')", "path must not be empty"),
             (

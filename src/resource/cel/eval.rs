@@ -1,4 +1,4 @@
-//! Computes expressions.
+//! Evaluates parsed expressions.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -57,20 +57,20 @@ impl<'a, 's> Scope<'a, 's> {
                 optional,
             } => {
                 let of = self.eval(of)?;
-                self.look_into(&of)?;
+                self.charge_lookup(&of)?;
                 field_of(&of, field, *optional)
             }
             Expression::Has { of, field } => {
                 let of = self.eval(of)?;
-                self.look_into(&of)?;
+                self.charge_lookup(&of)?;
                 Ok(Val::Bool(of.field(field).is_some()))
             }
             Expression::Item { of, at, optional } => {
                 let (of, at) = (self.eval(of)?, self.eval(at)?);
-                self.look_into(&of)?;
+                self.charge_lookup(&of)?;
                 item_of(&of, &at, *optional)
             }
-            Expression::Not(inner) => Ok(Val::Bool(!self.truth(inner)?)),
+            Expression::Not(inner) => Ok(Val::Bool(!self.eval_bool(inner)?)),
             Expression::Negative(inner) => match self.eval(inner)? {
                 Val::Int(number) => number.checked_neg().map(Val::Int).ok_or_else(overflow),
                 Val::Double(number) => Ok(Val::Double(-number)),
@@ -84,7 +84,7 @@ impl<'a, 's> Scope<'a, 's> {
             Expression::Either(a, b) => self.logic(a, b, true),
             Expression::Choice(all) => {
                 let [condition, yes, no] = &**all;
-                let chosen = if self.truth(condition)? { yes } else { no };
+                let chosen = if self.eval_bool(condition)? { yes } else { no };
                 self.eval(chosen)
             }
             Expression::Binary(operator, a, b) => {
@@ -137,8 +137,8 @@ impl<'a, 's> Scope<'a, 's> {
         functions::call(name, &arguments, &mut self.steps)
     }
 
-    /// A map that an expression made is searched from its beginning.
-    fn look_into(&mut self, of: &Val<'a>) -> Result<(), String> {
+    /// Charges for a look-up in a map that an expression built. Such a map is searched linearly.
+    fn charge_lookup(&mut self, of: &Val<'a>) -> Result<(), String> {
         match of {
             Val::Entries(entries) => self.steps.spend(entries.len() / 8),
             _ => Ok(()),
@@ -167,20 +167,20 @@ impl<'a, 's> Scope<'a, 's> {
             .ok_or_else(|| format!("undeclared reference to '{name}'"))
     }
 
-    fn truth(&mut self, expression: &'a Expression) -> Result<bool, String> {
+    fn eval_bool(&mut self, expression: &'a Expression) -> Result<bool, String> {
         match self.eval(expression)? {
             Val::Bool(value) => Ok(value),
             other => Err(format!("expected a bool, found {}", other.type_name())),
         }
     }
 
-    /// `&&` and `||`: one side may fail if the other decides.
+    /// Evaluates `&&` and `||`. If one side has the value `decides`, an error on the other side is ignored.
     fn logic(&mut self, a: &'a Expression, b: &'a Expression, decides: bool) -> Computed<'a> {
-        let first = self.truth(a);
+        let first = self.eval_bool(a);
         if first == Ok(decides) {
             return Ok(Val::Bool(decides));
         }
-        let second = self.truth(b)?;
+        let second = self.eval_bool(b)?;
         if second == decides {
             return Ok(Val::Bool(decides));
         }
@@ -261,7 +261,7 @@ impl<'a, 's> Scope<'a, 's> {
                 .map(|(at, item)| (Val::Int(at as i64), item))
                 .collect(),
             (None, Some(entries)) if inner.key.is_some() => entries,
-            // With one variable, it is the key.
+            // A loop over a map with one variable iterates over the keys.
             (None, Some(entries)) => entries
                 .into_iter()
                 .map(|(key, _)| (Val::Null, key))
@@ -280,7 +280,7 @@ impl<'a, 's> Scope<'a, 's> {
                 (What::ExistsOne, Ok(Some(Val::Bool(true)))) => count += 1,
                 (_, Ok(Some(Val::Bool(_)))) => {}
                 (_, Ok(_)) => return Err("a macro needs a condition".to_owned()),
-                // As with `&&` and `||`, another item may decide.
+                // As with `&&` and `||`, the error is ignored if a later item decides the result.
                 (What::All | What::Exists, Err(why)) if self.steps.left() > 0 => failed = Some(why),
                 (_, Err(why)) => return Err(why),
             }
@@ -296,7 +296,7 @@ impl<'a, 's> Scope<'a, 's> {
         })
     }
 
-    /// The body for one item; `None` if the condition of `map` leaves the item out.
+    /// Evaluates the loop body for one item; `None` if the condition of `map` filters the item out.
     fn item(
         &mut self,
         inner: &'a Loop,
@@ -306,7 +306,7 @@ impl<'a, 's> Scope<'a, 's> {
         let mut skipped = false;
         let body = |scope: &mut Self| {
             if let Some(condition) = &inner.condition
-                && !scope.truth(condition)?
+                && !scope.eval_bool(condition)?
             {
                 skipped = true;
                 return Ok(Val::Null);

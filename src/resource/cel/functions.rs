@@ -22,12 +22,12 @@ use net::{has, masked, of_url, range};
 
 /// Longest text that may be searched with a pattern that an expression has computed, in bytes.
 const SEARCHED_BYTES_MAX: usize = 16 * 1024;
-/// The steps that it costs to compile such a pattern. It takes up to a millisecond.
+/// The cost in steps of compiling such a pattern, which takes up to a millisecond.
 const PATTERN_STEPS: usize = 10_000;
 
 type Computed<'a> = Result<Val<'a>, String>;
 
-/// All functions but those of `authorizer`. A method is called with its object as the first argument.
+/// All functions except those of `authorizer`. A method is called with its object as the first argument.
 const NAMES: &[&str] = &[
     "asInteger",
     "charAt",
@@ -115,13 +115,13 @@ pub(super) fn exists(name: &str) -> bool {
     NAMES.contains(&name) || authorizer::NAMES.contains(&name)
 }
 
-/// Calls a function. The steps for its arguments are paid already, but not those for its result.
+/// Calls a function. The steps for its arguments are already charged, but not those for its result.
 pub(super) fn call<'a>(name: &str, arguments: &[Val<'a>], steps: &mut Steps<'_>) -> Computed<'a> {
     prepay(name, arguments, steps)?;
     let done = match arguments {
         [] => (name == "optional.none").then_some(Ok(Val::Optional(None))),
         [Val::Text(text), rest @ ..] => {
-            of_text(name, text, rest, steps).or_else(|| of_text_of_time(name, text, rest))
+            of_text(name, text, rest, steps).or_else(|| of_time_string(name, text, rest))
         }
         [Val::Rights(rights), rest @ ..] => rights.call(name, rest, steps),
         [of, rest @ ..] => of_list(name, of, rest).or_else(|| of_object(name, of, rest)),
@@ -130,14 +130,15 @@ pub(super) fn call<'a>(name: &str, arguments: &[Val<'a>], steps: &mut Steps<'_>)
     done.unwrap_or_else(|| Err(no_overload(name, &arguments.iter().collect::<Vec<_>>())))
 }
 
-/// Functions of a field with the format `date-time` or `duration`, which is a text in the object.
-fn of_text_of_time<'a>(name: &str, text: &str, rest: &[Val<'a>]) -> Option<Computed<'a>> {
+/// Functions of a field with the format `date-time` or `duration`. The object has such a field as a string.
+fn of_time_string<'a>(name: &str, text: &str, rest: &[Val<'a>]) -> Option<Computed<'a>> {
     let time = text.parse().ok().map(Val::Time);
     let time = time.or_else(|| duration(text).map(Val::Duration))?;
     of_object(name, &time, rest)
 }
 
-/// Pays for results that are larger than the arguments, and for work that grows faster than they do.
+/// Charges in advance for results that are larger than the arguments, and for work that grows faster than the
+/// arguments.
 fn prepay(name: &str, arguments: &[Val<'_>], steps: &mut Steps<'_>) -> Result<(), String> {
     match (name, arguments) {
         ("split", [Val::Text(text), Val::Text(separator), ..]) => {
@@ -152,7 +153,7 @@ fn prepay(name: &str, arguments: &[Val<'_>], steps: &mut Steps<'_>) -> Result<()
             steps.spend_on_text(items.saturating_mul(separator.len()))
         }
         ("format", [Val::Text(text), values]) => {
-            // Each unit of weight is at most so many characters.
+            // Each unit of weight becomes at most 32 characters.
             steps.spend_on_text(steps.weight(values).saturating_mul(32) + text.len())
         }
         ("sets.contains" | "sets.intersects" | "sets.equivalent", [a, b]) => {
@@ -319,7 +320,7 @@ fn of_text<'a>(
     }))
 }
 
-/// Functions that read a value from a text.
+/// Functions that parse a value from a string.
 fn read_text<'a>(name: &str, text: &str) -> Option<Computed<'a>> {
     Some(Ok(match name {
         "string" => Val::text(text),

@@ -1,11 +1,11 @@
-//! Which variables an expression reads, without those that it binds itself.
+//! Finds the variables that an expression reads, except those that it binds itself.
 
 use std::collections::BTreeSet;
 
 use super::parse::Expression;
 
 impl Expression {
-    /// Adds the variables that are read. `bound` are those of the macros around this place.
+    /// Adds the variables that this expression reads to `found`. `bound` has the variables of the enclosing macros.
     pub(super) fn read<'a>(&'a self, bound: &mut Vec<&'a str>, found: &mut BTreeSet<&'a str>) {
         match self {
             Self::Variable(name) => {

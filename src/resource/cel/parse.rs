@@ -10,17 +10,17 @@ use super::tokens::{Token, syntax, tokens};
 use crate::resource::custom::pattern::{Pattern, Patterns};
 use crate::resource::limits::shown;
 
-/// Deepest nesting, so that a hostile expression cannot use up the stack.
+/// The maximum nesting depth, so that a hostile expression cannot overflow the stack.
 const DEPTH_MAX: usize = 64;
 
-/// Most operators and steps in one another, for the same reason: `a + b + c` is a sum in a sum.
+/// The maximum number of nested operators and accesses, for the same reason: `a + b + c` is a sum inside a sum.
 const OPERATORS_MAX: usize = 250;
 
-/// Most lists, maps and optional values that one expression may write. Each may contain the one before, and to compare
-/// or drop nested values needs stack for each level.
-const MAKERS_MAX: usize = 500;
+/// The maximum number of lists, maps and optional values that one expression may construct. Each may contain the
+/// previous one, and comparing or dropping nested values needs stack for each level.
+const CONSTRUCTORS_MAX: usize = 500;
 
-/// Estimated memory of an expression for each word or sign of its text, bytes.
+/// The estimated memory that a parsed expression needs for each token, in bytes.
 const TOKEN_BYTES: usize = 64;
 
 /// An expression.
@@ -59,7 +59,7 @@ pub(super) enum Expression {
     Either(Box<Expression>, Box<Expression>),
     Choice(Box<[Expression; 3]>),
     Binary(Operator, Box<Expression>, Box<Expression>),
-    /// `text.matches('…')`, with the pattern read once.
+    /// `text.matches('…')` with a literal pattern, which is compiled once.
     Matches(Box<Expression>, Arc<Pattern>),
     Call {
         name: String,
@@ -90,7 +90,7 @@ pub(super) enum Operator {
     In,
 }
 
-/// `over.all(item, body)` and its like.
+/// A looping macro, such as `over.all(item, body)`.
 #[derive(Debug)]
 pub(super) struct Loop {
     pub what: What,
@@ -98,7 +98,7 @@ pub(super) struct Loop {
     pub item: String,
     /// The index or key, if there are two variables; `item` is then the value.
     pub key: Option<String>,
-    /// For `map` with three arguments: which items are taken.
+    /// For `map` with three arguments: the condition that selects the items.
     pub condition: Option<Expression>,
     pub body: Expression,
 }
@@ -131,7 +131,7 @@ pub(super) fn parse(text: &str, memory: &mut Patterns) -> Result<Expression, Com
         tokens: tokens.into_iter().peekable(),
         depth: 0,
         operators: 0,
-        makers: 0,
+        constructors: 0,
         patterns: memory,
     };
     let whole = parser.choice()?;
@@ -144,10 +144,10 @@ pub(super) fn parse(text: &str, memory: &mut Patterns) -> Result<Expression, Com
 struct Parser<'p> {
     tokens: Peekable<IntoIter<Token>>,
     depth: usize,
-    /// Operators around the current place.
+    /// The number of operators that enclose the current position.
     operators: usize,
-    /// Lists, maps and optional values so far.
-    makers: usize,
+    /// The number of lists, maps and optional values parsed so far.
+    constructors: usize,
     patterns: &'p mut Patterns,
 }
 
@@ -178,16 +178,17 @@ impl Parser<'_> {
     }
 
     /// Counts a list, a map or an optional value.
-    fn makes(&mut self) -> Result<(), CompileError> {
-        self.makers += 1;
-        if self.makers > MAKERS_MAX {
-            let why = format!("may make at most {MAKERS_MAX} lists, maps and optional values");
+    fn count_constructor(&mut self) -> Result<(), CompileError> {
+        self.constructors += 1;
+        if self.constructors > CONSTRUCTORS_MAX {
+            let why =
+                format!("may make at most {CONSTRUCTORS_MAX} lists, maps and optional values");
             return Err(syntax(why));
         }
         Ok(())
     }
 
-    /// `a ? b : c`, and all that binds more tightly.
+    /// Parses `a ? b : c`, or any expression with a higher precedence.
     fn choice(&mut self) -> Parsed {
         let operators = self.operators;
         self.depth += 1;
@@ -394,7 +395,7 @@ impl Parser<'_> {
                 Ok(inner)
             }
             Some(Token::Sign("[")) => {
-                self.makes()?;
+                self.count_constructor()?;
                 self.arguments("]").map(Expression::List)
             }
             Some(Token::Sign("{")) => self.map(),
@@ -410,7 +411,7 @@ impl Parser<'_> {
     }
 
     fn map(&mut self) -> Parsed {
-        self.makes()?;
+        self.count_constructor()?;
         let mut entries = Vec::new();
         while !self.take("}") {
             let key = self.choice()?;
@@ -438,7 +439,7 @@ impl Parser<'_> {
 
     /// `of.name(…)`.
     fn call_of(&mut self, of: Expression, name: String) -> Parsed {
-        self.makes()?;
+        self.count_constructor()?;
         let mut arguments = self.arguments(")")?;
         if let Expression::Variable(space) = &of {
             let whole = format!("{space}.{name}");
@@ -474,7 +475,7 @@ impl Parser<'_> {
     }
 }
 
-/// Whether it is the name of a type that mutations may make: `Object`, `Object.spec`, `JSONPatch`.
+/// Whether the expression names a type that mutations may construct: `Object`, `Object.spec`, `JSONPatch`.
 fn is_type(expression: &Expression) -> bool {
     match expression {
         Expression::Variable(name) => name == "Object" || name == "JSONPatch",
@@ -512,7 +513,7 @@ fn looped(what: What, over: Expression, mut arguments: Vec<Expression>) -> Parse
     })))
 }
 
-/// The name of a field as Kubernetes writes it in expressions: `foo__dash__bar`, `__in__`.
+/// Decodes a field name that is escaped as Kubernetes requires in expressions: `foo__dash__bar`, `__in__`.
 fn unescaped(name: &str) -> String {
     const RESERVED: [&str; 22] = [
         "true",

@@ -1,9 +1,9 @@
 //! [`Steps`]: the budget that limits the time and memory that an expression may use.
 
-/// The steps that each item of a list costs that an expression makes. So everything that one expression makes fits into
-/// some 50 MB.
+/// The cost in steps of each item of a list that an expression builds. With it, all values that one expression builds
+/// fit into about 50 MB.
 const ITEM_STEPS: usize = 8;
-/// An expression pays one step for so many bytes of a text that it makes.
+/// The number of bytes of a new string that cost one step.
 const STEP_BYTES: usize = 4;
 
 /// The steps that an expression may still take.
@@ -19,7 +19,7 @@ impl<'s> Steps<'s> {
         *self.0
     }
 
-    /// Takes steps.
+    /// Subtracts steps from the budget. Fails if too few are left.
     pub(super) fn spend(&mut self, steps: usize) -> Result<(), String> {
         if let Some(left) = self.0.checked_sub(steps) {
             *self.0 = left;
@@ -30,12 +30,12 @@ impl<'s> Steps<'s> {
         }
     }
 
-    /// Pays for a text of this length, which is about to be made.
+    /// Charges for a string of this length before it is built.
     pub(super) fn spend_on_text(&mut self, bytes: usize) -> Result<(), String> {
         self.spend(bytes / STEP_BYTES)
     }
 
-    /// Pays for a list of this length, which is about to be made.
+    /// Charges for a list of this length before it is built.
     pub(super) fn spend_on_items(&mut self, items: usize) -> Result<(), String> {
         self.spend(items.saturating_mul(ITEM_STEPS))
     }

@@ -64,7 +64,7 @@ fn conditions_hold() {
 }
 
 #[test]
-fn mistakes_are_told() {
+fn errors_are_reported() {
     let object = json!({"a": 1, "l": [1]});
     let cases = [
         ("self.b", "no such key: b"),
@@ -91,7 +91,7 @@ fn mistakes_are_told() {
 }
 
 #[test]
-fn objects_are_made() {
+fn object_literals_are_built() {
     let made = "Object{spec: Object.spec{replicas: self.a + 1, labels: {'b': [1, null]}}}";
     let program = Program::parse_alone(made).unwrap();
     let object = json!({"a": 1});

@@ -1,4 +1,4 @@
-//! Splits the text of an expression into words and signs.
+//! Splits the text of an expression into tokens.
 
 use super::CompileError;
 use crate::resource::limits::shown;
@@ -14,7 +14,7 @@ pub(super) enum Token {
     Sign(&'static str),
 }
 
-/// Longer ones first.
+/// Operators and punctuation. Longer ones come first, so that the longest match wins.
 const SIGNS: [&str; 26] = [
     "&&", "||", "==", "!=", "<=", ">=", ".?", "[?", "(", ")", "[", "]", "{", "}", ".", ",", ":",
     "?", "<", ">", "!", "+", "-", "*", "/", "%",
@@ -105,7 +105,7 @@ fn number(text: &str) -> Result<(Token, &str), CompileError> {
     let token = if digits.contains(['.', 'e', 'E']) {
         Token::Double(digits.parse().map_err(|_| wrong())?)
     } else if digits == "9223372036854775808" {
-        // Only after a minus: the smallest integer.
+        // This value is valid only after a minus, as the smallest integer.
         Token::Int(i64::MIN)
     } else {
         Token::Int(digits.parse().map_err(|_| wrong())?)
@@ -113,7 +113,7 @@ fn number(text: &str) -> Result<(Token, &str), CompileError> {
     Ok((token, rest))
 }
 
-/// A text in quotes, and what follows it. Three quotes may hold line breaks.
+/// Parses a quoted string, and returns it with the rest of the input. A triple-quoted string may contain line breaks.
 fn quoted(text: &str, raw: bool, bytes: bool) -> Result<(Vec<u8>, &str), CompileError> {
     let triple = text.starts_with("\"\"\"") || text.starts_with("'''");
     let quote = &text[..if triple { 3 } else { 1 }];

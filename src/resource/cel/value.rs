@@ -1,4 +1,4 @@
-//! [`Val`]: the values of expressions. Those of an object are read where they are, not copied.
+//! [`Val`]: a value in an expression. Values from an object are borrowed, not copied.
 
 use std::cmp::Ordering;
 use std::fmt;
@@ -14,12 +14,12 @@ use super::duration::duration;
 use super::steps::Steps;
 use crate::resource::schema::quantity::Quantity;
 
-/// A text. Copying it costs nothing, however long it is.
+/// A string that is cheap to clone, however long it is.
 #[derive(Clone, Debug)]
 pub enum Text<'a> {
     /// A part of the object or of the expression.
     Borrowed(&'a str),
-    /// One that an expression made.
+    /// A string that an expression built.
     Made(Rc<str>),
 }
 
@@ -40,7 +40,7 @@ impl fmt::Display for Text<'_> {
     }
 }
 
-/// The weight of the largest value that leaves an expression: about as much as the largest object.
+/// The maximum weight of a value that is converted to JSON. It is about the weight of the largest object.
 const JSON_WEIGHT_MAX: usize = 200_000;
 
 /// A value.
@@ -60,11 +60,11 @@ pub enum Val<'a> {
     Text(Text<'a>),
     /// Bytes.
     Bytes(Rc<Vec<u8>>),
-    /// A list of an object.
+    /// A list borrowed from an object.
     Array(&'a [Value]),
     /// A list that an expression made.
     List(Rc<Vec<Val<'a>>>),
-    /// An object or map of an object.
+    /// An object or map borrowed from an object.
     Object(&'a Map<String, Value>),
     /// A map that an expression made.
     Entries(Rc<Vec<(Val<'a>, Val<'a>)>>),
@@ -198,8 +198,8 @@ impl<'a> Val<'a> {
         }
     }
 
-    /// How much work it is to compare the value, counted up to `most`. A list may contain another list many times, and
-    /// that one a third, so a complete count might never end.
+    /// Estimates the work of comparing the value, and stops counting at `most`. A list may contain another list many
+    /// times, and that list a third one, so a complete count might never end.
     pub(super) fn weight(&self, most: usize) -> usize {
         let mut left = most;
         self.weigh(&mut left);
@@ -240,7 +240,7 @@ impl<'a> Val<'a> {
         }
     }
 
-    /// The value as JSON, if it has such a form and is not too long.
+    /// Converts the value to JSON. Fails if it has no JSON form or is too large.
     pub fn to_json(&self) -> Result<Value, String> {
         if self.weight(JSON_WEIGHT_MAX) >= JSON_WEIGHT_MAX {
             return Err("the expression makes too large a value".to_owned());
@@ -281,7 +281,7 @@ impl<'a> Val<'a> {
             (Self::Duration(a), Self::Duration(b)) => Some(a.cmp(b)),
             (Self::Time(a), Self::Time(b)) => Some(a.cmp(b)),
             (Self::Quantity(a), Self::Quantity(b)) => Some(a.cmp(b)),
-            // A field with the format `date-time` or `duration` is a text in the object.
+            // The object has a field with the format `date-time` or `duration` as a string.
             (Self::Text(text), Self::Time(_) | Self::Duration(_)) => {
                 Self::like(text, other)?.order(other)
             }
@@ -295,7 +295,7 @@ impl<'a> Val<'a> {
         }
     }
 
-    /// A text as a value of another's type.
+    /// Parses a string as a time or a duration, to match the type of `other`.
     fn like(text: &str, other: &Self) -> Option<Self> {
         match other {
             Self::Time(_) => text.parse().ok().map(Self::Time),
@@ -321,7 +321,7 @@ impl<'a> Val<'a> {
         }
     }
 
-    /// Whether two values are equal. Values of different types are not, but for numbers.
+    /// Whether two values are equal. Values of different types are never equal, except for numbers.
     pub(super) fn equals(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Null, Self::Null) => true,

@@ -14,7 +14,7 @@ use crate::resource::schema::strict::ProblemKind;
 /// Maximum number of unknown fields that are named, as in strict decoding. All are removed.
 const UNKNOWN_MAX: usize = 100;
 /// Every Kubernetes object has these.
-const OF_ALL_OBJECTS: [&str; 3] = ["apiVersion", "kind", "metadata"];
+const COMMON_FIELDS: [&str; 3] = ["apiVersion", "kind", "metadata"];
 
 /// Removes the fields that the schema does not have. Returns a message for each.
 pub(super) fn prune_root(object: &mut Value, schema: &Schema) -> Vec<String> {
@@ -30,7 +30,7 @@ struct Pruning {
 }
 
 impl Pruning {
-    /// Removes unknown fields from a value; all from an object without a schema.
+    /// Removes unknown fields from a value. Without a schema, all fields of an object are unknown.
     fn value(&mut self, value: &mut Value, schema: Option<&Schema>) {
         match value {
             Value::Object(_) => self.members(value, schema, false),
@@ -55,7 +55,7 @@ impl Pruning {
         };
         let embedded = !root && schema.is_some_and(|schema| schema.embedded);
         members.retain(|name, value| {
-            if (root || embedded) && OF_ALL_OBJECTS.contains(&name.as_str()) {
+            if (root || embedded) && COMMON_FIELDS.contains(&name.as_str()) {
                 return true;
             }
             let known = schema.and_then(|schema| schema.member(name));
@@ -76,7 +76,7 @@ impl Pruning {
         }
     }
 
-    /// The metadata of an object in an object has the same fields as its own.
+    /// Normalises the metadata of an embedded object, which has the same fields as top-level metadata.
     fn metadata(&mut self, members: &mut Map<String, Value>) {
         let Some(metadata) = members.get_mut("metadata") else {
             return;
@@ -115,23 +115,24 @@ pub(super) fn drop_nulls(value: &mut Value, schema: &Schema) {
     }
 }
 
-/// Adds the defaults of fields that are absent: at most [`VALUES_MAX`] and [`BODY_BYTES_MAX`]. A list of some thousand `{}`
-/// and one long default would otherwise take all memory. An object with more is larger than any may be, so it is refused.
+/// Adds the defaults of absent fields, up to [`VALUES_MAX`] values and [`BODY_BYTES_MAX`] bytes. Without these limits,
+/// a list of thousands of `{}` with one long default would take all memory. An object that reaches a limit is too
+/// large anyway, and is refused.
 pub(super) fn set_defaults(value: &mut Value, schema: &Schema) {
-    let mut room = Room {
+    let mut budget = Budget {
         values: VALUES_MAX + 1,
         bytes: BODY_BYTES_MAX + 1,
     };
-    room.fill(value, schema);
+    budget.fill(value, schema);
 }
 
-/// What defaults may still add.
-struct Room {
+/// The number of values and bytes that defaults may still add.
+struct Budget {
     values: usize,
     bytes: usize,
 }
 
-impl Room {
+impl Budget {
     fn is_full(&self) -> bool {
         self.values == 0 || self.bytes == 0
     }
@@ -182,7 +183,7 @@ fn count(value: &Value) -> usize {
     }
 }
 
-/// The bytes of all texts, which [`VALUES_MAX`] does not bound.
+/// The total length of all strings, which [`VALUES_MAX`] does not limit.
 fn text_bytes(value: &Value) -> usize {
     match value {
         Value::String(text) => text.len(),

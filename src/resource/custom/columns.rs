@@ -58,7 +58,7 @@ impl Resource {
     }
 }
 
-/// The name and one cell for each column. A value of another type than the column's is left out.
+/// The object's name, followed by one cell for each column. A value that does not have the column's type is left out.
 pub(super) fn cells(columns: &[Column], object: &Value, now: Timestamp) -> Vec<Value> {
     let cell = |column: &Column| {
         let value = column.path.find(object).unwrap_or(&Value::Null);

@@ -1,4 +1,4 @@
-//! Conversion webhooks: the server of an operator converts its objects between the versions of their definition.
+//! Conversion webhooks: an operator's server converts custom objects between the versions of their definition.
 //!
 //! An object stays in the version in which it was written last. To read it in another version, send the [`question`]
 //! and remember the answer in [`Converted`], from where [`Resource::serve`] takes it.
@@ -23,7 +23,7 @@ const SECONDS_MAX: u32 = 30;
 #[derive(Debug)]
 pub(super) struct Converter {
     server: Server,
-    /// The version of `ConversionReview` that it understands.
+    /// The version of `ConversionReview` that the webhook understands.
     version: &'static str,
 }
 
@@ -43,7 +43,8 @@ impl Converter {
     }
 }
 
-/// Objects that were converted for one request, by what they were before. All copies of a [`Resource`] share them.
+/// The objects that were converted for one request, by the hash of the original. All clones of a [`Resource`] share
+/// them.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Converted(Arc<Mutex<BTreeMap<u64, Bytes>>>);
 
@@ -75,7 +76,8 @@ impl Resource {
             && !self.converted.with(|known| known.contains_key(&id(object)))
     }
 
-    /// The same resource in the version of an object, or in which it stores objects if there is no such version.
+    /// The same resource in the version of this object, or in the storage version if the definition lacks that
+    /// version.
     pub(crate) fn in_version_of(mut self, object: &Value) -> Self {
         let mut versions = self.definition.versions.iter();
         let own = versions.position(|version| {
@@ -90,7 +92,7 @@ impl Resource {
         self.api_version(self.definition.storage())
     }
 
-    /// What to ask to have objects converted; `None` if there is nobody to ask.
+    /// Builds the request that asks the webhook to convert these objects; `None` if there is no webhook.
     pub fn question(
         &self,
         objects: &[Value],
@@ -115,10 +117,10 @@ impl Resource {
         })
     }
 
-    /// Remembers the answer to a question about these objects.
+    /// Stores the converted objects from the webhook's answer.
     ///
     /// # Errors
-    /// If it does not answer this question.
+    /// The answer is a failure, or does not match the request.
     pub fn remember(&self, objects: &[Value], uid: &str, answer: &Answer) -> Result<(), String> {
         let own = self.api_version(self.at);
         let converted = self.read_answer(objects, &own, uid, answer)?;
@@ -135,7 +137,8 @@ impl Resource {
         self.converted.with(BTreeMap::clear);
     }
 
-    /// The converted objects of an answer. Their metadata stays, but for labels and annotations.
+    /// Extracts the converted objects from an answer. The webhook may change only the labels and annotations of the
+    /// metadata.
     pub(crate) fn read_answer(
         &self,
         objects: &[Value],
@@ -184,12 +187,12 @@ impl Resource {
         Ok(kept.collect())
     }
 
-    /// What clients of this version see of an object that was converted before, or needs no conversion.
+    /// Replaces an object by its stored conversion to this version, if it needs one, and normalises it.
     pub(super) fn serve_converted(&self, object: &mut Value) {
         if object["apiVersion"] != self.api_version(self.at) {
             let known = self.converted.with(|known| known.get(&id(object)).cloned());
             let converted = known.and_then(|text| serde_json::from_slice::<Value>(&text).ok());
-            // An object without a conversion is returned as it is, and its apiVersion says so.
+            // If there is no conversion, the object stays unchanged and keeps its old apiVersion.
             let Some(mut converted) = converted else {
                 return;
             };

@@ -1,7 +1,7 @@
-//! [`Definition`]: what requests need of a CRD, read from its stored text.
+//! [`Definition`]: the parts of a CRD that requests need, parsed from its stored JSON.
 //!
-//! Names and versions are read at once. The schemas, nine tenths of the text, are read when the first object needs them:
-//! discovery does not.
+//! Names and versions are parsed at once. The schemas are nine tenths of the JSON, and discovery does not need them,
+//! so they are parsed only when the first object needs them.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -43,13 +43,13 @@ pub struct Definition {
     pub terminating: bool,
     /// Its versions, as the definition lists them.
     pub versions: Vec<Version>,
-    /// Who converts its objects, if their versions differ in more than their names.
+    /// The webhook that converts its objects, if the versions differ in more than their names.
     pub(super) converter: Option<Converter>,
     schemas: OnceLock<Schemas>,
     fingerprint: OnceLock<u64>,
 }
 
-/// What the regular expressions and rules of all schemas take in memory, in bytes.
+/// The memory that the regular expressions and rules of all schemas take, in bytes.
 static EXPRESSIONS_BYTES: AtomicUsize = AtomicUsize::new(0);
 
 /// See [`EXPRESSIONS_BYTES`].
@@ -61,7 +61,7 @@ pub(super) fn expressions_bytes() -> usize {
 #[derive(Debug)]
 struct Schemas {
     all: Vec<Schema>,
-    /// What their expressions take.
+    /// The memory that their regular expressions and rules take.
     bytes: usize,
 }
 
@@ -80,9 +80,9 @@ pub struct Version {
     pub served: bool,
     /// Whether objects are stored in this version.
     pub storage: bool,
-    /// A warning for those who still use it.
+    /// The warning for clients, if this version is deprecated.
     pub deprecation: Option<String>,
-    /// Whether `status` has a path of its own.
+    /// Whether `status` is a subresource.
     pub has_status: bool,
     /// Where the subresource `scale` finds its numbers.
     pub scale: Option<Scale>,
@@ -95,9 +95,9 @@ pub struct Version {
 /// JSON pointers to the fields that the subresource `scale` shows.
 #[derive(Debug)]
 pub struct Scale {
-    /// The wanted number of replicas.
+    /// The desired number of replicas.
     pub wanted: String,
-    /// The number of replicas there are.
+    /// The current number of replicas.
     pub found: String,
     /// The selector of the pods, as text.
     pub selector: Option<String>,
@@ -236,7 +236,7 @@ impl Definition {
         })
     }
 
-    /// Whether it was read from this text.
+    /// Whether it was parsed from exactly this JSON.
     pub(super) fn is_from(&self, source: &Bytes) -> bool {
         let same = self.source.as_ptr() == source.as_ptr() && self.source.len() == source.len();
         same || self.source == *source
@@ -249,12 +249,12 @@ impl Definition {
         rivals::Names::new(names.map(String::as_str), short)
     }
 
-    /// The length of its text, and what its expressions take if they were read.
+    /// The length of its JSON, plus the memory of its expressions if they are already parsed.
     pub(super) fn bytes(&self) -> usize {
         self.source.len() + self.schemas.get().map_or(0, |schemas| schemas.bytes)
     }
 
-    /// Whether its schemas were read.
+    /// Whether its schemas are already parsed.
     pub(super) fn has_schemas(&self) -> bool {
         self.schemas.get().is_some()
     }
@@ -270,13 +270,13 @@ impl Definition {
         &self.source
     }
 
-    /// The place of the version in which objects are stored.
+    /// The index of the storage version.
     pub(super) fn storage(&self) -> usize {
         let at = self.versions.iter().position(|version| version.storage);
         at.unwrap_or_default()
     }
 
-    /// The places of the versions that are served, the preferred one first.
+    /// The indexes of the served versions, the preferred one first.
     pub(super) fn served(&self) -> impl Iterator<Item = usize> + use<> {
         let mut served: Vec<_> = (0..self.versions.len())
             .filter(|at| self.versions[*at].served)
@@ -304,8 +304,8 @@ impl Definition {
     }
 }
 
-/// The order in which a group's versions are preferred: first the stable ones, then beta, then alpha, the highest number
-/// first; then all others by name.
+/// The sort key for a group's versions, the preferred one first. Stable versions come before beta and alpha versions,
+/// and higher numbers before lower ones. All other versions follow, ordered by name.
 pub(in crate::resource) fn rank(version: &str) -> (u8, i64, i64, String) {
     let parse = || {
         let rest = version.strip_prefix('v')?;

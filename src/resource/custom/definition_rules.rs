@@ -12,13 +12,13 @@ use crate::resource::schema::json::{filled_text, items, set_default};
 use crate::resource::validate::webhook::client_config;
 use crate::resource::validate::{Causes, complain};
 
-/// The annotation without which Kubernetes refuses definitions in its own groups. Its value tells who approved them.
+/// The annotation that a definition in one of Kubernetes' own groups must have. Its value refers to the approval.
 const APPROVED: &str = "api-approved.kubernetes.io";
-/// Most versions of one definition; the largest operators have five.
+/// The maximum number of versions in one definition. The largest operators have five.
 const VERSIONS_MAX: usize = 64;
-/// Most columns of a table. Each searches every object that is shown.
+/// The maximum number of table columns. Each column's path is evaluated for every object that is shown.
 const COLUMNS_MAX: usize = 64;
-/// Most fields that selectors may use, as in Kubernetes.
+/// The maximum number of fields that selectors may use, as in Kubernetes.
 const SELECTABLE_MAX: usize = 8;
 
 pub(in crate::resource) fn default(object: &mut Value) {
@@ -246,7 +246,7 @@ fn paths(version: &Value, path: &str, causes: &mut Causes) {
     }
 }
 
-/// Whether a path has only the names of fields.
+/// Whether a path consists only of field names.
 fn is_plain(path: &str) -> bool {
     path.len() > 1 && path.starts_with('.') && !path.contains(['[', ']', '\\', '*'])
 }

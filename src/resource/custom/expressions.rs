@@ -13,7 +13,8 @@ use crate::resource::validate::Causes;
 /// written; here it is counted when a rule runs.
 const STEPS_MAX: usize = 5_000_000;
 
-/// Adds what breaks the rules. What is as in `before` is only checked by transition rules, as in Kubernetes.
+/// Adds a cause for each violated rule. Values that are the same in `before` are checked only by transition rules, as
+/// in Kubernetes.
 pub(super) fn check(object: &Value, before: Option<&Value>, schema: &Schema, causes: &mut Causes) {
     let mut check = Check {
         causes,
@@ -28,7 +29,7 @@ struct Check<'a> {
     causes: &'a mut Causes,
     path: String,
     steps: usize,
-    /// Whether the value at `path`, or one around it, is as it was before.
+    /// Whether the value at `path`, or a value that contains it, is unchanged.
     is_unchanged: bool,
 }
 
@@ -60,7 +61,7 @@ impl Check<'_> {
                 continue;
             }
             if let Some(why) = rule.judge(value, before, &mut self.steps) {
-                self.blame(rule, value, &why);
+                self.report(rule, value, &why);
             }
         }
         match value {
@@ -86,7 +87,7 @@ impl Check<'_> {
         }
     }
 
-    fn blame(&mut self, rule: &Rule, value: &Value, why: &str) {
+    fn report(&mut self, rule: &Rule, value: &Value, why: &str) {
         let field = format!("{}{}", self.path, rule.field);
         let field = field.trim_start_matches('.');
         match rule.reason.as_str() {

@@ -1,11 +1,12 @@
-//! [`JsonPath`]: where a column of a custom resource finds its value.
+//! [`JsonPath`]: the path to the value that a column of a custom resource shows.
 //!
-//! The part of Kubernetes' JSONPath that CRDs use: `.spec.replicas`, `['a']`, `[0]`, `[-1:]`, `[*]` and
-//! `[?(@.type=="Ready")]`. Only the first value that it leads to is used, as in Kubernetes.
+//! Supports the part of Kubernetes' JSONPath that CRDs use: `.spec.replicas`, `['a']`, `[0]`, `[-1:]`, `[*]` and
+//! `[?(@.type=="Ready")]`. Only the first match is used, as in Kubernetes.
 
 use serde_json::Value;
 
-/// Longest path, in bytes, and so the most steps. Each object of a list is searched with all paths of its table.
+/// The maximum length of a path in bytes, which also limits its steps. All paths of a table are evaluated for each
+/// object of a list.
 const PATH_BYTES_MAX: usize = 1_024;
 
 /// A parsed path.
@@ -21,7 +22,7 @@ enum Step {
     All,
     Where {
         path: JsonPath,
-        /// The operator and the other value; without it, the path must lead to something.
+        /// The operator and the value to compare with. If `None`, the path only has to exist.
         compare: Option<(Operator, Value)>,
     },
 }
@@ -75,13 +76,13 @@ impl JsonPath {
         Some(Self(steps))
     }
 
-    /// The first value that it leads to.
+    /// The first value that matches the path.
     pub(super) fn find<'a>(&self, value: &'a Value) -> Option<&'a Value> {
         find(&self.0, value)
     }
 }
 
-/// The name of a field, up to the next step. A backslash keeps the character after it.
+/// Parses a field name, up to the next step. A backslash escapes the next character.
 fn field(text: &str) -> (String, &str) {
     let mut name = String::new();
     let mut chars = text.char_indices();
@@ -95,7 +96,7 @@ fn field(text: &str) -> (String, &str) {
     (name, "")
 }
 
-/// The position of the bracket that closes the one before `text`.
+/// The position of the closing bracket. `text` begins right after the opening bracket.
 fn closing(text: &str) -> Option<usize> {
     let (mut depth, mut quote) = (0, None);
     for (at, c) in text.char_indices() {

@@ -1,14 +1,15 @@
-//! Regular expressions in the schemas of strangers: matched in linear time, and bounded in memory.
+//! Regular expressions from untrusted schemas. They are matched in linear time, and their memory is limited.
 //!
-//! Kubernetes uses Go's syntax, in which `\d`, `\w` and `\s` are ASCII. So are they in `regex-lite`.
+//! Kubernetes uses Go's syntax, in which `\d`, `\w` and `\s` match only ASCII. `regex-lite` does the same.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use regex_lite::{Regex, RegexBuilder};
 
-/// The sizes that a compiled expression may have, in bytes. The smallest one that suffices counts as its size, because
-/// the crate does not tell the real one. Without the last limit `(.{1000}){1000}` takes gigabytes.
+/// The size limits that are tried when an expression is compiled, in bytes. The smallest one that suffices counts as
+/// its size, because the crate does not report the real size. Without the last limit, `(.{1000}){1000}` takes
+/// gigabytes.
 const SIZES: [usize; 4] = [4 << 10, 16 << 10, 64 << 10, 256 << 10];
 /// The memory for all regular expressions of one definition, also those in CEL, in bytes. Most definitions have fewer
 /// than ten different ones.
@@ -39,14 +40,14 @@ impl Pattern {
         self.regex.find_iter(text).map(|found| found.as_str())
     }
 
-    /// The most steps that matching a text takes.
+    /// The maximum number of steps that matching this text takes.
     pub(in crate::resource) fn work(&self, text: &str) -> usize {
         (text.len() + 1) * (self.bytes / INSTRUCTION_BYTES)
     }
 }
 
-/// The expressions of one definition. Equal ones are compiled once: some definitions have the one for quantities a
-/// thousand times.
+/// The regular expressions of one definition. Equal expressions are compiled once, because some definitions repeat the
+/// pattern for quantities a thousand times.
 #[derive(Debug, Default)]
 pub struct Patterns {
     compiled: BTreeMap<String, Arc<Pattern>>,
@@ -91,7 +92,8 @@ impl Patterns {
     }
 }
 
-/// Go reads `[` inside of a class as itself; here it needs a backslash. So do `&&`, `--` and `~~`.
+/// Translates Go's syntax to that of `regex-lite`. Inside a character class, Go reads `[`, `&&`, `--` and `~~` as
+/// literals, but here they need a backslash.
 fn translate(text: &str) -> String {
     let mut translated = String::with_capacity(text.len());
     let mut chars = text.chars().peekable();
@@ -107,7 +109,7 @@ fn translate(text: &str) -> String {
                 in_class = true;
                 translated.push(c);
                 translated.extend(chars.next_if_eq(&'^'));
-                // The first `]` is itself.
+                // A `]` at the start of a class is a literal.
                 if chars.next_if_eq(&']').is_some() {
                     translated.push_str("\\]");
                 }
@@ -138,7 +140,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn gos_syntax_is_understood() {
+    fn go_syntax_is_accepted() {
         let mut patterns = Patterns::default();
         let cases = [
             (

@@ -1,11 +1,11 @@
-//! [`Names`]: the names of a definition, which no other one of its group may have.
+//! [`Names`]: the names of a definition. No other definition in its group may use them.
 
-/// Each name with the reason that Kubernetes' condition `NamesAccepted` has if it is taken.
+/// Each name, with the reason that Kubernetes' condition `NamesAccepted` reports if that name is taken.
 #[derive(Clone, Debug)]
 pub struct Names<'a>(Vec<(&'static str, &'a str)>);
 
 impl<'a> Names<'a> {
-    /// The names of a definition, and its short ones.
+    /// Collects the names of a definition, including its short names.
     pub fn new(
         [plural, singular, kind, list_kind]: [&'a str; 4],
         short: impl IntoIterator<Item = &'a str>,
@@ -21,7 +21,8 @@ impl<'a> Names<'a> {
         Self(names)
     }
 
-    /// The first name that another definition has too, with the reason. A kind may have the name of a resource.
+    /// The first name that another definition also uses, with the reason. A kind does not conflict with a resource
+    /// name.
     pub fn taken_by(&self, other: &Names<'_>) -> Option<(&'static str, &'a str)> {
         let is_kind = |reason: &str| reason.ends_with("KindConflict");
         let is_taken = |(reason, name): &&(&'static str, &'a str)| {

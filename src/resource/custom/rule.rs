@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::pattern::Patterns;
 use crate::resource::cel::{self, CompileError, Program, Val};
 
-/// A rule.
+/// A parsed validation rule.
 #[derive(Debug)]
 pub(super) struct Rule {
     program: Program,
@@ -16,9 +16,9 @@ pub(super) struct Rule {
     message: Option<String>,
     message_program: Option<Program>,
     pub(super) reason: String,
-    /// The field that is blamed, relative to the value.
+    /// The path of the field that an error names, relative to the value.
     pub(super) field: String,
-    /// The rule compares with the value before (`oldSelf`): Kubernetes' "transition rule".
+    /// Whether the rule compares with the previous value (`oldSelf`). Kubernetes calls this a "transition rule".
     pub(super) is_transition: bool,
     /// `oldSelf` may be absent.
     optional_before: bool,
@@ -61,7 +61,7 @@ impl Rule {
         variables
     }
 
-    /// What is wrong with a value, if the rule does not hold.
+    /// The error message if the value violates the rule; `None` otherwise.
     pub(super) fn judge(
         &self,
         value: &Value,

@@ -1,8 +1,8 @@
-//! [`Schema`]: the structural schema of a custom resource, read from `openAPIV3Schema`, and what is wrong with it.
+//! [`Schema`]: the structural schema of a custom resource. This file parses and validates it from `openAPIV3Schema`.
 //!
-//! A structural schema names each field with its type once, outside of `allOf`, `anyOf`, `oneOf` and `not`. Only so can
-//! unknown fields be told from known ones. The messages are those of Kubernetes. Titles, descriptions and examples are not
-//! kept here; `discovery` takes them from the definition's text.
+//! A structural schema declares each field with its type once, outside of `allOf`, `anyOf`, `oneOf` and `not`. That is
+//! what makes it possible to recognise unknown fields. The messages are those of Kubernetes. Titles, descriptions and
+//! examples are not kept here; `discovery` takes them from the definition's JSON.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,14 +16,14 @@ use crate::resource::schema::json::bytes_at_least;
 use crate::resource::schema::json::without_zero_fraction;
 use crate::resource::validate::Causes;
 
-/// Most fields that tell the items of a list apart. All of them are compared again and again.
+/// The maximum number of key fields of a list. They are all compared many times.
 const LIST_KEYS_MAX: usize = 16;
-/// Longest defaults of those fields, in bytes.
+/// The maximum size of the defaults of those key fields, in bytes.
 const LIST_KEYS_DEFAULTS_BYTES_MAX: usize = 1_024;
-/// Most unknown fields, and rules that are not checked, that are named.
+/// The maximum number of unknown fields, and of unchecked rules, that warnings name.
 const NAMED_MAX: usize = 100;
 
-/// A schema of one value and of all in it.
+/// The schema of a value, including the schemas of its fields and items.
 #[expect(
     clippy::struct_excessive_bools,
     reason = "each is a word of its own in a schema"
@@ -43,9 +43,9 @@ pub struct Schema {
     pub(super) additional: Option<Box<Schema>>,
     pub(in crate::resource) items: Option<Box<Schema>>,
     pub(in crate::resource) default: Option<Box<Value>>,
-    /// The places of the properties that have a default.
+    /// The indexes of the properties that have a default.
     pub(super) defaults: Box<[usize]>,
-    /// Whether any schema in it has a default.
+    /// Whether any nested schema has a default.
     pub(super) has_defaults: bool,
     pub(in crate::resource) ownership: Ownership,
     /// Rules in CEL.
@@ -83,10 +83,10 @@ impl Type {
     }
 }
 
-/// Who may own parts of a list or map (`x-kubernetes-list-type`, `x-kubernetes-map-type`).
+/// How the parts of a list or map can be owned (`x-kubernetes-list-type`, `x-kubernetes-map-type`).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::resource) enum Ownership {
-    /// Lists have one owner, maps one for each entry.
+    /// A list is owned as a whole; each entry of a map is owned separately.
     #[default]
     Default,
     /// One owner for the whole.
@@ -98,7 +98,7 @@ pub(in crate::resource) enum Ownership {
 }
 
 impl Ownership {
-    /// What identifies an item in its list; `None` if nothing does.
+    /// The key that identifies an item in its list; `None` if the list has no keys.
     pub(super) fn identity(&self, item: &Value) -> Option<Value> {
         match self {
             Self::Set => Some(item.clone()),
@@ -110,7 +110,7 @@ impl Ownership {
         }
     }
 
-    /// Each item of a list, with what it was in the list `before`. Only items with an identity can be found there.
+    /// Pairs each item of a list with its previous value in `before`. Only items with an identity can be found there.
     pub(super) fn with_earlier<'a>(
         &'a self,
         items: &'a [Value],
@@ -132,7 +132,7 @@ pub(super) struct Rules {
     pub allowed: Vec<Value>,
     pub format: Option<String>,
     pub pattern: Option<Arc<Pattern>>,
-    /// The least value, and whether it is itself excluded.
+    /// The minimum, and whether it is exclusive.
     pub minimum: Option<(f64, bool)>,
     pub maximum: Option<(f64, bool)>,
     pub multiple_of: Option<f64>,
@@ -145,8 +145,8 @@ pub(super) struct Rules {
     pub not: Option<Schema>,
 }
 
-/// Names that a schema may have but that say nothing about values.
-const INFORM: [&str; 6] = [
+/// Schema keywords that are allowed but do not constrain values.
+const INFORMATIONAL: [&str; 6] = [
     "description",
     "example",
     "externalDocs",
@@ -154,7 +154,7 @@ const INFORM: [&str; 6] = [
     "$schema",
     "id",
 ];
-/// What Kubernetes forbids in the schema of a custom resource.
+/// Schema keywords that Kubernetes forbids for custom resources.
 const FORBIDDEN: [&str; 6] = [
     "$ref",
     "additionalItems",
@@ -189,7 +189,7 @@ const ONLY_OUTSIDE: [(&str, &str); 10] = [
     ),
 ];
 
-/// Where a schema stands.
+/// The position of a schema inside its parent.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum SchemaPosition {
     Root,
@@ -205,7 +205,7 @@ enum SchemaPosition {
 #[derive(Debug, Default)]
 pub(super) struct Structure {
     pub patterns: Patterns,
-    /// What is wrong with them.
+    /// The validation errors in the schemas.
     pub causes: Causes,
     /// Unknown fields; they are ignored.
     pub unknown: Vec<String>,
@@ -214,7 +214,7 @@ pub(super) struct Structure {
 }
 
 impl Structure {
-    /// Reads the schema of one version. `path` is where it stands.
+    /// Parses the schema of one version. `path` is its location in the definition, for error messages.
     pub(super) fn schema(&mut self, value: &Value, path: &str) -> Schema {
         self.read(value, path, SchemaPosition::Root)
     }
@@ -262,7 +262,7 @@ impl Structure {
                     self.causes
                         .forbidden(at(), &format!("{name} is not supported"));
                 }
-                name if name.starts_with("x-kubernetes-") || INFORM.contains(&name) => {}
+                name if name.starts_with("x-kubernetes-") || INFORMATIONAL.contains(&name) => {}
                 "nullable" | "uniqueItems" => {}
                 _ => has_rules |= self.rule(&mut rules, name, value, &at(), members),
             }
@@ -311,7 +311,7 @@ impl Structure {
         rules
     }
 
-    /// Rules that concern several parts of a schema.
+    /// Checks the rules that involve several parts of a schema.
     fn check(&mut self, schema: &Schema, path: &str, place: SchemaPosition) {
         let ty = format!("{path}.type");
         let any = schema.int_or_string || schema.preserves_unknown;
@@ -461,7 +461,7 @@ impl Structure {
         }
     }
 
-    /// Reads a rule for the value; false if it says nothing.
+    /// Parses one keyword that constrains the value. Returns false if it adds no constraint.
     fn rule(
         &mut self,
         rules: &mut Rules,
@@ -545,7 +545,7 @@ fn is_int_or_string_rule(members: &Map<String, Value>, path: &str) -> bool {
 }
 
 impl Schema {
-    /// Whether something holds for a schema right in this one.
+    /// Whether the predicate holds for any direct child of this schema.
     fn any_inner(&self, holds: impl Fn(&Self) -> bool) -> bool {
         let of_properties = self.properties.iter().map(|(_, schema)| schema);
         let others = [&self.items, &self.additional];
@@ -562,7 +562,7 @@ impl Schema {
         Some(&self.properties[at].1)
     }
 
-    /// The schema of a field, or of all fields that have none of their own.
+    /// The schema of a field; for an undeclared field, the schema of `additionalProperties`.
     pub(in crate::resource) fn member(&self, name: &str) -> Option<&Self> {
         self.property(name).or(self.additional.as_deref())
     }

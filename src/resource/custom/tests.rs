@@ -4,8 +4,8 @@ use serde_json::json;
 
 use super::*;
 
-/// The fields that are blamed if `spec` changes from `before` (null: the object is new) to `after`.
-fn blamed(schema: &Value, before: Value, after: Value) -> Vec<String> {
+/// The fields that have errors if `spec` changes from `before` (null: the object is new) to `after`.
+fn invalid_fields(schema: &Value, before: Value, after: Value) -> Vec<String> {
     let schema = json!({"type": "object", "properties": {"spec": schema}});
     let version = json!({"name": "v1", "served": true, "storage": true, "schema": {"openAPIV3Schema": schema}});
     let names = json!({"kind": "Frog", "plural": "frogs"});
@@ -39,8 +39,9 @@ fn an_unchanged_item_of_a_list_with_keys_need_not_fit_a_stricter_schema() {
     for length in [json!({"type": "integer", "maximum": 5}), by_rule] {
         let leg = |name, length| json!({"name": name, "length": length});
         let before = json!([leg("left", 9), leg("right", 1)]);
-        let change =
-            |list_type, after| blamed(&legs(list_type, length.clone()), before.clone(), after);
+        let change = |list_type, after| {
+            invalid_fields(&legs(list_type, length.clone()), before.clone(), after)
+        };
         let moved = json!([leg("right", 2), leg("left", 9)]);
         assert_eq!(change("map", moved.clone()), [""; 0]);
         assert_eq!(change("map", json!([leg("left", 8)])), ["spec[0].length"]);
@@ -57,18 +58,24 @@ fn an_unchanged_item_of_a_list_with_keys_need_not_fit_a_stricter_schema() {
 fn a_transition_rule_holds_for_unchanged_values_too() {
     let grows =
         json!({"type": "integer", "x-kubernetes-validations": [{"rule": "self > oldSelf"}]});
-    assert_eq!(blamed(&grows, Value::Null, json!(1)), [""; 0]);
-    assert_eq!(blamed(&grows, json!(1), json!(2)), [""; 0]);
-    assert_eq!(blamed(&grows, json!(1), json!(1)), ["spec"]);
+    assert_eq!(invalid_fields(&grows, Value::Null, json!(1)), [""; 0]);
+    assert_eq!(invalid_fields(&grows, json!(1), json!(2)), [""; 0]);
+    assert_eq!(invalid_fields(&grows, json!(1), json!(1)), ["spec"]);
 }
 
 #[test]
 fn a_rule_with_an_optional_old_value_also_holds_for_new_objects() {
     let rule = json!({"rule": "oldSelf.hasValue() || self == 0", "optionalOldSelf": true});
     let starts_at_zero = json!({"type": "integer", "x-kubernetes-validations": [rule]});
-    assert_eq!(blamed(&starts_at_zero, Value::Null, json!(0)), [""; 0]);
-    assert_eq!(blamed(&starts_at_zero, Value::Null, json!(1)), ["spec"]);
-    assert_eq!(blamed(&starts_at_zero, json!(0), json!(1)), [""; 0]);
+    assert_eq!(
+        invalid_fields(&starts_at_zero, Value::Null, json!(0)),
+        [""; 0]
+    );
+    assert_eq!(
+        invalid_fields(&starts_at_zero, Value::Null, json!(1)),
+        ["spec"]
+    );
+    assert_eq!(invalid_fields(&starts_at_zero, json!(0), json!(1)), [""; 0]);
 }
 
 #[test]
@@ -76,11 +83,11 @@ fn only_nullable_items_may_be_null() {
     let list =
         |nullable| json!({"type": "array", "items": {"type": "string", "nullable": nullable}});
     assert_eq!(
-        blamed(&list(true), Value::Null, json!(["a", null])),
+        invalid_fields(&list(true), Value::Null, json!(["a", null])),
         [""; 0]
     );
     assert_eq!(
-        blamed(&list(false), Value::Null, json!(["a", null])),
+        invalid_fields(&list(false), Value::Null, json!(["a", null])),
         ["spec[1]"]
     );
 }

@@ -12,13 +12,13 @@ use crate::resource::schema::quantity::Quantity;
 use crate::resource::schema::strict::{self, ProblemKind};
 use crate::resource::validate::Causes;
 
-/// How much work one validation may be. A step compares a value with a schema, or one character with one part of a regular
-/// expression. Schemas in schemas could otherwise keep a node busy for minutes. This much takes about 0.2 s.
+/// The maximum number of steps in one validation, which is about 0.2 s. A step compares a value with a schema, or one
+/// character with one part of a regular expression. Nested schemas could otherwise keep a node busy for minutes.
 const STEPS_MAX: usize = 20_000_000;
 /// How many steps it costs to name an allowed value in a message.
 const LISTED_STEPS: usize = 100;
 
-/// Adds what is wrong with an object. What is as in `before` is not checked.
+/// Adds a cause for each schema violation. Values that are the same in `before` are not checked.
 pub(super) fn check(object: &Value, before: Option<&Value>, schema: &Schema, causes: &mut Causes) {
     let mut check = Check {
         causes,
@@ -39,7 +39,7 @@ struct Check<'a> {
 }
 
 impl Check<'_> {
-    /// Does something one step further into the object.
+    /// Runs `then` with one more step appended to the path.
     fn at(&mut self, step: std::fmt::Arguments<'_>, then: impl FnOnce(&mut Self)) {
         let before = self.path.len();
         self.path
@@ -252,7 +252,7 @@ impl Check<'_> {
         let mut causes = Causes::default();
         let mut check = Check {
             causes: &mut causes,
-            // Never the root, whose metadata is skipped.
+            // A path that is not empty, so that the value is not taken for the root, whose metadata is skipped.
             path: ".".to_owned(),
             steps: self.steps,
         };
@@ -261,7 +261,7 @@ impl Check<'_> {
         causes.is_empty()
     }
 
-    /// An object in an object has a kind and valid metadata too.
+    /// Checks that an embedded object has a kind and valid metadata.
     fn embedded(&mut self, object: &Value) {
         for field in ["apiVersion", "kind"] {
             if object[field].as_str().is_none_or(str::is_empty) {
@@ -295,7 +295,7 @@ impl Check<'_> {
     }
 }
 
-/// The type that a value should have, if it has another.
+/// The expected type, if the value has a different one.
 fn wrong_type(value: &Value, schema: &Schema) -> Option<&'static str> {
     if schema.int_or_string {
         let fits = value.is_string() || value.is_i64() || value.is_u64();
@@ -332,7 +332,7 @@ fn plain(value: &Value) -> String {
         .map_or_else(|| value.to_string(), str::to_owned)
 }
 
-/// Whether a text has a format. As in Kubernetes, unknown formats say nothing.
+/// Whether a string has this format. As in Kubernetes, an unknown format accepts every string.
 fn has_format(text: &str, format: &str) -> bool {
     let is_hex = |text: &str| text.bytes().all(|byte| byte.is_ascii_hexdigit());
     match format {

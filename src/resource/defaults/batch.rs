@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::template;
 use crate::resource::schema::json::{items, member, set_default};
 
-/// Retries of a Job that does not say how many.
+/// The default number of retries of a Job.
 const BACKOFF_LIMIT: i32 = 6;
 /// The labels by which a Job selects its pods; the second of each pair is the old name.
 pub(crate) const CONTROLLER_UID: [&str; 2] =
@@ -19,7 +19,7 @@ pub(crate) fn job(object: &mut Value) {
     label(object);
 }
 
-/// Gives a Job without labels those of its pods.
+/// Copies the labels of the pod template to a Job that has no labels.
 fn label(object: &mut Value) {
     let labels = object["spec"]["template"]["metadata"]["labels"].clone();
     let own = object["metadata"]["labels"].as_object();
@@ -72,8 +72,8 @@ fn job_spec(spec: &mut Value) {
     template(spec);
 }
 
-/// Lets a new Job select its pods by its own UID, unless the client selects them itself. Labels that the client has set
-/// stay, so that validation can refuse them.
+/// Gives a new Job a selector for its own UID, unless the client manages the selector. Labels that the client has set
+/// are kept, so that validation can refuse them.
 pub(crate) fn generate_selector(object: &mut Value) {
     if object["spec"]["manualSelector"] == true {
         return;
@@ -93,8 +93,8 @@ pub(crate) fn generate_selector(object: &mut Value) {
     }
     let selector = member(member(spec, "selector"), "matchLabels");
     set_default(selector, CONTROLLER_UID[0], uid);
-    // Its pods may have got their first labels here. Later defaulting would copy them: a write of the unchanged Job would
-    // then change it.
+    // The template may have got its first labels just now, so copy them now. Otherwise later defaulting would copy
+    // them, and writing the unchanged Job back would change it.
     label(object);
 }
 

@@ -1,7 +1,7 @@
 //! Kubernetes' defaults for pods and pod templates.
 //!
 //! Does not add Kubernetes' default tolerations (not-ready, unreachable), because here a pod does not choose when it is
-//! replaced after its node falls silent.
+//! replaced after its node becomes unreachable.
 
 use serde_json::{Value, json};
 
@@ -143,7 +143,7 @@ fn field_versions(downward: &mut Value) {
     }
 }
 
-/// A resource with a limit and no request is requested up to its limit.
+/// Sets the request of each resource that has only a limit to that limit.
 fn requests_from_limits(resources: &mut Value) {
     let Some(limits) = resources["limits"].as_object().cloned() else {
         return;
@@ -172,7 +172,8 @@ pub(crate) fn pull_policy(image: &str) -> &'static str {
 }
 
 /// The pod's quality-of-service class: `Guaranteed` if every container's CPU and memory limits equal its requests,
-/// `BestEffort` if no container has any of them, else `Burstable`. If the pod asks for resources as a whole, only these count.
+/// `BestEffort` if no container has any of them, else `Burstable`. If the pod has pod-level resources, only these
+/// count.
 pub(crate) fn quality_of_service(spec: &Value) -> &'static str {
     let (mut said, mut guaranteed) = (false, true);
     let lists = ["initContainers", "containers"].map(|list| spec[list].as_array());
@@ -272,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn on_the_host_s_network_ports_are_the_host_s() {
+    fn host_network_makes_container_ports_host_ports() {
         let mut pod =
             json!({"hostNetwork": true, "containers": [{"ports": [{"containerPort": 80}]}]});
         template(&mut pod);
@@ -280,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn service_is_classed_by_what_is_promised() {
+    fn quality_of_service_follows_requests_and_limits() {
         let pod = |resources: Value| json!({"containers": [{"resources": resources}]});
         let both = json!({"cpu": "1", "memory": "1Gi"});
         let same = json!({"cpu": "1000m", "memory": "1024Mi"});

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::resource::schema::json::{filled_text, is_filled, items, member, remove, set_default};
 
-/// How long a client stays with its pod, seconds, if the Service does not say it.
+/// The default timeout of session affinity, in seconds.
 const AFFINITY_SECONDS: i64 = 10_800;
 
 /// `v1 Service`.
@@ -47,7 +47,7 @@ pub(crate) fn service(object: &mut Value) {
     if spec["type"] == "LoadBalancer" {
         set_default(spec, "allocateLoadBalancerNodePorts", true);
     }
-    // An old client sends only the singular.
+    // An old client sends only `clusterIP`.
     if !is_filled(&spec["clusterIPs"]) {
         match filled_text(&spec["clusterIP"]).map(str::to_owned) {
             Some(address) => spec["clusterIPs"] = json!([address]),
@@ -78,7 +78,7 @@ pub(crate) fn is_reached_from_outside(spec: &Value) -> bool {
     has_node_ports(spec) || spec["type"] == "ClusterIP" && is_filled(&spec["externalIPs"])
 }
 
-/// Whether a Service of this type takes ports of the nodes.
+/// Whether a Service of this type uses node ports.
 pub(crate) fn has_node_ports(spec: &Value) -> bool {
     matches!(spec["type"].as_str(), Some("NodePort" | "LoadBalancer"))
 }
@@ -88,29 +88,29 @@ pub(crate) fn has_health_check(spec: &Value) -> bool {
     spec["type"] == "LoadBalancer" && spec["externalTrafficPolicy"] == "Local"
 }
 
-/// Keeps the addresses and ports that the server gave to a Service if an update does not name them, so that the same
-/// manifest can be sent again. Removes what a changed type has no use for, unless the client changed it as well; then
-/// validation refuses it.
+/// Keeps the addresses and ports that the server allocated for a Service if an update omits them, so that the same
+/// manifest can be sent again. If the type has changed, removes the fields that the new type does not use. A field
+/// that the client has also changed is kept, and validation then refuses it.
 pub(crate) fn keep_what_was_given(new: &mut Value, current: &Value) {
     service(new);
     let before = &current["spec"];
     keep_addresses(&mut new["spec"], before);
     keep_ports(&mut new["spec"], before);
-    drop_useless(&mut new["spec"], before);
+    drop_unused_fields(&mut new["spec"], before);
     if new["spec"]["type"] != "LoadBalancer" {
         new["status"]["loadBalancer"] = json!({});
     }
 }
 
 fn keep_addresses(spec: &mut Value, before: &Value) {
-    const GIVEN: [&str; 4] = ["clusterIP", "clusterIPs", "ipFamilies", "ipFamilyPolicy"];
+    const ALLOCATED: [&str; 4] = ["clusterIP", "clusterIPs", "ipFamilies", "ipFamilyPolicy"];
     let needs = |spec: &Value| spec["type"] != "ExternalName";
     if needs(spec) && needs(before) {
-        for field in GIVEN.iter().filter(|field| !before[**field].is_null()) {
+        for field in ALLOCATED.iter().filter(|field| !before[**field].is_null()) {
             set_default(spec, field, before[*field].clone());
         }
     }
-    // A client that knows only the singular changes it alone.
+    // An old client changes only `clusterIP`, and not `clusterIPs`.
     if spec["clusterIP"] != before["clusterIP"] && spec["clusterIPs"] == before["clusterIPs"] {
         match filled_text(&spec["clusterIP"]).map(str::to_owned) {
             Some(address) => spec["clusterIPs"] = json!([address]),
@@ -148,10 +148,10 @@ fn node_ports(spec: &Value) -> BTreeSet<i64> {
     ports.filter_map(|port| port["nodePort"].as_i64()).collect()
 }
 
-/// A rule of [`drop_useless`]: which specs need the fields, and the fields.
+/// A rule of [`drop_unused_fields`]: a test for whether a spec needs certain fields, and those fields.
 type Need = (fn(&Value) -> bool, &'static [&'static str]);
 
-fn drop_useless(spec: &mut Value, before: &Value) {
+fn drop_unused_fields(spec: &mut Value, before: &Value) {
     let needs: [Need; 4] = [
         (
             |spec| spec["type"] != "ExternalName",

@@ -1,4 +1,4 @@
-//! What a pod asks for as a whole (`spec.resources`), beside what its containers ask for.
+//! Defaults for pod-level resources (`spec.resources`), which the containers of a pod share.
 
 use std::collections::BTreeMap;
 
@@ -10,12 +10,12 @@ use crate::resource::cache::pods::{Part, is_shared, totals};
 use crate::resource::schema::json::{member, set_default};
 use crate::resource::schema::quantity::Quantity;
 
-/// What the containers ask for together, of the resources that a pod can ask for as a whole.
+/// The totals of the containers' requests or limits, for the resources that can be set at pod level.
 pub(crate) fn of_containers(spec: &Value, part: Part) -> BTreeMap<String, Quantity> {
     let containers = json!({
         "containers": spec["containers"], "initContainers": spec["initContainers"],
     });
-    // Validation refuses what cannot be read.
+    // Validation will reject containers that cannot be decoded.
     let Ok(containers) = serde_json::from_value::<PodSpec>(containers) else {
         return BTreeMap::new();
     };
@@ -25,7 +25,7 @@ pub(crate) fn of_containers(spec: &Value, part: Part) -> BTreeMap<String, Quanti
         .collect()
 }
 
-/// A pod with limits requests what its containers request together; if they request nothing, as much as its limits.
+/// Sets the default requests of a pod with pod-level limits: the total that its containers request, or else the limit.
 pub(super) fn requests(spec: &mut Value) {
     let limits = spec.pointer("/resources/limits").and_then(Value::as_object);
     let Some(limits) = limits.filter(|limits| !limits.is_empty()).cloned() else {
@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn limits_of_the_whole_pod_are_requested_unless_its_containers_say_less() {
+    fn pod_level_requests_default_to_container_totals_or_to_limits() {
         let both = json!({"cpu": "100m", "memory": "100Mi"});
         let cases = [
             (json!({ "limits": both }), json!({}), both.clone()),

@@ -1,5 +1,5 @@
 //! Kubernetes' defaults for PersistentVolumes, PersistentVolumeClaims and StorageClasses, and the finalizers that
-//! protect what is in use.
+//! protect volumes and claims while they are in use.
 
 use serde_json::{Value, json};
 
@@ -16,7 +16,7 @@ pub(crate) fn volume(object: &mut Value) {
     }
 }
 
-/// A new volume is protected, and nobody has looked at it yet.
+/// Gives a new volume its protection finalizer and its initial status.
 pub(crate) fn new_volume(object: &mut Value) {
     protect(object, VOLUME_PROTECTION);
     object["status"] = json!({"phase": "Pending"});
@@ -27,7 +27,7 @@ pub(crate) fn claim(object: &mut Value) {
     set_default(member(object, "spec"), "volumeMode", "Filesystem");
 }
 
-/// A new claim is protected, and has no volume yet.
+/// Gives a new claim its protection finalizer and its initial status.
 pub(crate) fn new_claim(object: &mut Value) {
     protect(object, CLAIM_PROTECTION);
     object["status"] = json!({"phase": "Pending"});

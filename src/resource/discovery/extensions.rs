@@ -1,6 +1,6 @@
-//! [`Extension`]: a group and version that another API server has, as an APIService says, and how discovery shows them.
+//! [`Extension`]: a group and version that an APIService assigns to another API server, and its entries in discovery.
 //!
-//! `http/extension.rs` passes requests on to that server, and asks it what it has.
+//! `http/extension.rs` forwards requests to that server, and fetches its list of resources.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -15,15 +15,15 @@ use crate::resource::outside::decoded;
 use crate::store::{Record, Revision, View};
 
 const PREFIX: &str = "apiservices.apiregistration.k8s.io//";
-/// The port of a Service that an APIService means if it says nothing.
+/// The default port of an APIService's Service.
 pub const PORT: u16 = 443;
 
-/// Whether Kagero itself has a group, so that no other server can.
+/// Whether Kagero serves this group itself. No other server can then serve it.
 pub fn is_built_in(group: &str) -> bool {
     group == measured::GROUP || served().any(|kind| kind.group == group)
 }
 
-/// An APIService with another server.
+/// An APIService that points to another server.
 #[derive(Clone, Debug)]
 pub struct Extension {
     /// The APIService's name: `v1.example.com`.
@@ -32,14 +32,14 @@ pub struct Extension {
     pub group: String,
     /// `v1`.
     pub version: String,
-    /// When the APIService changed last.
+    /// The revision of the APIService's last change.
     pub changed: Revision,
     /// Namespace and name of the server's Service.
     pub service: (String, String),
     /// The Service's port.
     pub port: u16,
-    /// Who must have signed the server's certificate, in PEM: nothing if the machine's own authorities may. `None` if any
-    /// certificate is good enough.
+    /// The certificate authorities that may sign the server's certificate, in PEM. If it is empty, the machine's own
+    /// authorities are used. `None` means that the certificate is not verified.
     pub authorities: Option<Vec<u8>>,
     group_priority: i64,
     priority: i64,
@@ -66,7 +66,7 @@ impl Extension {
         })
     }
 
-    /// The server that has what is at a path below `/apis`, if another one has it.
+    /// The extension that serves this path below `/apis`, if there is one.
     pub fn at(view: &View, path: &str) -> Option<Self> {
         let mut parts = path.trim_matches('/').split('/');
         let (root, group, version) = (parts.next()?, parts.next()?, parts.next()?);
@@ -77,7 +77,7 @@ impl Extension {
         Self::read(&key, view.get(&key)?)
     }
 
-    /// All of them, or those of a group.
+    /// All extensions, or only those of one group.
     pub fn all(view: &View, group: Option<&str>) -> Vec<Self> {
         let all = view.range(PREFIX);
         let all = all.filter_map(|(key, record)| Self::read(key, record));
@@ -92,7 +92,7 @@ impl Extension {
     }
 }
 
-/// The versions of each group, both with the highest priority first.
+/// Groups the extensions by API group. Groups and versions are both ordered by descending priority.
 fn by_group(extensions: &[Extension]) -> Vec<(&str, Vec<&Extension>)> {
     let mut groups: BTreeMap<&str, Vec<&Extension>> = BTreeMap::new();
     for extension in extensions {
@@ -118,14 +118,14 @@ pub fn groups(extensions: &[Extension]) -> Vec<Value> {
     by_group(extensions).into_iter().map(group).collect()
 }
 
-/// The same with their resources, as the aggregated form of `/apis` has them. `heard` has what a server said last, and
-/// whether it still says so.
+/// The groups of other servers with their resources, for the aggregated form of `/apis`. `last_response` gives the
+/// resources that a server last reported, and whether they are still current.
 pub fn aggregated(
     extensions: &[Extension],
-    heard: impl Fn(&Extension) -> (Vec<Value>, bool),
+    last_response: impl Fn(&Extension) -> (Vec<Value>, bool),
 ) -> Vec<Value> {
     let version = |one: &&Extension| {
-        let (resources, is_current) = heard(one);
+        let (resources, is_current) = last_response(one);
         // Clients then know that something is missing, and look up everything else.
         let freshness = if is_current { "Current" } else { "Stale" };
         json!({"version": one.version, "freshness": freshness, "resources": resources})
@@ -158,7 +158,7 @@ pub fn merge(groups: &mut Vec<Value>, others: Vec<Value>) {
     }
 }
 
-/// The resources of a server in the aggregated form, where subresources are in their resource.
+/// Converts a server's resource list to the aggregated form, where subresources are nested in their resource.
 pub fn resources(extension: &Extension, all: &[APIResource]) -> Vec<Value> {
     let kind = |one: &APIResource| {
         let or = |own: &Option<String>, other: &str| match own.as_deref() {

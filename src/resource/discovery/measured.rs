@@ -1,4 +1,5 @@
-//! The discovery of `metrics.k8s.io`, whose objects are measured and not stored, so that the registry does not have them.
+//! The discovery documents of `metrics.k8s.io`. Its objects are measured and not stored, so they are not in the
+//! registry.
 
 use serde_json::{Value, json};
 
@@ -9,14 +10,14 @@ pub const VERSION: &str = "v1beta1";
 /// Group and version.
 pub const API_VERSION: &str = "metrics.k8s.io/v1beta1";
 
-/// Each resource and its kind, and whether it is in namespaces.
+/// Each resource, its kind, and whether it is namespaced.
 const RESOURCES: [(&str, &str, bool); 2] = [
     ("nodes", "NodeMetrics", false),
     ("pods", "PodMetrics", true),
 ];
 const VERBS: [&str; 2] = ["get", "list"];
 
-/// For the aggregated form.
+/// The group's entry in aggregated discovery.
 pub(super) fn aggregated() -> Value {
     let resources = RESOURCES.iter().map(|(plural, kind, namespaced)| {
         json!({
@@ -32,7 +33,7 @@ pub(super) fn aggregated() -> Value {
         {"version": VERSION, "resources": resources, "freshness": "Current"}]})
 }
 
-/// For the list of groups.
+/// The group's entry in the list of groups.
 pub(super) fn group() -> Value {
     let version = json!({"groupVersion": API_VERSION, "version": VERSION});
     json!({"name": GROUP, "versions": [version], "preferredVersion": version})

@@ -29,7 +29,7 @@ pub struct Served<'a> {
     pub kind: &'a str,
     /// Whether its objects live in namespaces.
     pub namespaced: bool,
-    /// If nothing acts on its objects: the reason.
+    /// The reason why objects of this kind have no effect in Kagero, if that is so.
     pub idle: Option<&'a str>,
     /// What clients may do, as discovery names it, e.g. `deletecollection`.
     pub verbs: &'a [&'a str],
@@ -38,7 +38,7 @@ pub struct Served<'a> {
 }
 
 impl<'a> Served<'a> {
-    /// The kind of this row, whose objects have an effect.
+    /// Describes the kind of this row, with `idle` unset.
     pub fn of(row: &Row<'a>) -> Self {
         Self {
             group: row.group,
@@ -52,7 +52,7 @@ impl<'a> Served<'a> {
         }
     }
 
-    /// The kind that a subresource takes and gives.
+    /// The kind that a subresource accepts and returns.
     fn kind_of(&self, part: &Subresource) -> Self {
         if part.kind.is_empty() {
             return *self;
@@ -109,7 +109,8 @@ impl<'a> Served<'a> {
     }
 }
 
-/// To be raised whenever the documents change for the same kinds: clients keep them until their hash changes.
+/// Increase this whenever the documents change for the same kinds, because clients cache them until their hash
+/// changes.
 const FORMAT: u8 = 3;
 
 /// The body of `GET /openapi/v3`: the URLs of the documents.
@@ -317,7 +318,7 @@ fn leaf_schema(leaf: Leaf) -> Value {
     }
 }
 
-/// Values with a component of their own: its name and schema.
+/// The component name and the schema of a value type that has a component of its own.
 fn named_value(leaf: Leaf) -> Option<(&'static str, Value)> {
     match leaf {
         Leaf::Quantity => Some((

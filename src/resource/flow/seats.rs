@@ -1,7 +1,7 @@
 //! [`Seats`]: how many requests of each priority level a node serves at once, and the queues of those that wait.
 //!
-//! Simpler than Kubernetes in three ways: each request takes one seat, also a long list; queues take turns by requests, not
-//! by the time that these took; and free seats are lent at once, not every ten seconds.
+//! This is simpler than Kubernetes in three ways. Each request takes one seat, even a long list. Queues take turns by
+//! number of requests, not by the time that the requests took. Free seats are lent at once, not every ten seconds.
 
 use std::collections::BTreeMap;
 
@@ -11,10 +11,11 @@ use super::Objects;
 
 /// The seats that all levels of a node share. A third of Kubernetes' number, because one thread serves them.
 const SEATS: u64 = 200;
-/// The most queues of one flow. Validation allows no more, but older versions stored objects without it.
+/// The maximum number of queues for one flow (`handSize`). Validation allows no more, but older versions stored
+/// objects without that check.
 const HAND_MAX: u64 = 16;
 
-/// The seats and queues of all levels. A `W` wakes a request that waits.
+/// The seats and queues of all levels. `W` is the handle that wakes a waiting request.
 ///
 /// Invariants: no queue is empty, and no request waits while its level has a seat for it.
 #[derive(Debug)]
@@ -27,7 +28,7 @@ pub struct Seats<W> {
 #[derive(Clone, Copy, Debug)]
 pub struct Place {
     number: u64,
-    /// The queue in which it began, if it had to wait.
+    /// The queue that the request entered, if it had to wait.
     queue: Option<u64>,
 }
 
@@ -44,13 +45,13 @@ pub enum Refusal {
 struct Level<W> {
     limits: Limits,
     taken: u64,
-    /// By the number of the queue, then by that of the request.
+    /// The waiting requests, by queue number and then by request number.
     queues: BTreeMap<u64, BTreeMap<u64, W>>,
     /// The queue whose turn is next.
     next: u64,
 }
 
-/// The default is for a level that was deleted: it limits nothing.
+/// The default value has no limits. It is used for a level that was deleted.
 #[derive(Debug, Default)]
 struct Limits {
     is_limited: bool,
@@ -73,7 +74,7 @@ impl<W> Default for Seats<W> {
 }
 
 impl<W> Seats<W> {
-    /// Follows these PriorityLevelConfigurations from now on. Returns the requests that have a seat by that.
+    /// Applies these PriorityLevelConfigurations. Returns the waiting requests that got a seat as a result.
     pub fn configure(&mut self, levels: &Objects) -> Vec<W> {
         self.levels.retain(|_, level| {
             level.limits = Limits::default();
@@ -123,7 +124,7 @@ impl<W> Seats<W> {
         Ok(Some(Place { number, queue }))
     }
 
-    /// Frees a seat, or a place in a queue. Returns the requests that have a seat by that.
+    /// Frees a seat, or a place in a queue. Returns the waiting requests that got a seat as a result.
     pub fn leave(&mut self, name: &str, place: Place) -> Vec<W> {
         let level = self
             .levels
@@ -172,7 +173,8 @@ impl<W> Level<W> {
             || self.taken - limits.own < limits.borrowed_max && can_lend()
     }
 
-    /// Each flow has a few of the queues ("shuffle sharding"). So one that fills all its own rarely fills all of another.
+    /// Chooses the shortest of the few queues that belong to a flow ("shuffle sharding"). A flow that fills all its
+    /// queues then rarely fills all queues of another flow.
     fn shortest_queue(&self, mut flow: u64) -> Result<u64, Refusal> {
         let limits = &self.limits;
         let mut hand: Vec<u64> = Vec::new();

@@ -1,4 +1,4 @@
-//! Tests which FlowSchema matches, and who gets a seat.
+//! Tests which FlowSchema matches a request, and which requests get a seat.
 
 use serde_json::json;
 
@@ -114,7 +114,7 @@ fn a_quiet_flow_passes_one_that_has_filled_its_queues() {
 }
 
 #[test]
-fn who_stops_waiting_frees_no_seat_and_a_deleted_level_lets_all_go() {
+fn leaving_a_queue_frees_no_seat_and_deleting_a_level_wakes_all() {
     let mut seats = seats(queues(), 0);
     let places = flood(&mut seats, "small");
     assert!(seats.leave("small", places[6]).is_empty());

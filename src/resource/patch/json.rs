@@ -39,8 +39,8 @@ pub(super) fn apply(current: &Value, patch: &Value) -> Result<Value, PatchError>
     Ok(patched)
 }
 
-/// Kubernetes replaces also a member that is not there, and copies one as `null`. RFC 6902 forbids both, but people's patches
-/// rely on it.
+/// Kubernetes lets `replace` set a member that does not exist, and lets `copy` read one as `null`. RFC 6902 forbids
+/// both, but users' patches rely on it.
 fn add_missing(document: &Value, operation: &mut PatchOperation) {
     let lacks = |path: &Pointer| {
         let parent = path.parent();
@@ -78,7 +78,7 @@ impl Work {
         };
         let size = placed.map(Size::of).unwrap_or_default();
         self.placed_values += size.values;
-        self.shifted_elements += pushed_aside(document, operation);
+        self.shifted_elements += shifted_elements(document, operation);
         if matches!(operation, PatchOperation::Copy(_)) {
             self.copied_bytes += size.bytes;
         }
@@ -113,7 +113,7 @@ impl Work {
 }
 
 /// The maximum number of list elements that the operation moves.
-fn pushed_aside(document: &Value, operation: &PatchOperation) -> usize {
+fn shifted_elements(document: &Value, operation: &PatchOperation) -> usize {
     let list = |path: &Pointer| {
         let parent = path
             .parent()
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_member_is_replaced_and_no_more() {
+    fn replace_adds_only_the_last_missing_member() {
         let replace = |path: &str| json!([{"op": "replace", "path": path, "value": 1}]);
         let current = json!({"a": {}, "b": []});
         let patched = apply(&current, &replace("/a/new")).unwrap();

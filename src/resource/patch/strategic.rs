@@ -27,7 +27,8 @@ pub(super) fn apply(ty: &Type, current: &Value, patch: &Value) -> Result<Value, 
         ));
     };
     let mut merged = merge_object(current.clone(), patch, Some(ty), &mut Vec::new())?;
-    // Whatever kind the patch names: Ansible, for example, changes a Scale with patches of the kind Deployment.
+    // Keep the object's own kind, whatever the patch says. Ansible, for example, changes a Scale with patches of the
+    // kind Deployment.
     for field in ["apiVersion", "kind"] {
         if let (Some(Value::String(new)), Some(old)) = (merged.get_mut(field), current.get(field)) {
             old.as_str().unwrap_or_default().clone_into(new);
@@ -153,7 +154,7 @@ fn merge_list(
     }
     if replace {
         let items = kept.iter().map(|(_, object)| plain_object(object).into());
-        return Ok(as_they_are(items.collect(), key));
+        return Ok(replacement_list(items.collect(), key));
     }
     let mut merged = current;
     merged.retain(|old| !deleted.contains(&element_id(old, Some(key))));
@@ -165,7 +166,7 @@ fn merge_list(
         name: "",
         merge_key: Some(key),
         wanted,
-        live: first_places(&merged, Some(key)),
+        live: first_positions(&merged, Some(key)),
     };
     let mut places = order.live.clone();
     let mut times = BTreeMap::new();
@@ -188,24 +189,24 @@ fn merge_list(
     Ok(order.sort(merged))
 }
 
-/// The elements that replace a list. They are not merged with each other: those with the same key only come together.
-fn as_they_are(items: Vec<Value>, key: &'static str) -> Vec<Value> {
+/// The elements that replace a list. Elements with the same key are moved next to each other, but not merged.
+fn replacement_list(items: Vec<Value>, key: &'static str) -> Vec<Value> {
     let order = ElementOrder {
         name: "",
         merge_key: Some(key),
         wanted: BTreeMap::new(),
-        live: first_places(&items, Some(key)),
+        live: first_positions(&items, Some(key)),
     };
     order.sort(items)
 }
 
-/// Merges a list of scalars as a set. As with objects, those of the patch get its order.
+/// Merges a list of scalars as a set. As with objects, the patch's elements keep the patch's order.
 fn merge_scalars(mut current: Vec<Value>, patch: &[Value]) -> Vec<Value> {
     let order = ElementOrder {
         name: "",
         merge_key: None,
-        wanted: first_places(patch, None),
-        live: first_places(&current, None),
+        wanted: first_positions(patch, None),
+        live: first_positions(&current, None),
     };
     let mut known = ids(&current);
     for value in patch {
@@ -224,7 +225,7 @@ fn element_id(item: &Value, merge_key: Option<&str>) -> Id {
     id.unwrap_or(&Value::Null).to_string()
 }
 
-/// The same for an element of a patch, which must have the merge key.
+/// Like [`element_id`], for an element of a patch, which must have the merge key.
 fn merge_id(element: &Value, key: &'static str) -> Result<Id, PatchError> {
     match element.get(key) {
         Some(value) => Ok(value.to_string()),
@@ -240,7 +241,7 @@ fn ids(list: &[Value]) -> BTreeSet<Id> {
 }
 
 /// The first position of each id in a list.
-fn first_places(list: &[Value], merge_key: Option<&str>) -> BTreeMap<Id, usize> {
+fn first_positions(list: &[Value], merge_key: Option<&str>) -> BTreeMap<Id, usize> {
     let mut places = BTreeMap::new();
     for (place, item) in list.iter().enumerate() {
         places.entry(element_id(item, merge_key)).or_insert(place);
@@ -319,8 +320,8 @@ fn element_orders<'a>(
         orders.push(ElementOrder {
             name,
             merge_key,
-            wanted: first_places(wanted, merge_key),
-            live: first_places(live.map_or(&[], Vec::as_slice), merge_key),
+            wanted: first_positions(wanted, merge_key),
+            live: first_positions(live.map_or(&[], Vec::as_slice), merge_key),
         });
     }
     Ok(orders)
@@ -363,8 +364,8 @@ impl ElementOrder<'_> {
         Ok(())
     }
 
-    /// An element that only the server has is placed before the first of the client's elements that followed it. Of those with
-    /// the same key all stand where the first one stood.
+    /// Sorts the list. An element that only the server has is placed before the first of the client's elements that
+    /// followed it. Elements with the same key all move to the position of the first of them.
     fn sort(&self, list: Vec<Value>) -> Vec<Value> {
         let mut sorted = Vec::with_capacity(list.len());
         let (mut known, mut server_only): (Vec<_>, Vec<_>) =

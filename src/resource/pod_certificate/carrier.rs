@@ -1,8 +1,9 @@
 //! Carries `podCertificate` sources through the types of `k8s-openapi`, which are older and would drop them.
 //!
-//! The cache decodes such a source as a `clusterTrustBundle` whose name is [`MARK`] and the source's JSON. So controllers
-//! copy, compare and hash it with the rest of a template, and nodes get it with their pods. What is written to the store
-//! has the real field again; validation refuses the mark. This file can go when the types have the field.
+//! The cache decodes such a source as a `clusterTrustBundle` whose name is [`MARK`] followed by the source's JSON. So
+//! controllers copy, compare and hash it with the rest of a template, and nodes get it with their pods. Objects that
+//! are written to the store get the real field back; validation refuses the mark. This file can be deleted when
+//! `k8s-openapi` has the field.
 
 use k8s_openapi::api::core::v1::{Pod, VolumeProjection};
 use serde::Deserialize;
@@ -10,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::Source;
 
-/// How the name begins. No ClusterTrustBundle has a name with a slash.
+/// The prefix of a placeholder's name. No real ClusterTrustBundle has a slash in its name.
 pub(crate) const MARK: &str = "/podCertificate ";
 
 /// Where pods, workloads, CronJobs and ControllerRevisions have volumes.
@@ -21,7 +22,7 @@ const VOLUMES: [&str; 4] = [
     "/data/spec/template/spec/volumes",
 ];
 
-/// A stored object as the types can hold it; `None` if it needs no change, as nearly all.
+/// Replaces the `podCertificate` sources in a stored object by placeholders; `None` if it has none, which is usual.
 pub(crate) fn pack(json: &[u8]) -> Option<Value> {
     let text = std::str::from_utf8(json).ok();
     let text = text.filter(|text| text.contains("\"podCertificate\""))?;
@@ -34,7 +35,7 @@ pub(crate) fn pack(json: &[u8]) -> Option<Value> {
     Some(object)
 }
 
-/// Gives an object that was made of typed ones its real sources back.
+/// The reverse of [`pack`]: replaces the placeholders in an object by the real sources.
 pub fn unpack(object: &mut Value) {
     replace_sources(object, |projection| {
         let source = named(projection["clusterTrustBundle"]["name"].as_str()?)?;
@@ -86,7 +87,7 @@ mod tests {
     use super::*;
     use crate::resource::cache::Decode;
 
-    fn comes_back<T: Decode + Serialize>(object: &Value, pointer: &str) {
+    fn assert_round_trip<T: Decode + Serialize>(object: &Value, pointer: &str) {
         let typed = T::decode(&object.to_string().into()).unwrap();
         let mut again = json!(typed);
         unpack(&mut again);
@@ -97,15 +98,15 @@ mod tests {
     }
 
     #[test]
-    fn a_source_survives_the_types() {
+    fn a_source_survives_typed_decoding() {
         let source = json!({"signerName": "a/s", "keyType": "ED25519", "keyPath": "k", "userAnnotations": {"a/b": "c"}});
         let sources =
             json!([{"podCertificate": source}, {"clusterTrustBundle": {"name": "b", "path": "p"}}]);
         let pod = json!({"spec": {"volumes": [{"name": "v", "projected": {"sources": sources}}]}});
         let set = json!({"spec": {"template": pod}});
-        comes_back::<Pod>(&pod, VOLUMES[0]);
-        comes_back::<DaemonSet>(&set, VOLUMES[1]);
-        comes_back::<CronJob>(&json!({"spec": {"jobTemplate": set}}), VOLUMES[2]);
-        comes_back::<ControllerRevision>(&json!({ "data": set }), VOLUMES[3]);
+        assert_round_trip::<Pod>(&pod, VOLUMES[0]);
+        assert_round_trip::<DaemonSet>(&set, VOLUMES[1]);
+        assert_round_trip::<CronJob>(&json!({"spec": {"jobTemplate": set}}), VOLUMES[2]);
+        assert_round_trip::<ControllerRevision>(&json!({ "data": set }), VOLUMES[3]);
     }
 }

@@ -1,12 +1,12 @@
-//! [`Authorizer`]: what the sender of a request, or somebody else, may do. Admission rules ask that.
+//! [`Authorizer`]: checks for admission rules what the sender of a request, or another user, may do.
 
 use std::cell::OnceCell;
 
 use super::{Access, MASTERS, Policy, User};
 use crate::store::View;
 
-/// Answers for one request. It reads the policy when it is asked for the first time: that takes milliseconds in a large
-/// cluster, and few requests need it.
+/// Answers the authorization checks of one request. It reads the policy only at the first check, because that takes
+/// milliseconds in a large cluster, and few requests need it.
 #[derive(Debug)]
 pub struct Authorizer<'a> {
     view: &'a View,
@@ -15,7 +15,7 @@ pub struct Authorizer<'a> {
 }
 
 impl<'a> Authorizer<'a> {
-    /// For a request of this user, by the roles and bindings of a state.
+    /// Creates an authorizer for a request of this user, with the roles and bindings in `view`.
     pub fn new(view: &'a View, sender: User) -> Self {
         Self {
             view,
@@ -24,12 +24,12 @@ impl<'a> Authorizer<'a> {
         }
     }
 
-    /// Who sent the request.
+    /// The user who sent the request.
     pub fn sender(&self) -> &User {
         &self.sender
     }
 
-    /// Why a user may do something; `None` if he may not.
+    /// The reason why the access is allowed for this user; `None` if it is denied.
     pub fn decide(&self, user: &User, access: &Access<'_>) -> Option<String> {
         if user.is_master() {
             return Some(format!("members of {MASTERS} may do everything"));

@@ -1,18 +1,20 @@
-//! Nobody grants more than he has: whoever writes a role needs all its rules, whoever binds one needs all of its.
+//! Prevents privilege escalation. To write a role or to bind it, a user must already have all of the role's
+//! permissions.
 //!
-//! Two verbs lift that: `escalate` on a role, and `bind` on the role that a binding gives.
+//! Two verbs lift that restriction: `escalate` on a role, and `bind` on the role that a binding grants.
 
 use super::{Access, Policy, Rule, User, is_path};
 
-/// The most single permissions into which a role is split. A rule with 100 verbs for 100 resources has 10,000.
+/// The maximum number of single permissions into which a role is split. A rule with 100 verbs for 100 resources has
+/// 10,000.
 const SINGLE_MAX: usize = 20_000;
 /// How many missing permissions a refusal lists.
 const LISTED_MAX: usize = 10;
 
-/// What somebody lacks for a grant.
+/// The reason why a user may not grant a set of rules.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Lacks {
-    /// These permissions.
+    /// The user does not have these permissions.
     Rules(Vec<Rule>),
     /// The rules are too many to compare one by one.
     Unknown,
@@ -22,7 +24,7 @@ impl Policy {
     /// Checks that a user has every permission of `wanted` in a namespace ("" for everywhere).
     ///
     /// # Errors
-    /// What he lacks.
+    /// The permissions that the user lacks.
     pub fn has_all(&self, user: &User, namespace: &str, wanted: &[Rule]) -> Result<(), Lacks> {
         if user.is_master() {
             return Ok(());
@@ -38,7 +40,7 @@ impl Policy {
             if single > SINGLE_MAX {
                 return Err(Lacks::Unknown);
             }
-            missing.extend(apart(rule).filter(|rule| !is_held(rule)));
+            missing.extend(split(rule).filter(|rule| !is_held(rule)));
         }
         if missing.is_empty() {
             return Ok(());
@@ -46,7 +48,7 @@ impl Policy {
         Err(Lacks::Rules(missing))
     }
 
-    /// Whether a user may use one of the two verbs on a role.
+    /// Whether a user has the verb `escalate` or `bind` on a role.
     pub fn may_exceed(&self, user: &User, verb: &str, role: &super::RoleRef, place: &str) -> bool {
         let plural = if role.kind == "Role" {
             "roles"
@@ -59,7 +61,7 @@ impl Policy {
 }
 
 impl Lacks {
-    /// Completes "… is forbidden: ", like Kubernetes.
+    /// The text that follows "… is forbidden: ", as in Kubernetes.
     pub fn text(&self, user: &User) -> String {
         let who = format!("user {:?} (groups={:?})", user.name, user.groups);
         match self {
@@ -117,7 +119,7 @@ fn covers(own: &Rule, wanted: &Rule) -> bool {
         && wanted.urls.iter().all(path)
 }
 
-/// How many rules [`apart`] makes.
+/// The number of rules that [`split`] returns.
 fn count(rule: &Rule) -> usize {
     let of = |list: &Vec<String>| list.len().max(1);
     let about = of(&rule.api_groups)
@@ -129,7 +131,7 @@ fn count(rule: &Rule) -> usize {
 
 /// Splits a rule into rules with one verb and one resource or path each, because a user may have them from different
 /// roles.
-fn apart(rule: &Rule) -> impl Iterator<Item = Rule> {
+fn split(rule: &Rule) -> impl Iterator<Item = Rule> {
     let one = |text: &String| vec![text.clone()];
     let mut single = Vec::new();
     for verb in &rule.verbs {

@@ -1,4 +1,5 @@
-//! The text of a 403: Kubernetes' own sentence first, since programs look for it, then a command that would allow it.
+//! Builds the message of a 403. Kubernetes' own sentence comes first, because programs look for it. It is followed by
+//! a command that would allow the request.
 
 use std::fmt::Write;
 
@@ -11,11 +12,11 @@ use crate::resource::Status;
 const COMMON: [&str; 3] = ["view", "edit", "admin"];
 
 impl Policy {
-    /// The answer to somebody who may not do something.
+    /// The error for a user who is not allowed this access.
     pub fn refusal(&self, user: &User, access: &Access<'_>) -> Status {
         let (verb, who) = (access.verb, &user.name);
-        let cure = self.cure(user, access);
-        let (said, details) = match access.target {
+        let fix_command = self.fix_command(user, access);
+        let (message_head, details) = match access.target {
             Target::Path(path) => (
                 format!("forbidden: User {who:?} cannot {verb} path {path:?}"),
                 json!({}),
@@ -38,7 +39,7 @@ impl Policy {
                 } else {
                     format!(" {name:?}")
                 };
-                let said = format!(
+                let message_head = format!(
                     "{kind}{object} is forbidden: User {who:?} cannot {verb} resource {part:?} in API group {group:?} {place}"
                 );
                 let mut details = json!({"kind": resource});
@@ -47,16 +48,21 @@ impl Policy {
                         details[field] = value.into();
                     }
                 }
-                (said, details)
+                (message_head, details)
             }
         };
-        let mut status = Status::new(403, "Forbidden", format!("{said}. To allow it: {cure}"));
+        let mut status = Status::new(
+            403,
+            "Forbidden",
+            format!("{message_head}. To allow it: {fix_command}"),
+        );
         status.details = details.to_string();
         status
     }
 
-    /// A command for an administrator: the smallest common role that allows it, or else a new one that allows just this.
-    fn cure(&self, user: &User, access: &Access<'_>) -> String {
+    /// A command with which an administrator can allow the access. It binds the smallest common role that suffices, or
+    /// else a new role for just this access.
+    fn fix_command(&self, user: &User, access: &Access<'_>) -> String {
         let place = access.namespace();
         let subject = subject(&user.name);
         let common = COMMON.into_iter().find(|role| {
@@ -69,7 +75,8 @@ impl Policy {
             "" => String::new(),
             place => format!(" -n {}", quoted(place)),
         };
-        // Whoever may act in any name may act as an administrator. So only the one name is proposed.
+        // A user who may impersonate any name may also impersonate an administrator. So propose only the requested
+        // name.
         let is_impersonation = access.verb == "impersonate";
         if let Some(role) = common.filter(|_| !is_impersonation) {
             let name = quoted(&format!("{who}-{role}"));
@@ -105,15 +112,16 @@ impl Policy {
                 }
             }
         };
-        // Each right has a name of its own, or the second command for the same user would fail.
+        // Each permission gets its own role name. Otherwise a second command for the same user would fail.
         let name = quoted(&format!("{who}-{}-{about}", access.verb).replace(['/', '%'], "-"));
         let scope = if place.is_empty() { "cluster" } else { "" };
-        let mut cure = format!("kubectl create {scope}role {name}{within} --verb={verb} {what}");
+        let mut fix_command =
+            format!("kubectl create {scope}role {name}{within} --verb={verb} {what}");
         let _ = write!(
-            cure,
+            fix_command,
             " && kubectl create {scope}rolebinding {name}{within} --{scope}role={name} {subject}"
         );
-        cure
+        fix_command
     }
 }
 
@@ -131,7 +139,7 @@ fn subject(user: &str) -> String {
     }
 }
 
-/// A word as a shell reads it. Names come from certificates and tokens, and an administrator will paste the command.
+/// Quotes a word for a shell. Names come from certificates and tokens, and an administrator will paste the command.
 fn quoted(word: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.:@/,=+".contains(c);
     if !word.is_empty() && word.chars().all(is_plain) {

@@ -1,4 +1,4 @@
-//! [`Revoked`]: whose credentials no longer count, as the ConfigMap [`REVOKED`] says.
+//! [`Revoked`]: the credentials that the ConfigMap [`REVOKED`] lists as revoked.
 
 use std::collections::BTreeSet;
 
@@ -7,10 +7,10 @@ use serde_json::Value;
 use super::REVOKED;
 use crate::store::View;
 
-/// Names, one a line in the ConfigMap's entries.
+/// The revoked names. The ConfigMap's entries have one name per line.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Revoked {
-    /// Users whose certificates no longer count.
+    /// Users whose certificates are revoked.
     pub users: BTreeSet<String>,
     /// Join tokens, and with them all nodes that joined with one of them.
     pub tokens: BTreeSet<String>,
@@ -19,12 +19,12 @@ pub struct Revoked {
 }
 
 impl Revoked {
-    /// What a state says.
+    /// Reads the ConfigMap from a view.
     pub fn of(view: &View) -> Self {
         Self::read(view.get(REVOKED).map(|record| &*record.value))
     }
 
-    /// Reads the ConfigMap. Without one, or if it cannot be read, nobody is revoked.
+    /// Parses the ConfigMap. If it is absent or cannot be parsed, nothing is revoked.
     pub fn read(value: Option<&[u8]>) -> Self {
         let map = value.and_then(|value| serde_json::from_slice::<Value>(value).ok());
         let names = |entry: &str| {

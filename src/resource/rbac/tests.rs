@@ -140,7 +140,7 @@ fn rules_allow_what_they_say_and_nothing_else() {
         ("get", "", "secrets", "shop", "mine", [false, false, true]),
         ("get", "", "secrets", "shop", "other", [false, false, false]),
         ("get", "", "secrets", "bank", "mine", [false, false, false]),
-        // A list by `metadata.name=mine` has the name; no other has one.
+        // Only a list with the selector `metadata.name=mine` has a name.
         ("list", "", "secrets", "shop", "mine", [false, false, true]),
         ("list", "", "secrets", "shop", "", [false, false, false]),
         ("create", "", "secrets", "shop", "", [false, false, false]),
@@ -161,7 +161,7 @@ fn rules_allow_what_they_say_and_nothing_else() {
 }
 
 #[test]
-fn paths_come_by_cluster_role_bindings_only() {
+fn only_cluster_role_bindings_grant_paths() {
     let (policy, people) = (team(), people());
     for (path, expected) in [
         ("/metrics", true),
@@ -253,7 +253,7 @@ fn a_refusal_has_kubernetes_words_and_a_command() {
 }
 
 #[test]
-fn a_command_lets_somebody_act_in_one_name_only() {
+fn the_proposed_command_allows_impersonating_one_name_only() {
     let access = Access::to("impersonate", "", "groups", "").named("dev");
     let told = team().refusal(&User::new("eve", &[]), &access);
     let expected = "--resource=groups --resource-name=dev &&";
@@ -268,14 +268,14 @@ fn a_rule_with_an_empty_subresource_allows_nothing() {
 }
 
 #[test]
-fn a_name_in_a_command_is_only_a_name() {
+fn names_in_the_proposed_command_are_quoted() {
     let evil = User::new("x'; reboot", &[]);
     let told = team().refusal(&evil, &Access::to("get", "", "pods", "bank"));
     assert!(told.message.ends_with(r"--user='x'\''; reboot'"), "{told}");
 }
 
 #[test]
-fn no_user_grants_more_than_he_has() {
+fn users_cannot_grant_permissions_that_they_lack() {
     let policy = team();
     let [ann, ..] = people();
     let wanted = |rule: Value| -> Vec<Rule> { serde_json::from_value(json!([rule])).unwrap() };
@@ -296,7 +296,7 @@ fn no_user_grants_more_than_he_has() {
         policy.has_all(&ann, "shop", &wanted(huge)),
         Err(Lacks::Unknown)
     );
-    // A name of a rule is a name, whatever it is.
+    // In `resourceNames`, `*` is an ordinary name and not a wildcard.
     let [.., ci] = people();
     let star = json!({"verbs": ["get"], "apiGroups": [""], "resources": ["secrets"], "resourceNames": ["*"]});
     assert!(policy.has_all(&ci, "shop", &wanted(star)).is_err());

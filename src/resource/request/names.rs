@@ -8,8 +8,8 @@ use rand::RngCore;
 const LABEL_BYTES_MAX: usize = 63;
 /// Longest DNS-1123 subdomain, bytes (RFC 1123). Kubernetes limits only the whole, not the parts between the dots.
 const SUBDOMAIN_BYTES_MAX: usize = 253;
-/// Longest path segment, bytes. Kubernetes has no limit. Here an object's URL and the `continue` token of a list that ends
-/// with it must fit into a request, or nobody could delete or list the object.
+/// Longest path segment, bytes. Kubernetes has no limit. Here an object's URL, and the `continue` token of a list that
+/// ends with the object, must fit into a request. Otherwise the object could not be deleted or listed.
 const SEGMENT_BYTES_MAX: usize = 512;
 /// Longest generated name, bytes. As in Kubernetes, such names are valid label values.
 const GENERATED_BYTES_MAX: usize = 63;
@@ -96,7 +96,8 @@ pub fn path_segment(text: &str) -> Complaint {
     if text == "." || text == ".." {
         return Some(format!("may not be '{text}'"));
     }
-    // Kubernetes takes control characters, but a URL with them is refused, so such an object could not be read or deleted.
+    // Kubernetes accepts control characters, but a URL with them is refused, so such an object could not be read or
+    // deleted.
     let found = text
         .chars()
         .find(|c| ['/', '%'].contains(c) || c.is_control());
@@ -192,7 +193,7 @@ pub fn generate(base: &str, entropy: &mut dyn RngCore) -> String {
     }
     let mut name = base[..end].to_owned();
     for _ in 0..SUFFIX_CHARS {
-        // The remainder has a bias of only 2⁻²⁷; nobody has that many names.
+        // The remainder has a bias of only 2⁻²⁷, which is too small to matter.
         let index = entropy.next_u32() as usize % ALPHABET.len();
         name.push(char::from(ALPHABET[index]));
     }
@@ -302,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_made_of_another_always_fits() {
+    fn an_extended_name_always_fits() {
         assert_eq!(extend("web", "-5d9"), "web-5d9");
         for text in ["a", "a-", "a.", "a.-"] {
             for length in 1..=SUBDOMAIN_BYTES_MAX {

@@ -11,7 +11,7 @@ use crate::resource::kinds::row::Row;
 use crate::resource::limits;
 use crate::resource::validate::Causes;
 
-/// Most conflicts that are named, as for validation errors.
+/// The maximum number of conflicts that an error lists, the same as for validation errors.
 const CONFLICTS_MAX: usize = 100;
 
 impl Status {
@@ -116,7 +116,7 @@ impl Status {
         Self::conflict(kind, name, why)
     }
 
-    /// 409: others own fields that a configuration would change. Each cause has a message and a field.
+    /// 409: other managers own fields that a configuration would change. Each cause has a message and a field.
     pub fn apply_conflict(message: String, causes: impl Iterator<Item = (String, String)>) -> Self {
         let cause = |(message, field)| json!({"reason": "FieldManagerConflict", "message": message, "field": field});
         let causes: Vec<Value> = causes.take(CONFLICTS_MAX).map(cause).collect();
@@ -125,7 +125,7 @@ impl Status {
         Self::new(409, "Conflict", message).with_details(details)
     }
 
-    /// Adds why the object as a whole is refused. Of an invalid object, kubectl shows only such causes.
+    /// Adds a cause that applies to the whole object. For an invalid object, kubectl shows only the causes.
     #[must_use]
     pub fn because(self, why: &str) -> Self {
         let mut details: Map<String, Value> =
@@ -256,7 +256,7 @@ mod tests {
     use crate::resource::kinds::registry::find;
 
     #[test]
-    fn speaks_as_kubernetes_does() {
+    fn messages_match_those_of_kubernetes() {
         let pods = find("", "v1", "pods").unwrap();
         let deployments = find("apps", "v1", "deployments").unwrap();
         let mut one = Causes::default();
@@ -335,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn a_success_names_what_went() {
+    fn a_success_names_the_deleted_object() {
         let body = success(find("", "v1", "configmaps").unwrap(), "c", Some("u"));
         let body: Value = serde_json::from_slice(&body).unwrap();
         assert_eq!(

@@ -26,7 +26,7 @@ impl Writer {
     /// Merge patch of an object. Include `metadata.resourceVersion` if the patch must not overwrite a newer version.
     pub fn patch<T: Cached>(self, key: &ObjectKey, patch: Value) -> Request {
         let verb = Verb::Patch(PatchType::Merge, patch);
-        let (resource, name) = place::<T>(key);
+        let (resource, name) = resource_and_name::<T>(key);
         self.request(resource, &key.namespace, Some(name), verb)
     }
 
@@ -64,7 +64,7 @@ impl Writer {
             precondition,
             ..deletion
         });
-        let (resource, name) = place::<T>(key);
+        let (resource, name) = resource_and_name::<T>(key);
         self.request(resource, &key.namespace, Some(name), verb)
     }
 
@@ -94,7 +94,7 @@ impl Writer {
 }
 
 /// The resource and the name of an object in a cache.
-fn place<T: Cached>(key: &ObjectKey) -> (ResourceName, &str) {
+fn resource_and_name<T: Cached>(key: &ObjectKey) -> (ResourceName, &str) {
     if T::PREFIX == CustomObject::PREFIX {
         return CustomObject::place(key);
     }

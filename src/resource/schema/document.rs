@@ -56,7 +56,7 @@ pub fn from_json_part(bytes: &[u8], meter: &Meter) -> Result<Document, DocumentE
 pub fn from_yaml(bytes: &[u8]) -> Result<Document, DocumentError> {
     // If one of our limits is exceeded, the error names the field. So the parser's own limits are a little higher,
     // except those for things that only the parser sees.
-    // Aliases are for a few repeated parts, not for making a large object of a small text.
+    // Aliases are meant for a few repeated parts, not for expanding a small text into a large object.
     let replayed = (YAML_REPLAYED_PER_BYTE * bytes.len()).clamp(YAML_REPLAYED_MIN, 6 * VALUES_MAX);
     let options = serde_saphyr::options! {
         budget: serde_saphyr::budget! {
@@ -308,7 +308,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn duplicates_are_told_with_their_path_and_the_last_wins() {
+    fn duplicates_are_reported_with_their_path_and_the_last_wins() {
         let text = br#"{"spec":{"replicas":1,"list":[{"a":1},{"a":1,"a":2}],"replicas":3}}"#;
         let document = from_json(text).unwrap();
         assert_eq!(document.value["spec"]["replicas"], 3);

@@ -1,7 +1,7 @@
 //! Small helpers for JSON objects, used throughout the write path.
 //!
 //! serde_json's `value[key]` reads a missing member as null, and a write through it turns null into an object. These
-//! helpers use both.
+//! helpers rely on both behaviours.
 
 use std::hash::{DefaultHasher, Hasher};
 use std::io;
@@ -9,7 +9,7 @@ use std::io;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-/// Estimated memory of the smallest map in a JSON tree; it has room for eleven fields.
+/// Estimated memory of the smallest map in a JSON tree; it has capacity for eleven fields.
 const MAP_BYTES: usize = 640;
 
 /// The member `key`. Creates an empty object if it is missing or null.
@@ -47,7 +47,7 @@ pub(crate) fn carry(value: &mut Value, from: &Value, key: &str) {
     }
 }
 
-/// The items of a list, for changes; none if it is missing.
+/// Iterates mutably over the items of the list at `key`; empty if the list is missing.
 pub(crate) fn items<'a>(value: &'a mut Value, key: &str) -> std::slice::IterMut<'a, Value> {
     match value.get_mut(key).and_then(Value::as_array_mut) {
         Some(items) => items.iter_mut(),
@@ -65,7 +65,7 @@ pub(crate) fn filled_text(value: &Value) -> Option<&str> {
     value.as_str().filter(|text| !text.is_empty())
 }
 
-/// Adds what a value is as JSON to a hash, without making a text of it.
+/// Hashes the JSON form of a value, without building a string.
 pub(crate) fn hash(value: &impl Serialize, hasher: &mut DefaultHasher) {
     let written = serde_json::to_writer(Sink(hasher), value);
     written.expect("the value has a form in JSON, and a hasher takes it all");
@@ -115,7 +115,7 @@ pub(crate) fn bytes_at_least(value: &Value) -> usize {
     }
 }
 
-/// `2.0` as `2`, as Kubernetes writes it. Other values stay as they are.
+/// Converts `2.0` to `2`, as Kubernetes writes it. Other values stay as they are.
 pub(crate) fn without_zero_fraction(value: &Value) -> Value {
     let is_whole =
         |number: &f64| value.is_f64() && number.fract() == 0.0 && number.abs() < i64::MAX as f64;

@@ -10,7 +10,7 @@ use super::quantity::Quantity;
 use super::strict::{self, Problem};
 use super::{Leaf, Shape, Type};
 
-/// Brings the metadata of an object without a type into its normal form. Returns what was wrong with it.
+/// Normalises the metadata of an object whose type is not in the schema table. Returns the problems that it had.
 pub(in crate::resource) fn normalize_metadata(metadata: &mut Value) -> Vec<Problem> {
     if metadata.is_null() {
         *metadata = json!({});

@@ -3,8 +3,8 @@
 //! Since version 1.32, kubectl sends objects that it builds itself (`create deployment`, …) only in this format. The
 //! body is an envelope, `k8s\0` and a `runtime.Unknown`, with apiVersion, kind and the message. Kubernetes' Go encoder
 //! writes zeros for all fields that are not pointers, so a zero there means that the field is absent. There is no
-//! encoder, because every client can read JSON. Nested envelopes in raw extensions are not supported, because nobody
-//! sends them.
+//! encoder, because every client can read JSON. Nested envelopes in raw extensions are not supported, because no
+//! client sends them.
 
 mod wire;
 

@@ -16,7 +16,7 @@ pub fn prune(object: &mut Value, ty: &Type) {
     map.retain(|name, value| match ty.field(name) {
         Some(field) => {
             prune_shape(value, field.shape);
-            says_something(field, value)
+            is_meaningful(field, value)
         }
         None => false,
     });
@@ -38,7 +38,7 @@ fn prune_shape(value: &mut Value, shape: Shape) {
     }
 }
 
-fn says_something(field: &Field, value: &Value) -> bool {
+fn is_meaningful(field: &Field, value: &Value) -> bool {
     if value.is_null() {
         return false;
     }

@@ -91,12 +91,12 @@ impl Quantity {
         u64::try_from(div_up(self.nanos.max(0), nanos)).unwrap_or(u64::MAX)
     }
 
-    /// So many whole units.
+    /// A quantity of this many whole units.
     pub fn whole(units: u64) -> Self {
         Self::of_nanos(i128::from(units).saturating_mul(NANOS))
     }
 
-    /// So many thousandths.
+    /// A quantity of this many thousandths.
     pub fn thousandths(millis: u64) -> Self {
         Self::of_nanos(i128::from(millis).saturating_mul(NANOS / 1_000))
     }
@@ -114,13 +114,13 @@ impl Quantity {
         Self::of_nanos(self.nanos + other.nanos)
     }
 
-    /// What is left after taking the other away, at least zero.
+    /// The difference, but at least zero.
     #[must_use]
     pub fn less(self, other: Self) -> Self {
         Self::of_nanos((self.nanos - other.nanos).max(0))
     }
 
-    /// How many times the other fits into it; infinite or not a number if that is zero.
+    /// This quantity divided by `other`; infinite or NaN if `other` is zero.
     pub fn ratio(self, other: Self) -> f64 {
         self.nanos as f64 / other.nanos as f64
     }
@@ -138,7 +138,7 @@ impl Quantity {
         format!("{number}{}", SUFFIXES[at])
     }
 
-    /// As Kubernetes writes bytes: `128Mi`. Bytes that were counted in thousands stay so: `100M`.
+    /// Formats bytes as Kubernetes does: `128Mi`. The decimal form is used if it is shorter: `100M`.
     pub fn bytes(self) -> String {
         let decimal = self.decimal();
         if !self.is_whole() || self.nanos == 0 {
@@ -151,8 +151,8 @@ impl Quantity {
         binary
     }
 
-    /// The same quantity as Kubernetes shows it after it has read one: `1000m` becomes `1`, `1024Mi` becomes `1Gi`. Exponents
-    /// (`1e3`) stay as they are.
+    /// The canonical form in which Kubernetes returns a quantity: `1000m` becomes `1`, `1024Mi` becomes `1Gi`.
+    /// Exponents (`1e3`) stay as they are.
     pub fn canonical(text: &str) -> Option<String> {
         let quantity = Self::parse(text).ok()?;
         let has_digit = |part: &str| part.bytes().any(|byte| byte.is_ascii_digit());
@@ -180,7 +180,7 @@ impl Quantity {
     }
 }
 
-/// A whole number with the largest suffix that leaves it whole.
+/// Formats a whole number with the largest binary suffix that needs no fraction.
 fn binary(mut number: i128) -> String {
     const SUFFIXES: [&str; 7] = ["", "Ki", "Mi", "Gi", "Ti", "Pi", "Ei"];
     let mut at = 0;

@@ -75,11 +75,12 @@ fn push_step(path: &mut String, step: Step<'_>) {
     }
 }
 
-/// Whether clients in Go can read a time. jiff takes more forms, and one such time fails a client's whole list.
+/// Whether Go clients can parse this time. jiff accepts more formats, and one such time makes a client's whole list
+/// fail.
 fn is_go_time(text: &str) -> bool {
-    /// The beginning of the year 0. An offset can lead before it.
+    /// The beginning of the year 0. A time with a UTC offset can be earlier than that.
     const FIRST_SECOND: i64 = -62_167_219_200;
-    /// Each digit is the largest one that may be in its place.
+    /// The format of a time. Each digit is the largest one that is allowed at its position.
     const FORM: &str = "9999-99-99T99:99:59";
     let fits = |(byte, most): (u8, u8)| {
         byte == most || (most.is_ascii_digit() && (b'0'..most).contains(&byte))
@@ -89,7 +90,8 @@ fn is_go_time(text: &str) -> bool {
     has_form && time.is_ok_and(|time| time.as_second() >= FIRST_SECOND)
 }
 
-/// Whether a quantity is like `1e-999999999`, with either sign. Clients in Go compute all its digits, and so never finish.
+/// Whether a quantity has an exponent like `1e-999999999`, with either sign. Go clients compute all its digits, and so
+/// never finish.
 fn has_huge_exponent(text: &str) -> bool {
     const DIGITS_MAX: usize = 3;
     let exponent = text.rsplit_once(['e', 'E']);
@@ -203,8 +205,8 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// Whether no more problems will be reported. Then no more messages are made: that costs more than finding a
-    /// problem, and there may be a hundred thousand.
+    /// Whether the maximum number of problems is reached. No more messages are built then, because a message costs
+    /// more than finding the problem, and there may be a hundred thousand problems.
     fn is_full(&self) -> bool {
         self.problems.len() == MAX_PROBLEMS
     }

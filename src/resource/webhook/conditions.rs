@@ -1,4 +1,4 @@
-//! `matchConditions`: expressions that decide whether a webhook or a policy wants to see a request at all.
+//! `matchConditions`: CEL expressions that decide whether a webhook or a policy applies to a request.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -11,28 +11,28 @@ use crate::resource::request::names;
 use crate::resource::schema::json::filled_text;
 use crate::resource::validate::Causes;
 
-/// Most conditions of one webhook or policy, as in Kubernetes.
+/// The maximum number of conditions of one webhook or policy, as in Kubernetes.
 const CONDITIONS_MAX: usize = 64;
 /// How many steps all conditions of one webhook may take for one request: about 50 ms.
 const STEPS_MAX: usize = 1_000_000;
 /// How many steps the conditions of all webhooks and all policies together may take for one request: about half a second.
 const ALL_STEPS_MAX: usize = 10_000_000;
-/// What all expressions of webhooks and policies may read.
+/// The variables that all expressions of webhooks and policies may read.
 const VARIABLES: [&str; 3] = ["object", "oldObject", "request"];
-/// The variable that asks what the sender may do. Messages cannot read it.
+/// The variable that checks the sender's permissions. Message expressions cannot read it.
 pub(crate) const AUTHORIZER: &str = "authorizer";
 
-/// What is left of [`ALL_STEPS_MAX`]. There may be a thousand policies, and each write waits for all of them.
+/// The remaining part of [`ALL_STEPS_MAX`]. There may be a thousand policies, and each write waits for all of them.
 #[derive(Debug)]
 pub(crate) struct Steps(Cell<usize>);
 
 impl Steps {
-    /// For this many objects of one request.
+    /// The budget for a request that writes this many objects.
     pub(crate) fn for_objects(count: usize) -> Self {
         Self(Cell::new(count * ALL_STEPS_MAX))
     }
 
-    /// Computes something with at most this many steps.
+    /// Runs `compute` with at most `most` steps, and subtracts the steps that it used.
     pub(crate) fn spend<T>(&self, most: usize, compute: impl FnOnce(&mut usize) -> T) -> T {
         let given = most.min(self.0.get());
         let mut left = given;
@@ -50,7 +50,7 @@ pub(crate) struct Condition {
 }
 
 impl Condition {
-    /// Reads all conditions. Validation has refused those that cannot be read.
+    /// Parses all conditions. Validation has already rejected conditions that cannot be parsed.
     pub(crate) fn read_all(conditions: &Value) -> Vec<Self> {
         let conditions = conditions.as_array().into_iter().flatten();
         let read = |condition: &Value| {
@@ -63,7 +63,7 @@ impl Condition {
     }
 }
 
-/// Whether all conditions hold. If one does not, it does not matter that others cannot be computed.
+/// Whether all conditions are true. If one is false, errors in the others are ignored.
 pub(crate) fn hold(
     conditions: &[Condition],
     variables: &BTreeMap<&str, Val<'_>>,
@@ -121,7 +121,7 @@ pub(crate) fn check(conditions: &Value, path: &str, more: &[&str], causes: &mut 
     }
 }
 
-/// Validates the expression in a field. It may read what conditions may, and `more`.
+/// Validates the expression in a field. It may read the variables of conditions, and those in `more`.
 pub(crate) fn expression(of: &Value, path: &str, field: &str, more: &[&str], causes: &mut Causes) {
     let path = format!("{path}.{field}");
     let Some(text) = filled_text(&of[field]) else {

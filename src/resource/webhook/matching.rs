@@ -1,11 +1,11 @@
-//! Which writes a webhook or an admission policy concerns: its rules and selectors.
+//! Decides which writes a webhook or an admission policy applies to, from its rules and selectors.
 
 use serde_json::Value;
 
 use crate::resource::kinds::registry::{Row, kinds};
 use crate::resource::selector::Labels;
 
-/// What a request wants to do, in the words of rules.
+/// The operation and resource of a request, in the terms that rules use.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Target<'a> {
     /// `CREATE`, `UPDATE`, `DELETE` or `CONNECT`.
@@ -27,7 +27,7 @@ struct Rule {
     scope: String,
 }
 
-/// Whether a list has a text, or `*`.
+/// Whether a list contains this string or `*`.
 fn has(list: &[String], text: &str) -> bool {
     list.iter().any(|item| item == "*" || item == text)
 }
@@ -74,22 +74,22 @@ impl Rule {
 pub(crate) struct Matching {
     rules: Vec<Rule>,
     excluded: Vec<Rule>,
-    /// Without rules, it is about all resources.
+    /// Whether it matches all resources because it has no rules.
     any_resource: bool,
-    /// A rule for one version of a resource is one for all of them.
+    /// Whether a rule for one version of a resource matches all its versions.
     any_version: bool,
     namespaces: Labels,
     objects: Labels,
 }
 
 impl Matching {
-    /// Reads them; `rules` is the name of the field with the rules.
+    /// Parses the rules and selectors. `rules` is the name of the field with the rules.
     pub(crate) fn read(matching: &Value, rules: &str) -> Self {
         let all = |field: &str| {
             let rules = matching[field].as_array().into_iter().flatten();
             rules.map(Rule::read).collect()
         };
-        // Validation has refused one that cannot be read.
+        // Validation has already rejected selectors that cannot be parsed.
         let selector = |field: &str| match &matching[field] {
             Value::Null => Labels::default(),
             selector => Labels::of_json(selector).unwrap_or_default(),
@@ -104,7 +104,7 @@ impl Matching {
         }
     }
 
-    /// The same for the binding of a policy, which need not have rules of its own.
+    /// Like [`Self::read`], for the binding of a policy, which need not have rules of its own.
     pub(crate) fn of_binding(matching: &Value) -> Self {
         let read = Self::read(matching, "resourceRules");
         Self {
@@ -113,7 +113,8 @@ impl Matching {
         }
     }
 
-    /// The version of the resource for which it has a rule: the request's own, if there is one for that.
+    /// The version of the resource that a rule matches, preferring the request's own version; `None` if no rule
+    /// matches.
     pub(crate) fn version<'a>(&self, target: &Target<'a>) -> Option<&'a str> {
         let concerns =
             |rules: &[Rule], version: &str| rules.iter().any(|rule| rule.concerns(target, version));
@@ -136,7 +137,7 @@ impl Matching {
             .find(|version| concerns(&self.rules, version))
     }
 
-    /// Whether it selects a namespace with these labels; null for an object without a namespace.
+    /// Whether it selects a namespace with these labels. `None` (an object without a namespace) is always selected.
     pub(crate) fn selects_namespace(&self, labels: Option<&Value>) -> bool {
         labels.is_none_or(|labels| self.namespaces.matches_json(labels))
     }
@@ -182,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn rules_name_resources_and_their_parts() {
+    fn rules_match_resources_and_subresources() {
         let rule = |resource: &str| json!({"operations": ["CREATE"], "apiGroups": ["*"], "apiVersions": ["v1"], "resources": [resource]});
         for (resource, of) in [
             ("pods", "pods "),
@@ -208,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rule_for_one_version_is_one_for_all_unless_it_is_exact() {
+    fn a_rule_matches_all_versions_unless_it_is_exact() {
         let rules = json!([{"operations": ["*"], "apiGroups": ["autoscaling"], "apiVersions": ["v1"], "resources": ["*"]}]);
         let target = Target {
             operation: "UPDATE",

@@ -6,15 +6,16 @@ use serde_json::Value;
 
 use crate::resource::limits::without_middle;
 
-/// The key for rules that do not hold, as in Kubernetes.
+/// The annotation key for failed validations, as in Kubernetes.
 const FAILURES: &str = "validation.policy.admission.k8s.io/validation_failure";
-/// Says how many notes have no room.
+/// The key of the annotation that counts the notes which were dropped because of the size limit.
 const MISSING: &str = "kagero.dev/missing-annotations";
-/// Most rules that are named, as in Kubernetes.
+/// The maximum number of failed validations that are listed, as in Kubernetes.
 const FAILURES_MAX: usize = 50;
 /// Longest text of one note, in bytes, as in Kubernetes.
 const TEXT_BYTES_MAX: usize = 10 * 1024;
-/// Longest texts of all notes about one request, in bytes. A deletion of a collection may concern thousands of objects.
+/// The maximum total size of the notes of one request, in bytes. Deleting a collection may involve thousands of
+/// objects.
 const ALL_BYTES_MAX: usize = 64 * 1024;
 
 /// The notes about one request.
@@ -27,36 +28,36 @@ pub(crate) struct Notes {
 }
 
 impl Notes {
-    /// Adds a rule that does not hold.
+    /// Adds a failed validation.
     pub(crate) fn add_failure(&mut self, failure: Value) {
-        if self.failures.len() < FAILURES_MAX && self.has_room(failure.to_string().len()) {
+        if self.failures.len() < FAILURES_MAX && self.reserve(failure.to_string().len()) {
             self.failures.push(failure);
         } else {
             self.missing += 1;
         }
     }
 
-    /// Adds a text. Several with one key are listed together.
+    /// Adds a text. Several texts with the same key are joined into one annotation.
     pub(crate) fn add(&mut self, key: String, text: &str) {
         let text = without_middle(text.to_owned(), TEXT_BYTES_MAX);
         let known = self.texts.get(&key);
         if known.is_some_and(|known| known.contains(&text)) {
             return;
         }
-        if self.has_room(key.len() + text.len()) {
+        if self.reserve(key.len() + text.len()) {
             self.texts.entry(key).or_default().push(text);
         } else {
             self.missing += 1;
         }
     }
 
-    fn has_room(&mut self, bytes: usize) -> bool {
+    fn reserve(&mut self, bytes: usize) -> bool {
         let sum = self.bytes + bytes;
-        let has_room = sum <= ALL_BYTES_MAX;
-        if has_room {
+        let fits = sum <= ALL_BYTES_MAX;
+        if fits {
             self.bytes = sum;
         }
-        has_room
+        fits
     }
 
     /// The annotations of the request.

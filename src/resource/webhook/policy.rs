@@ -1,7 +1,7 @@
-//! Admission policies: rules in CEL that the cluster itself applies to the writes of others, without a webhook.
+//! Admission policies: CEL rules that the API server itself applies to clients' writes, without a webhook.
 //!
-//! Kubernetes' `ValidatingAdmissionPolicy` and `MutatingAdmissionPolicy`. A policy does nothing until a binding names it. When
-//! they apply is in `plan/policies.rs`.
+//! These are Kubernetes' `ValidatingAdmissionPolicy` and `MutatingAdmissionPolicy`. A policy does nothing until a
+//! binding names it. `plan/policies.rs` decides when they run.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -32,15 +32,15 @@ pub(crate) struct Policy {
     pub name: String,
     pub matching: Matching,
     conditions: Vec<Condition>,
-    /// The write goes on if an expression cannot be computed, or if the parameters are missing.
+    /// Whether the write continues if an expression fails, or if the parameters are missing.
     fails_open: bool,
-    /// It wants to see an object again that was changed after it.
+    /// Whether it runs again if the object was changed after it ran (`reinvocationPolicy: IfNeeded`).
     pub sees_again: bool,
     /// The apiVersion and kind of its parameters.
     pub params: Option<(String, String)>,
     variables: Vec<(String, Program)>,
     validations: Vec<Validation>,
-    /// `auditAnnotations`: keys, and what makes their texts.
+    /// `auditAnnotations`: each key with the expression that computes its value.
     notes: Vec<(String, Program)>,
     mutations: Vec<Mutation>,
 }
@@ -56,20 +56,20 @@ struct Validation {
 
 #[derive(Debug)]
 enum Mutation {
-    /// The expression makes a configuration that is merged into the object.
+    /// The expression returns a configuration that is merged into the object.
     Merge(Program),
-    /// It makes a JSON patch.
+    /// The expression returns a JSON patch.
     Patch(Program),
 }
 
-/// What puts a policy into effect.
+/// A binding, which puts a policy into effect.
 #[derive(Debug)]
 pub(crate) struct Binding {
     pub name: String,
     pub policy: String,
-    /// It applies only to these writes.
+    /// Limits the writes that the binding applies to.
     pub matching: Option<Matching>,
-    /// Which objects are the parameters.
+    /// Selects the objects that are the policy's parameters.
     pub params: Value,
     pub denies: bool,
     pub warns: bool,
@@ -85,7 +85,7 @@ pub(crate) enum Changes {
     Patch(Value),
 }
 
-/// A rule that does not hold.
+/// A failed validation.
 #[derive(Debug, PartialEq)]
 pub(crate) struct Violation {
     pub message: String,
@@ -93,18 +93,18 @@ pub(crate) struct Violation {
     pub reason: String,
 }
 
-/// What a policy says about a write.
+/// The result of validating a write with one policy.
 #[derive(Debug, Default)]
 pub(crate) struct Opinion {
-    /// The rules that do not hold, with their numbers. The binding says what becomes of them.
+    /// The failed validations, each with its index. The binding's `validationActions` decide their effect.
     pub violations: Vec<(usize, Violation)>,
-    /// Mistakes of the policy itself, which refuse the write whatever the binding says.
+    /// Errors in the policy itself. They refuse the write regardless of the binding's actions.
     pub mistakes: Vec<Violation>,
     /// Keys and texts for the audit log.
     pub notes: Vec<(String, String)>,
 }
 
-/// What a policy judges.
+/// The write that a policy is applied to.
 #[derive(Clone, Copy)]
 pub(crate) struct Write<'a> {
     pub object: &'a Value,
@@ -116,13 +116,13 @@ pub(crate) struct Write<'a> {
     pub steps: &'a Steps,
 }
 
-/// The policies that change objects, or those that judge them.
+/// All mutating policies, or all validating policies.
 pub(crate) fn policies(view: &View, mutating: bool) -> Vec<Arc<Policy>> {
     let prefix = if mutating { MUTATING } else { VALIDATING };
     POLICIES.all(view, prefix, Policy::read)
 }
 
-/// Their bindings.
+/// The bindings of all mutating policies, or of all validating policies.
 pub(crate) fn bindings(view: &View, mutating: bool) -> Vec<Arc<Binding>> {
     let prefix = if mutating {
         "mutatingadmissionpolicybindings.admissionregistration.k8s.io/"
@@ -132,7 +132,7 @@ pub(crate) fn bindings(view: &View, mutating: bool) -> Vec<Arc<Binding>> {
     BINDINGS.all(view, prefix, Binding::read)
 }
 
-/// Whether a policy that is in effect has rules for a write. Its selectors may still spare it.
+/// Whether the rules of a bound policy match a write. The policy's selectors may still exclude the write.
 pub(crate) fn concern(view: &View, mutating: bool, target: &Target<'_>) -> bool {
     let concerns = |policy: &Arc<Policy>| policy.matching.version(target).is_some();
     !bindings(view, mutating).is_empty() && policies(view, mutating).iter().any(concerns)
@@ -142,7 +142,7 @@ fn text(value: &Value) -> String {
     value.as_str().unwrap_or_default().to_owned()
 }
 
-/// An expression. Validation has refused one that cannot be read.
+/// Parses the expression in a field. Validation has already rejected expressions that cannot be parsed.
 fn program(of: &Value, field: &str) -> Option<Program> {
     Program::parse_alone(filled_text(&of[field])?).ok()
 }
@@ -170,7 +170,7 @@ impl Policy {
         }
     }
 
-    /// What it says about a write with these parameters.
+    /// Validates a write with these parameters.
     pub(crate) fn judge(&self, write: Write<'_>, params: &Value) -> Opinion {
         let judge = |steps: &mut usize| {
             let mut opinion = Opinion::default();
@@ -208,8 +208,8 @@ impl Policy {
         })
     }
 
-    /// How a write with these parameters shall be changed: by one change after the other, each computed from what the one
-    /// before has left. `at` is the number of the next one.
+    /// Computes the mutation with the index `at` for a write with these parameters. Mutations are applied in order,
+    /// and each one sees the result of the previous one.
     pub(crate) fn change(
         &self,
         at: usize,
@@ -239,12 +239,12 @@ impl Policy {
         self.mutations.len()
     }
 
-    /// What follows if something cannot be computed or found: nothing, if the policy wants that.
+    /// The violation for a failed expression or a missing parameter; `None` if the policy ignores failures.
     pub(crate) fn failed(&self, why: String) -> Option<Violation> {
         (!self.fails_open).then(|| Violation::invalid(why))
     }
 
-    /// All variables of its expressions; `None` if its conditions do not hold.
+    /// All variables for the policy's expressions; `None` if one of its conditions is false.
     fn variables<'a>(
         &'a self,
         write: Write<'a>,
@@ -267,7 +267,7 @@ impl Policy {
         let mut own = Vec::new();
         for (name, program) in &self.variables {
             known.insert("variables", Val::Entries(Rc::new(own.clone())));
-            // One that cannot be computed is missing where it is read.
+            // A variable that fails is left out, so the error appears only where it is read.
             if let Ok(value) = program.run(known.clone(), steps) {
                 own.push((Val::Text(Text::Borrowed(name)), value));
             }
@@ -366,7 +366,7 @@ mod tests {
     use super::*;
     use crate::resource::rbac::User;
 
-    /// Does something with a write by somebody who may do nothing.
+    /// Calls `then` with a write by a user who has no permissions.
     fn with<T>(object: &Value, steps: &Steps, then: impl FnOnce(Write<'_>) -> T) -> T {
         let view = View::default();
         then(Write {
@@ -386,7 +386,7 @@ mod tests {
     }
 
     #[test]
-    fn all_policies_together_compute_for_half_a_second() {
+    fn all_policies_share_one_step_budget() {
         let ten = "[0,1,2,3,4,5,6,7,8,9]";
         let slow = (0..7).fold("true".to_owned(), |rule, n| {
             format!("{ten}.all(a{n}, {rule})")

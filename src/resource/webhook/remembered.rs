@@ -1,4 +1,4 @@
-//! [`Remembered`]: what was read from stored objects that many requests need.
+//! [`Remembered`]: caches the parsed form of stored objects that many requests need.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -8,11 +8,11 @@ use serde_json::Value;
 
 use crate::store::View;
 
-/// How many objects are remembered, and may exist (`plan/read_by_all.rs`). A cluster with all known operators has a hundred of
-/// a kind.
+/// The maximum number of objects of one kind that are cached, and that may exist (`plan/read_by_all.rs`). A cluster
+/// with all known operators has about a hundred of each kind.
 pub const OBJECTS_MAX: usize = 1_000;
 
-/// It only saves work: an entry is used only for the text from which it was read.
+/// A cache by store key. It only saves work: an entry is used only for exactly the JSON that it was parsed from.
 pub(crate) struct Remembered<T>(Mutex<BTreeMap<String, (Bytes, Arc<T>)>>);
 
 impl<T> Remembered<T> {
@@ -20,7 +20,7 @@ impl<T> Remembered<T> {
         Self(Mutex::new(BTreeMap::new()))
     }
 
-    /// All objects whose keys begin with `prefix`, in their order.
+    /// All objects whose keys begin with `prefix`, ordered by key.
     pub(crate) fn all(&self, view: &View, prefix: &str, read: fn(&Value) -> T) -> Vec<Arc<T>> {
         let records = view.range(prefix);
         let objects = records.map(|(key, record)| self.one(key, &record.value, read));
@@ -36,7 +36,7 @@ impl<T> Remembered<T> {
         }
         let object = serde_json::from_slice(source).unwrap_or_default();
         let found = Arc::new(read(&object));
-        // Two kinds share one memory.
+        // The mutating and the validating kind share one cache.
         if known.len() >= 2 * OBJECTS_MAX {
             known.clear();
         }

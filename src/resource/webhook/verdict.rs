@@ -1,4 +1,4 @@
-//! [`Verdict`]: what a webhook's answer means.
+//! [`Verdict`]: interprets the answer of an admission webhook.
 
 use serde_json::Value;
 
@@ -10,17 +10,17 @@ use crate::resource::schema::json::filled_text;
 /// What a webhook has decided.
 #[derive(Debug, PartialEq)]
 pub(crate) enum Verdict {
-    /// The write may go on, with this JSON patch if there is one.
+    /// The write is allowed, with this JSON patch if there is one.
     Allowed {
         patch: Option<Value>,
         warnings: Vec<String>,
     },
-    /// It may not.
+    /// The write is denied.
     Denied(Status),
 }
 
 impl Verdict {
-    /// Reads the answer to the question with this UID. Without a valid one, the webhook's failure policy decides.
+    /// Parses the answer to the request with this UID. If it is invalid, the webhook's failure policy decides.
     pub(crate) fn read(hook: &Hook, uid: &str, answer: &Answer) -> Self {
         let read = answer.as_ref().map_err(Clone::clone);
         let read = read.and_then(|review| Self::of(hook, uid, review));
@@ -30,7 +30,7 @@ impl Verdict {
         }
     }
 
-    /// What happens if a webhook cannot be asked.
+    /// The verdict if a webhook cannot be called.
     pub(crate) fn failed(hook: &Hook, why: &str) -> Self {
         if hook.fails_open {
             return Self::Allowed {
@@ -86,12 +86,14 @@ impl Verdict {
     }
 }
 
-/// The error for the client, with the code and reason that the webhook wants.
-fn denial(name: &str, said: &Value) -> Status {
-    let code = said["code"].as_u64().and_then(|code| code.try_into().ok());
+/// The error for the client, with the code and reason that the webhook returned.
+fn denial(name: &str, result: &Value) -> Status {
+    let code = result["code"]
+        .as_u64()
+        .and_then(|code| code.try_into().ok());
     let code = code.filter(|code| (400..600).contains(code)).unwrap_or(400);
-    let reason = filled_text(&said["reason"]);
-    let why = filled_text(&said["message"]).or(reason);
+    let reason = filled_text(&result["reason"]);
+    let why = filled_text(&result["message"]).or(reason);
     let denied = format!("admission webhook {name:?} denied the request");
     let message = match why {
         Some(why) => format!("{denied}: {why}"),
@@ -126,9 +128,9 @@ mod tests {
             (json!({"message": "no", "code": 403}), 403, ": no"),
             (json!({"message": "no", "code": 200}), 400, ": no"),
         ] {
-            let said = json!({"uid": "u", "allowed": false, "status": status});
-            let Verdict::Denied(status) = read("Ignore", &said) else {
-                panic!("{said}")
+            let result = json!({"uid": "u", "allowed": false, "status": status});
+            let Verdict::Denied(status) = read("Ignore", &result) else {
+                panic!("{result}")
             };
             assert_eq!(status.code, code);
             assert!(status.message.ends_with(message), "{status}");

@@ -1,4 +1,4 @@
-//! The rules of PodSecurity's levels, one function each, up to those of the Kubernetes version that is served.
+//! The rules of the PodSecurity levels, one function each, up to the Kubernetes version that Kagero serves.
 //!
 //! In Kubernetes, some rules do not apply to pods that say they are for Windows (`os.name`), because no Linux node runs
 //! them. Kagero's nodes do not look at that field, so here all rules apply to all pods.
@@ -14,8 +14,8 @@ use crate::resource::version::KUBERNETES_MINOR;
 // 1.34 forbids hosts in probes, 1.35 relaxes some rules for pods with `hostUsers: false`, and 1.37 allows more sysctls.
 const _: () = assert!(KUBERNETES_MINOR == 33, "later versions have more rules");
 
-/// What breaks a rule, if anything: the reason, and the details.
-type Found = Option<(String, String)>;
+/// The violation of a rule as a reason and details; `None` if the pod meets the rule.
+type Violation = Option<(String, String)>;
 
 /// A pod's spec and its annotations.
 struct Pod<'a> {
@@ -24,9 +24,9 @@ struct Pod<'a> {
     minor: u32,
 }
 
-/// A rule, the level from which it holds, the Kubernetes version 1.x since which it exists, and the version since which the
-/// level above has a stricter one instead.
-type Check = (Level, u32, Option<u32>, fn(&Pod<'_>) -> Found);
+/// One rule: the lowest level that it applies to, the Kubernetes version (1.x) that added it, the version since which
+/// the level `restricted` replaces it with a stricter rule, and its function.
+type Check = (Level, u32, Option<u32>, fn(&Pod<'_>) -> Violation);
 
 use Level::{Baseline, Restricted};
 
@@ -89,7 +89,8 @@ impl<'a> Pod<'a> {
             .collect()
     }
 
-    /// Who sets `securityContext.<field>` to something bad: `pod and container "c"`. `bad` notes the values.
+    /// Names the pod and the containers that set `securityContext.<field>` to a value for which `bad` returns true,
+    /// for example `pod and container "c"`. `bad` sees every value that is set, so it can also collect them.
     fn setters(&self, field: &str, mut bad: impl FnMut(&Value) -> bool) -> Option<String> {
         let mut setters = Vec::new();
         let own = &self.spec["securityContext"][field];
@@ -129,13 +130,13 @@ fn because(reason: &str, detail: String) -> (String, String) {
     (reason.to_owned(), detail)
 }
 
-/// The texts of a list.
+/// The strings in a JSON list.
 fn texts(list: &Value) -> impl Iterator<Item = &str> {
     let list = list.as_array().into_iter().flatten();
     list.filter_map(Value::as_str)
 }
 
-fn app_armor(pod: &Pod<'_>) -> Found {
+fn app_armor(pod: &Pod<'_>) -> Violation {
     const OLD: &str = "container.apparmor.security.beta.kubernetes.io/";
     let mut values = BTreeSet::new();
     let setters = pod.setters("appArmorProfile", |profile| {
@@ -171,7 +172,7 @@ fn app_armor(pod: &Pod<'_>) -> Found {
     ))
 }
 
-/// The containers that add a capability that is not among these, and those capabilities.
+/// A message that names the containers that add capabilities outside of `allowed`, and those capabilities.
 fn adding(pod: &Pod<'_>, allowed: &[&str]) -> Option<String> {
     let mut added = BTreeSet::new();
     for container in pod.containers() {
@@ -187,7 +188,7 @@ fn adding(pod: &Pod<'_>, allowed: &[&str]) -> Option<String> {
     })
 }
 
-fn added_capabilities(pod: &Pod<'_>) -> Found {
+fn added_capabilities(pod: &Pod<'_>) -> Violation {
     const ALLOWED: [&str; 13] = [
         "AUDIT_WRITE",
         "CHOWN",
@@ -206,7 +207,7 @@ fn added_capabilities(pod: &Pod<'_>) -> Found {
     Some(because("non-default capabilities", adding(pod, &ALLOWED)?))
 }
 
-fn dropped_capabilities(pod: &Pod<'_>) -> Found {
+fn dropped_capabilities(pod: &Pod<'_>) -> Violation {
     let keeping = pod.containers_that(|container| {
         let drops = &container["securityContext"]["capabilities"]["drop"];
         !texts(drops).any(|name| name == "ALL")
@@ -225,7 +226,7 @@ fn dropped_capabilities(pod: &Pod<'_>) -> Found {
     Some(because("unrestricted capabilities", details.join("; ")))
 }
 
-fn host_namespaces(pod: &Pod<'_>) -> Found {
+fn host_namespaces(pod: &Pod<'_>) -> Violation {
     let shared = ["hostNetwork", "hostPID", "hostIPC"].into_iter();
     let shared = shared.filter(|field| pod.spec[*field] == true);
     let shared: Vec<_> = shared.map(|field| format!("{field}=true")).collect();
@@ -237,7 +238,7 @@ fn host_namespaces(pod: &Pod<'_>) -> Found {
 
 /// Kagero's own rule: a pod that can reach the cloud's metadata service has the machine's rights in the cloud, which
 /// may be worth more than the machine.
-fn metadata_service(pod: &Pod<'_>) -> Found {
+fn metadata_service(pod: &Pod<'_>) -> Violation {
     let value = &pod.annotations[METADATA_SERVICE];
     (!value.is_null()).then(|| {
         because(
@@ -257,7 +258,7 @@ fn names(volumes: &[&Value]) -> String {
     format!("{} {}", plural("volume", volumes.len()), quoted(names))
 }
 
-fn host_paths(pod: &Pod<'_>) -> Found {
+fn host_paths(pod: &Pod<'_>) -> Violation {
     let mounted = volumes(pod, |volume| !volume["hostPath"].is_null());
     if mounted.is_empty() {
         return None;
@@ -265,7 +266,7 @@ fn host_paths(pod: &Pod<'_>) -> Found {
     Some(because("hostPath volumes", names(&mounted)))
 }
 
-fn volume_types(pod: &Pod<'_>) -> Found {
+fn volume_types(pod: &Pod<'_>) -> Violation {
     const ALLOWED: [&str; 9] = [
         "configMap",
         "csi",
@@ -297,7 +298,7 @@ fn volume_types(pod: &Pod<'_>) -> Found {
     ))
 }
 
-fn host_ports(pod: &Pod<'_>) -> Found {
+fn host_ports(pod: &Pod<'_>) -> Violation {
     let of = |container: &Value| -> BTreeSet<String> {
         let ports = container["ports"].as_array().into_iter().flatten();
         let ports = ports.filter_map(|port| port["hostPort"].as_i64());
@@ -321,7 +322,7 @@ fn host_ports(pod: &Pod<'_>) -> Found {
     ))
 }
 
-fn privileged(pod: &Pod<'_>) -> Found {
+fn privileged(pod: &Pod<'_>) -> Violation {
     let containers =
         pod.containers_that(|container| container["securityContext"]["privileged"] == true);
     if containers.is_empty() {
@@ -334,7 +335,7 @@ fn privileged(pod: &Pod<'_>) -> Found {
     ))
 }
 
-fn proc_mount(pod: &Pod<'_>) -> Found {
+fn proc_mount(pod: &Pod<'_>) -> Violation {
     let of = |container: &Value| {
         let mount = container["securityContext"]["procMount"].as_str();
         mount.filter(|mount| *mount != "Default").map(str::to_owned)
@@ -354,7 +355,7 @@ fn proc_mount(pod: &Pod<'_>) -> Found {
     ))
 }
 
-fn se_linux(pod: &Pod<'_>) -> Found {
+fn se_linux(pod: &Pod<'_>) -> Violation {
     let mut allowed = vec!["", "container_t", "container_init_t", "container_kvm_t"];
     if pod.minor >= 31 {
         allowed.push("container_engine_t");
@@ -388,8 +389,8 @@ fn se_linux(pod: &Pod<'_>) -> Found {
     ))
 }
 
-/// Before 1.19 the profile was an annotation, on which nothing acts here.
-fn seccomp(pod: &Pod<'_>) -> Found {
+/// Before 1.19 the profile was set by an annotation, which has no effect in Kagero.
+fn seccomp(pod: &Pod<'_>) -> Violation {
     let mut values = BTreeSet::new();
     let setters = pod.setters("seccompProfile", |profile| {
         let kind = profile["type"].as_str().unwrap_or_default();
@@ -406,7 +407,7 @@ fn seccomp(pod: &Pod<'_>) -> Found {
     ))
 }
 
-fn seccomp_is_set(pod: &Pod<'_>) -> Found {
+fn seccomp_is_set(pod: &Pod<'_>) -> Violation {
     if let Some(bad) = seccomp(pod) {
         return Some(bad);
     }
@@ -419,7 +420,7 @@ fn seccomp_is_set(pod: &Pod<'_>) -> Found {
     ))
 }
 
-/// The containers for which neither they nor the pod set a field.
+/// Names the containers for which this field of `securityContext` is set neither by the container nor by the pod.
 fn without(pod: &Pod<'_>, field: &str) -> Option<String> {
     if !pod.spec["securityContext"][field].is_null() {
         return None;
@@ -428,8 +429,8 @@ fn without(pod: &Pod<'_>, field: &str) -> Option<String> {
     (!without.is_empty()).then(|| list_containers(&without))
 }
 
-fn sysctls(pod: &Pod<'_>) -> Found {
-    /// Each with the version since which it is allowed.
+fn sysctls(pod: &Pod<'_>) -> Violation {
+    /// The allowed sysctls, each with the Kubernetes version that first allowed it.
     const ALLOWED: [(&str, u32); 12] = [
         ("kernel.shm_rmid_forced", 0),
         ("net.ipv4.ip_local_port_range", 0),
@@ -460,7 +461,7 @@ fn sysctls(pod: &Pod<'_>) -> Found {
     Some(because("forbidden sysctls", bad.join(", ")))
 }
 
-fn windows_host_process(pod: &Pod<'_>) -> Found {
+fn windows_host_process(pod: &Pod<'_>) -> Violation {
     let setters = pod.setters("windowsOptions", |options| options["hostProcess"] == true)?;
     Some(because(
         "hostProcess",
@@ -468,7 +469,7 @@ fn windows_host_process(pod: &Pod<'_>) -> Found {
     ))
 }
 
-fn privilege_escalation(pod: &Pod<'_>) -> Found {
+fn privilege_escalation(pod: &Pod<'_>) -> Violation {
     let may = |container: &Value| container["securityContext"]["allowPrivilegeEscalation"] != false;
     let containers = pod.containers_that(may);
     if containers.is_empty() {
@@ -481,7 +482,7 @@ fn privilege_escalation(pod: &Pod<'_>) -> Found {
     ))
 }
 
-fn root(pod: &Pod<'_>) -> Found {
+fn root(pod: &Pod<'_>) -> Violation {
     const REASON: &str = "runAsNonRoot != true";
     if let Some(setters) = pod.setters("runAsNonRoot", |value| *value == false) {
         let detail = format!("{setters} must not set securityContext.runAsNonRoot=false");
@@ -494,7 +495,7 @@ fn root(pod: &Pod<'_>) -> Found {
     ))
 }
 
-fn user_zero(pod: &Pod<'_>) -> Found {
+fn user_zero(pod: &Pod<'_>) -> Violation {
     let setters = pod.setters("runAsUser", |user| *user == 0)?;
     Some(because(
         "runAsUser=0",

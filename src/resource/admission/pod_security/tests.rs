@@ -1,4 +1,4 @@
-//! Pods as people write them, and what each level says about them.
+//! Tests the violations that each level reports for typical pods.
 
 use serde_json::json;
 
@@ -19,7 +19,7 @@ fn with(context: &Value) -> Value {
 }
 
 #[test]
-fn baseline_closes_the_ways_to_the_node() {
+fn baseline_forbids_access_to_the_node() {
     let port = json!({"containerPort": 80, "hostPort": 80});
     for (spec, expected) in [
         (with(&json!({})), ""),
@@ -66,7 +66,7 @@ fn baseline_closes_the_ways_to_the_node() {
 }
 
 #[test]
-fn no_ordinary_pod_speaks_to_the_cloud_as_its_machine() {
+fn baseline_forbids_the_metadata_service() {
     let rule = |level: Level| Rule {
         level,
         version: "latest".parse().unwrap(),

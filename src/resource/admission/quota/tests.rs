@@ -1,4 +1,4 @@
-//! What objects count for, and which quotas they count against.
+//! Tests what objects use, and which quotas they count against.
 
 use serde_json::{Value, json};
 
@@ -106,7 +106,7 @@ fn scopes_choose_pods() {
 }
 
 #[test]
-fn a_quota_of_cpu_wants_to_know_it_of_every_container() {
+fn a_cpu_quota_requires_cpu_in_every_container() {
     let quota: ResourceQuota = serde_json::from_value(
         json!({"metadata": {}, "spec": {"hard": {"limits.cpu": "1", "memory": "1Gi", "pods": "1"}}}),
     )
@@ -122,7 +122,7 @@ fn a_quota_of_cpu_wants_to_know_it_of_every_container() {
 }
 
 #[test]
-fn a_pod_that_asks_as_a_whole_needs_no_containers_that_do() {
+fn pod_level_resources_make_container_resources_optional() {
     let pod = |resources: Value| -> Pod {
         let spec = json!({"containers": [{"name": "c"}], "resources": resources});
         serde_json::from_value(json!({"metadata": {}, "spec": spec})).unwrap()

@@ -1,4 +1,4 @@
-//! What expressions may ask of a point in time: `timestamp('2026-01-01T00:00:00Z').getFullYear('Europe/Berlin')`.
+//! CEL's functions for timestamps, such as `timestamp('2026-01-01T00:00:00Z').getFullYear('Europe/Berlin')`.
 
 use jiff::Timestamp;
 use jiff::tz::{Offset, TimeZone};
@@ -30,7 +30,7 @@ pub(super) fn part(name: &str, time: Timestamp, zone: Option<&str>) -> Option<Re
     }))
 }
 
-/// A zone by its name (`Europe/Berlin`) or distance from UTC (`-08:00`, `02:30`).
+/// Finds a time zone by its name (`Europe/Berlin`) or its offset from UTC (`-08:00`, `02:30`).
 fn time_zone(name: &str) -> Option<TimeZone> {
     let Some((hours, minutes)) = name.split_once(':') else {
         return cron::time_zone(name);

@@ -5,7 +5,7 @@ use std::fmt::Write;
 use super::super::value::Val;
 use super::text_of;
 
-/// The most digits after the point, as in cel-go's default.
+/// The maximum number of digits after the decimal point, the same as cel-go's default.
 const PRECISION_MAX: usize = 100;
 
 /// Replaces each clause (`%s`, `%.2f`, …) by the next value.
@@ -86,7 +86,7 @@ fn hexadecimal(bytes: &[u8]) -> String {
     })
 }
 
-/// A comma before each three digits of the whole part.
+/// Inserts a comma between each group of three digits of the integer part.
 fn grouped(number: &str) -> String {
     let end = number.find('.').unwrap_or(number.len());
     let mut out = String::new();

@@ -1,4 +1,4 @@
-//! Addresses, ranges of them, and URLs.
+//! Helpers for CEL's functions on IP addresses, CIDR ranges and URLs.
 
 use std::net::IpAddr;
 

@@ -9,7 +9,7 @@ use crate::resource::custom::Resource;
 use crate::resource::fnv;
 use crate::resource::schema;
 
-/// What `/openapi/v3` says of the groups of custom resources, to be added to the `paths` of [`super::index`].
+/// The entries of `/openapi/v3` for the groups of custom resources, to be added to the `paths` of [`super::index`].
 pub fn paths(resources: &[Resource]) -> Map<String, Value> {
     let mut hashes = BTreeMap::new();
     for resource in resources {

@@ -1,7 +1,7 @@
 //! The paths and operations of a kind in an OpenAPI v3 document, with the names (`operationId`) that Kubernetes gives them.
 //!
-//! Generators of clients read all of it. `kubectl apply` and `create` look for a PATCH operation with the kind's group, version
-//! and kind, and with the parameter `fieldValidation`.
+//! Client generators read all of it. `kubectl apply` and `create` look for a PATCH operation with the kind's group,
+//! version and kind, and with the parameter `fieldValidation`.
 
 use serde_json::{Map, Value, json};
 
@@ -12,7 +12,7 @@ const JSON: &str = "application/json";
 const STATUS: &str = "apimachinery.pkg.apis.meta.v1.Status";
 const DELETE_OPTIONS: &str = "apimachinery.pkg.apis.meta.v1.DeleteOptions";
 
-/// Parameters of queries.
+/// The query parameters of each type of operation.
 const WRITE: &[&str] = &["dryRun", "fieldManager", "fieldValidation"];
 const DELETE: &[&str] = &["dryRun", "gracePeriodSeconds", "propagationPolicy"];
 const SELECT: &[&str] = &["fieldSelector", "labelSelector"];
@@ -37,7 +37,7 @@ const LOG: &[&str] = &[
 ];
 const TERMINAL: &[&str] = &["container", "stderr", "stdin", "stdout", "tty"];
 
-/// A verb of discovery, as an operation.
+/// The OpenAPI operation for one verb of discovery.
 struct Verb {
     name: &'static str,
     method: &'static str,
@@ -114,7 +114,7 @@ pub(super) fn of(kind: &Served<'_>) -> Vec<(String, Value)> {
 
 fn of_subresource(kind: &Served<'_>, part: &Subresource, noun: &str) -> Map<String, Value> {
     let of_part = kind.kind_of(part);
-    // These give text or a stream, not an object.
+    // These subresources return text or a stream, not an object.
     let stream: Option<&[&[&str]]> = match part.name {
         "log" => Some(&[LOG]),
         "attach" => Some(&[TERMINAL]),
@@ -149,14 +149,14 @@ fn of_subresource(kind: &Served<'_>, part: &Subresource, noun: &str) -> Map<Stri
         .collect()
 }
 
-/// An operation at a path of `owner` that takes and gives objects of `kind`. They differ for some subresources.
+/// An operation at a path of `owner` that accepts and returns objects of `kind`. The two differ for some subresources.
 fn operation(owner: &Served<'_>, kind: &Served<'_>, verb: &Verb, noun: &str) -> Value {
     let object = reference(&kind.schema_name());
     let status = || reference(&component(STATUS));
     let answer = match verb.name {
         "list" => reference(&format!("{}List", kind.schema_name())),
         "deletecollection" => status(),
-        // The object while it is being deleted, a Status when it is gone.
+        // Returns the object while it is being deleted, and a Status when it is gone.
         "delete" => json!({"type": "object", "anyOf": [object, status()]}),
         "create" if matches!(kind.kind, "Binding" | "Eviction") => status(),
         _ => object.clone(),
@@ -195,7 +195,7 @@ fn patches(kind: &Served<'_>) -> Value {
         "application/merge-patch+json": object,
         "application/apply-patch+yaml": object,
     });
-    // kubectl sends a strategic merge patch wherever this says that it may.
+    // kubectl sends a strategic merge patch whenever this list allows it.
     if kind.ty().is_some() {
         content["application/strategic-merge-patch+json"] = object;
     }

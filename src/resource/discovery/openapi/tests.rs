@@ -67,7 +67,7 @@ fn every_kind_has_a_patch_operation_with_field_validation() {
 }
 
 #[test]
-fn references_lead_somewhere() {
+fn all_references_resolve() {
     fn references<'a>(value: &'a Value, found: &mut Vec<&'a str>) {
         match value {
             Value::Object(map) => {
@@ -146,7 +146,7 @@ fn built_in(group: &str) -> Value {
 }
 
 #[test]
-fn operations_say_what_they_take_and_give() {
+fn operations_describe_their_requests_and_responses() {
     let paths = &built_in("apps")["paths"];
     let all = "/apis/apps/v1/namespaces/{namespace}/deployments";
     let (one, scale) = (format!("{all}/{{name}}"), format!("{all}/{{name}}/scale"));

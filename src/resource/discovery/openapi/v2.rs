@@ -1,7 +1,7 @@
-//! The OpenAPI v2 document, which describes all kinds at once. Older clients ask for it, and Argo CD, Terraform and Pulumi.
+//! The OpenAPI v2 document, which describes all kinds at once. Older clients, Argo CD, Terraform and Pulumi use it.
 //!
-//! It is translated from the v3 documents, as far as v2 has the words. kubectl before 1.27 checks manifests against it, so
-//! what v2 cannot say exactly must allow more, not less.
+//! It is translated from the v3 documents, as far as v2 can express them. kubectl before 1.27 checks manifests against
+//! it, so where v2 cannot be exact, it must allow more and not less.
 
 mod protobuf;
 
@@ -11,10 +11,11 @@ use super::{Served, custom, document_of, info};
 use crate::resource::custom::Resource;
 use crate::resource::fnv;
 
-/// How long the hash is before the document of [`hashed`].
+/// The length of the hash at the start of the result of [`hashed`].
 pub const HASH_BYTES: usize = 16;
 
-/// The body of `GET /openapi/v2` after a hash of it, which lets clients keep it until it changes.
+/// Returns a hash followed by the body of `GET /openapi/v2`. The hash lets clients cache the document until it
+/// changes.
 pub fn hashed(served: &[Served<'_>], resources: &[Resource], is_protobuf: bool) -> Vec<u8> {
     let document = document(served, resources);
     let body = if is_protobuf {
@@ -97,7 +98,7 @@ fn operation(mut operation: Value) -> Value {
     Value::Object(body)
 }
 
-/// The schema of a body that has only one content type. v2 has no words for several.
+/// The schema of a body that has only one content type. v2 cannot express several.
 fn schema_of(content: Map<String, Value>) -> Option<Value> {
     let mut types = content.into_values();
     let mut only = types.next().filter(|_| types.len() == 0)?;
@@ -119,7 +120,7 @@ fn parameters(parameters: Value) -> Value {
     flat.collect()
 }
 
-/// A schema in the words of v2, which has no alternatives and no null.
+/// Translates a schema to v2, which has no alternatives and no null.
 fn translated(schema: Value) -> Value {
     let Value::Object(mut schema) = schema else {
         return schema;
@@ -140,7 +141,7 @@ fn translated(schema: Value) -> Value {
         schema.insert("type".into(), "string".into());
         schema.insert("format".into(), "int-or-string".into());
     } else if is_either && !is_free && !schema.contains_key("type") {
-        // Quantities and ports: clients of v2 take a number for a string, too.
+        // Quantities and ports. Clients of v2 also accept a number where a string is expected.
         schema.insert("type".into(), "string".into());
     }
     if is_free || is_null {

@@ -96,7 +96,7 @@ fn labels_merge_and_nulls_delete() {
 }
 
 #[test]
-fn nulls_of_new_objects_are_no_values() {
+fn nulls_in_new_objects_are_dropped() {
     let patch = json!({"metadata": {"labels": {"a": null, "b": "1"}, "creationTimestamp": null}});
     assert_eq!(
         patched("v1", "Pod", &json!({}), &patch),
@@ -239,7 +239,7 @@ fn elements_with_the_same_key_come_together() {
 }
 
 #[test]
-fn a_patch_against_its_own_element_order_is_refused() {
+fn a_patch_that_contradicts_its_element_order_is_refused() {
     let (a, b, replace) = (
         json!({"name": "a"}),
         json!({"name": "b"}),

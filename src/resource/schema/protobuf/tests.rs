@@ -88,7 +88,7 @@ fn malformed(body: &[u8]) -> (usize, &'static str) {
 }
 
 #[test]
-fn zeros_count_in_pointers_only() {
+fn zeros_are_kept_only_in_pointer_fields() {
     // DeploymentSpec: replicas (1, pointer) 0, minReadySeconds (5) 0, paused (7) false.
     let body = envelope(
         "apps/v1",

@@ -18,7 +18,7 @@ fn message(api_version: &str, kind: &str, object: &Value) -> String {
 }
 
 #[test]
-fn a_right_object_has_no_problems() {
+fn a_valid_object_has_no_problems() {
     let object = json!({"apiVersion": "apps/v1", "kind": "Deployment",
         "metadata": {"name": "web", "labels": {"app": "web"}, "creationTimestamp": null},
         "spec": {"replicas": 3, "selector": {"matchLabels": {"app": "web"}},
@@ -54,7 +54,7 @@ fn names_are_case_sensitive() {
 }
 
 #[test]
-fn wrong_types_are_said_in_gos_words() {
+fn wrong_types_are_reported_with_go_type_names() {
     let cases = [
         (
             json!({"spec": {"replicas": "3"}}),

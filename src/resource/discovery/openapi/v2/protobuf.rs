@@ -19,21 +19,21 @@ enum Form {
     Any,
     /// A list of any JSON.
     Anys,
-    /// A message that has the strings.
+    /// A nested message that contains the strings.
     TextsInside,
     /// An object with known members.
     Object(Fields),
-    /// A message that has a schema, or true or false.
+    /// A nested message that contains a schema or a boolean.
     SchemaInside,
-    /// A message that has a list of pairs of names and objects, at this number.
+    /// A nested message that contains a list of (name, object) pairs in the field with this number.
     Named(u32, Fields),
     /// Parameters of a path or an operation.
     Parameters,
-    /// The answers of an operation, by their codes.
+    /// The responses of an operation, by status code.
     Responses,
 }
 
-/// The number and form of a member; `None` if the message does not have it.
+/// Looks up the field number and form of a member; `None` if the message has no such field.
 type Fields = fn(&str) -> Option<(u32, Form)>;
 
 /// Encodes the v2 document.
@@ -150,7 +150,7 @@ fn of_schema(name: &str) -> Option<(u32, Form)> {
     })
 }
 
-/// The members by their numbers, as Google's encoders write them.
+/// Encodes the members in the order of their field numbers, as Google's encoders do.
 fn object(value: &Value, fields: Fields) -> Vec<u8> {
     let members = value.as_object().into_iter().flatten();
     let mut known: Vec<_> = members
@@ -220,7 +220,7 @@ fn put(out: &mut Vec<u8>, number: u32, form: Form, name: &str, value: &Value) {
     }
 }
 
-/// A parameter is one of several messages, each inside others that say which.
+/// Encodes a parameter. It is one of several messages, wrapped in outer messages that select the variant.
 fn parameter(parameter: &Value) -> Vec<u8> {
     let (path, fields): (&[u32], Fields) = match parameter["in"].as_str() {
         Some("body") => (&[1, 1], of_body_parameter),

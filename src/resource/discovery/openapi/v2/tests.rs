@@ -55,7 +55,7 @@ fn a_body_is_a_parameter_and_a_parameter_has_a_type() {
 }
 
 #[test]
-fn what_v2_cannot_say_allows_more() {
+fn schemas_that_v2_cannot_express_become_more_permissive() {
     let free = "x-kubernetes-preserve-unknown-fields";
     let schema = json!({"type": "object", "required": ["a", "list"], "properties": {
         "a": {"type": "object", "nullable": true, "properties": {"b": {"type": "string"}}, "description": "A."},
