@@ -65,7 +65,7 @@ impl Controller for CustomResources {
         };
         let meta = &definition.metadata;
         if meta.deletion_timestamp.is_none() {
-            if !definition.is_established() && !definition.has_rival(cache) {
+            if !definition.is_established() && !definition.has_name_conflict(cache) {
                 // The write path looks at the names again.
                 outcome.write(WRITER.patch::<CustomDefinition>(key, json!({})));
             }

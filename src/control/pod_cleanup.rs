@@ -43,7 +43,7 @@ impl Controller for PodCleanup {
             Node::PREFIX if cache.get::<Node>(&change.key).is_none() => {
                 Some(format!("{NODE}{}", change.key.name))
             }
-            Job::PREFIX if change.ends_anew => Some(change.uid.clone()),
+            Job::PREFIX if change.deletion_progressed => Some(change.uid.clone()),
             _ => None,
         }
     }
@@ -119,7 +119,7 @@ mod tests {
             uid: String::new(),
             owners: Vec::new(),
             ends: true,
-            ends_anew: true,
+            deletion_progressed: true,
             labels_before: None,
         };
         let node = PodCleanup.owner(&change, &world.cache).unwrap();

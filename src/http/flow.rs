@@ -18,7 +18,7 @@ use tokio::sync::oneshot::{self, Sender};
 
 use super::budget::SMALL_BODY_BYTES;
 use crate::resource::Status;
-use crate::resource::flow::{self, Place, Refusal, Schema, Schemas, Seats};
+use crate::resource::flow::{self, Refusal, Schema, Schemas, Seats, Ticket};
 use crate::resource::rbac::{Access, User};
 use crate::store::View;
 
@@ -58,7 +58,7 @@ struct Class {
 }
 
 /// A seat, or a place in a queue, until this is dropped.
-pub(super) struct Seat(Class, Place);
+pub(super) struct Seat(Class, Ticket);
 
 impl Flows {
     /// Limits nothing until it has read a state.

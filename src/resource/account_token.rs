@@ -230,17 +230,17 @@ impl Claims {
         } = &self.bound;
         let mut user = User::service_account(namespace, &account.name);
         user.uid.clone_from(&account.uid);
-        let mut tell = |key: &str, value: String| {
+        let mut add_extra = |key: &str, value: String| {
             let key = format!("authentication.kubernetes.io/{key}");
             user.extra.insert(key, vec![value]);
         };
-        tell("credential-id", format!("JTI={}", self.jti));
+        add_extra("credential-id", format!("JTI={}", self.jti));
         if let Some(pod) = pod {
-            tell("pod-name", pod.name.clone());
-            tell("pod-uid", pod.uid.clone());
+            add_extra("pod-name", pod.name.clone());
+            add_extra("pod-uid", pod.uid.clone());
         }
         if let Some(node) = node {
-            tell("node-name", node.name.clone());
+            add_extra("node-name", node.name.clone());
         }
         Ok(user)
     }
@@ -336,11 +336,11 @@ impl PodTokens {
 
     /// The number of seconds after which the tokens are renewed: four fifths of the shortest lifetime, at most a day.
     pub fn renewal_seconds(&self) -> i64 {
-        let lives = self
+        let lifetimes = self
             .wanted
             .iter()
             .map(|(audience, seconds)| lifetime(audience.as_ref(), *seconds));
-        lives
+        lifetimes
             .min()
             .map_or(DAY_SECONDS, |lifetime| DAY_SECONDS.min(lifetime / 5 * 4))
     }
@@ -491,11 +491,14 @@ mod tests {
         let claims = tokens
             .claims(&world.view(), world.now, &mut entropy)
             .unwrap();
-        let lives: Vec<_> = claims
+        let lifetimes: Vec<_> = claims
             .iter()
             .map(|(key, claims)| (&**key, claims.exp - claims.iat))
             .collect();
-        assert_eq!(lives, [("3607 ", 365 * DAY_SECONDS), ("1000 vault", 1_000)]);
+        assert_eq!(
+            lifetimes,
+            [("3607 ", 365 * DAY_SECONDS), ("1000 vault", 1_000)]
+        );
         let (_, vault) = &claims[1];
         assert_eq!(vault.audiences(&["vault".to_owned()]), ["vault"]);
         assert!(vault.audiences(&[]).is_empty(), "it is not for the API");

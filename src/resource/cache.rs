@@ -92,7 +92,7 @@ pub struct Change {
     pub ends: bool,
     /// Whether the deletion has made progress that dependents may have to react to: the object is gone, its deletion
     /// began, or its finalizers changed during the deletion.
-    pub ends_anew: bool,
+    pub deletion_progressed: bool,
     /// Its labels before the change, if they changed or the object is gone. Objects that selected it may have to
     /// react.
     pub labels_before: Option<BTreeMap<String, String>>,
@@ -434,13 +434,13 @@ impl Cache {
         self.update_fingerprint(old.as_deref(), new.as_deref());
         let (before, after) = (owners(old.as_deref()), owners(new.as_deref()));
         let owners: BTreeSet<Owner> = before.into_iter().chain(after).collect();
-        let lives = |object: &Arc<T>| object.meta().deletion_timestamp.is_none();
-        let ending = |object: &Option<Arc<T>>| {
+        let is_live = |object: &Arc<T>| object.meta().deletion_timestamp.is_none();
+        let pending_finalizers = |object: &Option<Arc<T>>| {
             let meta = object.as_ref().map(|object| object.meta())?;
             let finalizers = meta.finalizers.clone().unwrap_or_default();
             meta.deletion_timestamp.as_ref().map(|_| finalizers)
         };
-        let ends = !new.as_ref().is_some_and(lives);
+        let ends = !new.as_ref().is_some_and(is_live);
         let labels = |object: &Option<Arc<T>>| object.as_ref()?.meta().labels.clone();
         let labels_before = labels(&old).filter(|before| labels(&new).as_ref() != Some(before));
         Ok(Change {
@@ -449,7 +449,8 @@ impl Cache {
             uid: uid.unwrap_or_default(),
             owners: owners.into_iter().collect(),
             ends,
-            ends_anew: ends && (new.is_none() || ending(&old) != ending(&new)),
+            deletion_progressed: ends
+                && (new.is_none() || pending_finalizers(&old) != pending_finalizers(&new)),
             labels_before,
         })
     }

@@ -298,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn is_due_as_its_fields_say() {
+    fn due_times_follow_the_fields() {
         let new_year = "2026-01-01T00:00:30Z";
         for (schedule, times) in [
             (

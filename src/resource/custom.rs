@@ -299,14 +299,14 @@ impl Resource {
         let Some(scale) = &self.version().scale else {
             return;
         };
-        let mut place = object;
+        let mut target = object;
         for step in scale.wanted.split('/').skip(1) {
-            if !place.is_object() && !place.is_null() {
+            if !target.is_object() && !target.is_null() {
                 return;
             }
-            place = &mut place[step.replace("~1", "/").replace("~0", "~")];
+            target = &mut target[step.replace("~1", "/").replace("~0", "~")];
         }
-        *place = wanted;
+        *target = wanted;
     }
 
     fn api_version(&self, at: usize) -> String {

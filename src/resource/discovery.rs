@@ -213,13 +213,13 @@ fn of<'a, 'b>(
 /// Groups the rows by API group, in order of first appearance. There may be thousands of groups, one for each
 /// definition.
 fn by_group(rows: Vec<Row<'_>>) -> Vec<(&str, Vec<Row<'_>>)> {
-    let (mut places, mut groups) = (BTreeMap::new(), Vec::new());
+    let (mut group_indexes, mut groups) = (BTreeMap::new(), Vec::new());
     for row in rows {
-        let place = *places.entry(row.group).or_insert(groups.len());
-        if place == groups.len() {
+        let index = *group_indexes.entry(row.group).or_insert(groups.len());
+        if index == groups.len() {
             groups.push((row.group, Vec::new()));
         }
-        groups[place].1.push(row);
+        groups[index].1.push(row);
     }
     groups
 }

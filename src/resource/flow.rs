@@ -16,7 +16,7 @@ use bytes::Bytes;
 use serde::Deserialize;
 use serde_json::Value;
 
-pub use seats::{Place, Refusal, Seats};
+pub use seats::{Refusal, Seats, Ticket};
 
 use super::fnv;
 use super::rbac::{self, Access, SERVICE_ACCOUNT, Target, User};
@@ -75,7 +75,7 @@ struct Named {
 #[serde(rename_all = "camelCase", default)]
 struct ResourceRule {
     #[serde(flatten)]
-    what: rbac::Rule,
+    rbac_rule: rbac::Rule,
     cluster_scope: bool,
     namespaces: Vec<String>,
 }
@@ -133,12 +133,12 @@ impl Schemas {
 impl Schema {
     /// The hash that identifies the flow of a request.
     pub fn flow(&self, user: &User, access: &Access<'_>) -> u64 {
-        let apart = match (self.distinguisher.as_str(), access.target) {
+        let flow_name = match (self.distinguisher.as_str(), access.target) {
             ("ByUser", _) => user.name.as_str(),
             ("ByNamespace", Target::Resource { namespace, .. }) => namespace,
             _ => "",
         };
-        let parts = [self.name.as_bytes(), b"/", apart.as_bytes()];
+        let parts = [self.name.as_bytes(), b"/", flow_name.as_bytes()];
         parts.into_iter().fold(fnv::OFFSET, fnv::hash)
     }
 }
@@ -166,7 +166,7 @@ impl Rule {
                     .iter()
                     .any(|one| matches_name(one, namespace)),
             };
-            is_there && rule.what.allows(access)
+            is_there && rule.rbac_rule.allows(access)
         })
     }
 }

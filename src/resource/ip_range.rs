@@ -19,14 +19,14 @@ impl Range {
         let host_bits = width(address).checked_sub(bits)?;
         let mask = u128::MAX.checked_shl(host_bits).unwrap_or(0);
         Some(Self {
-            first: like(address, number(address) & mask),
+            first: in_family_of(address, number(address) & mask),
             host_bits,
         })
     }
 
     /// The address at this distance from the first.
     pub(crate) fn at(&self, distance: u128) -> IpAddr {
-        like(self.first, number(self.first).wrapping_add(distance))
+        in_family_of(self.first, number(self.first).wrapping_add(distance))
     }
 
     /// The offset of an address from the first one; `None` if it is lower, or of the other family.
@@ -54,7 +54,7 @@ fn number(address: IpAddr) -> u128 {
 }
 
 /// The address with this number, in the same family as `other`.
-fn like(other: IpAddr, number: u128) -> IpAddr {
+fn in_family_of(other: IpAddr, number: u128) -> IpAddr {
     match other {
         IpAddr::V4(_) => Ipv4Addr::from(number as u32).into(),
         IpAddr::V6(_) => Ipv6Addr::from(number).into(),

@@ -1,7 +1,7 @@
 //! The calls that a write makes to external servers: admission webhooks and conversion webhooks.
 //!
 //! Planning a write is a pure function, so it cannot call a server. Instead it returns the open [`Question`]s,
-//! `actors/api/webhooks.rs` sends them, and the write is planned again with the answers ([`Heard`]). An answer is
+//! `actors/api/webhooks.rs` sends them, and the write is planned again with the answers ([`Answers`]). An answer is
 //! valid only for an identical question. If an object has changed meanwhile, the question differs and is sent again.
 
 use std::collections::BTreeMap;
@@ -36,7 +36,7 @@ pub struct Question {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Server {
     /// The server's address.
-    pub place: Place,
+    pub address: Address,
     /// The authorities that may have signed its certificate, as PEM. If empty, the machine's trusted authorities are
     /// used.
     pub ca_bundle: Vec<u8>,
@@ -44,7 +44,7 @@ pub struct Server {
 
 /// The address of a server.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Place {
+pub enum Address {
     /// At a URL that begins with `https://`.
     Url(String),
     /// Behind a Service of the cluster.
@@ -66,9 +66,9 @@ impl Server {
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
         let service = &config["service"];
         let port = service["port"].as_u64();
-        let place = match filled_text(&config["url"]) {
-            Some(url) => Place::Url(url.to_owned()),
-            None => Place::Service {
+        let address = match filled_text(&config["url"]) {
+            Some(url) => Address::Url(url.to_owned()),
+            None => Address::Service {
                 namespace: text(&service["namespace"]),
                 name: text(&service["name"]),
                 port: port.and_then(|port| port.try_into().ok()).unwrap_or(HTTPS),
@@ -76,16 +76,16 @@ impl Server {
             },
         };
         Self {
-            place,
+            address,
             ca_bundle: decoded(&config["caBundle"]),
         }
     }
 
     /// Its address for messages.
     pub fn url(&self) -> String {
-        match &self.place {
-            Place::Url(url) => url.clone(),
-            Place::Service {
+        match &self.address {
+            Address::Url(url) => url.clone(),
+            Address::Service {
                 namespace,
                 name,
                 port,
@@ -106,31 +106,31 @@ pub(crate) fn decoded(text: &Value) -> Vec<u8> {
 /// The answers that a write has received so far, plus the time and the random seed. These two must be the same each
 /// time the write is planned. Otherwise a new object would have a different UID in each question.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Heard {
+pub struct Answers {
     /// The time at which the write was first planned.
     pub now: Timestamp,
     /// The seed for random numbers. It is secret, so a client cannot construct two questions with the same id.
     pub seed: u64,
-    answers: BTreeMap<u64, Arc<Answer>>,
+    by_question: BTreeMap<u64, Arc<Answer>>,
 }
 
-impl Heard {
+impl Answers {
     /// Starts without answers, for a write that is planned for the first time.
     pub fn new(now: Timestamp, seed: u64) -> Self {
         Self {
             now,
             seed,
-            answers: BTreeMap::new(),
+            by_question: BTreeMap::new(),
         }
     }
 
     /// Adds an answer.
     pub fn add(&mut self, question: u64, answer: Answer) {
-        self.answers.insert(question, Arc::new(answer));
+        self.by_question.insert(question, Arc::new(answer));
     }
 
     pub(crate) fn answer(&self, question: u64) -> Option<Arc<Answer>> {
-        self.answers.get(&question).cloned()
+        self.by_question.get(&question).cloned()
     }
 
     /// The id of a question, and the UID that its answer must have. `server` distinguishes the webhooks.
@@ -157,14 +157,18 @@ mod tests {
 
     #[test]
     fn an_answer_is_for_one_question_of_one_write() {
-        let mut heard = Heard::new(Timestamp::UNIX_EPOCH, 7);
+        let mut answers = Answers::new(Timestamp::UNIX_EPOCH, 7);
         let (body, server) = (json!({"a": 1}), "hook");
-        let id = heard.id(server, &body);
-        heard.add(id, Ok(json!(true)));
-        assert!(heard.answer(heard.id(server, &body)).is_some());
-        assert!(heard.answer(heard.id("other", &body)).is_none());
-        assert!(heard.answer(heard.id(server, &json!({"a": 2}))).is_none());
-        assert_ne!(Heard::new(Timestamp::UNIX_EPOCH, 8).id(server, &body), id);
+        let id = answers.id(server, &body);
+        answers.add(id, Ok(json!(true)));
+        assert!(answers.answer(answers.id(server, &body)).is_some());
+        assert!(answers.answer(answers.id("other", &body)).is_none());
+        assert!(
+            answers
+                .answer(answers.id(server, &json!({"a": 2})))
+                .is_none()
+        );
+        assert_ne!(Answers::new(Timestamp::UNIX_EPOCH, 8).id(server, &body), id);
     }
 
     #[test]

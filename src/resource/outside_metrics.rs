@@ -65,7 +65,7 @@ pub type OutsideMetrics = Arc<BTreeMap<MetricQuery, Readings>>;
 
 impl MetricQuery {
     /// The server that has the metric, and the path and query of the request for it.
-    pub fn place(&self, view: &View) -> Result<(Extension, String), String> {
+    pub fn server_and_path(&self, view: &View) -> Result<(Extension, String), String> {
         let (what, versions): (_, &[&str]) = match self.subject {
             Subject::External => ("external", &["v1beta1"]),
             _ => ("custom", &["v1beta2", "v1beta1"]),
@@ -176,11 +176,11 @@ mod tests {
     #[test]
     fn each_metric_has_its_server_and_path() {
         let mut world = World::new();
-        let place = |world: &World, subject: Subject| {
-            let found = query(subject).place(&world.view());
+        let locate = |world: &World, subject: Subject| {
+            let found = query(subject).server_and_path(&world.view());
             found.map(|(_, target)| target)
         };
-        let missing = place(&world, Subject::External);
+        let missing = locate(&world, Subject::External);
         let why = "no external metrics API (external.metrics.k8s.io) registered";
         assert_eq!(missing, Err(why.to_owned()));
         for what in ["custom", "external"] {
@@ -220,9 +220,9 @@ mod tests {
                 "/apis/external.metrics.k8s.io/v1beta1/namespaces/default/requests?labelSelector=verb%3DGET".to_owned(),
             ),
         ] {
-            assert_eq!(place(&world, subject), Ok(expected));
+            assert_eq!(locate(&world, subject), Ok(expected));
         }
-        assert!(place(&world, object("v1", "Frog")).is_err());
+        assert!(locate(&world, object("v1", "Frog")).is_err());
     }
 
     #[test]

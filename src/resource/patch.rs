@@ -72,10 +72,10 @@ impl PatchError {
 pub fn apply(
     ty: Option<&Type>,
     current: &Value,
-    how: PatchType,
+    patch_type: PatchType,
     patch: &Value,
 ) -> Result<Value, PatchError> {
-    let patched = apply_own(ty, current, how, patch)?;
+    let patched = apply_own(ty, current, patch_type, patch)?;
     document::check(&patched).map_err(|exceeded| PatchError::TooLarge(exceeded.to_string()))?;
     Ok(patched)
 }
@@ -85,10 +85,10 @@ pub fn apply(
 pub(super) fn apply_own(
     ty: Option<&Type>,
     current: &Value,
-    how: PatchType,
+    patch_type: PatchType,
     patch: &Value,
 ) -> Result<Value, PatchError> {
-    let patched = match (how, ty) {
+    let patched = match (patch_type, ty) {
         (PatchType::Json, _) => json::apply(current, patch)?,
         (PatchType::Merge, _) => merge::apply(current, patch)?,
         (PatchType::StrategicMerge, Some(ty)) => strategic::apply(ty, current, patch)?,

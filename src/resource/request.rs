@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::resource::admission::pod_security::Level as PodSecurity;
-use crate::resource::outside::Heard;
+use crate::resource::outside::Answers;
 use crate::store::{Revision, Transaction};
 
 /// A resource as in its URL: `apps/v1/deployments`; the core group is "".
@@ -150,7 +150,7 @@ pub struct Options {
     /// The answers of webhooks so far. If this is `None`, a client's write that needs a webhook is refused, and writes
     /// of the program's own components skip webhooks and admission policies.
     #[serde(skip)]
-    pub heard: Option<Arc<Heard>>,
+    pub heard: Option<Arc<Answers>>,
 }
 
 /// The time, the random numbers and the node's settings for a plan. They are arguments, so that planning itself is deterministic.

@@ -377,7 +377,7 @@ fn the_picture_follows_changes_and_assumptions() {
         uid: String::new(),
         owners: Vec::new(),
         ends: true,
-        ends_anew: true,
+        deletion_progressed: true,
         labels_before: None,
     };
     assert_eq!(

@@ -17,7 +17,7 @@ use crate::actors::protocol::errors::stopping;
 use crate::actors::protocol::messages::{Consistency, Consult, Submit};
 use crate::env::clock::Clock;
 use crate::env::entropy::Entropy;
-use crate::resource::outside::Heard;
+use crate::resource::outside::Answers;
 use crate::resource::{Reply, Request, Status};
 
 /// The time limit for all webhooks of a write together, as for a request in Kubernetes.
@@ -109,7 +109,7 @@ impl Admission {
         turn: &impl AsyncFn() -> Result<T, Status>,
     ) -> Result<(), Status> {
         if request.options.heard.is_none() {
-            let heard = Heard::new(self.clock.wall(), self.entropy.clone().next_u64());
+            let heard = Answers::new(self.clock.wall(), self.entropy.clone().next_u64());
             Arc::make_mut(request).options.heard = Some(Arc::new(heard));
         }
         loop {

@@ -27,7 +27,7 @@ use crate::actors::protocol::streams::OpenStream;
 use crate::env::network::{BoxStream, Network};
 use crate::env::tls::User;
 use crate::env::workers::Workers;
-use crate::resource::outside::{Answer, Place, Question};
+use crate::resource::outside::{Address, Answer, Question};
 use crate::store::View;
 
 /// The longest answer, in bytes: a patch that replaces the largest object, as base64 in JSON.
@@ -76,7 +76,7 @@ impl Webhooks {
         let url = Url::parse(&question.server.url()).map_err(io::Error::other)?;
         let host = url.host_str().unwrap_or_default();
         let host = host.trim_matches(['[', ']']).to_owned();
-        let stream = self.connect(view, &question.server.place, &url).await?;
+        let stream = self.connect(view, &question.server.address, &url).await?;
         let network = self.network.clone();
         let tls = User::new(network, &question.server.ca_bundle, None, &host)?;
         let stream = tls.secure(stream).await?;
@@ -164,13 +164,13 @@ impl Webhooks {
     }
 
     /// A connection without TLS.
-    async fn connect(&self, view: &View, place: &Place, url: &Url) -> io::Result<BoxStream> {
-        let listening = match place {
-            Place::Url(_) => {
+    async fn connect(&self, view: &View, server: &Address, url: &Url) -> io::Result<BoxStream> {
+        let listening = match server {
+            Address::Url(_) => {
                 let port = url.port_or_known_default().unwrap_or_default();
                 Listening::At(format!("{}:{port}", url.host_str().unwrap_or_default()))
             }
-            Place::Service {
+            Address::Service {
                 namespace,
                 name,
                 port,

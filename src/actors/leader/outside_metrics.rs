@@ -61,7 +61,7 @@ pub struct MetricServers {
 impl MetricServers {
     /// Reads a metric. The view has the APIServices, and where their Services lead.
     pub async fn read(&self, view: &View, query: &MetricQuery) -> Readings {
-        let (server, target) = query.place(view)?;
+        let (server, target) = query.server_and_path(view)?;
         let ask = async {
             let request = hyper::Request::get(target).header("accept", "application/json");
             let mut request = request

@@ -276,7 +276,7 @@ fn a_pod_is_found_by_the_labels_that_it_had() {
         uid: String::new(),
         owners: Vec::new(),
         ends: false,
-        ends_anew: false,
+        deletion_progressed: false,
         labels_before,
     };
     let labels = BTreeMap::from([("app".to_owned(), "web".to_owned())]);

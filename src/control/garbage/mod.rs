@@ -71,7 +71,7 @@ impl<T: Cached + Resource> Controller for GarbageCollector<T> {
     /// The UID of an object that is being deleted. Other changes of an owner do not matter to its dependents.
     fn owner(&self, change: &Change, cache: &Cache) -> Option<String> {
         let has_dependents = || cache.owned_keys::<T>(&change.uid, None).next().is_some();
-        (change.ends_anew && has_dependents()).then(|| change.uid.clone())
+        (change.deletion_progressed && has_dependents()).then(|| change.uid.clone())
     }
 
     fn dependents(&self, uid: &str, cache: &Cache, last: Option<&ObjectKey>) -> Vec<ObjectKey> {

@@ -324,7 +324,7 @@ fn a_change_calls_for_itself_and_its_owners_and_an_end_for_dependents() {
             controller: false,
         }],
         ends: false,
-        ends_anew: false,
+        deletion_progressed: false,
         labels_before: None,
     };
     let collector = super::GarbageCollector::<Partial<ConfigMap>>::default();
@@ -333,7 +333,7 @@ fn a_change_calls_for_itself_and_its_owners_and_an_end_for_dependents() {
     assert_eq!(collector.owner(&change, &world.cache), None);
     change.ends = true;
     assert_eq!(collector.owner(&change, &world.cache), None);
-    change.ends_anew = true;
+    change.deletion_progressed = true;
     assert_eq!(collector.keys_for(&change, &world.cache), expected);
     assert_eq!(collector.owner(&change, &world.cache), Some(owner.clone()));
     let dependents = collector.dependents(&owner, &world.cache, None);

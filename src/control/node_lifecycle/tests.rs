@@ -234,7 +234,7 @@ fn a_mark_that_comes_late_is_taken_off_too_but_not_where_a_gate_does_not_hold() 
             uid: String::new(),
             owners: Vec::new(),
             ends: false,
-            ends_anew: false,
+            deletion_progressed: false,
             labels_before: None,
         };
         assert_eq!(NodeLifecycle.keys_for(&change, &world.cache).len(), 1);
@@ -351,7 +351,7 @@ fn pods_call_for_their_node_only_while_it_has_something_against_them() {
         uid: String::new(),
         owners: Vec::new(),
         ends: false,
-        ends_anew: false,
+        deletion_progressed: false,
         labels_before: None,
     };
     assert!(NodeLifecycle.keys_for(&change, &world.cache).is_empty());

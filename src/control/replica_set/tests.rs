@@ -286,7 +286,7 @@ fn a_changed_pod_calls_for_its_owner_and_a_free_one_for_those_that_want_it() {
         uid: String::new(),
         owners,
         ends: false,
-        ends_anew: false,
+        deletion_progressed: false,
         labels_before: None,
     };
     let owner = crate::resource::cache::Owner {

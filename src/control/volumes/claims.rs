@@ -59,7 +59,7 @@ impl Controller for VolumeClaims {
             Node::PREFIX => {
                 those(&|claim| annotation(&claim.metadata, SELECTED_NODE) == Some(name))
             }
-            Pod::PREFIX if change.ends_anew => {
+            Pod::PREFIX if change.deletion_progressed => {
                 let claims = cache.in_namespace::<PersistentVolumeClaim>(&change.key.namespace);
                 let waiting = claims.filter(|(_, claim)| {
                     claim.metadata.deletion_timestamp.is_some() || follow::may_leave(cache, claim)

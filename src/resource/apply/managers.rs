@@ -81,14 +81,14 @@ impl Managers {
     }
 
     /// The managers of an object to which a configuration is applied for the first time. They own all its fields
-    /// except those in `but`.
+    /// except those in `except`.
     ///
     /// If the status is a subresource, `created` is the object with its initial status. Status fields that still have
     /// their initial value get no owner.
     pub fn before(
         object: &Value,
         created: Option<&Value>,
-        but: &Set,
+        except: &Set,
         form: Form<'_>,
         api_version: &str,
     ) -> Self {
@@ -99,7 +99,7 @@ impl Managers {
             api_version: api_version.to_owned(),
             subresource: subresource.to_owned(),
             time: time.unwrap_or_default().to_owned(),
-            fields: fields.without(but),
+            fields: fields.without(except),
         };
         let mut fields = stripped(changed(&Value::Null, object, form).written);
         let mut entries = Vec::new();

@@ -78,7 +78,7 @@ impl CustomDefinition {
     }
 
     /// Whether another established definition of the same group uses one of this definition's names.
-    pub fn has_rival(&self, cache: &Cache) -> bool {
+    pub fn has_name_conflict(&self, cache: &Cache) -> bool {
         let (group, names) = (&self.spec.group, self.spec.names.all());
         let mut others = cache.list::<Self>().map(|(_, other)| other);
         others.any(|other| {
@@ -127,7 +127,7 @@ impl CustomObject {
     }
 
     /// The resource (in its storage version) and the name of the object with this key.
-    pub fn place(key: &ObjectKey) -> (ResourceName, &str) {
+    pub fn resource_and_name(key: &ObjectKey) -> (ResourceName, &str) {
         let (definition, name) = Self::names(key);
         let (plural, group) = definition.split_once('.').unwrap_or((definition, ""));
         let mut built_in = kinds().iter();

@@ -377,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn says_which_quantity_it_cannot_read() {
+    fn an_invalid_quantity_is_named_in_the_error() {
         let spec = json!({"containers": [container("much", "1")]});
         assert_eq!(requests(&pod(spec, json!({}))), Err(QuantityError::Syntax));
     }

@@ -102,10 +102,10 @@ impl<'a> Rights<'a> {
             return None;
         };
         let text = |value: &'a Value| Text::Borrowed(value.as_str().unwrap_or_default());
-        let asked = &request["requestResource"];
+        let requested = &request["requestResource"];
         let resource = Resource {
-            group: text(&asked["group"]),
-            plural: text(&asked["resource"]),
+            group: text(&requested["group"]),
+            plural: text(&requested["resource"]),
             subresource: text(&request["requestSubResource"]),
             namespace: text(&request["namespace"]),
             name: text(&request["name"]),
@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn rules_ask_what_the_sender_may_do() {
+    fn rules_check_the_permissions_of_the_sender() {
         let master = || User::new("root", &["system:masters"]);
         for text in [
             "authorizer.group('').resource('pods').namespace('x').check('create').allowed()",
@@ -256,11 +256,11 @@ mod tests {
         ] {
             assert_eq!(run(master(), text), Ok("Bool(true)".to_owned()), "{text}");
         }
-        let nobody = run(
+        let denied = run(
             User::default(),
             "authorizer.path('/').check('get').allowed()",
         );
-        assert_eq!(nobody, Ok("Bool(false)".to_owned()));
+        assert_eq!(denied, Ok("Bool(false)".to_owned()));
     }
 
     #[test]

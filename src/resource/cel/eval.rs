@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use super::functions;
-use super::parse::{Expression, Loop, Operator, What};
+use super::parse::{Expression, Loop, LoopKind, Operator};
 use super::steps::Steps;
 use super::value::{Text, Val, no_overload};
 
@@ -242,7 +242,7 @@ impl<'a, 's> Scope<'a, 's> {
 
     fn repeat(&mut self, inner: &'a Loop) -> Computed<'a> {
         let over = self.eval(&inner.over)?;
-        if inner.what == What::OptMap {
+        if inner.kind == LoopKind::OptMap {
             let Val::Optional(value) = over else {
                 return Err(no_overload("optMap", &[&over]));
             };
@@ -272,27 +272,29 @@ impl<'a, 's> Scope<'a, 's> {
         let (mut taken, mut count, mut failed) = (Vec::new(), 0, None);
         for (key, item) in pairs {
             let decided = self.item(inner, key, &item);
-            match (inner.what, decided) {
-                (What::Map, mapped) => taken.extend(mapped?),
-                (What::Filter, Ok(Some(Val::Bool(true)))) => taken.push(item),
-                (What::All, Ok(Some(Val::Bool(false)))) => return Ok(Val::Bool(false)),
-                (What::Exists, Ok(Some(Val::Bool(true)))) => return Ok(Val::Bool(true)),
-                (What::ExistsOne, Ok(Some(Val::Bool(true)))) => count += 1,
+            match (inner.kind, decided) {
+                (LoopKind::Map, mapped) => taken.extend(mapped?),
+                (LoopKind::Filter, Ok(Some(Val::Bool(true)))) => taken.push(item),
+                (LoopKind::All, Ok(Some(Val::Bool(false)))) => return Ok(Val::Bool(false)),
+                (LoopKind::Exists, Ok(Some(Val::Bool(true)))) => return Ok(Val::Bool(true)),
+                (LoopKind::ExistsOne, Ok(Some(Val::Bool(true)))) => count += 1,
                 (_, Ok(Some(Val::Bool(_)))) => {}
                 (_, Ok(_)) => return Err("a macro needs a condition".to_owned()),
                 // As with `&&` and `||`, the error is ignored if a later item decides the result.
-                (What::All | What::Exists, Err(why)) if self.steps.left() > 0 => failed = Some(why),
+                (LoopKind::All | LoopKind::Exists, Err(why)) if self.steps.left() > 0 => {
+                    failed = Some(why)
+                }
                 (_, Err(why)) => return Err(why),
             }
         }
         if let Some(why) = failed {
             return Err(why);
         }
-        Ok(match inner.what {
-            What::All => Val::Bool(true),
-            What::Exists => Val::Bool(false),
-            What::ExistsOne => Val::Bool(count == 1),
-            What::Filter | What::Map | What::OptMap => Val::list(taken),
+        Ok(match inner.kind {
+            LoopKind::All => Val::Bool(true),
+            LoopKind::Exists => Val::Bool(false),
+            LoopKind::ExistsOne => Val::Bool(count == 1),
+            LoopKind::Filter | LoopKind::Map | LoopKind::OptMap => Val::list(taken),
         })
     }
 
@@ -345,10 +347,10 @@ fn item_of<'a>(of: &Val<'a>, at: &Val<'a>, optional: bool) -> Computed<'a> {
     let found = match at {
         Val::Text(name) => of.field(name),
         Val::Int(at) => {
-            let place = usize::try_from(*at).ok();
+            let index = usize::try_from(*at).ok();
             match of {
-                Val::Array(items) => place.and_then(|at| items.get(at)).map(Val::from),
-                Val::List(items) => place.and_then(|at| items.get(at)).cloned(),
+                Val::Array(items) => index.and_then(|at| items.get(at)).map(Val::from),
+                Val::List(items) => index.and_then(|at| items.get(at)).cloned(),
                 _ => None,
             }
         }

@@ -271,13 +271,13 @@ fn of_text<'a>(
         Some(all.get(from..to.unwrap_or(all.len()))?.iter().collect())
     };
     let outside = || "index out of range".to_owned();
-    let place = |at: Option<usize>| number(at.map(|at| text[..at].chars().count()));
+    let char_index = |at: Option<usize>| number(at.map(|at| text[..at].chars().count()));
     Some(Ok(match (name, other) {
         ("contains", Some(other)) => Val::Bool(text.contains(other)),
         ("startsWith", Some(other)) => Val::Bool(text.starts_with(other)),
         ("endsWith", Some(other)) => Val::Bool(text.ends_with(other)),
-        ("indexOf", Some(other)) => place(text.find(other)),
-        ("lastIndexOf", Some(other)) => place(text.rfind(other)),
+        ("indexOf", Some(other)) => char_index(text.find(other)),
+        ("lastIndexOf", Some(other)) => char_index(text.rfind(other)),
         ("matches" | "find" | "findAll", Some(pattern)) => {
             return Some(search(name, text, pattern, whole(1), steps));
         }

@@ -93,7 +93,7 @@ pub(super) enum Operator {
 /// A looping macro, such as `over.all(item, body)`.
 #[derive(Debug)]
 pub(super) struct Loop {
-    pub what: What,
+    pub kind: LoopKind,
     pub over: Expression,
     pub item: String,
     /// The index or key, if there are two variables; `item` is then the value.
@@ -104,7 +104,7 @@ pub(super) struct Loop {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum What {
+pub(super) enum LoopKind {
     All,
     Exists,
     ExistsOne,
@@ -114,14 +114,14 @@ pub(super) enum What {
     OptMap,
 }
 
-const LOOPS: [(&str, What); 7] = [
-    ("all", What::All),
-    ("exists", What::Exists),
-    ("exists_one", What::ExistsOne),
-    ("existsOne", What::ExistsOne),
-    ("filter", What::Filter),
-    ("map", What::Map),
-    ("optMap", What::OptMap),
+const LOOPS: [(&str, LoopKind); 7] = [
+    ("all", LoopKind::All),
+    ("exists", LoopKind::Exists),
+    ("exists_one", LoopKind::ExistsOne),
+    ("existsOne", LoopKind::ExistsOne),
+    ("filter", LoopKind::Filter),
+    ("map", LoopKind::Map),
+    ("optMap", LoopKind::OptMap),
 ];
 
 pub(super) fn parse(text: &str, memory: &mut Patterns) -> Result<Expression, CompileError> {
@@ -459,10 +459,10 @@ impl Parser<'_> {
             }
         }
         let found = LOOPS.iter().find(|(known, _)| *known == name);
-        if let Some((_, what)) = found
+        if let Some((_, kind)) = found
             && arguments.len() >= 2
         {
-            return looped(*what, of, arguments);
+            return looped(*kind, of, arguments);
         }
         if name == "matches"
             && let [Expression::Text(pattern)] = arguments.as_slice()
@@ -491,7 +491,7 @@ fn known(name: String, arguments: Vec<Expression>) -> Parsed {
     Err(CompileError::UnknownFunction(shown(&name)))
 }
 
-fn looped(what: What, over: Expression, mut arguments: Vec<Expression>) -> Parsed {
+fn looped(kind: LoopKind, over: Expression, mut arguments: Vec<Expression>) -> Parsed {
     let body = arguments.pop();
     let mut variables = arguments.into_iter();
     let first = variables.next();
@@ -500,11 +500,11 @@ fn looped(what: What, over: Expression, mut arguments: Vec<Expression>) -> Parse
     };
     let (item, key, condition) = match variables.next() {
         None => (item, None, None),
-        Some(Expression::Variable(value)) if what != What::Map => (value, Some(item), None),
+        Some(Expression::Variable(value)) if kind != LoopKind::Map => (value, Some(item), None),
         Some(condition) => (item, None, Some(condition)),
     };
     Ok(Expression::Loop(Box::new(Loop {
-        what,
+        kind,
         over,
         item,
         key,

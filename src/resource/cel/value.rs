@@ -283,10 +283,10 @@ impl<'a> Val<'a> {
             (Self::Quantity(a), Self::Quantity(b)) => Some(a.cmp(b)),
             // The object has a field with the format `date-time` or `duration` as a string.
             (Self::Text(text), Self::Time(_) | Self::Duration(_)) => {
-                Self::like(text, other)?.order(other)
+                Self::parse_like(text, other)?.order(other)
             }
             (Self::Time(_) | Self::Duration(_), Self::Text(text)) => {
-                self.order(&Self::like(text, self)?)
+                self.order(&Self::parse_like(text, self)?)
             }
             (Self::Int(_) | Self::Uint(_), Self::Int(_) | Self::Uint(_)) => {
                 Some(self.whole()?.cmp(&other.whole()?))
@@ -296,7 +296,7 @@ impl<'a> Val<'a> {
     }
 
     /// Parses a string as a time or a duration, to match the type of `other`.
-    fn like(text: &str, other: &Self) -> Option<Self> {
+    fn parse_like(text: &str, other: &Self) -> Option<Self> {
         match other {
             Self::Time(_) => text.parse().ok().map(Self::Time),
             _ => duration(text).map(Self::Duration),
@@ -375,10 +375,10 @@ impl Steps<'_> {
 }
 
 /// The error message for a function or operator that does not take arguments of these types.
-pub(super) fn no_overload(what: &str, arguments: &[&Val<'_>]) -> String {
+pub(super) fn no_overload(function: &str, arguments: &[&Val<'_>]) -> String {
     let types: Vec<&str> = arguments
         .iter()
         .map(|argument| argument.type_name())
         .collect();
-    format!("no such overload: {what} for ({})", types.join(", "))
+    format!("no such overload: {function} for ({})", types.join(", "))
 }

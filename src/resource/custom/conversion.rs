@@ -239,10 +239,10 @@ mod tests {
         let object = |version: &str| json!({"apiVersion": version, "kind": "A", "metadata": {"name": "x", "uid": "u"}});
         let stored = object("a.com/v1");
         assert!(resource.is_foreign(&stored));
-        let asked = resource
+        let question = resource
             .question(std::slice::from_ref(&stored), None, (1, "q"))
             .unwrap();
-        assert_eq!(asked.body["request"]["desiredAPIVersion"], "a.com/v2");
+        assert_eq!(question.body["request"]["desiredAPIVersion"], "a.com/v2");
         let mut converted = object("a.com/v2");
         converted["metadata"]["finalizers"] = json!(["made-up"]);
         converted["metadata"]["labels"] = json!({"a": "b"});

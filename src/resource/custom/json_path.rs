@@ -173,10 +173,12 @@ fn find<'a>(steps: &[Step], value: &'a Value) -> Option<&'a Value> {
         (Step::All, Value::Object(members)) => {
             members.values().find_map(|member| find(rest, member))
         }
-        (Step::Element(at), Value::Array(items)) => find(rest, items.get(place(*at, items.len()))?),
+        (Step::Element(at), Value::Array(items)) => {
+            find(rest, items.get(absolute_index(*at, items.len()))?)
+        }
         (Step::Slice(first, last), Value::Array(items)) => {
-            let first = first.map_or(0, |at| place(at, items.len()));
-            let last = last.map_or(items.len(), |at| place(at, items.len()));
+            let first = first.map_or(0, |at| absolute_index(at, items.len()));
+            let last = last.map_or(items.len(), |at| absolute_index(at, items.len()));
             within(items.get(first..last.min(items.len()))?)
         }
         (Step::Where { path, compare }, Value::Array(items)) => items
@@ -187,7 +189,7 @@ fn find<'a>(steps: &[Step], value: &'a Value) -> Option<&'a Value> {
     }
 }
 
-fn place(at: i64, items: usize) -> usize {
+fn absolute_index(at: i64, items: usize) -> usize {
     let from_end =
         || items.saturating_sub(usize::try_from(at.unsigned_abs()).unwrap_or(usize::MAX));
     usize::try_from(at).unwrap_or_else(|_| from_end())

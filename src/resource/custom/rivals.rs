@@ -38,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_is_taken_whatever_the_other_one_uses_it_for() {
+    fn a_name_conflicts_however_the_other_definition_uses_it() {
         let names = |names, short: &'static [&str]| Names::new(names, short.iter().copied());
         let frogs = names(["frogs", "frog", "Frog", "FrogList"], &["fr"]);
         let taken = |other: [&'static str; 4], short| {

@@ -219,7 +219,7 @@ impl Structure {
         self.read(value, path, SchemaPosition::Root)
     }
 
-    fn read(&mut self, value: &Value, path: &str, place: SchemaPosition) -> Schema {
+    fn read(&mut self, value: &Value, path: &str, position: SchemaPosition) -> Schema {
         let Some(members) = value.as_object() else {
             self.causes.invalid(path, value, "must be a schema");
             return Schema::default();
@@ -239,7 +239,7 @@ impl Structure {
             let at = || format!("{path}.{name}");
             match name.as_str() {
                 "type" => schema.ty = self.ty(value, &at()),
-                "properties" => schema.properties = self.properties(value, &at(), place),
+                "properties" => schema.properties = self.properties(value, &at(), position),
                 "items" if value.is_array() => {
                     self.causes
                         .forbidden(at(), "items must be a schema object and not an array");
@@ -248,10 +248,12 @@ impl Structure {
                     schema.items = Some(Box::new(self.read(
                         value,
                         &at(),
-                        inside(place, SchemaPosition::Items),
+                        inside(position, SchemaPosition::Items),
                     )));
                 }
-                "additionalProperties" => schema.additional = self.additional(value, &at(), place),
+                "additionalProperties" => {
+                    schema.additional = self.additional(value, &at(), position)
+                }
                 "default" => schema.default = Some(Box::new(without_zero_fraction(value))),
                 "x-kubernetes-validations" => schema.expressions = self.expressions(value, &at()),
                 "uniqueItems" if *value == json!(true) => {
@@ -277,15 +279,15 @@ impl Structure {
         let properties = schema.properties.iter().enumerate();
         let defaults = properties.filter(|(_, (_, property))| property.default.is_some());
         schema.defaults = defaults.map(|(at, _)| at).collect();
-        if place == SchemaPosition::Rule {
+        if position == SchemaPosition::Rule {
             for (name, detail) in ONLY_OUTSIDE {
-                let said = members.get(name).is_some_and(|value| !is_zero(value));
-                if said && !is_int_or_string_rule(members, path) {
+                let is_set = members.get(name).is_some_and(|value| !is_zero(value));
+                if is_set && !is_int_or_string_rule(members, path) {
                     self.causes.forbidden(format!("{path}.{name}"), detail);
                 }
             }
         } else {
-            self.check(&schema, path, place);
+            self.check(&schema, path, position);
         }
         schema
     }
@@ -312,10 +314,10 @@ impl Structure {
     }
 
     /// Checks the rules that involve several parts of a schema.
-    fn check(&mut self, schema: &Schema, path: &str, place: SchemaPosition) {
+    fn check(&mut self, schema: &Schema, path: &str, position: SchemaPosition) {
         let ty = format!("{path}.type");
         let any = schema.int_or_string || schema.preserves_unknown;
-        match (schema.ty, place) {
+        match (schema.ty, position) {
             (None, SchemaPosition::Root) => {
                 self.causes.required(ty, "must not be empty at the root");
             }
@@ -340,7 +342,7 @@ impl Structure {
             let detail = "must be object if x-kubernetes-embedded-resource is true";
             self.causes.required(format!("{path}.type"), detail);
         }
-        if schema.additional.is_some() && place == SchemaPosition::Root {
+        if schema.additional.is_some() && position == SchemaPosition::Root {
             let path = format!("{path}.additionalProperties");
             self.causes.forbidden(path, "must not be used at the root");
         }
@@ -391,13 +393,13 @@ impl Structure {
         &mut self,
         value: &Value,
         path: &str,
-        place: SchemaPosition,
+        position: SchemaPosition,
     ) -> Box<[(Box<str>, Schema)]> {
-        let place = inside(place, SchemaPosition::Field);
+        let position = inside(position, SchemaPosition::Field);
         let members = value.as_object().into_iter().flatten();
         // A `Map` is sorted by its keys.
         let read = members.map(|(name, schema)| {
-            let schema = self.read(schema, &format!("{path}[{name}]"), place);
+            let schema = self.read(schema, &format!("{path}[{name}]"), position);
             (name.as_str().into(), schema)
         });
         read.collect()
@@ -408,7 +410,7 @@ impl Structure {
         &mut self,
         value: &Value,
         path: &str,
-        place: SchemaPosition,
+        position: SchemaPosition,
     ) -> Option<Box<Schema>> {
         match value {
             Value::Bool(false) => None,
@@ -419,7 +421,7 @@ impl Structure {
             value => Some(Box::new(self.read(
                 value,
                 path,
-                inside(place, SchemaPosition::Field),
+                inside(position, SchemaPosition::Field),
             ))),
         }
     }
@@ -468,9 +470,9 @@ impl Structure {
         name: &str,
         value: &Value,
         path: &str,
-        around: &Map<String, Value>,
+        siblings: &Map<String, Value>,
     ) -> bool {
-        let excludes = |name: &str| around.get(name) == Some(&Value::Bool(true));
+        let excludes = |name: &str| siblings.get(name) == Some(&Value::Bool(true));
         match name {
             "required" => {
                 let names = value.as_array().into_iter().flatten();
@@ -525,9 +527,9 @@ impl Structure {
     }
 }
 
-fn inside(place: SchemaPosition, next: SchemaPosition) -> SchemaPosition {
-    if place == SchemaPosition::Rule {
-        place
+fn inside(position: SchemaPosition, next: SchemaPosition) -> SchemaPosition {
+    if position == SchemaPosition::Rule {
+        position
     } else {
         next
     }

@@ -175,7 +175,7 @@ pub(crate) fn pull_policy(image: &str) -> &'static str {
 /// `BestEffort` if no container has any of them, else `Burstable`. If the pod has pod-level resources, only these
 /// count.
 pub(crate) fn quality_of_service(spec: &Value) -> &'static str {
-    let (mut said, mut guaranteed) = (false, true);
+    let (mut has_any, mut guaranteed) = (false, true);
     let lists = ["initContainers", "containers"].map(|list| spec[list].as_array());
     let containers = lists.into_iter().flatten().flatten();
     let is_filled = |part: &str| {
@@ -198,11 +198,11 @@ pub(crate) fn quality_of_service(spec: &Value) -> &'static str {
                     .filter(|q| *q != Quantity::default())
             };
             let (request, limit) = (amount("requests"), amount("limits"));
-            said |= request.is_some() || limit.is_some();
+            has_any |= request.is_some() || limit.is_some();
             guaranteed &= limit.is_some() && request == limit;
         }
     }
-    match (said, guaranteed) {
+    match (has_any, guaranteed) {
         (false, _) => "BestEffort",
         (true, true) => "Guaranteed",
         (true, false) => "Burstable",

@@ -91,7 +91,7 @@ pub(crate) fn has_health_check(spec: &Value) -> bool {
 /// Keeps the addresses and ports that the server allocated for a Service if an update omits them, so that the same
 /// manifest can be sent again. If the type has changed, removes the fields that the new type does not use. A field
 /// that the client has also changed is kept, and validation then refuses it.
-pub(crate) fn keep_what_was_given(new: &mut Value, current: &Value) {
+pub(crate) fn keep_allocated(new: &mut Value, current: &Value) {
     service(new);
     let before = &current["spec"];
     keep_addresses(&mut new["spec"], before);
@@ -220,13 +220,13 @@ mod tests {
     /// The spec after a client sent `new` for a Service that has `current`.
     fn updated(current: &Value, new: Value) -> Value {
         let mut object = json!({ "spec": new });
-        keep_what_was_given(&mut object, &json!({ "spec": current }));
+        keep_allocated(&mut object, &json!({ "spec": current }));
         service(&mut object);
         object["spec"].clone()
     }
 
     #[test]
-    fn the_same_manifest_again_keeps_what_the_server_gave() {
+    fn reapplying_a_manifest_keeps_allocated_addresses_and_ports() {
         let sent = json!({"type": "LoadBalancer", "externalTrafficPolicy": "Local",
             "ports": [{"name": "a", "port": 80}, {"name": "b", "port": 81}]});
         let mut stored = defaulted(sent.clone());
@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn a_changed_type_drops_what_it_has_no_use_for() {
+    fn a_changed_type_drops_unused_fields() {
         let stored = defaulted(
             json!({"type": "NodePort", "clusterIP": "10.43.0.7", "ipFamilies": ["IPv4"],
             "ipFamilyPolicy": "SingleStack", "ports": [{"port": 80, "nodePort": 30_001}]}),

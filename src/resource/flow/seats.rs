@@ -26,7 +26,7 @@ pub struct Seats<W> {
 
 /// A request that has a seat, or waits for one. Give it back by [`Seats::leave`].
 #[derive(Clone, Copy, Debug)]
-pub struct Place {
+pub struct Ticket {
     number: u64,
     /// The queue that the request entered, if it had to wait.
     queue: Option<u64>,
@@ -99,7 +99,7 @@ impl<W> Seats<W> {
         name: &str,
         flow: u64,
         waker: impl FnOnce() -> W,
-    ) -> Result<Option<Place>, Refusal> {
+    ) -> Result<Option<Ticket>, Refusal> {
         let has_seat = self
             .levels
             .get(name)
@@ -121,18 +121,18 @@ impl<W> Seats<W> {
                 .insert(number, waker());
             Some(queue)
         };
-        Ok(Some(Place { number, queue }))
+        Ok(Some(Ticket { number, queue }))
     }
 
     /// Frees a seat, or a place in a queue. Returns the waiting requests that got a seat as a result.
-    pub fn leave(&mut self, name: &str, place: Place) -> Vec<W> {
+    pub fn leave(&mut self, name: &str, ticket: Ticket) -> Vec<W> {
         let level = self
             .levels
             .get_mut(name)
             .expect("a level with requests is kept");
-        let waited = place
+        let waited = ticket
             .queue
-            .and_then(|queue| level.remove(queue, place.number));
+            .and_then(|queue| level.remove(queue, ticket.number));
         if waited.is_none() {
             level.taken -= 1;
         }

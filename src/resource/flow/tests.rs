@@ -92,7 +92,7 @@ fn queues() -> Value {
 }
 
 /// Sends requests of one flow until one is refused. Each is woken by its index.
-fn flood(seats: &mut Seats<u64>, level: &str) -> Vec<Place> {
+fn flood(seats: &mut Seats<u64>, level: &str) -> Vec<Ticket> {
     (0..1_000)
         .map_while(|at| seats.enter(level, 0, || at).ok()?)
         .collect()
@@ -116,11 +116,11 @@ fn a_quiet_flow_passes_one_that_has_filled_its_queues() {
 #[test]
 fn leaving_a_queue_frees_no_seat_and_deleting_a_level_wakes_all() {
     let mut seats = seats(queues(), 0);
-    let places = flood(&mut seats, "small");
-    assert!(seats.leave("small", places[6]).is_empty());
+    let tickets = flood(&mut seats, "small");
+    assert!(seats.leave("small", tickets[6]).is_empty());
     assert_eq!(seats.configure(&Objects::new()), [1, 2, 3, 4, 5]);
-    for place in &places[..6] {
-        assert!(seats.leave("small", *place).is_empty());
+    for ticket in &tickets[..6] {
+        assert!(seats.leave("small", *ticket).is_empty());
     }
 }
 
@@ -132,11 +132,11 @@ fn a_level_borrows_only_what_is_offered_and_never_takes_seats_away() {
         (json!({"borrowingLimitPercent": 300}), 10, 4),
     ] {
         let mut seats = seats(small, percent);
-        let places = flood(&mut seats, "small");
-        assert_eq!(places.len(), expected);
+        let tickets = flood(&mut seats, "small");
+        assert_eq!(tickets.len(), expected);
         assert_eq!(flood(&mut seats, "large").len(), 199);
-        for place in places {
-            seats.leave("small", place);
+        for ticket in tickets {
+            seats.leave("small", ticket);
         }
         assert_eq!(flood(&mut seats, "small").len(), 1);
     }

@@ -41,7 +41,7 @@ pub(super) const KIND: Kind = Kind {
         returns_deleted: true,
         default: defaults::service::service,
         prepare: |object| object["status"] = json!({"loadBalancer": {}}),
-        carry: defaults::service::keep_what_was_given,
+        carry: defaults::service::keep_allocated,
         validate: service::service,
         validate_update: service::service_update,
         ..Rules::NONE

@@ -29,8 +29,8 @@ pub(super) fn apply(current: &Value, patch: &Value) -> Result<Value, PatchError>
         from_end::resolve(&patched, operation);
         add_missing(&patched, operation);
         work.add(&patched, operation).map_err(|why| {
-            let place = shown(operation.path().as_str());
-            PatchError::TooLarge(format!("operation {at}: {place}: {why}"))
+            let path = shown(operation.path().as_str());
+            PatchError::TooLarge(format!("operation {at}: {path}: {why}"))
         })?;
         // No rollback is needed after a failure, because the copy is then discarded.
         json_patch::patch_unsafe(&mut patched, std::slice::from_ref(operation))

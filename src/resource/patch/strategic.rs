@@ -168,7 +168,7 @@ fn merge_list(
         wanted,
         live: first_positions(&merged, Some(key)),
     };
-    let mut places = order.live.clone();
+    let mut positions = order.live.clone();
     let mut times = BTreeMap::new();
     for (id, object) in kept {
         let times: &mut usize = times.entry(id.clone()).or_default();
@@ -179,10 +179,11 @@ fn merge_list(
                 shown(&at.join("."))
             )));
         }
-        if let Some(Value::Object(old)) = places.get(&id).map(|place| &mut merged[*place]) {
+        if let Some(Value::Object(old)) = positions.get(&id).map(|position| &mut merged[*position])
+        {
             *old = merge_object(std::mem::take(old), object, ty, at)?;
         } else {
-            places.entry(id).or_insert(merged.len());
+            positions.entry(id).or_insert(merged.len());
             merged.push(Value::Object(plain_object(object)));
         }
     }
@@ -242,11 +243,13 @@ fn ids(list: &[Value]) -> BTreeSet<Id> {
 
 /// The first position of each id in a list.
 fn first_positions(list: &[Value], merge_key: Option<&str>) -> BTreeMap<Id, usize> {
-    let mut places = BTreeMap::new();
-    for (place, item) in list.iter().enumerate() {
-        places.entry(element_id(item, merge_key)).or_insert(place);
+    let mut positions = BTreeMap::new();
+    for (position, item) in list.iter().enumerate() {
+        positions
+            .entry(element_id(item, merge_key))
+            .or_insert(position);
     }
-    places
+    positions
 }
 
 /// `$retainKeys`: removes all members that are not named, for objects of which only one member may be set.
@@ -275,15 +278,15 @@ fn delete_from_list(
     value: &Value,
     at: &Path,
 ) -> Result<(), PatchError> {
-    let Value::Array(gone) = value else {
+    let Value::Array(deleted) = value else {
         return Err(bad_directive(
             at,
             format!("{DELETE_FROM_LIST}{name} is a list"),
         ));
     };
-    let gone = ids(gone);
+    let deleted = ids(deleted);
     if let Some(Value::Array(list)) = current.get_mut(name) {
-        list.retain(|item| !gone.contains(&element_id(item, None)));
+        list.retain(|item| !deleted.contains(&element_id(item, None)));
     }
     Ok(())
 }
@@ -332,7 +335,7 @@ impl ElementOrder<'_> {
         self.wanted.get(&element_id(item, self.merge_key)).copied()
     }
 
-    fn place(&self, item: &Value) -> Option<usize> {
+    fn position(&self, item: &Value) -> Option<usize> {
         self.live.get(&element_id(item, self.merge_key)).copied()
     }
 
@@ -371,11 +374,11 @@ impl ElementOrder<'_> {
         let (mut known, mut server_only): (Vec<_>, Vec<_>) =
             list.into_iter().partition(|item| self.rank(item).is_some());
         known.sort_by_cached_key(|item| self.rank(item));
-        server_only.sort_by_cached_key(|item| self.place(item));
+        server_only.sort_by_cached_key(|item| self.position(item));
         let mut server_only = server_only.into_iter().peekable();
         for item in known {
-            let place = self.place(&item);
-            while let Some(own) = server_only.next_if(|own| self.place(own) < place) {
+            let position = self.position(&item);
+            while let Some(own) = server_only.next_if(|own| self.position(own) < position) {
                 sorted.push(own);
             }
             sorted.push(item);

@@ -49,13 +49,19 @@ impl Policy {
     }
 
     /// Whether a user has the verb `escalate` or `bind` on a role.
-    pub fn may_exceed(&self, user: &User, verb: &str, role: &super::RoleRef, place: &str) -> bool {
+    pub fn may_exceed(
+        &self,
+        user: &User,
+        verb: &str,
+        role: &super::RoleRef,
+        namespace: &str,
+    ) -> bool {
         let plural = if role.kind == "Role" {
             "roles"
         } else {
             "clusterroles"
         };
-        let access = Access::to(verb, super::GROUP, plural, place).named(&role.name);
+        let access = Access::to(verb, super::GROUP, plural, namespace).named(&role.name);
         self.allows(user, &access)
     }
 }
@@ -63,10 +69,10 @@ impl Policy {
 impl Lacks {
     /// The text that follows "… is forbidden: ", as in Kubernetes.
     pub fn text(&self, user: &User) -> String {
-        let who = format!("user {:?} (groups={:?})", user.name, user.groups);
+        let user_text = format!("user {:?} (groups={:?})", user.name, user.groups);
         match self {
             Self::Unknown => format!(
-                "{who} is attempting to grant too many RBAC permissions at once: use fewer rules, or `*`"
+                "{user_text} is attempting to grant too many RBAC permissions at once: use fewer rules, or `*`"
             ),
             Self::Rules(rules) => {
                 let all = rules.iter().take(LISTED_MAX).map(rule_text);
@@ -75,7 +81,7 @@ impl Lacks {
                     more => format!("\nand {more} more"),
                 };
                 format!(
-                    "{who} is attempting to grant RBAC permissions not currently held:\n{}{more}",
+                    "{user_text} is attempting to grant RBAC permissions not currently held:\n{}{more}",
                     all.collect::<Vec<_>>().join("\n")
                 )
             }

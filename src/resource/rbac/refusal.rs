@@ -14,11 +14,11 @@ const COMMON: [&str; 3] = ["view", "edit", "admin"];
 impl Policy {
     /// The error for a user who is not allowed this access.
     pub fn refusal(&self, user: &User, access: &Access<'_>) -> Status {
-        let (verb, who) = (access.verb, &user.name);
+        let (verb, user_name) = (access.verb, &user.name);
         let fix_command = self.fix_command(user, access);
         let (message_head, details) = match access.target {
             Target::Path(path) => (
-                format!("forbidden: User {who:?} cannot {verb} path {path:?}"),
+                format!("forbidden: User {user_name:?} cannot {verb} path {path:?}"),
                 json!({}),
             ),
             Target::Resource {
@@ -30,7 +30,7 @@ impl Policy {
             } => {
                 let kind = qualified(resource, group, "");
                 let part = qualified(resource, "", subresource);
-                let place = match namespace {
+                let location = match namespace {
                     "" => "at the cluster scope".to_owned(),
                     namespace => format!("in the namespace {namespace:?}"),
                 };
@@ -40,7 +40,7 @@ impl Policy {
                     format!(" {name:?}")
                 };
                 let message_head = format!(
-                    "{kind}{object} is forbidden: User {who:?} cannot {verb} resource {part:?} in API group {group:?} {place}"
+                    "{kind}{object} is forbidden: User {user_name:?} cannot {verb} resource {part:?} in API group {group:?} {location}"
                 );
                 let mut details = json!({"kind": resource});
                 for (field, value) in [("group", group), ("name", name)] {
@@ -63,37 +63,37 @@ impl Policy {
     /// A command with which an administrator can allow the access. It binds the smallest common role that suffices, or
     /// else a new role for just this access.
     fn fix_command(&self, user: &User, access: &Access<'_>) -> String {
-        let place = access.namespace();
+        let location = access.namespace();
         let subject = subject(&user.name);
         let common = COMMON.into_iter().find(|role| {
             let rules = self.roles.get(&super::ObjectKey::new("", *role));
             rules.is_some_and(|rules| rules.iter().any(|rule| rule.allows(access)))
         });
-        let who = user.name.strip_prefix(SERVICE_ACCOUNT);
-        let who = who.unwrap_or(&user.name).replace(['/', '%'], "-");
-        let within = match place {
+        let user_name = user.name.strip_prefix(SERVICE_ACCOUNT);
+        let user_name = user_name.unwrap_or(&user.name).replace(['/', '%'], "-");
+        let namespace_flag = match location {
             "" => String::new(),
-            place => format!(" -n {}", quoted(place)),
+            location => format!(" -n {}", quoted(location)),
         };
         // A user who may impersonate any name may also impersonate an administrator. So propose only the requested
         // name.
         let is_impersonation = access.verb == "impersonate";
         if let Some(role) = common.filter(|_| !is_impersonation) {
-            let name = quoted(&format!("{who}-{role}"));
-            return match place {
+            let name = quoted(&format!("{user_name}-{role}"));
+            return match location {
                 "" => format!(
                     "kubectl create clusterrolebinding {name} --clusterrole={role} {subject}"
                 ),
                 _ => format!(
-                    "kubectl create rolebinding {name}{within} --clusterrole={role} {subject}"
+                    "kubectl create rolebinding {name}{namespace_flag} --clusterrole={role} {subject}"
                 ),
             };
         }
         let verb = quoted(access.verb);
-        let (what, about) = match access.target {
+        let (target_flag, target_name) = match access.target {
             Target::Path(path) => {
-                let what = format!("--non-resource-url={}", quoted(path));
-                (what, path.trim_start_matches('/').to_owned())
+                let target_flag = format!("--non-resource-url={}", quoted(path));
+                (target_flag, path.trim_start_matches('/').to_owned())
             }
             Target::Resource {
                 group,
@@ -102,24 +102,26 @@ impl Policy {
                 name,
                 ..
             } => {
-                let about = qualified(resource, group, subresource);
-                let what = format!("--resource={}", quoted(&about));
+                let target_name = qualified(resource, group, subresource);
+                let target_flag = format!("--resource={}", quoted(&target_name));
                 if is_impersonation {
-                    let only = format!("{what} --resource-name={}", quoted(name));
-                    (only, format!("{about}-{name}"))
+                    let only = format!("{target_flag} --resource-name={}", quoted(name));
+                    (only, format!("{target_name}-{name}"))
                 } else {
-                    (what, about)
+                    (target_flag, target_name)
                 }
             }
         };
         // Each permission gets its own role name. Otherwise a second command for the same user would fail.
-        let name = quoted(&format!("{who}-{}-{about}", access.verb).replace(['/', '%'], "-"));
-        let scope = if place.is_empty() { "cluster" } else { "" };
-        let mut fix_command =
-            format!("kubectl create {scope}role {name}{within} --verb={verb} {what}");
+        let name =
+            quoted(&format!("{user_name}-{}-{target_name}", access.verb).replace(['/', '%'], "-"));
+        let scope = if location.is_empty() { "cluster" } else { "" };
+        let mut fix_command = format!(
+            "kubectl create {scope}role {name}{namespace_flag} --verb={verb} {target_flag}"
+        );
         let _ = write!(
             fix_command,
-            " && kubectl create {scope}rolebinding {name}{within} --{scope}role={name} {subject}"
+            " && kubectl create {scope}rolebinding {name}{namespace_flag} --{scope}role={name} {subject}"
         );
         fix_command
     }

@@ -155,7 +155,7 @@ fn rules_allow_what_they_say_and_nothing_else() {
     ];
     for (verb, group, resource, namespace, name, expected) in table {
         let access = Access::to(verb, group, resource, namespace).named(name);
-        let allowed = [0, 1, 2].map(|who| policy.allows(&people[who], &access));
+        let allowed = [0, 1, 2].map(|person| policy.allows(&people[person], &access));
         assert_eq!(allowed, expected, "{access:?}");
     }
 }
@@ -255,9 +255,9 @@ fn a_refusal_has_kubernetes_words_and_a_command() {
 #[test]
 fn the_proposed_command_allows_impersonating_one_name_only() {
     let access = Access::to("impersonate", "", "groups", "").named("dev");
-    let told = team().refusal(&User::new("eve", &[]), &access);
+    let refusal = team().refusal(&User::new("eve", &[]), &access);
     let expected = "--resource=groups --resource-name=dev &&";
-    assert!(told.message.contains(expected), "{told}");
+    assert!(refusal.message.contains(expected), "{refusal}");
 }
 
 #[test]
@@ -270,8 +270,11 @@ fn a_rule_with_an_empty_subresource_allows_nothing() {
 #[test]
 fn names_in_the_proposed_command_are_quoted() {
     let evil = User::new("x'; reboot", &[]);
-    let told = team().refusal(&evil, &Access::to("get", "", "pods", "bank"));
-    assert!(told.message.ends_with(r"--user='x'\''; reboot'"), "{told}");
+    let refusal = team().refusal(&evil, &Access::to("get", "", "pods", "bank"));
+    assert!(
+        refusal.message.ends_with(r"--user='x'\''; reboot'"),
+        "{refusal}"
+    );
 }
 
 #[test]

@@ -96,7 +96,7 @@ impl Writer {
 /// The resource and the name of an object in a cache.
 fn resource_and_name<T: Cached>(key: &ObjectKey) -> (ResourceName, &str) {
     if T::PREFIX == CustomObject::PREFIX {
-        return CustomObject::place(key);
+        return CustomObject::resource_and_name(key);
     }
     (ResourceName::of::<T>(), &key.name)
 }

@@ -170,8 +170,8 @@ mod tests {
         };
         assert_eq!(faults("object.a == request.b && oldObject == null"), "");
         for bad in ["... [] bad", "params.x", ""] {
-            let told = faults(bad);
-            assert!(told.contains("c[0].expression"), "{told}");
+            let messages = faults(bad);
+            assert!(messages.contains("c[0].expression"), "{messages}");
         }
         assert!(faults("params.x").contains("compilation failed: undeclared"));
     }

@@ -87,17 +87,17 @@ mod tests {
             notes.add("p/a".to_owned(), text);
         }
         notes.add_failure(json!({"policy": "p"}));
-        let told = notes.finish();
-        assert_eq!(told["p/a"], "1, 2");
-        assert_eq!(told[FAILURES], r#"[{"policy":"p"}]"#);
-        assert_eq!(told.len(), 2);
+        let annotations = notes.finish();
+        assert_eq!(annotations["p/a"], "1, 2");
+        assert_eq!(annotations[FAILURES], r#"[{"policy":"p"}]"#);
+        assert_eq!(annotations.len(), 2);
         let mut notes = Notes::default();
         (0..100).for_each(|at| notes.add("p/a".to_owned(), &format!("{at}{}", "é".repeat(9_000))));
         (0..60).for_each(|at| notes.add_failure(json!(at)));
-        let told = notes.finish();
-        assert!(told["p/a"].len() <= ALL_BYTES_MAX);
+        let annotations = notes.finish();
+        assert!(annotations["p/a"].len() <= ALL_BYTES_MAX);
         assert_eq!(
-            told[MISSING], "104",
+            annotations[MISSING], "104",
             "six texts of 10 KiB and 50 rules have room"
         );
     }

@@ -416,7 +416,7 @@ mod tests {
                 {"expression": "variables.replicas != 7", "message": "not seven", "reason": "Forbidden"},
             ],
         }}));
-        let told = |replicas: i64| {
+        let messages = |replicas: i64| {
             let object = json!({"spec": {"replicas": replicas}});
             let found = judge(
                 &policy,
@@ -429,9 +429,9 @@ mod tests {
                 .map(|one| format!("{} {}", one.reason, one.message))
                 .collect::<Vec<_>>()
         };
-        assert_eq!(told(5), [""; 0]);
-        assert_eq!(told(6), ["Invalid at most 10"]);
-        assert_eq!(told(7), ["Invalid at most 10", "Forbidden not seven"]);
+        assert_eq!(messages(5), [""; 0]);
+        assert_eq!(messages(6), ["Invalid at most 10"]);
+        assert_eq!(messages(7), ["Invalid at most 10", "Forbidden not seven"]);
     }
 
     #[test]

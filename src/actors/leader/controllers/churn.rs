@@ -238,7 +238,7 @@ mod tests {
                     controller: true,
                 }],
                 ends: false,
-                ends_anew: false,
+                deletion_progressed: false,
                 labels_before: None,
             };
             let mut churn = PodChurn::default();
@@ -269,7 +269,7 @@ mod tests {
                 controller: true,
             }],
             ends: true,
-            ends_anew: true,
+            deletion_progressed: true,
             labels_before: None,
         };
         for is_scaled_down in [true, false] {

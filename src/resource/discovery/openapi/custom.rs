@@ -35,8 +35,8 @@ pub fn document_of(resources: &[Resource], group: &str, version: &str) -> Option
     for resource in resources {
         let kind = served(resource);
         if (kind.group, kind.version) == (group, version) {
-            let place = &mut document["components"]["schemas"][kind.custom_name()];
-            *place = whole_schema(resource, &kind);
+            let slot = &mut document["components"]["schemas"][kind.custom_name()];
+            *slot = whole_schema(resource, &kind);
             let list = &mut document["components"]["schemas"][kind.custom_name() + "List"];
             list["x-kubernetes-group-version-kind"][0]["kind"] = resource.row().list_kind().into();
         }

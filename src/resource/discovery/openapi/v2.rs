@@ -29,16 +29,16 @@ pub fn hashed(served: &[Served<'_>], resources: &[Resource], is_protobuf: bool) 
 
 fn document(served: &[Served<'_>], resources: &[Resource]) -> Value {
     let kinds: Vec<&Served<'_>> = served.iter().collect();
-    let mut places: Vec<(&str, &str)> = resources
+    let mut group_versions: Vec<(&str, &str)> = resources
         .iter()
         .map(|resource| (resource.row().group, resource.row().version))
         .collect();
-    places.sort_unstable();
-    places.dedup();
-    let of_place = |(group, version)| custom::document_of(resources, group, version);
+    group_versions.sort_unstable();
+    group_versions.dedup();
+    let of_group_version = |(group, version)| custom::document_of(resources, group, version);
     let sources = std::iter::once(document_of(&kinds));
     let (mut paths, mut definitions) = (Map::new(), Map::new());
-    for mut source in sources.chain(places.into_iter().filter_map(of_place)) {
+    for mut source in sources.chain(group_versions.into_iter().filter_map(of_group_version)) {
         for (path, item) in members(source["paths"].take()) {
             paths.insert(path, path_item(item));
         }
@@ -131,7 +131,7 @@ fn translated(schema: Value) -> Value {
         short.extend(schema);
         return Value::Object(short);
     }
-    let is_set = |word: &str| schema.get(word) == Some(&Value::Bool(true));
+    let is_set = |keyword: &str| schema.get(keyword) == Some(&Value::Bool(true));
     let is_null = is_set("nullable");
     // kubectl would refuse fields that are not in `properties`, also those that every embedded object has.
     let is_free =
@@ -145,19 +145,19 @@ fn translated(schema: Value) -> Value {
         schema.insert("type".into(), "string".into());
     }
     if is_free || is_null {
-        for word in ["properties", "items", "additionalProperties", "required"] {
-            schema.remove(word);
+        for keyword in ["properties", "items", "additionalProperties", "required"] {
+            schema.remove(keyword);
         }
         // A list without `items` would make clients refuse the whole document.
         if is_null || schema.get("type") == Some(&"array".into()) {
             schema.remove("type");
         }
     }
-    for word in ["allOf", "anyOf", "oneOf", "not", "default", "nullable"] {
-        schema.remove(word);
+    for keyword in ["allOf", "anyOf", "oneOf", "not", "default", "nullable"] {
+        schema.remove(keyword);
     }
-    for word in ["items", "additionalProperties"] {
-        if let Some(inner) = schema.get_mut(word) {
+    for keyword in ["items", "additionalProperties"] {
+        if let Some(inner) = schema.get_mut(keyword) {
             *inner = translated(inner.take());
         }
     }

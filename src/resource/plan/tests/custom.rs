@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::{Cluster, merge, post};
 use crate::resource::custom;
-use crate::resource::outside::Heard;
+use crate::resource::outside::Answers;
 use crate::resource::plan::{COLLECTION_WORK_BYTES, work_bytes};
 use crate::resource::request::{Request, ResourceName, Status};
 
@@ -161,6 +161,6 @@ fn a_policy_for_definitions_does_not_hold_those_that_are_deleted() {
     let mut free = merge("customresourcedefinitions", "things.example.com", free);
     assert_eq!(cluster.send(&free).unwrap_err().code, 422);
     free.user = "system:kagero:controllers".to_owned();
-    free.options.heard = Some(Arc::new(Heard::new(cluster.now, 1)));
+    free.options.heard = Some(Arc::new(Answers::new(cluster.now, 1)));
     assert_eq!(cluster.send(&free).unwrap().code, 200);
 }
