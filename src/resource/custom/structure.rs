@@ -219,7 +219,7 @@ impl Structure {
         self.read(value, path, SchemaPosition::Root)
     }
 
-    fn read(&mut self, value: &Value, path: &str, position: SchemaPosition) -> Schema {
+    fn read(&mut self, value: &Value, path: &str, pos: SchemaPosition) -> Schema {
         let Some(members) = value.as_object() else {
             self.causes.invalid(path, value, "must be a schema");
             return Schema::default();
@@ -239,7 +239,7 @@ impl Structure {
             let at = || format!("{path}.{name}");
             match name.as_str() {
                 "type" => schema.ty = self.ty(value, &at()),
-                "properties" => schema.properties = self.properties(value, &at(), position),
+                "properties" => schema.properties = self.properties(value, &at(), pos),
                 "items" if value.is_array() => {
                     self.causes
                         .forbidden(at(), "items must be a schema object and not an array");
@@ -248,12 +248,10 @@ impl Structure {
                     schema.items = Some(Box::new(self.read(
                         value,
                         &at(),
-                        inside(position, SchemaPosition::Items),
+                        inside(pos, SchemaPosition::Items),
                     )));
                 }
-                "additionalProperties" => {
-                    schema.additional = self.additional(value, &at(), position)
-                }
+                "additionalProperties" => schema.additional = self.additional(value, &at(), pos),
                 "default" => schema.default = Some(Box::new(without_zero_fraction(value))),
                 "x-kubernetes-validations" => schema.expressions = self.expressions(value, &at()),
                 "uniqueItems" if *value == json!(true) => {
@@ -279,7 +277,7 @@ impl Structure {
         let properties = schema.properties.iter().enumerate();
         let defaults = properties.filter(|(_, (_, property))| property.default.is_some());
         schema.defaults = defaults.map(|(at, _)| at).collect();
-        if position == SchemaPosition::Rule {
+        if pos == SchemaPosition::Rule {
             for (name, detail) in ONLY_OUTSIDE {
                 let is_set = members.get(name).is_some_and(|value| !is_zero(value));
                 if is_set && !is_int_or_string_rule(members, path) {
@@ -287,7 +285,7 @@ impl Structure {
                 }
             }
         } else {
-            self.check(&schema, path, position);
+            self.check(&schema, path, pos);
         }
         schema
     }
@@ -314,10 +312,10 @@ impl Structure {
     }
 
     /// Checks the rules that involve several parts of a schema.
-    fn check(&mut self, schema: &Schema, path: &str, position: SchemaPosition) {
+    fn check(&mut self, schema: &Schema, path: &str, pos: SchemaPosition) {
         let ty = format!("{path}.type");
         let any = schema.int_or_string || schema.preserves_unknown;
-        match (schema.ty, position) {
+        match (schema.ty, pos) {
             (None, SchemaPosition::Root) => {
                 self.causes.required(ty, "must not be empty at the root");
             }
@@ -342,7 +340,7 @@ impl Structure {
             let detail = "must be object if x-kubernetes-embedded-resource is true";
             self.causes.required(format!("{path}.type"), detail);
         }
-        if schema.additional.is_some() && position == SchemaPosition::Root {
+        if schema.additional.is_some() && pos == SchemaPosition::Root {
             let path = format!("{path}.additionalProperties");
             self.causes.forbidden(path, "must not be used at the root");
         }
@@ -393,13 +391,13 @@ impl Structure {
         &mut self,
         value: &Value,
         path: &str,
-        position: SchemaPosition,
+        pos: SchemaPosition,
     ) -> Box<[(Box<str>, Schema)]> {
-        let position = inside(position, SchemaPosition::Field);
+        let pos = inside(pos, SchemaPosition::Field);
         let members = value.as_object().into_iter().flatten();
         // A `Map` is sorted by its keys.
         let read = members.map(|(name, schema)| {
-            let schema = self.read(schema, &format!("{path}[{name}]"), position);
+            let schema = self.read(schema, &format!("{path}[{name}]"), pos);
             (name.as_str().into(), schema)
         });
         read.collect()
@@ -410,7 +408,7 @@ impl Structure {
         &mut self,
         value: &Value,
         path: &str,
-        position: SchemaPosition,
+        pos: SchemaPosition,
     ) -> Option<Box<Schema>> {
         match value {
             Value::Bool(false) => None,
@@ -421,7 +419,7 @@ impl Structure {
             value => Some(Box::new(self.read(
                 value,
                 path,
-                inside(position, SchemaPosition::Field),
+                inside(pos, SchemaPosition::Field),
             ))),
         }
     }
@@ -527,9 +525,9 @@ impl Structure {
     }
 }
 
-fn inside(position: SchemaPosition, next: SchemaPosition) -> SchemaPosition {
-    if position == SchemaPosition::Rule {
-        position
+fn inside(pos: SchemaPosition, next: SchemaPosition) -> SchemaPosition {
+    if pos == SchemaPosition::Rule {
+        pos
     } else {
         next
     }

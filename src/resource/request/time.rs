@@ -22,7 +22,7 @@ pub(in crate::resource) fn since(time: &Value, now: Timestamp) -> String {
     )
 }
 
-/// A duration in seconds as kubectl prints it: two units at most, and only one where two would be too exact.
+/// A duration in seconds as kubectl prints it: at most two units, and only one for longer durations.
 pub fn duration(seconds: i64) -> String {
     const MINUTE: i64 = 60;
     const HOUR: i64 = 60 * MINUTE;
