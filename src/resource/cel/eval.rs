@@ -282,7 +282,7 @@ impl<'a, 's> Scope<'a, 's> {
                 (_, Ok(_)) => return Err("a macro needs a condition".to_owned()),
                 // As with `&&` and `||`, the error is ignored if a later item decides the result.
                 (LoopKind::All | LoopKind::Exists, Err(why)) if self.steps.left() > 0 => {
-                    failed = Some(why)
+                    failed = Some(why);
                 }
                 (_, Err(why)) => return Err(why),
             }
