@@ -8,6 +8,7 @@
 //! | `layers/<n>`, `upper`, `work` | agent | directories of the overlay |
 //! | `process.json` | keeper | the first process, once the command was executed |
 //! | `exit.json` | keeper | exit code and time |
+//! | `stdin` | keeper | its standard input, if that stays open |
 //! | `log`, `log.1` | keeper | its output, if it goes to a file |
 
 use std::fs;
@@ -28,6 +29,7 @@ pub(crate) const GROUP: &str = "group.json";
 pub(crate) const PROCESS: &str = "process.json";
 pub(crate) const EXIT: &str = "exit.json";
 pub(crate) const LOG: &str = "log";
+pub(crate) const STDIN: &str = "stdin";
 pub(crate) const LAYERS: &str = "layers";
 pub(crate) const UPPER: &str = "upper";
 pub(crate) const WORK: &str = "work";

@@ -99,7 +99,7 @@ fn build_and_execute(directory: &Path, wire: &Wire) -> Result<std::convert::Infa
         .enter()
         .context(|| "cannot enter the cgroup".to_owned())?;
     let input = if plan.stdin {
-        fs::File::open(directory.join(crate::keeper::STDIN)).map(OwnedFd::from)
+        fs::File::open(directory.join(bundle::STDIN)).map(OwnedFd::from)
     } else {
         no_input()
     };

@@ -33,8 +33,6 @@ use child::{Child, Stream};
 pub(crate) const SOCKET: &str = "keeper.sock";
 /// The containers' directories, in the state directory.
 pub(crate) const CONTAINERS: &str = "containers";
-/// A container's standard input, in its directory.
-pub(crate) const STDIN: &str = "stdin";
 /// Where another OCI runtime writes the first process's pid, and what went wrong.
 pub(crate) const PID_FILE: &str = "pid";
 pub(crate) const RUNTIME_LOG: &str = "runtime.log";

@@ -17,8 +17,8 @@ use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 use rustix::thread::{UnshareFlags, move_into_link_name_space};
 
 use super::log::{Lines, Log};
-use super::{Answer, PID_FILE, Processes, RUNTIME_LOG, STDIN, Start, answer};
-use crate::bundle::{self, Running};
+use super::{Answer, PID_FILE, Processes, RUNTIME_LOG, Start, answer};
+use crate::bundle::{self, Running, STDIN};
 use crate::inside::Failure;
 use crate::processes::{Process, kill_stopped_children};
 use crate::wire::Wire;
