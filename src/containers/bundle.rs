@@ -145,3 +145,9 @@ pub(crate) fn descriptions(directory: &Path) -> io::Result<(Config, Plan)> {
     let plan = read(directory, PLAN)?.ok_or_else(|| missing(PLAN))?;
     Ok((config, plan))
 }
+
+/// The id of a container or sandbox is its directory's name.
+pub(crate) fn id_of(directory: &Path) -> String {
+    let name = directory.file_name().unwrap_or_default();
+    name.to_string_lossy().into_owned()
+}

@@ -3,6 +3,7 @@
 //!
 //! All functions block on the kernel or the keeper: call them from a thread that may block.
 
+pub(crate) mod exec;
 mod group;
 mod open;
 mod start;
@@ -19,7 +20,7 @@ use rustix::event::{PollFd, PollFlags};
 use rustix::io::Errno;
 use rustix::process::{Signal, pidfd_send_signal};
 
-use crate::bundle::{self, Ended, Plan, Running};
+use crate::bundle::{self, Ended, Plan, Running, id_of};
 use crate::cgroup::{self, Cgroup, Usage};
 use crate::config::{self, ConfigError, STOP_SIGNAL};
 use crate::error::{Context, Error, StartError};
@@ -28,7 +29,7 @@ use crate::oci::{Config, Resources};
 use crate::sandbox::{self, Sandbox, SandboxDescription};
 use crate::state::{Exit, Found, State};
 use crate::wire::Wire;
-use crate::{description, exec, helper};
+use crate::{description, helper};
 use open::unmount_all;
 
 /// The sandboxes' directories, in the state directory.
@@ -438,12 +439,6 @@ fn name(id: &str) -> Result<&str, Error> {
         "letters, digits, '-', '_' and '.' make a name",
     );
     Err(refused).context(|| format!("{id:?} is no name"))
-}
-
-/// The id of a container or sandbox is its directory's name.
-pub(crate) fn id_of(directory: &Path) -> String {
-    let name = directory.file_name().unwrap_or_default();
-    name.to_string_lossy().into_owned()
 }
 
 fn directories(parent: &Path) -> io::Result<Vec<PathBuf>> {

@@ -1,16 +1,12 @@
-//! The helper processes of this crate: the program executes itself with one of these words.
+//! The helper processes of this crate. The program executes itself with one of these names as an argument, and
+//! `helper_main` runs the helper of that name.
 
-use std::ffi::{OsStr, OsString};
-use std::fs::File;
-use std::io;
-use std::path::Path;
-use std::process::{Command, ExitCode, Stdio};
-
-use crate::{inside, keeper, pause, plain, sandbox};
+use std::ffi::OsString;
+use std::process::Command;
 
 /// Starts the keeper and exits, so that the keeper becomes a child of init.
 pub(crate) const START_KEEPER: &str = "start-keeper";
-const KEEPER: &str = "keeper";
+pub(crate) const KEEPER: &str = "keeper";
 /// The keeper's error messages, in the state directory.
 pub(crate) const KEEPER_LOG: &str = "keeper.log";
 /// Becomes a container.
@@ -24,60 +20,10 @@ pub(crate) const EXEC: &str = "exec";
 /// Makes a sandbox's namespaces.
 pub(crate) const SANDBOX: &str = "sandbox";
 /// Becomes the first process of a sandbox.
-const PAUSE: &str = "pause";
-
-/// What the program does when [`Settings::helper`](crate::Settings) started it; `words` are those behind the helper's.
-///
-/// It must be called before the program opens files or starts threads.
-pub fn run_helper(words: impl Iterator<Item = OsString>) -> ExitCode {
-    let words: Vec<OsString> = words.collect();
-    let (Some(word), Some(directory)) = (words.first(), words.get(1).map(Path::new)) else {
-        eprintln!("this command is for Kagero itself");
-        return ExitCode::from(2);
-    };
-    let third = words.get(2).map_or(OsStr::new(""), OsString::as_os_str);
-    let done = match word.to_str() {
-        Some(START_KEEPER) => start_keeper(directory, third),
-        Some(KEEPER) => keeper::keep(directory, &third.to_string_lossy()),
-        Some(CONTAINER) => Err(inside::become_container(directory)),
-        Some(RUNTIME) => Err(inside::become_runtime(directory, &words[2..])),
-        Some(PLAIN) => plain::become_process(directory),
-        Some(EXEC) => inside::enter(directory),
-        Some(SANDBOX) => sandbox::hold_namespaces(&third.to_string_lossy()),
-        Some(PAUSE) => pause::hold_processes(),
-        _ => Err(io::Error::other(format!(
-            "no such helper: {}",
-            word.display()
-        ))),
-    };
-    match done {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            eprintln!("{}: {error}", word.display());
-            ExitCode::FAILURE
-        }
-    }
-}
-
-/// Starts the keeper with the same first words as this process.
-///
-/// The keeper does not inherit the agent's standard output and error: a program that reads them to their end would wait
-/// for the keeper.
-fn start_keeper(state: &Path, cgroup: &OsStr) -> io::Result<()> {
-    let words: Vec<OsString> = std::env::args_os().collect();
-    let complaints = File::options()
-        .create(true)
-        .append(true)
-        .open(state.join(KEEPER_LOG))?;
-    let mut keeper = Command::new(&words[0]);
-    let before = words_before(&words, START_KEEPER);
-    keeper.args(before).arg(KEEPER).arg(state).arg(cgroup);
-    keeper.current_dir("/").stdout(Stdio::null());
-    keeper.stderr(complaints).spawn().map(drop)
-}
+pub(crate) const PAUSE: &str = "pause";
 
 /// This program's arguments up to the one that names the helper.
-fn words_before<'a>(words: &'a [OsString], own: &str) -> &'a [OsString] {
+pub(crate) fn words_before<'a>(words: &'a [OsString], own: &str) -> &'a [OsString] {
     let own = words.iter().position(|word| word == own);
     own.map_or(&[], |own| &words[1..own])
 }

@@ -35,8 +35,8 @@ mod containers;
 mod description;
 mod devices;
 mod error;
-mod exec;
 mod helper;
+mod helper_main;
 mod inside;
 mod keeper;
 mod loopback;
@@ -54,14 +54,14 @@ pub use app_armor::load_app_armor;
 pub use capabilities::UnknownCapability;
 pub use cgroup::Usage;
 pub use config::ConfigError;
+pub use containers::exec::{Exec, ExecDescription, give_terminal, resize};
 pub use containers::{Attached, Containers, Output, Settings};
 pub use description::{
     CPU_PERIOD_US, ContainerDescription, Group, ImageConfig, Mount, MountSource, NamespaceChoice,
     Namespaces, Resources, Users,
 };
 pub use error::{Error, StartError};
-pub use exec::{Exec, ExecDescription, give_terminal, resize};
-pub use helper::run_helper;
+pub use helper_main::run_helper;
 pub use loopback::connect;
 pub use plain::{PlainCommand, PlainProcesses};
 pub use sandbox::{Sandbox, SandboxDescription};

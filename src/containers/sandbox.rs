@@ -14,7 +14,7 @@ use rustix::process::{Gid, Uid};
 use rustix::thread::{UnshareFlags, set_thread_res_gid, set_thread_res_uid};
 use serde::{Deserialize, Serialize};
 
-use crate::containers::id_of;
+use crate::bundle::id_of;
 use crate::description::{NamespaceChoice, Namespaces, Users};
 use crate::wire::Wire;
 use crate::{cgroup, pause, processes};

@@ -13,8 +13,8 @@ use rustix::process::{Pid, PidfdFlags, pidfd_open};
 use rustix::pty::{OpenptFlags, ioctl_tiocgptpeer, openpt, unlockpt};
 use rustix::termios::{Winsize, tcsetwinsize};
 
+use super::Containers;
 use crate::bundle::{self, Plan};
-use crate::containers::Containers;
 use crate::error::{Context, Error, StartError};
 use crate::helper;
 use crate::inside::{EnterCommand, Entered, Failure, no_input};
