@@ -9,10 +9,10 @@ use std::io::{self, Read};
 use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
 
+use super::fields::{BLOCK_BYTES, broken, number, until_nul};
 use super::pax::{self, Extended};
 use super::sparse::{self, Segment};
 
-pub(super) const BLOCK_BYTES: usize = 512;
 /// Longest name or extended header. Linux takes 4 KiB of a path and 64 KiB of an attribute.
 const EXTENDED_BYTES_MAX: u64 = 1 << 20;
 
@@ -52,10 +52,6 @@ pub(crate) enum Kind {
     Fifo,
     CharacterDevice(u32, u32),
     BlockDevice(u32, u32),
-}
-
-pub(super) fn broken(what: impl Into<String>) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, what.into())
 }
 
 /// The names that the headers before an entry gave it.
@@ -197,19 +193,18 @@ impl<R: Read> Archive<R> {
     }
 
     fn file(&mut self, header: &Header, sparse: pax::Sparse) -> io::Result<Kind> {
-        if header.kind() == b'S' {
+        let (size, segments) = if header.kind() == b'S' {
             let size = header.number(483..495)?;
-            let segments = sparse::gnu(header.0, &mut self.from)?;
-            return sparse::check(size, segments, self.content);
-        }
-        match sparse {
-            pax::Sparse::No => Ok(Kind::File),
-            pax::Sparse::Listed { size, segments } => sparse::check(size, segments, self.content),
-            pax::Sparse::Ahead { size } => {
-                let segments = sparse::ahead(self)?;
-                sparse::check(size, segments, self.content)
+            (size, sparse::gnu(header.0, &mut self.from)?)
+        } else {
+            match sparse {
+                pax::Sparse::No => return Ok(Kind::File),
+                pax::Sparse::Listed { size, segments } => (size, segments),
+                pax::Sparse::Ahead { size } => (size, sparse::ahead(self)?),
             }
-        }
+        };
+        sparse::check(size, &segments, self.content)?;
+        Ok(Kind::Sparse { size, segments })
     }
 }
 
@@ -235,10 +230,6 @@ fn cut_off() -> io::Error {
         io::ErrorKind::UnexpectedEof,
         "the archive ends in the middle of an entry",
     )
-}
-
-fn until_nul(bytes: &[u8]) -> &[u8] {
-    bytes.split(|byte| *byte == 0).next().unwrap_or(bytes)
 }
 
 fn bytes_to_path(bytes: Vec<u8>) -> PathBuf {
@@ -284,24 +275,4 @@ impl Header<'_> {
         };
         number(own).is_ok_and(|said| said == sum || i64::try_from(said) == Ok(signed()))
     }
-}
-
-/// Octal digits between spaces and zero bytes, or GNU's binary form for what is too large. Nothing is 0.
-pub(super) fn number(field: &[u8]) -> io::Result<u64> {
-    let bad = || broken("a number in a header is none");
-    if field[0] & 0x80 != 0 {
-        let first = u64::from(field[0] & 0x7f);
-        let join = |so_far: u64, byte: &u8| {
-            let fits = so_far < 1 << 56;
-            fits.then_some(so_far << 8 | u64::from(*byte))
-        };
-        return field[1..].iter().try_fold(first, join).ok_or_else(bad);
-    }
-    let text = std::str::from_utf8(until_nul(field))
-        .map_err(|_| bad())?
-        .trim();
-    if text.is_empty() {
-        return Ok(0);
-    }
-    u64::from_str_radix(text, 8).map_err(|_| bad())
 }

@@ -5,6 +5,7 @@
 
 mod archive;
 mod decode;
+mod fields;
 mod free_space;
 mod metadata;
 mod pax;

@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::io;
 use std::os::unix::ffi::OsStringExt;
 
-use super::archive::broken;
+use super::fields::{broken, decimal};
 use super::sparse::{self, Segment};
 
 /// What an extended header says of the next entry, in place of the entry's own header.
@@ -84,13 +84,6 @@ fn record(records: &[u8]) -> Option<(&[u8], &[u8], &[u8])> {
     let record = record.get(space + 1..)?.strip_suffix(b"\n")?;
     let equals = record.iter().position(|byte| *byte == b'=')?;
     Some((&record[..equals], &record[equals + 1..], rest))
-}
-
-pub(super) fn decimal(text: &[u8]) -> io::Result<u64> {
-    let number = std::str::from_utf8(text)
-        .ok()
-        .and_then(|text| text.parse().ok());
-    number.ok_or_else(|| broken("an extended header has a text where a number belongs"))
 }
 
 /// `1700000000.123456789`. Before 1970 counts as 1970.

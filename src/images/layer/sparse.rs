@@ -3,8 +3,7 @@
 
 use std::io::{self, Read};
 
-use super::archive::{Archive, BLOCK_BYTES, Kind, broken, number};
-use super::pax::decimal;
+use super::fields::{BLOCK_BYTES, broken, decimal, number};
 
 /// Most pieces of one file. A file that alternates data and holes this often is better packed whole.
 const SEGMENTS_MAX: usize = 1 << 16;
@@ -18,10 +17,10 @@ pub(crate) struct Segment {
     pub length: u64,
 }
 
-/// The file, if its pieces are in order, lie within `size`, and are what the archive holds of it.
-pub(super) fn check(size: u64, segments: Vec<Segment>, content: u64) -> io::Result<Kind> {
+/// Checks that the segments are in order, lie within `size`, and add up to the `content` bytes in the archive.
+pub(super) fn check(size: u64, segments: &[Segment], content: u64) -> io::Result<()> {
     let (mut end, mut held) = (0_u64, 0_u64);
-    for Segment { offset, length } in &segments {
+    for Segment { offset, length } in segments {
         let next = offset
             .checked_add(*length)
             .filter(|next| *offset >= end && *next <= size);
@@ -33,7 +32,7 @@ pub(super) fn check(size: u64, segments: Vec<Segment>, content: u64) -> io::Resu
             "a sparse file's pieces are not as long as its content",
         ));
     }
-    Ok(Kind::Sparse { size, segments })
+    Ok(())
 }
 
 /// GNU's own format: four pieces in the header, 21 in each block that follows.
@@ -73,7 +72,7 @@ pub(super) fn parse_segments(text: &[u8]) -> io::Result<Vec<Segment>> {
 }
 
 /// Reads the list from the beginning of the content: how many, then offsets and lengths, a line each; then padding.
-pub(super) fn ahead<R: Read>(archive: &mut Archive<R>) -> io::Result<Vec<Segment>> {
+pub(super) fn ahead(archive: &mut impl Read) -> io::Result<Vec<Segment>> {
     let mut read = 0;
     let mut line = || {
         let mut digits = Vec::new();
