@@ -1,9 +1,12 @@
 //! Answers one request: finds its route, checks the route's conditions, and passes it to an endpoint.
 
+mod external_auth;
+
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
 use hyper::http::request::Parts;
@@ -17,12 +20,11 @@ use tokio::time::{sleep_until, timeout};
 
 use crate::State;
 use crate::bodies::{AnswerBody, Download, Source, text};
-use crate::external_auth::AuthHeaders;
 use crate::path::{climbs, lenient, normal};
-use crate::server::Spawner;
+use crate::spawner::Spawner;
 use crate::table::{AddressRanges, Protocol, Route};
 use crate::upstream::Upstream;
-use http_body_util::BodyExt;
+use external_auth::AuthHeaders;
 
 /// Endpoints that are tried for one request. If three refuse, the fourth most likely would, too.
 const ENDPOINTS_TRIED_MAX: usize = 3;

@@ -14,11 +14,11 @@
 
 mod bodies;
 mod certificates;
-mod external_auth;
 mod forward;
 mod passwords;
 mod path;
 mod server;
+mod spawner;
 mod stalls;
 mod table;
 mod upstream;
@@ -29,10 +29,10 @@ mod tests;
 use std::collections::BTreeMap;
 
 pub use certificates::{CertificateError, Certificates, parse, self_signed};
-pub use external_auth::ExternalAuth;
 pub use passwords::Users;
-pub use server::{Guard, Guarded, Listeners, Observer, Proxy, Settings, bind};
-pub use table::{AddressRanges, PathMatch, Protocol, Route, Rule, Table};
+pub use server::{Listeners, Observer, Proxy, Settings, bind};
+pub use spawner::{Guard, Guarded};
+pub use table::{AddressRanges, ExternalAuth, PathMatch, Protocol, Route, Rule, Table};
 pub use upstream::{Proof, is_outside, trust_anybody};
 
 /// All rules and certificates by which the proxy answers. They are replaced together.

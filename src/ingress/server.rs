@@ -8,10 +8,9 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::future::Future;
 use std::io;
 use std::net::{IpAddr, SocketAddr, TcpListener};
-use std::pin::{Pin, pin};
+use std::pin::pin;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
@@ -34,6 +33,7 @@ use crate::State;
 use crate::bodies::Held;
 use crate::certificates::Newest;
 use crate::forward::{Client, Forwarder, say};
+use crate::spawner::{Guard, Spawner};
 use crate::stalls::Stalling;
 use crate::upstream::Upstream;
 
@@ -59,31 +59,6 @@ const PING_INTERVAL: Duration = Duration::from_secs(30);
 const CLIENT_SHARE: usize = 4;
 /// Pause after an error of `accept`: it means that files or memory are short.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-
-/// Work that serves one connection.
-pub type Guarded = Pin<Box<dyn Future<Output = ()> + Send>>;
-/// Wraps the work for one connection, so that a panic in it ends only that connection.
-pub type Guard = fn(Guarded) -> Guarded;
-
-/// Starts tasks under a [`Guard`].
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Spawner(pub(crate) Guard);
-
-impl Spawner {
-    pub(crate) fn spawn(self, work: impl Future<Output = ()> + Send + 'static) {
-        tokio::spawn((self.0)(Box::pin(work)));
-    }
-}
-
-impl<F> hyper::rt::Executor<F> for Spawner
-where
-    F: Future + Send + 'static,
-    F::Output: Send,
-{
-    fn execute(&self, work: F) {
-        self.spawn(async move { drop(work.await) });
-    }
-}
 
 /// Sockets to serve at.
 #[derive(Debug)]

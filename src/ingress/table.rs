@@ -9,9 +9,9 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use hyper::header::HeaderName;
 use regex_lite::{Regex, RegexBuilder};
 
-use crate::external_auth::ExternalAuth;
 use crate::passwords::Users;
 use crate::path::encode;
 
@@ -90,6 +90,25 @@ pub struct Route {
     pub external_auth: Option<Arc<ExternalAuth>>,
     /// If set, all requests are refused with this reason.
     pub closed: Option<String>,
+}
+
+/// A server that decides who may use a route.
+#[derive(Clone, Debug)]
+pub struct ExternalAuth {
+    /// Its host. If an Ingress has a rule for this host, the request goes to that Ingress' backend.
+    pub(crate) host: String,
+    /// The host is a Service of the cluster. Then no Ingress is asked in its place: whoever may write one could otherwise let
+    /// himself in everywhere.
+    pub(crate) is_service: bool,
+    /// Its path and query.
+    pub(crate) path: String,
+    /// The server if no Ingress has its host. `None` if the host comes from the client's request, which must never
+    /// choose a server outside.
+    pub(crate) server: Option<Arc<Route>>,
+    /// The page to which browsers without permission are redirected.
+    pub(crate) sign_in: Option<String>,
+    /// Headers of the server's answer that are passed on to the backend.
+    pub(crate) answer_headers: Vec<HeaderName>,
 }
 
 /// What a backend speaks.

@@ -24,7 +24,7 @@ use tokio_rustls::client::TlsStream;
 use tower_service::Service;
 
 use crate::bodies::Upload;
-use crate::server::Spawner;
+use crate::spawner::Spawner;
 use crate::table::Protocol;
 
 /// Longest time to connect to an endpoint before the next is tried. A pod's node answers within milliseconds.

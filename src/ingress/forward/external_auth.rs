@@ -10,11 +10,11 @@ use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
 use hyper::http::request::Parts;
 use hyper::{Method, Request, Response, StatusCode};
 
+use super::{Client, Forwarder, headers_for_backend, name_of, remove_alike, say};
 use crate::State;
 use crate::bodies::{AnswerBody, Source};
-use crate::forward::{Client, Forwarder, headers_for_backend, name_of, remove_alike, say};
 use crate::path::normal;
-use crate::table::{Found, Route};
+use crate::table::{ExternalAuth, Found, Route};
 
 /// Headers that describe the client's request to that server, named as in ingress-nginx.
 const ORIGINAL_URL: HeaderName = HeaderName::from_static("x-original-url");
@@ -33,25 +33,6 @@ const VARIABLES: [&str; 7] = [
     "request_uri",
     "scheme",
 ];
-
-/// A server that decides who may use a route.
-#[derive(Clone, Debug)]
-pub struct ExternalAuth {
-    /// Its host. If an Ingress has a rule for this host, the request goes to that Ingress' backend.
-    host: String,
-    /// The host is a Service of the cluster. Then no Ingress is asked in its place: whoever may write one could otherwise let
-    /// himself in everywhere.
-    is_service: bool,
-    /// Its path and query.
-    path: String,
-    /// The server if no Ingress has its host. `None` if the host comes from the client's request, which must never
-    /// choose a server outside.
-    server: Option<Arc<Route>>,
-    /// The page to which browsers without permission are redirected.
-    sign_in: Option<String>,
-    /// Headers of the server's answer that are passed on to the backend.
-    answer_headers: Vec<HeaderName>,
-}
 
 /// The client's request, whose parts replace the variables in [`ExternalAuth`]'s addresses.
 struct Asked<'a> {

@@ -1,0 +1,28 @@
+//! [`Spawner`]: starts the tasks of the proxy so that a panic ends only one connection.
+
+use std::pin::Pin;
+
+/// Work that serves one connection.
+pub type Guarded = Pin<Box<dyn Future<Output = ()> + Send>>;
+/// Wraps the work for one connection, so that a panic in it ends only that connection.
+pub type Guard = fn(Guarded) -> Guarded;
+
+/// Starts tasks under a [`Guard`].
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Spawner(pub(crate) Guard);
+
+impl Spawner {
+    pub(crate) fn spawn(self, work: impl Future<Output = ()> + Send + 'static) {
+        tokio::spawn((self.0)(Box::pin(work)));
+    }
+}
+
+impl<F> hyper::rt::Executor<F> for Spawner
+where
+    F: Future + Send + 'static,
+    F::Output: Send,
+{
+    fn execute(&self, work: F) {
+        self.spawn(async move { drop(work.await) });
+    }
+}
