@@ -40,6 +40,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use rustix::io::Errno;
 
 use crate::address::{IpFamily, Range, Ranges, gateway, octets, read_address};
+use crate::device_names::{DEVICE_PREFIX, POD_DEVICE_PREFIX, VXLAN_DEVICE, WIREGUARD_DEVICE};
 use crate::host_port::{Binding, Protocol};
 use crate::netlink::Refusal;
 use crate::netlink::expression::{
@@ -48,12 +49,6 @@ use crate::netlink::expression::{
     reject, source_is_forged, verdict,
 };
 use crate::netlink::nftables::{Element, Field, Hook, Nftables, Point, Transaction, Value, Values};
-use crate::{overlay, wireguard};
-
-/// The beginning of the names of all devices that Kagero creates.
-pub const DEVICES: &str = "kg";
-/// The beginning of the name of the host's end of a pod's veth.
-pub const POD_DEVICES: &str = "kgp";
 
 const PORTS: &str = "ports";
 const ADDRESS_PORTS: &str = "address_ports";
@@ -63,6 +58,7 @@ const CLOUD: &str = "cloud";
 const IPTABLES: &str = "filter";
 const FORWARD: &str = "FORWARD";
 const COMMENT: &str = "kagero pods";
+const DNS_PORT: u16 = 53;
 
 /// A host port and the pod's address and port that it leads to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -221,7 +217,7 @@ impl Firewall {
         let accept = |device| {
             [
                 meta(device, R0),
-                equal(R0, DEVICES.as_bytes()),
+                equal(R0, DEVICE_PREFIX.as_bytes()),
                 verdict(&Verdict::Accept),
             ]
         };
@@ -326,11 +322,11 @@ fn fixed_part(table: Transaction, range: Range) -> Transaction {
         .add_rule(LAST_CHAIN, &drop_strangers(gateway(range)))
         .add_rule(
             LAST_CHAIN,
-            &drop_far_questions(gateway(range), overlay::DEVICE),
+            &drop_far_questions(gateway(range), VXLAN_DEVICE),
         )
         .add_rule(
             LAST_CHAIN,
-            &drop_far_questions(gateway(range), wireguard::DEVICE),
+            &drop_far_questions(gateway(range), WIREGUARD_DEVICE),
         );
     match family {
         IpFamily::V4 => table.add_rule(LAST_CHAIN, &drop_from_loopback()),
@@ -352,7 +348,7 @@ fn masqueraded(range: Range) -> Vec<Vec<Expression>> {
     let from = |range, to_pods: fn(Register, &[u8]) -> Expression| {
         let leaves = [
             meta(Meta::OutputDevice, R0),
-            to_pods(R0, DEVICES.as_bytes()),
+            to_pods(R0, DEVICE_PREFIX.as_bytes()),
             masquerade(),
         ];
         [
@@ -378,7 +374,10 @@ fn guard_loopback(family: IpFamily) -> Vec<Expression> {
     let to_loopback = compare_range(Part::Destination(family), equal, family.loopback(), R0);
     let (which, end) = match family {
         IpFamily::V4 => (
-            vec![meta(Meta::InputDevice, R0), equal(R0, DEVICES.as_bytes())],
+            vec![
+                meta(Meta::InputDevice, R0),
+                equal(R0, DEVICE_PREFIX.as_bytes()),
+            ],
             verdict(&Verdict::Drop),
         ),
         IpFamily::V6 => (
@@ -392,7 +391,10 @@ fn guard_loopback(family: IpFamily) -> Vec<Expression> {
 /// `route_localnet` also lets in packets that claim to come from 127.0.0.1, which programs on the host may trust.
 fn drop_from_loopback() -> Vec<Expression> {
     let family = IpFamily::V4;
-    let ours = [meta(Meta::InputDevice, R0), equal(R0, DEVICES.as_bytes())];
+    let ours = [
+        meta(Meta::InputDevice, R0),
+        equal(R0, DEVICE_PREFIX.as_bytes()),
+    ];
     let claims = compare_range(Part::Source(family), equal, family.loopback(), R0);
     [&ours[..], &claims, &[verdict(&Verdict::Drop)]].concat()
 }
@@ -401,7 +403,7 @@ fn drop_from_loopback() -> Vec<Expression> {
 fn drop_forged() -> Vec<Expression> {
     let from_pod = [
         meta(Meta::InputDevice, R0),
-        equal(R0, POD_DEVICES.as_bytes()),
+        equal(R0, POD_DEVICE_PREFIX.as_bytes()),
     ];
     [
         &from_pod[..],
@@ -423,15 +425,14 @@ const METADATA_SERVICES: [IpAddr; 4] = [
 /// which may have the cluster's secret. Only its name server is open: Azure's also answers at port 32526. Pods may answer
 /// it, because the health checks of Azure's load balancers come from there.
 fn drop_to_metadata(service: IpAddr) -> Vec<Expression> {
-    const DNS: u16 = 53;
     let family = IpFamily::of(service);
     let asked = [
         meta(Meta::InputDevice, R0),
-        equal(R0, DEVICES.as_bytes()),
+        equal(R0, DEVICE_PREFIX.as_bytes()),
         payload(Part::Destination(family), R0),
         equal(R0, &octets(service)),
         payload(Part::DestinationPort, R0),
-        differs(R0, &DNS.to_be_bytes()),
+        differs(R0, &DNS_PORT.to_be_bytes()),
         payload(Part::Source(family), R0),
         lookup_absent(CLOUD, R0),
     ];
@@ -446,7 +447,7 @@ fn drop_strangers(gateway: IpAddr) -> Vec<Expression> {
         payload(Part::Destination(IpFamily::of(gateway)), R0),
         equal(R0, &octets(gateway)),
         meta(Meta::InputDevice, R0),
-        differs(R0, DEVICES.as_bytes()),
+        differs(R0, DEVICE_PREFIX.as_bytes()),
         meta(Meta::InputDevice, R0),
         differs(R0, LOOPBACK_DEVICE),
     ];
@@ -456,14 +457,13 @@ fn drop_strangers(gateway: IpAddr) -> Vec<Expression> {
 /// Pods ask the DNS server of their own machine. A question that comes from another machine may be a stranger's, who has used that
 /// one as his router.
 fn drop_far_questions(gateway: IpAddr, tunnel: &str) -> Vec<Expression> {
-    const DNS: u16 = 53;
     vec![
         meta(Meta::InputDevice, R0),
         equal(R0, format!("{tunnel:\0<16}").as_bytes()), // a device's name has 16 bytes
         payload(Part::Destination(IpFamily::of(gateway)), R0),
         equal(R0, &octets(gateway)),
         payload(Part::DestinationPort, R0),
-        equal(R0, &DNS.to_be_bytes()),
+        equal(R0, &DNS_PORT.to_be_bytes()),
         verdict(&Verdict::Drop),
     ]
 }

@@ -15,8 +15,9 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use crate::address::{IpFamily, Ranges};
+use crate::device_names::{DEVICE_PREFIX, POD_DEVICE_PREFIX};
 use crate::error::{KernelError, Step};
-use crate::firewall::{DEVICES, POD_DEVICES, alone, elements};
+use crate::firewall::{alone, elements};
 use crate::kernel;
 use crate::netlink::expression::{
     Expression, Meta, Part, Register, counter, differs, equal, lookup, meta, payload,
@@ -59,7 +60,7 @@ impl Traffic {
     fn filter(self, family: IpFamily) -> (Point, Vec<Expression>) {
         match self {
             Self::Names => {
-                let device = POD_DEVICES.as_bytes();
+                let device = POD_DEVICE_PREFIX.as_bytes();
                 let from_pod = [meta(Meta::InputDevice, R0), equal(R0, device)];
                 (Point::Input, [&to_udp(DNS_PORT)[..], &from_pod].concat())
             }
@@ -68,7 +69,7 @@ impl Traffic {
                 (Point::Input, [&to_udp(port)[..], &from_node].concat())
             }
             Self::Forwarded => {
-                let device = DEVICES.as_bytes();
+                let device = DEVICE_PREFIX.as_bytes();
                 let plain = [meta(Meta::OutputDevice, R0), differs(R0, device)];
                 (Point::Forward, [&is_from_outside()[..], &plain].concat())
             }

@@ -6,8 +6,8 @@ use std::{fs, io};
 use rustix::io::Errno;
 
 use crate::address::{IpFamily, Ranges};
+use crate::device_names::DEVICE_PREFIX;
 use crate::error::{KernelError, OpenError, Step};
-use crate::firewall::DEVICES;
 
 /// Has a folder for each device of the calling thread's namespace, and `all` and `default`.
 const IPV6_DEVICES: &str = "/proc/sys/net/ipv6/conf";
@@ -101,7 +101,7 @@ fn keep_router_advertisements(device: &fs::DirEntry) -> Result<(), Errno> {
     let name = device.file_name().to_string_lossy().into_owned();
     let accepts = device.path().join("accept_ra");
     let listens = has(&accepts, "1")? && has(&device.path().join("forwarding"), "0")?;
-    if listens && name != "all" && name != "lo" && !name.starts_with(DEVICES) {
+    if listens && name != "all" && name != "lo" && !name.starts_with(DEVICE_PREFIX) {
         fs::write(accepts, "2").map_err(errno)?;
         tracing::info!(
             "net.ipv6.conf.{name}.accept_ra is 2 now: routers are still heard with forwarding on"

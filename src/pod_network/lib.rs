@@ -35,6 +35,7 @@
 
 mod address;
 mod conntrack;
+mod device_names;
 mod dns;
 mod error;
 mod firewall;

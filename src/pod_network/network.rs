@@ -13,6 +13,7 @@ use rustix::io::Errno;
 
 use crate::address::{FreeAddresses, IpFamily, Ranges, gateway, node_prefixes};
 use crate::conntrack::Conntrack;
+use crate::device_names::{VXLAN_DEVICE, WIREGUARD_DEVICE};
 use crate::error::{
     AttachError, KernelError, NODE_NAME_BYTES_MAX, OpenError, POD_ID_BYTES_MAX, PublishError, Step,
 };
@@ -22,8 +23,7 @@ use crate::kernel::errno;
 use crate::links::{LOOPBACK_INDEX, Link, Links};
 use crate::namespace::Namespace;
 use crate::wiring::{Wiring, address_of_device, device_name, find_pods, pod_mtu, refuse_overlap};
-use crate::{host_firewall, node_routes, wireguard};
-use crate::{kernel, legacy_iptables, overlay, policies, services};
+use crate::{host_firewall, kernel, legacy_iptables, node_routes, overlay, policies, services};
 
 /// The pods' network of one node.
 ///
@@ -417,7 +417,7 @@ impl PodNetwork {
             return Ok(());
         }
         // The kernel removes the route to Services with the address (IPv4) or the device (IPv6).
-        for device in [overlay::DEVICE, wireguard::DEVICE, services::DEVICE] {
+        for device in [VXLAN_DEVICE, WIREGUARD_DEVICE, services::DEVICE] {
             state
                 .links
                 .remove(device)

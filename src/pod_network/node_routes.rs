@@ -19,8 +19,9 @@ use std::net::{IpAddr, Ipv6Addr};
 use rustix::io::Errno;
 
 use crate::address::{IpFamily, Range, Ranges, bits};
+use crate::device_names::{DEVICE_PREFIX, VXLAN_DEVICE, WIREGUARD_DEVICE};
 use crate::error::{KernelError, Step};
-use crate::firewall::{DEVICES, alone, elements};
+use crate::firewall::{alone, elements};
 use crate::host_port::Protocol;
 use crate::links::{Links, Route};
 use crate::netlink::expression::{
@@ -28,7 +29,7 @@ use crate::netlink::expression::{
     limit_segments, lookup, masked, meta, verdict,
 };
 use crate::netlink::nftables::{Field, Hook, Nftables, Point, Transaction, Values};
-use crate::overlay::{self, Overlay};
+use crate::overlay::Overlay;
 use crate::wireguard::{self, KeyedPeers, PublicKey, WireGuard, WireGuardKey};
 
 /// One for all nodes of the machine.
@@ -144,7 +145,7 @@ impl NodeRoutes {
             }
         }
         if let Some(device) = self.wireguard.as_ref().map(|open| open.device) {
-            let found = self.links.find(wireguard::DEVICE).step("find a device")?;
+            let found = self.links.find(WIREGUARD_DEVICE).step("find a device")?;
             if found.is_none_or(|link| link.index != device) {
                 self.wireguard = None;
                 self.use_wireguard()?;
@@ -171,7 +172,7 @@ impl NodeRoutes {
             .collect();
         let is_there = self
             .links
-            .find(overlay::DEVICE)
+            .find(VXLAN_DEVICE)
             .step("find a device")?
             .is_some();
         if peers.is_empty() && !is_there {
@@ -208,11 +209,11 @@ impl NodeRoutes {
         }
         let Some(key) = &self.options.key else {
             // An earlier process may have left it, with peers that are no nodes any more.
-            let removed = self.links.remove(wireguard::DEVICE);
+            let removed = self.links.remove(WIREGUARD_DEVICE);
             return removed.step("remove the WireGuard device");
         };
         if self.wireguard.is_none() {
-            let found = self.links.find(wireguard::DEVICE).step("find a device")?;
+            let found = self.links.find(WIREGUARD_DEVICE).step("find a device")?;
             let was_used = found.is_some_and(|link| link.alias.is_some());
             if !peers.is_empty() || was_used {
                 let port = self.options.wireguard_port;
@@ -319,7 +320,7 @@ impl NodeRoutes {
             return table.delete_table();
         }
         let mut table = with_chains(table.recreate_table(), wireguard::mtu(self.mtu));
-        let tunnel = format!("{}\0", wireguard::DEVICE);
+        let tunnel = format!("{}\0", WIREGUARD_DEVICE);
         let drop_unless = |device| {
             [
                 meta(device, R0),
@@ -385,7 +386,7 @@ fn with_chains(table: Transaction, mtu: u32) -> Transaction {
     };
     let tcp_to_tunnel = [
         meta(Meta::OutputDevice, R0),
-        equal(R0, format!("{}\0", wireguard::DEVICE).as_bytes()),
+        equal(R0, format!("{}\0", WIREGUARD_DEVICE).as_bytes()),
         meta(Meta::Protocol, R0),
         equal(R0, &[Protocol::Tcp.number()]),
     ];
@@ -403,7 +404,7 @@ fn drop_to_unknown(pods: Range) -> Vec<Expression> {
     let to_pods = compare_range(Part::Destination(pods.family()), equal, pods, R0);
     let by_others = [
         meta(Meta::OutputDevice, R0),
-        differs(R0, DEVICES.as_bytes()),
+        differs(R0, DEVICE_PREFIX.as_bytes()),
         differs(R0, b"lo\0"),
         verdict(&Verdict::Drop),
     ];

@@ -10,8 +10,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv6Addr};
 
 use crate::address::{IpFamily, Range};
+use crate::device_names::{DEVICE_PREFIX, VXLAN_DEVICE};
 use crate::error::{KernelError, Step};
-use crate::firewall::{DEVICES, alone, elements};
+use crate::firewall::{alone, elements};
 use crate::host_port::Protocol;
 use crate::kernel;
 use crate::links::{Link, Links, ROUTE_LOCALNET, Route};
@@ -22,8 +23,6 @@ use crate::netlink::expression::{
 use crate::netlink::nftables::{Field, Hook, Nftables, Point, Transaction, Values};
 use crate::wiring::index;
 
-/// One for all nodes of the machine, as the table.
-pub const DEVICE: &str = "kg0";
 /// Who may send there.
 pub const TABLE: &str = "kagero_overlay";
 const NODES: &str = "nodes";
@@ -59,16 +58,16 @@ impl Overlay {
         let of_own = own.map(|own| format!(" of {own}")).unwrap_or_default();
         let alias = format!("kagero overlay at UDP port {port}{of_own}");
         let fits = |link: &Link| link.alias.as_ref() == Some(&alias) && link.mtu == mtu;
-        let earlier = links.find(DEVICE).step("find the overlay's device")?;
+        let earlier = links.find(VXLAN_DEVICE).step("find the overlay's device")?;
         if !earlier.as_ref().is_some_and(fits) {
             links
-                .remove(DEVICE)
+                .remove(VXLAN_DEVICE)
                 .step("remove the old overlay's device")?;
             links
-                .create_vxlan(DEVICE, port, mtu)
+                .create_vxlan(VXLAN_DEVICE, port, mtu)
                 .step("create the overlay's device")?;
         }
-        let device = index(&mut links, DEVICE)?;
+        let device = index(&mut links, VXLAN_DEVICE)?;
         // Lets `localhost:NODEPORT` lead to other machines.
         links
             .set_up(device, Some(&alias), &[(ROUTE_LOCALNET, 1)])
@@ -160,7 +159,7 @@ impl Overlay {
     /// Removes device, routes and rules.
     pub fn remove(mut self) -> Result<(), KernelError> {
         self.links
-            .remove(DEVICE)
+            .remove(VXLAN_DEVICE)
             .step("remove the overlay's device")?;
         let deleted = |family| Transaction::new(family, TABLE).delete_table();
         self.nftables
@@ -182,14 +181,17 @@ impl Overlay {
     fn table(&self, family: IpFamily) -> Transaction {
         const R0: Register = Register(0);
         let to_overlay = to_udp(self.port);
-        let from_pod = [meta(Meta::InputDevice, R0), equal(R0, DEVICES.as_bytes())];
+        let from_pod = [
+            meta(Meta::InputDevice, R0),
+            equal(R0, DEVICE_PREFIX.as_bytes()),
+        ];
         let drop = [verdict(&Verdict::Drop)];
         let stranger = [payload(Part::Source(family), R0), lookup_absent(NODES, R0)];
         let to_node = [payload(Part::Destination(family), R0), lookup(NODES, R0)];
         // A node may have more addresses than the one that the others know.
         let leaves = [
             meta(Meta::OutputDevice, R0),
-            differs(R0, DEVICES.as_bytes()),
+            differs(R0, DEVICE_PREFIX.as_bytes()),
         ];
         let to_outside = [&to_overlay[..], &from_pod, &leaves, &is_new(R0), &drop].concat();
         let hook = |point| {

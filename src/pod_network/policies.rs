@@ -27,8 +27,9 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use crate::address::{IpFamily, Range, bits, octets};
+use crate::device_names::POD_DEVICE_PREFIX;
 use crate::error::{KernelError, Step};
-use crate::firewall::{POD_DEVICES, alone, elements, itself};
+use crate::firewall::{alone, elements, itself};
 use crate::host_port::Protocol;
 use crate::netlink::expression::{
     Expression, Meta, Part, Register, Verdict, at_least, at_most, both_addresses, equal, is_new,
@@ -246,7 +247,7 @@ fn add_forward(table: Transaction) -> Transaction {
     let unjudged = |device, part| {
         [
             meta(device, R0),
-            equal(R0, POD_DEVICES.as_bytes()),
+            equal(R0, POD_DEVICE_PREFIX.as_bytes()),
             payload(part, R0),
             lookup_absent(KNOWN, R0),
             verdict(&Verdict::Drop),

@@ -11,13 +11,12 @@ use std::net::IpAddr;
 use rustix::io::Errno;
 
 use crate::address::{IpFamily, Range, octets};
+use crate::device_names::WIREGUARD_DEVICE;
 use crate::error::{KernelError, Step};
 use crate::links::{Links, ROUTE_LOCALNET};
 use crate::netlink::{Attributes, Family, Message, Socket, body_and_attributes, flags};
 use crate::wiring::index;
 
-/// One for all nodes of the machine.
-pub const DEVICE: &str = "kg1";
 /// How many bytes more WireGuard's headers can take than the overlay's: 80 over IPv6, against 36 over IPv4.
 const EXTRA_BYTES: u32 = 44;
 /// The kernel switches IPv6 off on a device with a smaller MTU.
@@ -75,7 +74,7 @@ impl WireGuardKey {
         // Two nodes of one machine must not both make a key.
         let namespace = File::open("/proc/thread-self/ns/net")?;
         namespace.lock()?;
-        match Links::open()?.create_wireguard(DEVICE) {
+        match Links::open()?.create_wireguard(WIREGUARD_DEVICE) {
             Err(refusal) if refusal.errno == Errno::OPNOTSUPP => return Ok(None),
             created => created.map_err(|refusal| refusal.errno)?,
         }
@@ -92,8 +91,13 @@ impl WireGuardKey {
     /// Removes the machine's device and keys if they were never used: for a node that is removed before it had a network.
     pub fn remove_unused() -> io::Result<()> {
         let mut links = Links::open()?;
-        if links.find(DEVICE)?.is_some_and(|link| link.alias.is_none()) {
-            links.remove(DEVICE).map_err(|refusal| refusal.errno)?;
+        if links
+            .find(WIREGUARD_DEVICE)?
+            .is_some_and(|link| link.alias.is_none())
+        {
+            links
+                .remove(WIREGUARD_DEVICE)
+                .map_err(|refusal| refusal.errno)?;
         }
         Ok(())
     }
@@ -118,7 +122,7 @@ impl WireGuard {
         pods_mtu: u32,
         port: u16,
     ) -> Result<Self, KernelError> {
-        let created = links.create_wireguard(DEVICE);
+        let created = links.create_wireguard(WIREGUARD_DEVICE);
         created.step("create the WireGuard device")?;
         let mut settings = Settings::open().step("open WireGuard's netlink")?;
         let set = settings.set(|device| {
@@ -126,7 +130,7 @@ impl WireGuard {
             keyed.bytes(device::PORT, &port.to_ne_bytes())
         });
         set.step("set WireGuard's key and UDP port")?;
-        let device = index(links, DEVICE)?;
+        let device = index(links, WIREGUARD_DEVICE)?;
         links
             .set_mtu(device, mtu(pods_mtu))
             .step("set WireGuard's MTU")?;
@@ -200,7 +204,7 @@ fn socket_address(address: IpAddr, port: u16) -> Vec<u8> {
     [&family.to_ne_bytes()[..], &port.to_be_bytes(), &rest].concat()
 }
 
-/// Reads and writes the settings of [`DEVICE`].
+/// Reads and writes the settings of [`WIREGUARD_DEVICE`].
 #[derive(Debug)]
 struct Settings {
     socket: Socket,
@@ -231,7 +235,7 @@ impl Settings {
     }
 
     fn set(&mut self, change: impl FnOnce(Attributes) -> Attributes) -> Result<(), Errno> {
-        let wanted = change(Attributes::new().text(device::NAME, DEVICE));
+        let wanted = change(Attributes::new().text(device::NAME, WIREGUARD_DEVICE));
         let message = Message::new(self.kind, flags::ACK, &body(device::SET), &wanted);
         self.socket
             .perform(&[message])
@@ -240,7 +244,7 @@ impl Settings {
 
     /// All settings. The first answer has the keys; many peers take several answers.
     fn get(&mut self) -> Result<Vec<Vec<u8>>, Errno> {
-        let name = Attributes::new().text(device::NAME, DEVICE);
+        let name = Attributes::new().text(device::NAME, WIREGUARD_DEVICE);
         let question = Message::new(self.kind, flags::DUMP, &body(device::GET), &name);
         self.socket.ask(&question)
     }

@@ -12,8 +12,8 @@ use std::os::fd::AsFd;
 use rustix::io::Errno;
 
 use crate::address::{IpFamily, Range, Ranges, bits, gateway, octets};
+use crate::device_names::{DEVICE_PREFIX, POD_DEVICE_PREFIX};
 use crate::error::{AttachError, KernelError, OpenError, Step};
-use crate::firewall::{DEVICES, POD_DEVICES};
 use crate::kernel::{errno, guard_pod_device};
 use crate::links::{
     LOOPBACK_INDEX, Link, LinkAddress, Links, ROUTE_LOCALNET, RP_FILTER, Route, Veth,
@@ -191,7 +191,7 @@ pub fn refuse_overlap(links: &mut Links, range: Range) -> Result<(), OpenError> 
         let route = route.destination;
         let is_whole_or_one = route == range || route.prefix() == range.family().bytes() * 8;
         let is_on_loopback = device.index == LOOPBACK_INDEX && is_whole_or_one;
-        let is_ours = device.name.starts_with(DEVICES) || is_on_loopback || is_plain;
+        let is_ours = device.name.starts_with(DEVICE_PREFIX) || is_on_loopback || is_plain;
         if route.overlaps(range) && !is_default(route) && !is_ours {
             let device = device.name;
             return Err(OpenError::Overlaps {
@@ -254,7 +254,7 @@ pub fn find_pods(
 ) -> Result<BTreeMap<String, IpAddr>, KernelError> {
     let mut pods = BTreeMap::new();
     for Link { name, alias, .. } in links.list().step("list devices")? {
-        if !name.starts_with(POD_DEVICES) {
+        if !name.starts_with(POD_DEVICE_PREFIX) {
             continue;
         }
         let owner = alias
@@ -281,16 +281,16 @@ pub fn find_pods(
 /// An IPv6 address is too long for a name. A pod that has no other is named by a hash of it (FNV-1a) and its last 16 bits.
 pub fn device_name(ranges: Ranges, pod: IpAddr) -> String {
     if let Some(four) = ranges.addresses(pod).find(IpAddr::is_ipv4) {
-        return format!("{POD_DEVICES}{:08x}", bits(four));
+        return format!("{POD_DEVICE_PREFIX}{:08x}", bits(four));
     }
     let mix = |hash: u32, byte: u8| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
     let hash = octets(pod).into_iter().fold(0x811c_9dc5, mix);
-    format!("{POD_DEVICES}{hash:08x}{:04x}", bits(pod) as u16)
+    format!("{POD_DEVICE_PREFIX}{hash:08x}{:04x}", bits(pod) as u16)
 }
 
 /// The pod of these ranges whose device has this name.
 pub fn address_of_device(ranges: Ranges, name: &str) -> Option<IpAddr> {
-    let digits = u128::from_str_radix(name.strip_prefix(POD_DEVICES)?, 16).ok()?;
+    let digits = u128::from_str_radix(name.strip_prefix(POD_DEVICE_PREFIX)?, 16).ok()?;
     let pod = ranges.for_pods().at(digits);
     (device_name(ranges, pod) == name).then_some(pod)
 }

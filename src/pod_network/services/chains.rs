@@ -2,7 +2,7 @@
 
 use super::{ENDPOINTS, NODE_ENDPOINTS, NODE_PORTS, SERVICES, TABLE};
 use crate::address::Range;
-use crate::firewall::POD_DEVICES;
+use crate::device_names::POD_DEVICE_PREFIX;
 use crate::host_port::Protocol;
 use crate::netlink::expression::{
     Expression, Meta, Part, Register, Verdict, bitwise, compare_range, destination_is_local,
@@ -130,7 +130,7 @@ fn add_hooks(table: Transaction, range: Range) -> Transaction {
     let node_port = [destination_is_local(family, R0), serve(NODE_PORTS, None)].concat();
     let leaves_machine = [
         meta(Meta::OutputDevice, R0),
-        differs(R0, POD_DEVICES.as_bytes()),
+        differs(R0, POD_DEVICE_PREFIX.as_bytes()),
     ];
     // The mark is removed, or the overlay's packet around this one would have it, and get another source address too.
     let masqueraded = [
