@@ -6,22 +6,23 @@ use std::io::{self, Write};
 use std::process::{Command, Stdio};
 
 const PROFILE: &str = include_str!("app_armor.profile");
-/// Its name there.
+/// The name of the profile in [`PROFILE`].
 const NAME: &str = "kagero-default";
 /// Starts with `Y` if the kernel uses AppArmor.
 const ENABLED: &str = "/sys/module/apparmor/parameters/enabled";
-/// Where a thread names the profile of its next program, since Linux 5.8.
+/// The file in which a thread sets the profile for its next `exec` (since Linux 5.8).
 const NEXT_PROGRAM: &str = "/proc/thread-self/attr/apparmor/exec";
 
 /// Loads the profile for containers into the kernel, and returns its name. `None` if the kernel does not use AppArmor.
 pub fn load_app_armor() -> io::Result<Option<String>> {
-    if !fs::read(ENABLED).is_ok_and(|said| said.starts_with(b"Y")) {
+    if !fs::read(ENABLED).is_ok_and(|errors| errors.starts_with(b"Y")) {
         return Ok(None);
     }
     parse(PROFILE, "--replace").map(|_| Some(NAME.to_owned()))
 }
 
-/// Gives a profile to the host's `apparmor_parser`, the only program that knows the kernel's format. Returns its output.
+/// Passes a profile to the host's `apparmor_parser`, the only program that knows the kernel's format. Returns the
+/// parser's output.
 fn parse(profile: &str, action: &str) -> io::Result<Vec<u8>> {
     let mut parser = Command::new("apparmor_parser");
     parser
@@ -42,17 +43,17 @@ fn parse(profile: &str, action: &str) -> io::Result<Vec<u8>> {
         .map(|mut input| input.write_all(profile.as_bytes()));
     let output = parser.wait_with_output()?;
     if !output.status.success() {
-        let said = String::from_utf8_lossy(&output.stderr);
+        let errors = String::from_utf8_lossy(&output.stderr);
         return Err(io::Error::other(format!(
             "apparmor_parser: {}",
-            said.trim()
+            errors.trim()
         )));
     }
     written.transpose().map(|_| output.stdout)
 }
 
-/// Lets the next program of this process, or of its children, run with a profile. Must be called while `/proc` is the host's:
-/// an image could put another file there (CVE-2019-16884).
+/// Sets the profile for the next program that this process or its children execute. Must be called while `/proc` is
+/// still the host's, because an image could put another file there (CVE-2019-16884).
 pub(crate) fn use_for_next_program(profile: &str) -> io::Result<()> {
     let mut file = fs::File::options().write(true).open(NEXT_PROGRAM)?;
     file.write_all(format!("exec {profile}").as_bytes())

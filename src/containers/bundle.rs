@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | `config.json` | agent | the container's configuration (OCI runtime-spec) |
 //! | `plan.json` | agent | layers and volumes, from which `rootfs` is mounted |
-//! | `group.json` | agent | the limits that it has in common with others |
+//! | `group.json` | agent | the limits that the container shares with other containers |
 //! | `layers/<n>`, `upper`, `work` | agent | directories of the overlay |
 //! | `process.json` | keeper | the first process, once the command was executed |
 //! | `exit.json` | keeper | exit code and time |
@@ -39,18 +39,18 @@ pub(crate) const WORK: &str = "work";
 pub(crate) struct Plan {
     /// Unpacked layers, lowest first.
     pub(crate) layers: Vec<PathBuf>,
-    /// What is found below directories that containers can write to, and its number in [`crate::config::VOLUMES`].
+    /// The `subPath` mounts, each with its number in [`crate::config::VOLUMES`].
     pub(crate) volumes: Vec<Volume>,
     /// Images that are mounted beside the container's own.
     #[serde(default)]
     pub(crate) images: Vec<ImageVolume>,
     /// Devices can be opened: the container is privileged.
     pub(crate) devices: bool,
-    /// The host's user that is root in the container.
+    /// The host uid that root in the container maps to.
     pub(crate) root_user: u32,
-    /// Its standard input is a pipe with a name.
+    /// The container's standard input is a named pipe.
     pub(crate) stdin: bool,
-    /// The other OCI runtime that runs it.
+    /// The external OCI runtime that runs the container, if any.
     pub(crate) runtime: Option<PathBuf>,
 }
 
@@ -70,7 +70,7 @@ pub(crate) struct ImageVolume {
     pub(crate) path: PathBuf,
 }
 
-/// The first process of a container whose command runs.
+/// The first process of a running container.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Running {
     pub(crate) process: Process,
@@ -80,7 +80,8 @@ pub(crate) struct Running {
 /// How a container ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Ended {
-    /// 128 + signal number if a signal ended it; `None` if nobody saw it, since the keeper had died.
+    /// The exit code, or 128 + signal number if a signal ended the container. `None` if it is unknown because the
+    /// keeper had died.
     pub(crate) code: Option<i32>,
     pub(crate) finished_at: Timestamp,
 }
@@ -101,24 +102,27 @@ pub(crate) fn write(directory: &Path, name: &str, value: &impl Serialize) -> io:
     fs::rename(new, directory.join(name))
 }
 
-/// The length of the file that [`take_room`] reserves, in bytes.
-const ROOM_BYTES: usize = 256;
+/// The length of the file that [`reserve_space`] reserves, in bytes.
+const RESERVED_BYTES: usize = 256;
 
 /// Reserves space on the disk for a small file that must be written later, even if the disk is full then.
-pub(crate) fn take_room(directory: &Path, name: &str) -> io::Result<()> {
-    fs::write(directory.join(format!("{name}.new")), [b' '; ROOM_BYTES])
+pub(crate) fn reserve_space(directory: &Path, name: &str) -> io::Result<()> {
+    fs::write(
+        directory.join(format!("{name}.new")),
+        [b' '; RESERVED_BYTES],
+    )
 }
 
-/// Like [`write()`], but in the space that [`take_room`] reserved, so that it also works on a full disk.
-pub(crate) fn write_in_room(
+/// Like [`write()`], but in the space that [`reserve_space`] reserved, so that it also works on a full disk.
+pub(crate) fn write_reserved(
     directory: &Path,
     name: &str,
     value: &impl Serialize,
 ) -> io::Result<()> {
     let new = directory.join(format!("{name}.new"));
     let mut text = serde_json::to_vec(value)?;
-    // JSON may end with spaces. Whatever else the file holds would follow the text.
-    text.resize(text.len().max(ROOM_BYTES), b' ');
+    // Pad with spaces, which JSON allows, to overwrite the rest of the reserved file.
+    text.resize(text.len().max(RESERVED_BYTES), b' ');
     let mut file = fs::OpenOptions::new();
     let mut file = file.write(true).create(true).truncate(false).open(&new)?;
     file.write_all(&text)?;
@@ -138,7 +142,7 @@ pub(crate) fn remove(directory: &Path) -> io::Result<()> {
     fs::remove_dir_all(directory)
 }
 
-/// Reads both descriptions of a container that must be there.
+/// Reads a container's `config.json` and `plan.json`. Fails if either is missing.
 pub(crate) fn descriptions(directory: &Path) -> io::Result<(Config, Plan)> {
     let missing = |name| io::Error::new(io::ErrorKind::NotFound, format!("no {name}"));
     let config = read(directory, CONFIG)?.ok_or_else(|| missing(CONFIG))?;

@@ -1,8 +1,8 @@
-//! Capabilities by name and number, and the set that a container has unless it says otherwise.
+//! Capabilities by name and number, and the default set of a container.
 
 use std::collections::BTreeSet;
 
-/// By number, without `CAP_` (`linux/capability.h`).
+/// The names without `CAP_`, indexed by number (`linux/capability.h`).
 const NAMES: [&str; 41] = [
     "CHOWN",
     "DAC_OVERRIDE",
@@ -47,7 +47,7 @@ const NAMES: [&str; 41] = [
     "CHECKPOINT_RESTORE",
 ];
 
-/// What Docker leaves to a container.
+/// Docker's default capabilities.
 const DEFAULT: [&str; 14] = [
     "CHOWN",
     "DAC_OVERRIDE",
@@ -80,8 +80,8 @@ pub(crate) fn number(name: &str) -> Result<u8, UnknownCapability> {
         .ok_or_else(unknown)
 }
 
-/// What a container is left with, as `CAP_…` in the kernel's order. `ALL` stands for all; what is dropped by name is
-/// dropped also if all are added, and what is added by name is there also if all are dropped, as Docker has it.
+/// Returns a container's capabilities as `CAP_…`, in the kernel's order. As in Docker, a name takes precedence over
+/// `ALL`: a capability that is dropped by name is missing even if `ALL` is added, and the other way round.
 pub(crate) fn granted(
     privileged: bool,
     add: &[String],

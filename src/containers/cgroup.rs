@@ -1,9 +1,10 @@
 //! A container's cgroup: limits, usage, OOM kills. For cgroup v1, v2 and hybrid (v1 with an empty v2 tree beside it).
 //!
-//! The groups are below the root of the hierarchy (`/kagero/NODE/…`), not below the agent's service. So the service needs no
-//! `Delegate=yes`, and containers stay when systemd stops or removes it. In version 2 a group with processes cannot give
-//! controllers to its children. The agent need not move into a leaf for that, because its own group has no children, and the
-//! keeper has a leaf of its own ([`KEEPER`]).
+//! The cgroups are below the root of the hierarchy (`/kagero/NODE/…`), not below the agent's service. So the service
+//! needs no `Delegate=yes`, and containers keep running when systemd stops or removes the service.
+//!
+//! In cgroup v2, a cgroup that has processes cannot enable controllers for its children. This does not affect the agent,
+//! whose cgroup has no children. The keeper runs in a leaf cgroup of its own ([`KEEPER`]).
 
 use std::fs;
 use std::io;
@@ -15,21 +16,21 @@ use rustix::process::{Pid, Signal, kill_process};
 use crate::devices;
 use crate::oci::Resources;
 
-/// Where the kernel shows cgroups.
+/// The mount point of the cgroup file system.
 const HIERARCHY: &str = "/sys/fs/cgroup";
-/// Version 1's trees that a container has a group in.
+/// The cgroup v1 controllers in which a container gets a cgroup.
 const CONTROLLERS: [&str; 5] = ["cpu", "cpuacct", "memory", "pids", "devices"];
 /// How long a group may stay busy after its last process has ended: the kernel removes a process from its
-/// group shortly after its parent was told.
+/// group shortly after it has notified the parent process.
 const BUSY_MAX: Duration = Duration::from_secs(2);
-const BUSY_LOOK: Duration = Duration::from_millis(1);
+const BUSY_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
-/// What a container has used and uses.
+/// The resource usage of a container.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Usage {
     /// Processor time so far, nanoseconds.
     pub cpu_nanos: u64,
-    /// Memory without the file cache that could go (the kubelet's working set), bytes.
+    /// Memory in bytes, without the reclaimable file cache (the kubelet's working set).
     pub memory_bytes: u64,
     /// Processes and threads.
     pub pids: u64,
@@ -82,7 +83,7 @@ impl Cgroup {
         }
     }
 
-    /// Makes the group with its limits. If it was there, its limits change.
+    /// Creates the group with these limits, or updates the limits if the group exists.
     pub(crate) fn create(&self, limits: &Resources) -> io::Result<()> {
         for directory in self.directories() {
             fs::create_dir_all(directory)?;
@@ -93,7 +94,7 @@ impl Cgroup {
         self.limit(limits)
     }
 
-    /// Sets limits of the group. What they do not say stays as it is.
+    /// Sets limits of the group. Limits that are `None` stay unchanged.
     pub(crate) fn limit(&self, limits: &Resources) -> io::Result<()> {
         let is_limited = limits.devices.iter().any(|rule| !rule.allow);
         match self {
@@ -138,7 +139,7 @@ impl Cgroup {
         Ok(())
     }
 
-    /// What the group uses; `None` if it has gone.
+    /// Returns the group's resource usage; `None` if the group no longer exists.
     pub(crate) fn usage(&self) -> Option<Usage> {
         let (cpu_nanos, memory, total, inactive, pids) = match self {
             Self::V1([_, cpuacct, memory, pids, _]) => {
@@ -166,7 +167,7 @@ impl Cgroup {
         })
     }
 
-    /// Whether the kernel killed something in the group for want of memory.
+    /// Whether the kernel's OOM killer has killed a process in the group.
     pub(crate) fn was_out_of_memory(&self) -> bool {
         let events = match self {
             Self::V1([_, _, memory, ..]) => memory.join("memory.oom_control"),
@@ -176,10 +177,10 @@ impl Cgroup {
         field(&text, "oom_kill").is_some_and(|kills| kills > 0)
     }
 
-    /// Kills whatever is in the group.
+    /// Kills all processes in the group.
     pub(crate) fn kill(&self) {
         for directory in self.directories() {
-            // Linux 5.14 kills all of a version 2 group at once; elsewhere there is only the list of those in it.
+            // Since Linux 5.14, `cgroup.kill` kills a whole v2 group at once. Otherwise kill each listed process.
             if fs::write(directory.join("cgroup.kill"), "1").is_ok() {
                 continue;
             }
@@ -194,7 +195,7 @@ impl Cgroup {
         }
     }
 
-    /// Removes the group, unless there are others in it.
+    /// Removes the group, unless it still has members.
     pub(crate) fn remove_if_empty(&self) -> io::Result<()> {
         for group in self.directories() {
             let mut entries = fs::read_dir(group).into_iter().flatten().flatten();
@@ -228,7 +229,7 @@ fn trees() -> io::Result<Vec<PathBuf>> {
     let mut trees = Vec::new();
     for entry in fs::read_dir(root)? {
         let entry = entry?;
-        // Links are second names: `cpu` for `cpu,cpuacct`.
+        // Symbolic links are aliases, such as `cpu` for `cpu,cpuacct`.
         if entry.file_type()?.is_dir() {
             trees.push(entry.path());
         }
@@ -237,11 +238,11 @@ fn trees() -> io::Result<Vec<PathBuf>> {
 }
 
 /// Moves the calling process, the keeper, into a cgroup of its own. When a service stops, systemd kills all
-/// processes in its cgroup: there the keeper and its containers would end with the agent.
+/// processes in the service's cgroup, so the keeper and its containers would otherwise end with the agent.
 pub(crate) fn leave_service(all: &str) -> io::Result<()> {
     let all = all.trim_start_matches('/');
     for tree in trees()? {
-        // An empty cpuset takes no processes, and what a tree does not limit needs no group.
+        // Skip the other trees: an empty cpuset accepts no processes, and a tree without limits needs no group.
         let is_needed = CONTROLLERS
             .iter()
             .chain(&SERVICES)
@@ -255,8 +256,8 @@ pub(crate) fn leave_service(all: &str) -> io::Result<()> {
     Ok(())
 }
 
-/// Removes the cgroup of all containers, and the keeper's. Their processes have ended. Other OCI runtimes create groups
-/// in every tree.
+/// Removes the parent cgroup of all containers and the keeper's cgroup. Their processes must have ended. Looks in every
+/// tree, because other OCI runtimes create groups in all of them.
 pub(crate) fn remove_all(all: &str) -> io::Result<()> {
     let all = all.trim_start_matches('/');
     for tree in trees()? {
@@ -273,15 +274,15 @@ fn remove(group: &Path) -> io::Result<()> {
         match fs::remove_dir(group) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
             Err(error) if error.kind() == io::ErrorKind::ResourceBusy && waited < BUSY_MAX => {
-                std::thread::sleep(BUSY_LOOK);
-                waited += BUSY_LOOK;
+                std::thread::sleep(BUSY_POLL_INTERVAL);
+                waited += BUSY_POLL_INTERVAL;
             }
             other => return other,
         }
     }
 }
 
-/// Version 2 switches controllers on for children, at each level above the group.
+/// Enables the controllers for children at each level above the group, as cgroup v2 requires.
 fn enable_controllers(group: &Path) -> io::Result<()> {
     let root = Path::new(HIERARCHY);
     let mut above: Vec<&Path> = group
@@ -301,11 +302,11 @@ fn enable_controllers(group: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// What version 2 calls the limits.
+/// Returns the limits as cgroup v2 file names and values.
 fn v2_settings(limits: &Resources) -> Vec<(&'static str, String)> {
     let mut settings = Vec::new();
     if let Some(cpu) = limits.cpu {
-        // Version 1's 2–262,144 on version 2's 1–10,000, as runc has it.
+        // Map v1 shares (2–262,144) to a v2 weight (1–10,000), with runc's formula.
         let weight = 1 + (cpu.shares.clamp(2, 262_144) - 2) * 9_999 / 262_142;
         settings.push(("cpu.weight", weight.to_string()));
         if let (Some(quota), Some(period)) = (cpu.quota, cpu.period) {
@@ -327,7 +328,7 @@ mod tests {
     use crate::oci::{Cpu, Memory, Pids};
 
     #[test]
-    fn limits_have_version_2s_names() {
+    fn limits_are_translated_to_cgroup_v2() {
         let limits = Resources {
             devices: Vec::new(),
             memory: Some(Memory { limit: 1 << 20 }),
@@ -349,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn version_2s_use_is_read() {
+    fn usage_is_read_from_cgroup_v2() {
         let directory = tempfile::tempdir().unwrap();
         let write = |name: &str, text: &str| fs::write(directory.path().join(name), text).unwrap();
         write("cpu.stat", "usage_usec 1500\nuser_usec 1\n");

@@ -18,7 +18,8 @@ use crate::users::User;
 
 /// The search path of an image that has none (Docker's).
 const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
-/// Open files of a process: what systemd and Docker from version 25 on give. More slows down programs that close all.
+/// The soft and hard limit of open files, as in systemd and Docker 25 or newer. Higher limits slow down programs that
+/// close every possible file descriptor.
 const OPEN_FILES: (u64, u64) = (1_024, 524_288);
 /// Kernel files with information about the host: hidden from containers, as under Docker.
 const MASKED: [&str; 12] = [
@@ -67,15 +68,15 @@ pub enum ConfigError {
     /// A setting that would change the host.
     #[error("sysctl {0:?} is not the container's own: it would change the host")]
     Sysctl(String),
-    /// A name or value that the kernel would cut.
+    /// A name or value contains a NUL byte, at which the kernel would truncate it.
     #[error("{0} contains a NUL byte")]
     Nul(&'static str),
 }
 
 /// The root file system, in a container's directory.
 pub(crate) const ROOT: &str = "rootfs";
-/// The directory where mounts of [`MountSource::Below`] and [`MountSource::Image`] are prepared, each under its number among
-/// the mounts.
+/// The directory where mounts of [`MountSource::Below`] and [`MountSource::Image`] are prepared. Each is named after its
+/// index in the list of mounts.
 pub(crate) const VOLUMES: &str = "volumes";
 
 /// The annotation that holds the image's stop signal (image-spec, `conversion.md`).
@@ -168,7 +169,7 @@ fn annotations(image: &ImageConfig, wanted: &ContainerDescription) -> BTreeMap<S
     all
 }
 
-/// The image's arguments count only if the description names neither program nor arguments.
+/// Returns the command line. The image's arguments are used only if the description has no command and no arguments.
 fn command(image: &ImageConfig, wanted: &ContainerDescription) -> Result<Vec<String>, ConfigError> {
     let entrypoint = image.entrypoint.clone();
     let mut command = if wanted.command.is_empty() {
@@ -208,7 +209,7 @@ fn environment(
         (name.to_owned(), value.to_owned())
     }));
     variables.extend(wanted.env.iter().cloned());
-    // Later ones win, at the place of the first.
+    // If a variable is set twice, it gets the last value and keeps the first position.
     let mut order: Vec<&str> = Vec::new();
     let mut values: BTreeMap<&str, &str> = BTreeMap::new();
     for (name, value) in &variables {
@@ -254,7 +255,7 @@ fn mount(destination: &str, kind: &str, source: &str, options: &[&str]) -> Mount
     }
 }
 
-/// Where a container finds the memory that its pod's containers share.
+/// The mount point of the shared memory of a pod's containers.
 const SHARED_MEMORY: &str = "/dev/shm";
 
 fn mounts(wanted: &ContainerDescription, directory: &Path) -> Result<Vec<Mount>, ConfigError> {
@@ -265,7 +266,7 @@ fn mounts(wanted: &ContainerDescription, directory: &Path) -> Result<Vec<Mount>,
             .eq(Path::new(SHARED_MEMORY).components())
     };
     if wanted.mounts.iter().any(own_memory) {
-        // Tools such as df show the first of two mounts at a place.
+        // Remove the default mount: tools such as df show the first of two mounts on the same path.
         mounts.retain(|mount| mount.destination != SHARED_MEMORY);
     }
     for (number, wish) in wanted.mounts.iter().enumerate() {
@@ -277,10 +278,10 @@ fn mounts(wanted: &ContainerDescription, directory: &Path) -> Result<Vec<Mount>,
 
 /// The file systems of the kernel, as Docker mounts them.
 fn kernel_mounts(wanted: &ContainerDescription) -> Vec<Mount> {
-    const QUIET: [&str; 3] = ["nosuid", "noexec", "nodev"];
-    let with = |more: &[&'static str]| [QUIET.as_slice(), more].concat();
+    const RESTRICTED: [&str; 3] = ["nosuid", "noexec", "nodev"];
+    let with = |more: &[&'static str]| [RESTRICTED.as_slice(), more].concat();
     let may_write = if wanted.privileged { "rw" } else { "ro" };
-    let mut mounts = vec![mount("/proc", "proc", "proc", &QUIET)];
+    let mut mounts = vec![mount("/proc", "proc", "proc", &RESTRICTED)];
     if wanted.privileged {
         mounts.push(mount(
             "/dev",
@@ -302,7 +303,7 @@ fn kernel_mounts(wanted: &ContainerDescription) -> Vec<Mount> {
         mounts.push(mount("/dev/pts", "devpts", "devpts", &options));
     }
     if wanted.namespaces.ipc != NamespaceChoice::Host || !wanted.privileged {
-        mounts.push(mount("/dev/mqueue", "mqueue", "mqueue", &QUIET));
+        mounts.push(mount("/dev/mqueue", "mqueue", "mqueue", &RESTRICTED));
         mounts.push(match &wanted.namespaces.shared_memory {
             Some(shared) => Mount {
                 source: shared.clone(),
@@ -423,7 +424,7 @@ fn check_sysctls(wanted: &ContainerDescription) -> Result<(), ConfigError> {
     }
 }
 
-/// Whether a kernel setting belongs to a network or an IPC that is not the host's.
+/// Whether a sysctl belongs to a network or IPC namespace that is not the host's.
 pub(crate) fn is_own_sysctl(name: &str, own_network: bool, own_ipc: bool) -> bool {
     let is_ipc = ["kernel.msg", "kernel.sem", "kernel.shm", "fs.mqueue."];
     let is_own = if name.starts_with("net.") {

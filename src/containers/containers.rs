@@ -36,7 +36,7 @@ use open::unmount_all;
 const SANDBOXES: &str = "sandboxes";
 /// A read-only mount of this program, which all helper processes execute, in the state directory.
 const PROGRAM: &str = "program";
-/// Keepers that may die one after the other while one request is sent.
+/// The maximum number of attempts to send a watch request. An attempt fails if the keeper dies meanwhile.
 const WATCH_TRIES_MAX: u32 = 10;
 /// How long a killed container may take to end: the kernel frees its memory first.
 const KILLED_MAX: Duration = Duration::from_secs(30);
@@ -44,13 +44,15 @@ const KILLED_MAX: Duration = Duration::from_secs(30);
 /// Where containers are kept and which runtime runs them.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// The directory for all state and for what containers write, at most 90 bytes long. It cannot lie on an overlay.
+    /// The directory for all state and for the containers' writable layers. The path may be at most 90 bytes long and
+    /// must not be on an overlay file system.
     pub state: PathBuf,
-    /// The program and its first words that call [`run_helper`](crate::run_helper) with the words that follow.
+    /// The program and leading arguments that start a helper process. The program must pass all further arguments to
+    /// [`run_helper`](crate::run_helper).
     pub helper: Vec<OsString>,
     /// The parent cgroup of all containers, e.g. `/kagero`.
     pub cgroup: String,
-    /// Another OCI runtime instead of Kagero's own: `runc`, `crun`, or what has their command line.
+    /// Another OCI runtime instead of Kagero's own: `runc`, `crun`, or one with the same command line.
     pub runtime: Option<PathBuf>,
 }
 
@@ -68,7 +70,7 @@ pub enum Output {
     },
 }
 
-/// The other ends of a running container's standard files.
+/// The client's ends of a running container's standard input, output and error.
 #[derive(Debug)]
 pub struct Attached {
     /// Its output from now on. A client that reads too slowly is disconnected: the container never waits for it.
@@ -106,7 +108,7 @@ impl Containers {
         Ok(keeper)
     }
 
-    /// Makes a sandbox: what the containers of a pod share.
+    /// Creates a sandbox: the namespaces that the containers of a pod share.
     pub fn create_sandbox(
         &self,
         id: &str,
@@ -129,7 +131,7 @@ impl Containers {
             .context(|| format!("cannot make sandbox {id}"))
     }
 
-    /// All sandboxes, but not those that are just being made.
+    /// Lists all sandboxes, except those that are still being created.
     pub fn sandboxes(&self) -> Result<Vec<Sandbox>, Error> {
         let find = || -> io::Result<Vec<Sandbox>> {
             let mut found = Vec::new();
@@ -147,14 +149,14 @@ impl Containers {
         Sandbox::find(directory).context(|| format!("cannot read sandbox {id}"))
     }
 
-    /// Removes a sandbox, whose containers were removed before. One that is not there is success.
+    /// Removes a sandbox. Its containers must have been removed first. Succeeds if the sandbox does not exist.
     pub fn remove_sandbox(&self, id: &str) -> Result<(), Error> {
         let directory = self.settings.state.join(SANDBOXES).join(name(id)?);
         sandbox::remove(&directory).context(|| format!("cannot remove sandbox {id}"))
     }
 
     /// Global options for another OCI runtime.
-    pub(crate) fn runtime_words(&self, directory: &Path) -> [OsString; 4] {
+    pub(crate) fn runtime_options(&self, directory: &Path) -> [OsString; 4] {
         let root = self.settings.state.join("runtime");
         let log = directory.join(keeper::RUNTIME_LOG);
         ["--root".into(), root.into(), "--log".into(), log.into()]
@@ -219,14 +221,14 @@ impl Containers {
         })
     }
 
-    /// A socket that gets a container's id and a newline whenever one ends. Its end of file means that the keeper has
-    /// died: watch again and [`list`](Self::list).
+    /// Returns a socket that receives a container's id and a newline whenever a container ends. End of file means that
+    /// the keeper has died: call this function again, then [`list`](Self::list).
     pub fn watch(&self) -> Result<OwnedFd, Error> {
         let mut tries = 0;
         let watch = loop {
             tries += 1;
             match self.connect().and_then(open::watch) {
-                // A keeper that is being killed still takes connections, and then drops them. The next one is another's.
+                // A dying keeper still accepts connections and then drops them. The retry reaches a new keeper.
                 Err(error) if is_dropped(&error) && tries < WATCH_TRIES_MAX => {}
                 other => break other,
             }
@@ -234,7 +236,7 @@ impl Containers {
         watch.context(|| "cannot watch containers".to_owned())
     }
 
-    /// Waits for a container's end, at most so long; `None` if it still runs then, or is not there.
+    /// Waits up to `at_most` for a container to end. Returns `None` if it is still running or does not exist.
     pub fn wait(&self, id: &str, at_most: Duration) -> Result<Option<Exit>, Error> {
         let begun = Instant::now();
         let watch = self.watch()?;
@@ -254,8 +256,10 @@ impl Containers {
             if ready == 0 {
                 return Ok(None);
             }
-            let mut said = [0; 256];
-            if rustix::io::read(&watch, &mut said).context(|| format!("cannot wait for {id}"))? == 0
+            let mut received = [0; 256];
+            if rustix::io::read(&watch, &mut received)
+                .context(|| format!("cannot wait for {id}"))?
+                == 0
             {
                 return Err(io::Error::from(io::ErrorKind::ConnectionReset))
                     .context(|| "the keeper has ended".to_owned());
@@ -263,7 +267,7 @@ impl Containers {
         }
     }
 
-    /// Sends a signal to a container's first process. One that has ended or is not there is success.
+    /// Sends a signal to a container's first process. Succeeds if the container has ended or does not exist.
     pub fn signal(&self, id: &str, signal: i32) -> Result<(), Error> {
         let directory = self.directory(id)?;
         let send = || -> io::Result<()> {
@@ -283,7 +287,7 @@ impl Containers {
         send().context(|| format!("cannot signal {id}"))
     }
 
-    /// Asks a container to end, by its image's stop signal.
+    /// Sends the image's stop signal to a container.
     pub fn ask_to_stop(&self, id: &str) -> Result<(), Error> {
         let config: Option<Config> = bundle::read(&self.directory(id)?, bundle::CONFIG)
             .context(|| format!("cannot read {id}"))?;
@@ -291,7 +295,7 @@ impl Containers {
         self.signal(id, stop_signal(signal.as_deref()))
     }
 
-    /// Asks a container to end, kills it after the grace, waits for its end.
+    /// Sends the stop signal, kills the container after the grace period, and waits until it has ended.
     pub fn stop(&self, id: &str, grace: Duration) -> Result<Option<Exit>, Error> {
         if !grace.is_zero() {
             self.ask_to_stop(id)?;
@@ -303,7 +307,7 @@ impl Containers {
         self.wait(id, KILLED_MAX)
     }
 
-    /// Removes a container with its log and all that it wrote; kills it if it runs. One that is not there is success.
+    /// Removes a container with its log and writable layer, and kills it if it is running. Succeeds if it does not exist.
     pub fn remove(&self, id: &str) -> Result<(), Error> {
         let directory = self.directory(id)?;
         match self.state(id)? {
@@ -316,7 +320,7 @@ impl Containers {
             if let Some(runtime) = &plan.runtime {
                 let mut delete = Command::new(runtime);
                 delete
-                    .args(self.runtime_words(&directory))
+                    .args(self.runtime_options(&directory))
                     .args(["delete", "--force", id]);
                 // The runtime fails if it never created the container. The rest is removed below.
                 delete.stdin(Stdio::null()).output()?;
@@ -331,7 +335,8 @@ impl Containers {
         remove().context(|| format!("cannot remove {id}"))
     }
 
-    /// Changes how much CPU and memory a container may use; what is not said stays. One that is not there is success.
+    /// Updates a container's CPU and memory limits. Limits that are `None` stay unchanged. Succeeds if the container
+    /// does not exist.
     pub fn limit(&self, id: &str, wanted: &description::Resources) -> Result<(), Error> {
         let directory = self.directory(id)?;
         let limit = || -> io::Result<()> {
@@ -354,7 +359,7 @@ impl Containers {
         limit().context(|| format!("cannot limit {id}"))
     }
 
-    /// What a container has used; `None` if it is not there.
+    /// Returns a container's resource usage; `None` if it does not exist.
     pub fn usage(&self, id: &str) -> Option<Usage> {
         Cgroup::at(&self.cgroup(id)).usage()
     }
@@ -395,12 +400,12 @@ impl Containers {
         attach().context(|| format!("cannot attach to {id}"))
     }
 
-    /// Runs a further command in a container.
+    /// Runs an additional command in a running container.
     pub fn exec(&self, id: &str, wanted: &exec::ExecDescription) -> Result<exec::Exec, StartError> {
         exec::start(self, id, wanted)
     }
 
-    /// Ends the keeper and takes the state directory away. Containers must have been removed. Doing it twice is success.
+    /// Stops the keeper and removes the state directory. Containers must have been removed first. Idempotent.
     pub fn shut_down(self) -> Result<(), Error> {
         let state = &self.settings.state;
         if !state.exists() {

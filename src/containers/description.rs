@@ -1,12 +1,12 @@
-//! What the caller says about a container to start: the image's defaults ([`ImageConfig`]) and the container's own
-//! settings ([`ContainerDescription`]). Plain data.
+//! Plain data that describes a container to start: the image's defaults ([`ImageConfig`]) and the container's own
+//! settings ([`ContainerDescription`]).
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-/// The defaults of an image, as its configuration names them (image-spec, `config.md`). Empty where it says nothing.
+/// The defaults from an image's configuration (image-spec, `config.md`). Fields that the image does not set are empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ImageConfig {
     /// `user`, `uid`, `user:group`, `uid:gid`; root if empty.
@@ -46,7 +46,7 @@ pub struct ContainerDescription {
     pub mounts: Vec<Mount>,
     /// Its limits of CPU, memory and processes.
     pub resources: Resources,
-    /// Other containers with which it has limits in common, beside its own.
+    /// A group of containers with shared limits, which apply in addition to the container's own.
     pub group: Option<Group>,
     /// Capabilities to add, with or without `CAP_`; `ALL`.
     pub capabilities_add: Vec<String>,
@@ -62,7 +62,7 @@ pub struct ContainerDescription {
     pub unconfined_system_calls: bool,
     /// Its AppArmor profile, from [`crate::load_app_armor`]. A privileged container gets none.
     pub app_armor: Option<String>,
-    /// The host name, if the container has host names of its own.
+    /// The host name, if the container has its own UTS namespace.
     pub hostname: Option<String>,
     /// Kernel settings of the container's own namespaces.
     pub sysctls: BTreeMap<String, String>,
@@ -72,18 +72,18 @@ pub struct ContainerDescription {
     pub stdin: bool,
     /// Its namespaces.
     pub namespaces: Namespaces,
-    /// Which process goes first when memory is short: −1,000 (never) to 1,000.
+    /// The `oom_score_adj`, from −1,000 (never killed) to 1,000 (killed first when memory is short).
     pub oom_score: i32,
     /// The caller's own data, returned by [`list`](crate::Containers::list).
     pub labels: BTreeMap<String, String>,
 }
 
-/// Limits for several containers together. Their group goes with the last of them.
+/// Limits that several containers share. The group is removed with its last member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Group {
-    /// Its name, which no container has. All that name it are in it.
+    /// The group's name, which must not be a container's id. All containers with this group name are members.
     pub name: String,
-    /// What they may use together; no number of processes.
+    /// The total limits of all members. The limit of processes is not supported here.
     pub resources: Resources,
 }
 
@@ -144,12 +144,13 @@ pub enum MountSource {
     Image {
         /// Its unpacked layers, the lowest first.
         layers: Vec<PathBuf>,
-        /// What is shown of it: a relative path; empty for all. Links that lead out of the image are refused.
+        /// The relative path in the image to mount; empty for the whole image. Links that lead out of the image are
+        /// refused.
         path: PathBuf,
     },
-    /// An empty directory in memory, gone with the container.
+    /// An empty tmpfs, which is removed with the container.
     Memory {
-        /// The most bytes that it may hold; `None` for half of the machine's memory.
+        /// The maximum size in bytes; `None` for half of the machine's memory.
         bytes: Option<u64>,
     },
 }
@@ -183,11 +184,11 @@ pub struct Users {
 /// One namespace of a container.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum NamespaceChoice {
-    /// Its own.
+    /// A new namespace for this container.
     #[default]
     New,
-    /// The host's.
+    /// The host's namespace.
     Host,
-    /// An existing one, by its file.
+    /// An existing namespace, identified by its file.
     Join(PathBuf),
 }

@@ -37,23 +37,23 @@ pub(crate) fn limit_v2(group: &Path) -> io::Result<()> {
     kagero_system_calls::filter_devices(group.as_fd(), &program())
 }
 
-// Instructions (`linux/bpf.h`, `linux/bpf_common.h`) and registers. The first register is given: three numbers, of
-// which the first holds the kind of the device below and the kind of the access above.
+// Instructions (`linux/bpf.h`, `linux/bpf_common.h`) and registers. Register 1 points to three numbers. The first of
+// them has the device type in its low half and the access type in its high half.
 const LOAD: u64 = 0x61;
 const COPY: u64 = 0xbf;
 const SHIFT_RIGHT: u64 = 0x77;
 const AND: u64 = 0x57;
 const SET: u64 = 0xb7;
 const IF_EQUAL: u64 = 0x15;
-const IF_OTHER: u64 = 0x55;
+const IF_NOT_EQUAL: u64 = 0x55;
 const EXIT: u64 = 0x95;
-const ANSWER: u64 = 0;
-const GIVEN: u64 = 1;
+const RESULT: u64 = 0;
+const CONTEXT: u64 = 1;
 const KIND: u64 = 2;
 const MAJOR: u64 = 3;
 const MINOR: u64 = 4;
 const ACCESS: u64 = 5;
-const MAKE: u64 = 1;
+const MKNOD: u64 = 1;
 const CHARACTER: u64 = 2;
 
 /// `offset` counts bytes for [`LOAD`], instructions for jumps.
@@ -64,23 +64,23 @@ const fn instruction(code: u64, register: u64, from: u64, offset: u64, value: u6
 fn program() -> Vec<u64> {
     let answer = |value| {
         [
-            instruction(SET, ANSWER, 0, 0, value),
+            instruction(SET, RESULT, 0, 0, value),
             instruction(EXIT, 0, 0, 0, 0),
         ]
     };
     let allow_if = |register, value| {
         let [set, exit] = answer(1);
-        [instruction(IF_OTHER, register, 0, 2, value), set, exit]
+        [instruction(IF_NOT_EQUAL, register, 0, 2, value), set, exit]
     };
     let mut program = vec![
-        instruction(LOAD, KIND, GIVEN, 0, 0),
-        instruction(LOAD, MAJOR, GIVEN, 4, 0),
-        instruction(LOAD, MINOR, GIVEN, 8, 0),
+        instruction(LOAD, KIND, CONTEXT, 0, 0),
+        instruction(LOAD, MAJOR, CONTEXT, 4, 0),
+        instruction(LOAD, MINOR, CONTEXT, 8, 0),
         instruction(COPY, ACCESS, KIND, 0, 0),
         instruction(SHIFT_RIGHT, ACCESS, 0, 0, 16),
         instruction(AND, KIND, 0, 0, 0xffff),
     ];
-    program.extend(allow_if(ACCESS, MAKE));
+    program.extend(allow_if(ACCESS, MKNOD));
     program.push(instruction(IF_EQUAL, KIND, 0, 2, CHARACTER));
     program.extend(answer(0));
     program.extend(allow_if(MAJOR, TERMINALS.into()));
@@ -90,7 +90,7 @@ fn program() -> Vec<u64> {
             .flat_map(|minor| allow_if(MINOR, (*minor).into()))
             .collect();
         program.push(instruction(
-            IF_OTHER,
+            IF_NOT_EQUAL,
             MAJOR,
             0,
             few.len() as u64,
@@ -123,8 +123,8 @@ mod tests {
                 AND => registers[register] &= value,
                 SET => registers[register] = value,
                 IF_EQUAL if registers[register] == value => at += offset,
-                IF_OTHER if registers[register] != value => at += offset,
-                IF_EQUAL | IF_OTHER => {}
+                IF_NOT_EQUAL if registers[register] != value => at += offset,
+                IF_EQUAL | IF_NOT_EQUAL => {}
                 EXIT => return registers[0] == 1,
                 other => panic!("{other:#x}"),
             }
@@ -141,12 +141,12 @@ mod tests {
         assert!(!allows(CHARACTER, read, 5, 3));
         assert!(!allows(CHARACTER, read, 10, 200), "/dev/net/tun");
         assert!(!allows(block, read, 1, 3), "a disk");
-        assert!(allows(block, MAKE, 8, 0));
+        assert!(allows(block, MKNOD, 8, 0));
     }
 
-    /// The kernel's own checks, on the version 2 tree that this machine has somewhere.
+    /// Runs the kernel's BPF verifier, using the cgroup v2 tree of this machine.
     #[test]
-    fn the_kernel_takes_the_program() {
+    fn the_kernel_accepts_the_program() {
         let roots = ["/sys/fs/cgroup/unified", "/sys/fs/cgroup"].map(Path::new);
         let root = roots
             .into_iter()

@@ -1,4 +1,4 @@
-//! The errors of this crate. Each text names what was tried.
+//! The errors of this crate. Each message names the operation that failed.
 
 use std::io;
 
@@ -13,7 +13,7 @@ pub struct Error {
     source: io::Error,
 }
 
-/// Why a container did not start. Nothing is left of it.
+/// Why a container did not start. A failed start leaves nothing behind.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// A container with this id exists.
@@ -36,7 +36,7 @@ pub enum StartError {
     Other(#[from] Error),
 }
 
-/// Adds to an error what was tried.
+/// Adds the name of the failed operation to an error.
 pub(crate) trait Context<T> {
     fn context(self, what: impl FnOnce() -> String) -> Result<T, Error>;
 }

@@ -23,17 +23,19 @@ pub(crate) const SANDBOX: &str = "sandbox";
 pub(crate) const PAUSE: &str = "pause";
 
 /// This program's arguments up to the one that names the helper.
-pub(crate) fn words_before<'a>(words: &'a [OsString], own: &str) -> &'a [OsString] {
+pub(crate) fn arguments_before<'a>(words: &'a [OsString], own: &str) -> &'a [OsString] {
     let own = words.iter().position(|word| word == own);
     own.map_or(&[], |own| &words[1..own])
 }
 
-/// The command that becomes a sandbox's first process; only for the helper that makes the sandbox. In a user namespace
-/// it may not search the program's directory any more, but it may execute its own file again.
+/// Returns the command for a sandbox's pause process. Only the sandbox helper may call this. It uses `/proc/self/exe`,
+/// because in a user namespace the helper may no longer have access to the program's directory.
 pub(crate) fn pause() -> Command {
     let words: Vec<OsString> = std::env::args_os().collect();
     let mut pause = Command::new("/proc/self/exe");
-    pause.args(words_before(&words, SANDBOX)).args([PAUSE, "/"]);
+    pause
+        .args(arguments_before(&words, SANDBOX))
+        .args([PAUSE, "/"]);
     pause.current_dir("/").env_clear();
     pause
 }

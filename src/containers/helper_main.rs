@@ -7,11 +7,12 @@ use std::path::Path;
 use std::process::{Command, ExitCode, Stdio};
 
 use crate::helper::{
-    CONTAINER, EXEC, KEEPER, KEEPER_LOG, PAUSE, PLAIN, RUNTIME, SANDBOX, START_KEEPER, words_before,
+    CONTAINER, EXEC, KEEPER, KEEPER_LOG, PAUSE, PLAIN, RUNTIME, SANDBOX, START_KEEPER,
+    arguments_before,
 };
 use crate::{inside, keeper, pause, plain, sandbox};
 
-/// What the program does when [`Settings::helper`](crate::Settings) started it; `words` are those behind the helper's.
+/// Runs a helper process. `words` are the arguments that follow [`Settings::helper`](crate::Settings).
 ///
 /// It must be called before the program opens files or starts threads.
 pub fn run_helper(words: impl Iterator<Item = OsString>) -> ExitCode {
@@ -44,19 +45,19 @@ pub fn run_helper(words: impl Iterator<Item = OsString>) -> ExitCode {
     }
 }
 
-/// Starts the keeper with the same first words as this process.
+/// Starts the keeper with the same leading arguments as this process.
 ///
 /// The keeper does not inherit the agent's standard output and error: a program that reads them to their end would wait
 /// for the keeper.
 fn start_keeper(state: &Path, cgroup: &OsStr) -> io::Result<()> {
     let words: Vec<OsString> = std::env::args_os().collect();
-    let complaints = File::options()
+    let log = File::options()
         .create(true)
         .append(true)
         .open(state.join(KEEPER_LOG))?;
     let mut keeper = Command::new(&words[0]);
-    let before = words_before(&words, START_KEEPER);
+    let before = arguments_before(&words, START_KEEPER);
     keeper.args(before).arg(KEEPER).arg(state).arg(cgroup);
     keeper.current_dir("/").stdout(Stdio::null());
-    keeper.stderr(complaints).spawn().map(drop)
+    keeper.stderr(log).spawn().map(drop)
 }

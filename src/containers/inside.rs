@@ -53,7 +53,7 @@ pub(crate) enum Report {
     Failed(Failure),
 }
 
-/// Says what was tried.
+/// Adds the name of the failed operation to an error.
 trait Context<T> {
     fn context(self, what: impl FnOnce() -> String) -> Result<T, Failure>;
 }
@@ -64,8 +64,7 @@ impl<T, E: std::fmt::Display> Context<T> for Result<T, E> {
     }
 }
 
-/// Takes the connection to the process that started this one from standard input, so that the command does not inherit
-/// it.
+/// Takes the connection to the parent process off standard input, so that the command does not inherit it.
 pub(crate) fn take_wire() -> io::Result<Wire> {
     kagero_system_calls::close_other_files_on_exec()?;
     // Processes in the container cannot trace this one or open its files (CVE-2019-5736) until exec.
@@ -108,7 +107,7 @@ fn build_and_execute(directory: &Path, wire: &Wire) -> Result<std::convert::Infa
     confine::choose_profile(&config)?;
     let users = enter_namespaces(&config)?;
     let root = root::mount(directory, &plan, users.as_ref())?;
-    mounts::furnish(&root, &config, &plan, users.as_ref())?;
+    mounts::mount_all(&root, &config, &plan, users.as_ref())?;
     mounts::enter(&root)?;
     set_up_names(&config)?;
     confine::enter_working_directory(&config.process.cwd)?;
@@ -137,7 +136,7 @@ fn enter_namespaces(config: &Config) -> Result<Option<OwnedFd>, Failure> {
     let mut new = UnshareFlags::empty();
     for namespace in &config.linux.namespaces {
         let flag = match namespace.kind {
-            // The keeper did it before it started this process: only children get into a new pid namespace.
+            // The keeper has already done this: only child processes enter a new pid namespace.
             NamespaceKind::Pid => continue,
             NamespaceKind::User => UnshareFlags::NEWUSER,
             NamespaceKind::Network => UnshareFlags::NEWNET,
@@ -194,7 +193,7 @@ fn command(args: &[String], env: &[String]) -> Command {
     command
 }
 
-/// The error text for a command that cannot be executed, as runc words it.
+/// The error for a command that cannot be executed, with the same text as in runc.
 fn cannot_execute(program: &str, error: &io::Error) -> Failure {
     let reason = if error.kind() == io::ErrorKind::NotFound && !program.contains('/') {
         "executable file not found in $PATH".to_owned()

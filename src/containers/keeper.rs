@@ -33,14 +33,14 @@ use child::{Child, Stream};
 pub(crate) const SOCKET: &str = "keeper.sock";
 /// The containers' directories, in the state directory.
 pub(crate) const CONTAINERS: &str = "containers";
-/// Where another OCI runtime writes the first process's pid, and what went wrong.
+/// The files in which another OCI runtime writes the first process's pid and its errors.
 pub(crate) const PID_FILE: &str = "pid";
 pub(crate) const RUNTIME_LOG: &str = "runtime.log";
 /// The kernel kills the keeper last when memory is short; -1000 would exempt it.
 const KEEPER_OOM_SCORE: i32 = -999;
-/// Exit codes kept for processes that ended before another runtime named them as a container's first process.
+/// The maximum number of exit codes kept for processes that ended before another OCI runtime reported their pid.
 const UNCLAIMED_MAX: usize = 1_024;
-/// How often the keeper tries again to write down how containers ended.
+/// The interval at which the keeper retries writing exit files.
 const RETRY: Timespec = Timespec {
     tv_sec: 1,
     tv_nsec: 0,
@@ -93,7 +93,7 @@ pub(crate) enum Answer {
     Started(Running),
     /// The command was not executed.
     Failed(Failure),
-    /// These files come along: the outputs, then the input or the terminal.
+    /// The message carries these files: the outputs, then the input or the terminal.
     Attached { outputs: usize },
 }
 
@@ -119,12 +119,12 @@ struct Keeper {
     children: BTreeMap<i32, Child>,
     watchers: Vec<OwnedFd>,
     unclaimed: BTreeMap<i32, i32>,
-    /// How containers ended, by their directories, if the disk did not take it yet.
+    /// Exit records that could not be written to the disk yet, by container directory.
     unwritten: BTreeMap<PathBuf, Ended>,
 }
 
-/// Keeps containers until the end of the machine; without a cgroup plain processes, until the last one has ended. Standard
-/// input is the socket to listen on.
+/// Runs the keeper, which listens on the socket on its standard input. An empty `cgroup` means that it keeps plain
+/// processes instead of containers, and exits when the last one has ended.
 pub(crate) fn keep(state: &Path, cgroup: &str) -> io::Result<()> {
     let is_plain = cgroup.is_empty();
     rustix::process::setsid()?;
@@ -159,9 +159,9 @@ pub(crate) fn keep(state: &Path, cgroup: &str) -> io::Result<()> {
     }
     let mut events = [MaybeUninit::uninit(); 64];
     loop {
-        keeper.write_ends();
-        let patience = (!keeper.unwritten.is_empty()).then_some(&RETRY);
-        let ready = match epoll::wait(&keeper.epoll, &mut events, patience) {
+        keeper.write_exit_files();
+        let timeout = (!keeper.unwritten.is_empty()).then_some(&RETRY);
+        let ready = match epoll::wait(&keeper.epoll, &mut events, timeout) {
             Err(Errno::INTR) => continue,
             ready => ready?.0,
         };
@@ -207,7 +207,7 @@ impl Keeper {
             Source::Client => {
                 self.sources.remove(&token);
                 if let Some(client) = self.clients.remove(&token) {
-                    ignore(&self.epoll, &client);
+                    remove_from_epoll(&self.epoll, &client);
                     self.on_request(client);
                 }
             }
@@ -216,7 +216,7 @@ impl Keeper {
                 if let Some(child) = self.children.get_mut(&pid)
                     && let Some(ended) = child.copy(stream)
                 {
-                    ignore(&self.epoll, &ended);
+                    remove_from_epoll(&self.epoll, &ended);
                     self.sources.remove(&token);
                 }
             }
@@ -271,20 +271,20 @@ impl Keeper {
             }
             Ok(Some((Request::Watch, _))) => {
                 let watcher: OwnedFd = client.into();
-                if tell(&watcher, b"\n") {
+                if notify(&watcher, b"\n") {
                     self.watchers.push(watcher);
                 }
             }
             Ok(Some((Request::Wait(directory), _))) => {
                 let mut all = self.children.values_mut();
                 if let Some(child) = all.find(|child| child.directory == directory) {
-                    // Earlier agents have closed theirs.
+                    // Drop the connections that earlier agents have closed.
                     child.waiting.retain(is_open);
                     child.waiting.push(client);
                 }
             }
             Ok(Some((Request::End, _))) => {
-                self.write_ends();
+                self.write_exit_files();
                 if self.children.is_empty() && self.unwritten.is_empty() {
                     std::process::exit(0);
                 }
@@ -316,10 +316,10 @@ impl Keeper {
             Err(error) => return Err((client, error)),
         };
         child.client = Some(client);
-        let heard = self.hear(pid, &child);
+        let registered = self.register(pid, &child);
         self.children.insert(pid, child);
         // Without events the end of this child would go unnoticed: kill it.
-        if let Err(error) = heard
+        if let Err(error) = registered
             && let Some(mut child) = self.children.remove(&pid)
         {
             child.kill();
@@ -330,7 +330,7 @@ impl Keeper {
     }
 
     /// Adds all files of a child to epoll.
-    fn hear(&mut self, pid: i32, child: &Child) -> io::Result<()> {
+    fn register(&mut self, pid: i32, child: &Child) -> io::Result<()> {
         self.listen(&child.handle, Source::End(pid))?;
         if let Some(reports) = &child.reports {
             self.listen(reports, Source::Report(pid))?;
@@ -343,13 +343,13 @@ impl Keeper {
 
     /// Removes all files of a child from epoll. Closing them is not enough: another process may have them open too, and
     /// then their events would go on.
-    fn forget(&mut self, pid: i32, child: &Child) {
-        ignore(&self.epoll, &child.handle);
+    fn unregister(&mut self, pid: i32, child: &Child) {
+        remove_from_epoll(&self.epoll, &child.handle);
         if let Some(reports) = &child.reports {
-            ignore(&self.epoll, reports);
+            remove_from_epoll(&self.epoll, reports);
         }
         for (_, file) in child.outputs() {
-            ignore(&self.epoll, file);
+            remove_from_epoll(&self.epoll, file);
         }
         self.sources.retain(|_, source| match source {
             Source::Report(of) | Source::Output(of, _) | Source::End(of) => *of != pid,
@@ -369,13 +369,13 @@ impl Keeper {
             Ok(Some((Report::Terminal, mut files))) => {
                 if let Some(terminal) = files.pop() {
                     child.add_output(Stream::Terminal, terminal);
-                    self.hear_output(pid, Stream::Terminal);
+                    self.register_output(pid, Stream::Terminal);
                 }
             }
             Ok(Some((Report::Failed(failure), _))) => child.failure = Some(failure),
             Ok(None) | Err(_) => {
                 if let Some(reports) = child.reports.take() {
-                    ignore(&self.epoll, &reports);
+                    remove_from_epoll(&self.epoll, &reports);
                 }
                 self.sources.remove(&token);
                 if child.failure.is_none() {
@@ -385,7 +385,7 @@ impl Keeper {
         }
     }
 
-    fn hear_output(&mut self, pid: i32, stream: Stream) {
+    fn register_output(&mut self, pid: i32, stream: Stream) {
         let token = self.token(Source::Output(pid, stream));
         let file = self
             .children
@@ -395,7 +395,7 @@ impl Keeper {
             && let Err(error) =
                 epoll::add(&self.epoll, file, EventData::new_u64(token), EventFlags::IN)
         {
-            complain(format_args!("cannot hear a terminal: {error}"));
+            log_error(format_args!("cannot hear a terminal: {error}"));
         }
     }
 
@@ -430,11 +430,11 @@ impl Keeper {
         let Some(mut child) = self.children.remove(&pid) else {
             return;
         };
-        self.forget(pid, &child);
+        self.unregister(pid, &child);
         if child.is_runtime {
             return self.on_runtime_end(child, code);
         }
-        end_others(&child.directory);
+        kill_remaining_processes(&child.directory);
         child.finish_output();
         if let Some(failure) = child.failure.take() {
             return child.answer(&Answer::Failed(failure));
@@ -445,27 +445,27 @@ impl Keeper {
         };
         let directory = child.directory;
         self.unwritten.insert(directory.clone(), ended);
-        self.write_ends();
+        self.write_exit_files();
         if self.unwritten.contains_key(&directory) {
             let shown = directory.display();
-            complain(format_args!(
+            log_error(format_args!(
                 "the disk does not take how {shown} ended; trying again until it does"
             ));
         }
     }
 
-    /// Writes down how containers ended, and tells the watchers. What a full disk does not take is tried again.
-    fn write_ends(&mut self) {
+    /// Writes the exit files and notifies the watchers. Writes that fail on a full disk are retried later.
+    fn write_exit_files(&mut self) {
         let watchers = &mut self.watchers;
         self.unwritten.retain(|directory, ended| {
             // The container may have been removed meanwhile.
-            let written = bundle::write_in_room(directory, bundle::EXIT, ended);
+            let written = bundle::write_reserved(directory, bundle::EXIT, ended);
             if written.is_err() && directory.exists() {
                 return true;
             }
             let id = directory.file_name().unwrap_or_default();
             let line = [id.as_encoded_bytes(), b"\n"].concat();
-            watchers.retain(|watcher| tell(watcher, &line));
+            watchers.retain(|watcher| notify(watcher, &line));
             false
         });
     }
@@ -492,8 +492,8 @@ impl Keeper {
             }
         }
         child.runs();
-        if let Err(error) = self.hear(pid, &child) {
-            complain(format_args!(
+        if let Err(error) = self.register(pid, &child) {
+            log_error(format_args!(
                 "cannot hear of {}: {error}",
                 child.directory.display()
             ));
@@ -512,8 +512,8 @@ impl Keeper {
             };
             if let Ok(handle) = running.process.open() {
                 let child = Child::adopted(directory, running.process, handle);
-                if let Err(error) = self.hear(running.process.pid, &child) {
-                    complain(format_args!(
+                if let Err(error) = self.register(running.process.pid, &child) {
+                    log_error(format_args!(
                         "cannot hear of {}: {error}",
                         child.directory.display()
                     ));
@@ -524,9 +524,9 @@ impl Keeper {
                     code: None,
                     finished_at: Timestamp::now(),
                 };
-                // On a full disk the others count all the same; the next keeper tries again.
+                // On a full disk, continue with the other containers. The next keeper tries again.
                 if let Err(error) = bundle::write(&directory, bundle::EXIT, &ended) {
-                    complain(format_args!(
+                    log_error(format_args!(
                         "cannot write the end of {}: {error}",
                         directory.display()
                     ));
@@ -537,9 +537,9 @@ impl Keeper {
     }
 }
 
-/// Kills what a container's first process has left behind. The kernel does that only if the container has process ids of
-/// its own; otherwise these would be in the way of its next start.
-fn end_others(directory: &Path) {
+/// Kills the processes that remain after a container's first process has ended, because they could disturb the next
+/// start. The kernel does this by itself only if the container has its own pid namespace.
+fn kill_remaining_processes(directory: &Path) {
     // Without a description the container is just being removed, and these processes with it.
     let Ok(Some(config)) = bundle::read::<Config>(directory, bundle::CONFIG) else {
         return;
@@ -550,14 +550,14 @@ fn end_others(directory: &Path) {
     }
 }
 
-/// Writes to the keeper's log, unless the disk is full: all containers need the keeper more than its log.
-fn complain(what: std::fmt::Arguments<'_>) {
+/// Writes to the keeper's log. Ignores errors, because a full disk must not stop the keeper.
+fn log_error(what: std::fmt::Arguments<'_>) {
     let _ = writeln!(io::stderr(), "{what}");
 }
 
 /// Sends a line to a watcher. False if its buffer is full: the caller then closes the connection, and the watcher lists
 /// all containers again.
-fn tell(watcher: &OwnedFd, line: &[u8]) -> bool {
+fn notify(watcher: &OwnedFd, line: &[u8]) -> bool {
     let flags = rustix::net::SendFlags::DONTWAIT | rustix::net::SendFlags::NOSIGNAL;
     rustix::net::send(watcher, line, flags).is_ok()
 }
@@ -568,12 +568,12 @@ fn is_open(client: &Wire) -> bool {
     read == Err(Errno::AGAIN)
 }
 
-/// Removes a file from epoll; one that was never added is no error.
-fn ignore(epoll: &OwnedFd, file: impl AsFd) {
+/// Removes a file from epoll. Does nothing if the file was never added.
+fn remove_from_epoll(epoll: &OwnedFd, file: impl AsFd) {
     let _ = epoll::delete(epoll, file);
 }
 
-/// Answers a client. One that has disconnected finds the same in the container's directory later.
+/// Answers a client. A client that has disconnected can read the result from the container's directory later.
 fn answer(client: &Wire, answer: &Answer, files: &[std::os::fd::BorrowedFd<'_>]) {
     let _ = client.send(answer, files);
 }

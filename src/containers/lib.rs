@@ -1,5 +1,5 @@
-//! Runs containers without a daemon: from an unpacked image and a description to an isolated process, its log, its exit
-//! code, further commands in it.
+//! Runs containers without a daemon. Starts an isolated process from an unpacked image and a description, records its
+//! log and exit code, and runs additional commands in it.
 //!
 //! [`Containers::start`] writes an OCI bundle with its `config.json`. Kagero's own runtime reads it (`inside`), or
 //! another OCI runtime such as runc ([`Settings::runtime`]). One keeper process per node is the parent of all
@@ -11,15 +11,15 @@
 //!
 //! - Size: 41 more crates, 23,000 lines, and up to 5 MB more in a program that had 22 MB and may have 28.
 //! - It is not safe in a program with threads: 4 of 700 containers failed, because it changes the working directory of
-//!   the whole process (youki#2772), and it runs Rust code after a bare `clone` (youki#3011). Executed anew for each
+//!   the whole process (youki#2772), and it runs Rust code after a bare `clone` (youki#3011). With a new process per
 //!   container, none of 500 failed. So it would replace only `inside`, not the helper processes or the keeper.
 //! - Without the C library libseccomp it ignores a seccomp profile, and only logs a warning. So it would not replace
 //!   `seccomp` either: its executor hook would have to load our filter.
 //! - It takes any configuration, and had two of runc's three escapes of November 2025 (CVE-2025-62161, CVE-2025-62596;
 //!   fixed in 0.5.7). `inside` mounts a fixed list, on directories that it holds open.
 //!
-//! The price is that fewer people review this code. Against that there are user namespaces, `tests/walls.rs`, and
-//! [`Settings::runtime`], which can also be youki's program.
+//! The price is that fewer people review this code. User namespaces and the escape tests in `tests/walls.rs` reduce
+//! that risk, and [`Settings::runtime`] can select another runtime, including youki.
 
 #![expect(
     clippy::disallowed_methods,

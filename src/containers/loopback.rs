@@ -1,5 +1,5 @@
-//! The loopback interface of a network namespace: switches it on, as every container runtime does, and connects to the
-//! servers behind it.
+//! Brings up the loopback interface of a network namespace, as every container runtime does, and connects to servers
+//! that listen on it.
 
 use std::fs::File;
 use std::io;
@@ -19,7 +19,7 @@ const IFF_UP: u32 = 1;
 const HEADER_BYTES: usize = 16;
 const MESSAGE_BYTES: u32 = 32;
 
-/// Acts on the network namespace of the calling thread.
+/// Brings up the loopback interface in the network namespace of the calling thread.
 pub(crate) fn switch_on() -> io::Result<()> {
     let socket = rustix::net::socket_with(
         AddressFamily::NETLINK,
@@ -56,7 +56,7 @@ pub(crate) fn switch_on() -> io::Result<()> {
 )]
 pub fn connect(namespace: &Path, port: u16) -> io::Result<std::net::TcpStream> {
     let namespace = File::open(namespace)?;
-    // A thread of its own, because it cannot always return to the former namespace.
+    // Use a separate thread, because a thread cannot always return to its previous namespace.
     let dialling = std::thread::Builder::new().spawn(move || {
         move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network))?;
         let addresses = [

@@ -22,15 +22,15 @@ pub struct Config {
     pub process: Process,
     /// The root file system.
     pub root: Root,
-    /// The host name, if the container has host names of its own.
+    /// The host name, if the container has its own UTS namespace.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hostname: Option<String>,
     /// What is mounted, in order.
     pub mounts: Vec<Mount>,
-    /// What the caller wrote down for itself.
+    /// The caller's own metadata.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub annotations: BTreeMap<String, String>,
-    /// What only Linux has.
+    /// The Linux-specific settings.
     pub linux: Linux,
 }
 
@@ -41,7 +41,7 @@ pub struct Process {
     /// It has a terminal.
     #[serde(default)]
     pub terminal: bool,
-    /// Whose rights it has.
+    /// The user that the process runs as.
     pub user: User,
     /// The program and its arguments.
     pub args: Vec<String>,
@@ -49,15 +49,15 @@ pub struct Process {
     pub env: Vec<String>,
     /// Its working directory.
     pub cwd: String,
-    /// The capabilities that are left.
+    /// The capabilities that the process keeps.
     pub capabilities: Capabilities,
     /// Limits of the process itself.
     #[serde(default)]
     pub rlimits: Vec<Rlimit>,
-    /// Programs cannot give it more rights than it has.
+    /// The process cannot gain privileges by executing programs.
     #[serde(default)]
     pub no_new_privileges: bool,
-    /// Which process goes first when memory is short: −1,000 (never) to 1,000.
+    /// The OOM score adjustment, from −1,000 (never killed) to 1,000 (killed first when memory is short).
     #[serde(default)]
     pub oom_score_adj: i32,
     /// The name of its AppArmor profile.
@@ -65,28 +65,28 @@ pub struct Process {
     pub apparmor_profile: Option<String>,
 }
 
-/// A user by numbers.
+/// A user's numeric ids.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct User {
     /// The user.
     pub uid: u32,
-    /// The first group.
+    /// The primary group.
     pub gid: u32,
-    /// All further groups.
+    /// The supplementary groups.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub additional_gids: Vec<u32>,
 }
 
-/// Capabilities as `CAP_…`. Kagero writes the same names in all three, and its own runtime needs that.
+/// Capabilities as `CAP_…`. Kagero writes the same names in all three sets, and its own runtime requires that.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Capabilities {
     /// The most that the process and its children can ever have.
     pub bounding: Vec<String>,
-    /// What applies now.
+    /// The capabilities that are in effect.
     pub effective: Vec<String>,
-    /// What the process may make effective.
+    /// The capabilities that the process may make effective.
     pub permitted: Vec<String>,
 }
 
@@ -123,22 +123,22 @@ pub struct Mount {
     /// `proc`, `tmpfs`, `bind`, …
     #[serde(rename = "type")]
     pub kind: String,
-    /// What is mounted: a path of the host, or a word for the file system.
+    /// A path on the host, or the name of the file system.
     pub source: PathBuf,
     /// Its options, as in mount(8).
     #[serde(default)]
     pub options: Vec<String>,
 }
 
-/// What only Linux has.
+/// The Linux-specific settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Linux {
-    /// What the container does not share with the host.
+    /// The namespaces that the container does not share with the host.
     pub namespaces: Vec<Namespace>,
     /// Its cgroup, from the hierarchy's root.
     pub cgroups_path: String,
-    /// What it may use.
+    /// The resource limits.
     pub resources: Resources,
     /// Kernel settings of its namespaces.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -186,7 +186,7 @@ pub enum NamespaceKind {
     User,
 }
 
-/// What a container may use of the machine.
+/// The resource limits of a container.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Resources {
@@ -240,7 +240,7 @@ pub struct Cpu {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Pids {
-    /// How many at most.
+    /// The maximum number of processes and threads.
     pub limit: i64,
 }
 
@@ -248,7 +248,7 @@ pub struct Pids {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Seccomp {
-    /// For whatever no rule names.
+    /// The action for system calls that no rule matches.
     pub default_action: SeccompAction,
     /// The error that a refused call returns.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -256,17 +256,17 @@ pub struct Seccomp {
     /// `SCMP_ARCH_X86_64`, …
     #[serde(default)]
     pub architectures: Vec<String>,
-    /// The first rule that fits a call decides.
+    /// The rules. The first one that matches a call applies.
     pub syscalls: Vec<SeccompRule>,
 }
 
 /// What happens to a system call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SeccompAction {
-    /// It is done.
+    /// The call is allowed.
     #[serde(rename = "SCMP_ACT_ALLOW")]
     Allow,
-    /// It returns an error.
+    /// The call returns an error.
     #[serde(rename = "SCMP_ACT_ERRNO")]
     Errno,
 }
@@ -298,7 +298,7 @@ pub struct SeccompArgument {
     /// What the masked argument is compared with.
     #[serde(default)]
     pub value_two: u64,
-    /// How.
+    /// The comparison operator.
     pub op: SeccompOperator,
 }
 
@@ -317,7 +317,7 @@ pub enum SeccompOperator {
 }
 
 impl Config {
-    /// Whether the container has this kind of namespace, and the file of an existing one.
+    /// Returns the container's namespace of this kind; `None` if it uses the host's.
     pub fn namespace(&self, kind: NamespaceKind) -> Option<&Namespace> {
         let mut all = self.linux.namespaces.iter();
         all.find(|namespace| namespace.kind == kind)

@@ -1,4 +1,4 @@
-//! The pause process: the first one of a pod whose containers see each other's processes (`shareProcessNamespace`).
+//! The pause process: process 1 of a pod whose containers see each other's processes (`shareProcessNamespace`).
 //!
 //! The kernel kills everything in a pid namespace when its first process ends, so that one must outlive each container
 //! of the pod. It does nothing but wait. A container with `SYS_PTRACE` could take control of it, so it has almost no rights: an
@@ -23,15 +23,15 @@ use crate::processes::Process;
 use crate::seccomp;
 use crate::wire::Wire;
 
-/// Which process it is, in the sandbox's directory.
+/// The file in the sandbox's directory that identifies the pause process.
 const FILE: &str = "pause.json";
-/// Bytes of address space that it may have.
+/// The limit of its address space, in bytes.
 const MEMORY_MAX: u64 = 64 << 20;
-/// What `ps` in the pod's containers shows.
+/// The name that `ps` shows in the pod's containers.
 const NAME: &str = "pause";
 
-/// Starts it as a child of the helper that makes the sandbox, in the namespaces that this has made. Returns once it has
-/// dropped its rights.
+/// Starts the pause process as a child of the sandbox helper, in the namespaces that the helper has created. Returns
+/// once the process has dropped its rights.
 pub(crate) fn start() -> io::Result<Child> {
     let (wire, far) = Wire::pair()?;
     let mut command = helper::pause();
@@ -41,7 +41,7 @@ pub(crate) fn start() -> io::Result<Child> {
         .stdout(Stdio::null())
         .stderr(Stdio::null());
     let mut child = command.spawn()?;
-    // It holds the other end of the connection too.
+    // `command` still holds the other end of the connection.
     drop(command);
     let failure = match wire.receive::<Result<(), String>>()? {
         Some((Ok(()), _)) => return Ok(child),
@@ -55,7 +55,7 @@ pub(crate) fn start() -> io::Result<Child> {
     )))
 }
 
-/// Becomes the pause process. It returns only if it cannot tell that it runs.
+/// Becomes the pause process. Returns only if it cannot report that it has started.
 pub(crate) fn hold_processes() -> io::Result<()> {
     let wire = take_wire()?;
     let ready = drop_rights().map_err(|error| error.to_string());
@@ -68,13 +68,13 @@ pub(crate) fn hold_processes() -> io::Result<()> {
 
 fn drop_rights() -> io::Result<()> {
     rustix::process::setsid()?;
-    // Processes whose parents have ended become its children.
+    // Orphaned processes become children of this process.
     kagero_system_calls::forget_ended_children()?;
     rustix::thread::set_name(c"pause")?;
     kagero_system_calls::enter_new_namespaces(UnshareFlags::NEWNS)?;
     let private = MountPropagationFlags::PRIVATE | MountPropagationFlags::REC;
     mount_change("/", private)?;
-    // Any directory that each host has will do.
+    // Any directory that exists on every host would work as the mount point.
     mount(NAME, "/proc", "tmpfs", MountFlags::RDONLY, None)?;
     std::env::set_current_dir("/proc")?;
     rustix::process::pivot_root(".", ".")?;
@@ -97,7 +97,7 @@ fn drop_rights() -> io::Result<()> {
     kagero_system_calls::filter_system_calls(&filter)
 }
 
-/// Writes down the pause process of a sandbox.
+/// Records the pause process in the sandbox's directory.
 pub(crate) fn write(directory: &Path, pid: i32) -> io::Result<()> {
     let process = Process::of(pid).ok_or(io::ErrorKind::NotFound)?;
     bundle::write(directory, FILE, &process)
@@ -109,7 +109,7 @@ pub(crate) fn is_alive(directory: &Path) -> bool {
     process.is_ok_and(|process| process.is_some_and(Process::runs))
 }
 
-/// Kills the pause process of a sandbox, and with it all processes that are left there. None is success.
+/// Kills the pause process of a sandbox, and with it all remaining processes there. Succeeds if there is none.
 pub(crate) fn end(directory: &Path) -> io::Result<()> {
     let Some(process) = bundle::read::<Process>(directory, FILE)? else {
         return Ok(());

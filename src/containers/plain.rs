@@ -23,7 +23,7 @@ use crate::wire::{self, Wire};
 
 /// The file with the command. It is removed before the command runs, because the environment may contain secrets.
 const COMMAND: &str = "command.json";
-/// How often a start is asked for. A keeper whose last process has just ended takes no request any more.
+/// The maximum number of attempts to start a process. A keeper whose last process has just ended accepts no requests.
 const TRIES_MAX: usize = 5;
 
 /// A program of the host, and how it runs. It leads a process group of its own.
@@ -31,17 +31,17 @@ const TRIES_MAX: usize = 5;
 pub struct PlainCommand {
     /// The program and its arguments; not empty.
     pub line: Vec<String>,
-    /// Its whole environment. Of two variables with one name the later counts.
+    /// The complete environment. If a variable is set twice, the last value is used.
     pub env: Vec<(String, String)>,
-    /// Where it starts.
+    /// The working directory.
     pub working_dir: PathBuf,
     /// Its user and group, if not the keeper's.
     pub user: Option<(u32, Option<u32>)>,
-    /// The directories of the cgroups that it is in from its first instruction on.
+    /// The directories of the cgroups that the process joins before the program is executed.
     pub cgroups: Vec<PathBuf>,
 }
 
-/// The way to the keeper of a node's plain processes. Each process has a directory of its own, which the caller removes.
+/// A client for the keeper of a node's plain processes. Each process has its own directory, which the caller removes.
 #[derive(Clone, Debug)]
 pub struct PlainProcesses {
     /// A directory for the keeper's socket and log.
@@ -98,7 +98,7 @@ impl PlainProcesses {
         Some((ended.code?, ended.finished_at))
     }
 
-    /// A socket that the keeper closes when the process is not its child any more. An error if there is no keeper.
+    /// Returns a socket that the keeper closes when the process is no longer its child. Fails if there is no keeper.
     pub fn wait(&self, directory: &Path) -> io::Result<OwnedFd> {
         let state = File::open(&self.state)?;
         let keeper = Wire::connect(&address(&state)?)?;
@@ -118,7 +118,7 @@ impl PlainProcesses {
             return Ok(keeper);
         }
         let socket = wire::listen(&self.state.join(SOCKET), &address)?;
-        // Connected first: the keeper ends after a client has left, so it must have one.
+        // Connect before the keeper starts: it exits when it has no clients and no processes.
         let keeper = Wire::connect(&address)?;
         let mut starter = Command::new(&self.helper[0]);
         starter
@@ -136,7 +136,7 @@ fn address(state: &File) -> io::Result<SocketAddrUnix> {
     Ok(SocketAddrUnix::new(path)?)
 }
 
-/// Becomes the command in this directory. If that fails, the keeper is told why.
+/// Executes the command in this directory. If that fails, reports the reason to the keeper.
 pub(crate) fn become_process(directory: &Path) -> io::Result<()> {
     let keeper = Wire::from(rustix::io::fcntl_dupfd_cloexec(rustix::stdio::stdin(), 3)?);
     let error = prepare(directory).map_or_else(|error| error, |mut command| command.exec());

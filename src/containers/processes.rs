@@ -18,8 +18,8 @@ pub(crate) struct Process {
     pub(crate) start_ticks: u64,
 }
 
-/// The 22nd field of `/proc/<pid>/stat` (proc_pid_stat(5)); the command's name may contain anything, so fields count
-/// from its end.
+/// The 22nd field of `/proc/<pid>/stat` (proc_pid_stat(5)). The command's name may contain any character, so fields
+/// are counted from the end of the name.
 fn start_ticks(pid: i32) -> Option<u64> {
     let text = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     let (_, rest) = text.rsplit_once(") ")?;
@@ -57,7 +57,7 @@ impl Process {
         Some(Self { pid, start_ticks })
     }
 
-    /// Whether it has not ended yet. Its parent may not have waited for one that has.
+    /// Whether the process is still running. A zombie counts as ended.
     pub(crate) fn runs(self) -> bool {
         let Ok(handle) = self.open() else {
             return false;

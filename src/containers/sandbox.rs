@@ -1,7 +1,7 @@
 //! Pod sandboxes: the network, IPC, UTS and user namespaces and the `/dev/shm` that a pod's containers share.
 //!
-//! The namespaces are kept by bind mounts in the sandbox's directory. Only if the containers share their processes too,
-//! there is a [`pause`] process.
+//! Bind mounts in the sandbox's directory keep the namespaces alive. A [`pause`] process exists only if the containers
+//! also share a pid namespace.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -22,10 +22,10 @@ use crate::{cgroup, pause, processes};
 /// `/dev/shm` of a sandbox. It has 64 MB, as with containerd, because no container's memory limit counts what an ended
 /// container has left there. For more, mount an `emptyDir` there.
 const SHARED_MEMORY: &str = "shm";
-/// That of the host.
+/// The host's shared memory directory.
 const HOST_SHARED_MEMORY: &str = "/dev/shm";
 const DESCRIPTION: &str = "sandbox.json";
-/// The score of a pause process when memory is short, as with containerd: the pod would end with it.
+/// The OOM score of a pause process, as in containerd. It is low because the pod ends if this process is killed.
 const PAUSE_OOM_SCORE: i32 = -998;
 /// In a network namespace of its own every user may listen on port 80 and ping, as under Docker.
 const SYSCTLS: [(&str, &str); 2] = [
@@ -47,8 +47,8 @@ pub struct SandboxDescription {
     pub share_processes: bool,
     /// Kernel settings of its network and IPC.
     pub sysctls: BTreeMap<String, String>,
-    /// A user namespace: the first of `users` ids of the host that no other sandbox has. Root in the sandbox has this
-    /// user id on the host.
+    /// Enables a user namespace. This is the host uid of root in the sandbox, and the start of a range of `users` ids
+    /// that no other sandbox uses.
     pub first_user: Option<u32>,
     /// How many users and groups that user namespace has.
     #[serde(default)]
@@ -71,13 +71,13 @@ pub struct Sandbox {
 #[derive(Debug, Serialize, Deserialize)]
 enum Step {
     Make(SandboxDescription),
-    /// The user namespace is there, and empty.
+    /// The user namespace exists, but has no id mappings yet.
     Users,
-    /// Its users were written.
+    /// The agent has written the id mappings.
     UsersMapped,
-    /// With the pid of the pause process, if the sandbox has one.
+    /// The namespaces exist. Contains the pid of the pause process, if the sandbox has one.
     Made(Option<i32>),
-    /// The agent has written down the pause process, which otherwise ends.
+    /// The agent has recorded the pause process. Without this message the helper ends that process.
     Kept,
     Failed(String),
 }
@@ -132,7 +132,7 @@ impl Sandbox {
         };
         let (wire, far) = Wire::pair()?;
         let mut helper = start(Stdio::from(std::os::fd::OwnedFd::from(far)))?;
-        let made = sandbox.furnish(&wire, helper.id());
+        let made = sandbox.set_up(&wire, helper.id());
         drop(wire);
         helper.wait()?;
         match made {
@@ -144,7 +144,7 @@ impl Sandbox {
         }
     }
 
-    fn furnish(&self, wire: &Wire, pid: u32) -> io::Result<()> {
+    fn set_up(&self, wire: &Wire, pid: u32) -> io::Result<()> {
         wire.send(&Step::Make(self.description.clone()), &[])?;
         let pause = loop {
             match wire.receive()? {
@@ -219,7 +219,7 @@ impl Sandbox {
     }
 }
 
-/// Whether a sandbox was finished and still holds its namespaces, which go when the machine restarts.
+/// Whether a sandbox was fully created and still has its namespaces. A reboot destroys them.
 pub(crate) fn is_alive(directory: &Path) -> io::Result<bool> {
     let uts = directory.join("uts");
     Ok(directory.join(DESCRIPTION).exists() && uts.exists() && is_namespace(&uts)?)
@@ -251,8 +251,8 @@ pub(crate) fn remove(directory: &Path) -> io::Result<()> {
     }
 }
 
-/// The helper: makes the namespaces, and keeps them alive until the agent has mounted them as files. `cgroup` is that of
-/// all containers.
+/// The sandbox helper: creates the namespaces, and keeps them alive until the agent has mounted them as files.
+/// `cgroup` is the parent cgroup of all containers.
 pub(crate) fn hold_namespaces(cgroup: &str) -> io::Result<()> {
     let wire: Wire = rustix::io::fcntl_dupfd_cloexec(rustix::stdio::stdin(), 3)?.into();
     let Some((Step::Make(description), _)) = wire.receive()? else {
@@ -263,7 +263,7 @@ pub(crate) fn hold_namespaces(cgroup: &str) -> io::Result<()> {
             // The pause process inherits this. It must not end with the agent's service.
             cgroup::leave_service(cgroup)?;
             processes::set_oom_score(PAUSE_OOM_SCORE)?;
-            // It comes before the user namespace, so that root of the host owns it, as with a container's own.
+            // Create the pid namespace before the user namespace, so that the host's root owns it, as for a container.
             kagero_system_calls::enter_new_namespaces(UnshareFlags::NEWPID)?;
         }
         make_namespaces(&description, &wire)?;

@@ -58,12 +58,11 @@ const BY_CAPABILITY: [(&[&str], &str); 14] = [
 
 /// `clone`'s flags that make namespaces.
 const CLONE_NEW: u64 = 0x7E02_0000;
-/// Sockets to the machine that the host runs on.
+/// The socket family for connections from a virtual machine to its hypervisor.
 const AF_VSOCK: u64 = 40;
 /// The number of families of sockets in Linux 6.12.
 const AF_MAX: u64 = 46;
-/// The execution domains that are harmless (`personality`): Linux, its 32-bit kin, and the question for the present
-/// one.
+/// The harmless arguments of `personality`: Linux, its 32-bit variants, and the query for the current value.
 const PERSONALITIES: [u64; 5] = [0x0, 0x8, 0x2_0000, 0x2_0008, 0xffff_ffff];
 
 fn table(text: &str) -> impl Iterator<Item = (u32, &str)> {
@@ -91,7 +90,7 @@ fn argument(value: u64, op: SeccompOperator) -> SeccompArgument {
     }
 }
 
-/// What a container with these capabilities (`CAP_…`) may call.
+/// The default profile for a container with these capabilities (`CAP_…`).
 pub(crate) fn default_profile(capabilities: &[String]) -> Seccomp {
     let has = |wanted: &[&str]| {
         capabilities
@@ -123,7 +122,8 @@ pub(crate) fn default_profile(capabilities: &[String]) -> Seccomp {
 
     let allow = SeccompAction::Allow;
     let mut rules = vec![rule(&allowed, allow, Vec::new())];
-    // Each by itself: the filter compares 64 bits and the kernel reads 32, so "all but one" would let that one pass.
+    // Allow each family separately. The filter compares 64 bits but the kernel reads 32, so a "not equal" rule
+    // could be bypassed.
     for family in (0..AF_MAX).filter(|family| *family != AF_VSOCK) {
         let condition = argument(family, SeccompOperator::Equal);
         rules.push(rule(&["socket"], allow, vec![condition]));
@@ -135,7 +135,7 @@ pub(crate) fn default_profile(capabilities: &[String]) -> Seccomp {
     if !has(&["CAP_SYS_ADMIN"]) {
         let no_namespaces = argument(CLONE_NEW, SeccompOperator::MaskedEqual);
         rules.push(rule(&["clone"], allow, vec![no_namespaces]));
-        // Its flags lie in memory, where a filter cannot look; at this error the C libraries turn to `clone`.
+        // A filter cannot read the flags of `clone3`, which are in memory. On ENOSYS, C libraries fall back to `clone`.
         let mut clone3 = rule(&["clone3"], SeccompAction::Errno, Vec::new());
         clone3.errno_ret = Some(ENOSYS);
         rules.push(clone3);
@@ -148,10 +148,10 @@ pub(crate) fn default_profile(capabilities: &[String]) -> Seccomp {
     }
 }
 
-/// Why a profile cannot be obeyed.
+/// Why a profile cannot be compiled.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SeccompError {
-    /// Not this processor's, or unknown.
+    /// The architecture is unknown, or is not this processor's.
     #[error("the seccomp profile is for {0:?}, which this program does not know")]
     Architecture(String),
     /// The profile has more rules than the kernel's jumps can skip.
@@ -248,7 +248,7 @@ fn compile_family(
         program.push(instruction(IF_GREATER, high, 1, 0));
         program.push(instruction(RETURN, ALLOW, 0, 0));
     }
-    // What is newer than the tables is "not implemented", so that programs fall back to what is older.
+    // Calls that are newer than the tables return ENOSYS, so that programs fall back to older calls.
     program.push(instruction(IF_GREATER, last, 0, 1));
     program.push(outcome(SeccompAction::Errno, Some(ENOSYS)));
     program.push(outcome(profile.default_action, profile.default_errno_ret));
@@ -263,7 +263,7 @@ fn compile_call(profile: &Seccomp, rules: &[&SeccompRule]) -> Vec<Instruction> {
         for argument in &rule.args {
             checks.extend(compile_argument(argument));
         }
-        // Each check that fails jumps behind this rule's outcome, which is the last of its instructions.
+        // A failed check jumps past this rule's outcome, which is the rule's last instruction.
         let length = checks.len();
         for (index, check) in checks.iter_mut().enumerate() {
             let behind = u8::try_from(length - index).unwrap_or(u8::MAX);
@@ -281,7 +281,7 @@ fn compile_call(profile: &Seccomp, rules: &[&SeccompRule]) -> Vec<Instruction> {
     program
 }
 
-/// Stands for the end of the rule until its length is known.
+/// A placeholder for the jump to the end of the rule, until the rule's length is known.
 const FAILED: u8 = u8::MAX;
 
 /// Compares both halves of an argument.

@@ -13,9 +13,9 @@ pub struct Found {
     pub id: String,
     /// Created, running or exited.
     pub state: State,
-    /// What it may use now.
+    /// Its current resource limits.
     pub resources: Resources,
-    /// What the containers of its group may use together, if it has one.
+    /// The shared limits of its group, if it has one.
     pub group: Option<Resources>,
     /// From [`crate::ContainerDescription::labels`].
     pub labels: BTreeMap<String, String>,

@@ -5,7 +5,7 @@ use crate::oci;
 /// A user of an image.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct User {
-    /// By numbers.
+    /// The numeric user and group ids.
     pub(crate) ids: oci::User,
     /// Its home directory.
     pub(crate) home: String,
@@ -46,8 +46,8 @@ pub(crate) fn find(wanted: &str, passwd: &str, group: &str) -> Result<User, User
         Some(name) => find_group(name, group)?,
         None => known.as_ref().map_or(0, |line| line.gid),
     };
-    // The first group is among the others too, or a file's "not this group" would not hold (CVE-2022-36109). An
-    // explicit group replaces those of /etc/group, as under Docker.
+    // The primary group is also a supplementary group, or file permissions that exclude this group could be bypassed
+    // (CVE-2022-36109). An explicit group replaces those of /etc/group, as under Docker.
     let mut additional_gids = vec![gid];
     if let (Some(line), None) = (&known, wanted_group) {
         additional_gids.extend(groups_of(line.name, group).filter(|other| *other != gid));

@@ -13,9 +13,9 @@ use rustix::net::{
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// The longest message in bytes. Whatever can be long, like a command, travels as a file.
+/// The maximum size of a message in bytes. Data that can be long, such as a command, is sent as a file.
 const MESSAGE_BYTES_MAX: usize = 64 << 10;
-/// Files that come with one message at most.
+/// The maximum number of files in one message.
 const FILES_MAX: usize = 4;
 /// Connections that may wait for the keeper.
 const BACKLOG: i32 = 128;
@@ -108,7 +108,7 @@ impl Wire {
     }
 }
 
-/// Makes a keeper's socket, in place of the file that an earlier keeper has left at this address.
+/// Creates a keeper's listening socket. Replaces the file that an earlier keeper has left at this address.
 pub(crate) fn listen(file: &Path, address: &SocketAddrUnix) -> io::Result<OwnedFd> {
     match std::fs::remove_file(file) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),

@@ -1,4 +1,4 @@
-//! What is written down for a container.
+//! Tests of the `config.json` that is generated for a container.
 
 use super::*;
 use crate::users;
@@ -30,7 +30,7 @@ fn a_configuration_reads_as_it_was_written() {
 }
 
 #[test]
-fn the_images_arguments_go_with_its_program_only() {
+fn image_arguments_are_used_only_with_the_image_entrypoint() {
     let words = |text: &str| {
         text.split_whitespace()
             .map(str::to_owned)
@@ -88,7 +88,7 @@ fn sysctl_that_would_change_the_host_is_refused() {
 }
 
 #[test]
-fn a_volume_at_the_shared_memory_takes_its_place() {
+fn a_volume_at_dev_shm_replaces_the_default_mount() {
     let mut wanted = of("postgres");
     let places = |wanted: &ContainerDescription| {
         let mounts = config_of(wanted).unwrap().mounts.into_iter();

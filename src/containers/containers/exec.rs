@@ -1,5 +1,5 @@
-//! Further commands in running containers, as `kubectl exec` wants them: with input, a terminal, its size, an exit
-//! code.
+//! Runs additional commands in a running container, for `kubectl exec`. Supports standard input, a resizable terminal
+//! and exit codes.
 
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
@@ -21,7 +21,8 @@ use crate::inside::{EnterCommand, Entered, Failure, no_input};
 use crate::oci::Config;
 use crate::wire::Wire;
 
-/// How long a command may take to start. The container can stop it before exec, and would hold the caller's thread for ever.
+/// The timeout for starting a command. Without it, a container could stop the new process before `exec` and block
+/// the calling thread forever.
 const START_MAX: Duration = Duration::from_secs(20);
 
 /// A command to run in a container, with the container's user, directory and environment.
@@ -29,26 +30,27 @@ const START_MAX: Duration = Duration::from_secs(20);
 pub struct ExecDescription {
     /// The program and its arguments.
     pub command: Vec<String>,
-    /// Environment beside the container's.
+    /// Environment variables in addition to the container's.
     pub env: Vec<(String, String)>,
-    /// It has a standard input.
+    /// Whether the command gets a standard input.
     pub stdin: bool,
-    /// It has a terminal: `stdout` is then its end, for both directions.
+    /// Whether the command gets a terminal. [`Exec::stdout`] is then the master side, for both directions.
     pub terminal: bool,
 }
 
 /// A command that runs in a container. It is killed when this is dropped.
 #[derive(Debug)]
 pub struct Exec {
-    /// What it reads, if it has a standard input or a terminal. Closing it ends the input, but not a terminal.
+    /// The command's input, if it has a standard input or a terminal. Closing it signals end of file, except on a
+    /// terminal.
     pub stdin: Option<OwnedFd>,
-    /// What it writes; with a terminal, also errors.
+    /// The command's standard output. With a terminal, it includes standard error.
     pub stdout: Option<OwnedFd>,
-    /// Its errors; none with a terminal.
+    /// The command's standard error; `None` with a terminal.
     pub stderr: Option<OwnedFd>,
     terminal: Option<OwnedFd>,
     helper: Child,
-    /// None if another runtime runs the command: then its exit code is the command's.
+    /// The connection to the helper. `None` with another OCI runtime, whose own exit code is the command's.
     wire: Option<Wire>,
 }
 
@@ -67,8 +69,8 @@ impl Exec {
         wait().context(|| "cannot wait for the command".to_owned())
     }
 
-    /// A file that can be read once the command has ended, for those who do not want to give [`wait`](Self::wait) a
-    /// thread.
+    /// Returns a file that becomes readable when the command has ended. Use it to avoid blocking a thread in
+    /// [`wait`](Self::wait).
     pub fn end(&self) -> Result<OwnedFd, Error> {
         let file = || -> io::Result<OwnedFd> {
             let Some(wire) = &self.wire else {
@@ -81,7 +83,7 @@ impl Exec {
         file().context(|| "cannot wait for the command".to_owned())
     }
 
-    /// Tells the terminal how large its window is.
+    /// Sets the window size of the command's terminal.
     pub fn resize(&self, rows: u16, columns: u16) -> Result<(), Error> {
         match &self.terminal {
             Some(terminal) => resize(terminal, rows, columns),
@@ -98,7 +100,7 @@ impl Drop for Exec {
     }
 }
 
-/// Tells a terminal how large its window is.
+/// Sets the window size of a terminal.
 pub fn resize(terminal: &OwnedFd, rows: u16, columns: u16) -> Result<(), Error> {
     let size = Winsize {
         ws_row: rows,
@@ -109,7 +111,7 @@ pub fn resize(terminal: &OwnedFd, rows: u16, columns: u16) -> Result<(), Error> 
     tcsetwinsize(terminal, size).context(|| "cannot resize the terminal".to_owned())
 }
 
-/// Gives a process of the host a new terminal, which controls its new session. Returns our end.
+/// Makes a host process start in a new session, with a new controlling terminal. Returns the master side.
 pub fn give_terminal(command: &mut Command) -> io::Result<OwnedFd> {
     let flags = OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC;
     let watcher = openpt(flags)?;
@@ -123,7 +125,7 @@ pub fn give_terminal(command: &mut Command) -> io::Result<OwnedFd> {
     Ok(watcher)
 }
 
-/// The command's ends and ours.
+/// Both ends of the pipes for a command's standard input, output and error.
 struct Pipes {
     theirs: [OwnedFd; 3],
     stdin: Option<OwnedFd>,
@@ -148,7 +150,7 @@ fn pipes(has_stdin: bool) -> io::Result<Pipes> {
     })
 }
 
-/// A file in memory with the command, which may be long.
+/// Writes the command to an in-memory file, because it may be too long for a message.
 fn file_of(wanted: &EnterCommand) -> io::Result<OwnedFd> {
     let file = rustix::fs::memfd_create("command", MemfdFlags::CLOEXEC)?;
     let mut file = std::fs::File::from(file);
@@ -221,7 +223,7 @@ pub(crate) fn start(
     }
 }
 
-/// `runc exec` and its kin do the same by themselves.
+/// Runs the command with another OCI runtime (`runc exec`), which enters the container by itself.
 fn start_by_runtime(
     all: &Containers,
     id: &str,
@@ -238,7 +240,7 @@ fn start_by_runtime(
     let directory = all.directory(id)?;
     let config: Option<Config> = bundle::read(&directory, bundle::CONFIG).context(cannot)?;
     let mut command = Command::new(runtime);
-    command.args(all.runtime_words(&directory)).arg("exec");
+    command.args(all.runtime_options(&directory)).arg("exec");
     if let Some(config) = config {
         command.args(["--cwd", &config.process.cwd]);
     }

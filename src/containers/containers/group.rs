@@ -1,6 +1,6 @@
-//! Limits that several containers have in common: a cgroup above theirs, for a pod that asks for resources as a whole.
+//! Limits that several containers share, for pod-level resources. A group is a parent cgroup of its members' cgroups.
 //!
-//! Each member has the group's description in its directory. The group goes with its last member.
+//! Each member stores the group's description in its directory. The group is removed with its last member.
 
 use std::io;
 
@@ -31,7 +31,7 @@ impl Containers {
         Cgroup::at(&format!("{}/{}", self.settings.cgroup, group.name))
     }
 
-    /// Makes a group with its limits. If it was there, its limits change.
+    /// Creates a group with its limits, or updates the limits if the group exists.
     pub(super) fn make_group(&self, group: &Group) -> io::Result<()> {
         let limits = config::resources(&group.resources, true);
         self.cgroup_of(group).create(&limits)
@@ -42,7 +42,7 @@ impl Containers {
         group.map_or(Ok(()), |group| self.cgroup_of(group).remove_if_empty())
     }
 
-    /// Changes what the members of a container's group may use together. One without a group is success.
+    /// Updates the limits of a container's group. Does nothing if the container has no group.
     pub fn limit_group(&self, id: &str, wanted: &Resources) -> Result<(), Error> {
         let Some(group) = self.group_of(id) else {
             return Ok(());
@@ -59,7 +59,7 @@ impl Containers {
         limited.context(|| format!("cannot limit the group {}", group.name))
     }
 
-    /// What the members of a container's group have used together; `None` if it has no group.
+    /// Returns the total resource usage of a container's group; `None` if it has no group.
     pub fn group_usage(&self, id: &str) -> Option<Usage> {
         self.cgroup_of(&self.group_of(id)?).usage()
     }

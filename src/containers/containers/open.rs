@@ -24,16 +24,17 @@ use crate::{helper, inside, sandbox};
 
 /// The boot id of the machine when the state was written.
 const BOOT: &str = "boot";
-/// How long a new agent waits for the starts of the last one. They take milliseconds, unless a volume does not answer.
+/// How long a new agent waits for container starts that the previous agent requested. They take milliseconds, unless
+/// a volume hangs.
 const STARTS_MAX: Duration = Duration::from_secs(10);
-/// Time between two looks at such a start.
-const LOOK: Timespec = Timespec {
+/// The interval at which such a start is polled.
+const POLL_INTERVAL: Timespec = Timespec {
     tv_sec: 0,
     tv_nsec: 5_000_000,
 };
 
 impl Containers {
-    /// Opens the node's containers; starts the keeper if there is none. Whatever ran goes on.
+    /// Opens the node's containers and starts the keeper if there is none. Running containers are not affected.
     pub fn open(settings: Settings) -> Result<Self, Error> {
         let state = settings.state.clone();
         let opened = Self { settings };
@@ -52,7 +53,7 @@ impl Containers {
                 .create(state.join(name))?;
         }
         let lock = self.lock()?;
-        self.show_program()?;
+        self.mount_program()?;
         self.forget_earlier_boot()?;
         self.remove_unfinished()?;
         drop(lock);
@@ -60,8 +61,8 @@ impl Containers {
         self.await_starts()
     }
 
-    /// Waits for the starts that a killed agent has ordered from the keeper. Until its command runs, such a container looks
-    /// like one that was never ordered: the agent would remove it, and its command could run twice.
+    /// Waits for the starts that a killed agent had requested from the keeper. Until its command runs, such a container
+    /// looks as if its start was never requested. The agent would remove it, and its command could run twice.
     fn await_starts(&self) -> io::Result<()> {
         let begun = Instant::now();
         for directory in directories(&self.settings.state.join(CONTAINERS))? {
@@ -72,7 +73,10 @@ impl Containers {
             // The keeper closes this connection if it does not know the container, or if the start fails.
             let keeper = self.ask(&Request::Wait(directory.clone()), &[])?;
             while !has_started() && begun.elapsed() < STARTS_MAX {
-                match poll(&mut [PollFd::new(&keeper, PollFlags::IN)], Some(&LOOK)) {
+                match poll(
+                    &mut [PollFd::new(&keeper, PollFlags::IN)],
+                    Some(&POLL_INTERVAL),
+                ) {
                     Ok(0) | Err(Errno::INTR) => {}
                     Ok(_) => break,
                     Err(error) => return Err(error.into()),
@@ -82,7 +86,7 @@ impl Containers {
         Ok(())
     }
 
-    /// Connects to the keeper. Starts one if there is none, or none any more: it takes over all containers.
+    /// Connects to the keeper. If none is running, starts a new one, which takes over all containers.
     pub(super) fn connect(&self) -> io::Result<Wire> {
         let address = SocketAddrUnix::new(self.settings.state.join(keeper::SOCKET))?;
         if let Ok(keeper) = Wire::connect(&address) {
@@ -97,7 +101,7 @@ impl Containers {
         Wire::connect(&address)
     }
 
-    /// Held while the state directory is prepared and while a keeper is started.
+    /// Takes the lock that is held while the state directory is prepared and while a keeper is started.
     fn lock(&self) -> io::Result<fs::File> {
         let lock = fs::File::create(self.settings.state.join("lock"))?;
         rustix::fs::flock(&lock, FlockOperation::LockExclusive)?;
@@ -119,8 +123,8 @@ impl Containers {
             return Ok(());
         }
         let log = state.join(helper::KEEPER_LOG);
-        let said = fs::read_to_string(&log).unwrap_or_default();
-        let reason = said.lines().last().unwrap_or("it does not say why");
+        let output = fs::read_to_string(&log).unwrap_or_default();
+        let reason = output.lines().last().unwrap_or("it does not say why");
         Err(io::Error::other(format!(
             "the keeper did not start: {reason}"
         )))
@@ -128,7 +132,7 @@ impl Containers {
 
     /// Mounts this program read-only in the state directory. Helper processes execute it there, so a container cannot
     /// write to it through `/proc/<pid>/exe` (CVE-2019-5736).
-    fn show_program(&self) -> io::Result<()> {
+    fn mount_program(&self) -> io::Result<()> {
         let (from, to) = (
             Path::new(&self.settings.helper[0]),
             self.settings.state.join(PROGRAM),

@@ -42,7 +42,7 @@ impl Containers {
         }
         let started = self.start_in(&directory, id, image, layers, wanted, output);
         if started.is_err() {
-            // The reason for the failure counts, not what may fail after it.
+            // Report why the start failed, and ignore errors of the cleanup.
             let _ = self.remove(id);
         }
         started
@@ -78,7 +78,7 @@ impl Containers {
             },
         )?;
         if wanted.namespaces.users.is_some() {
-            refuse_for_own_users(wanted, &config)?;
+            refuse_for_user_namespace(wanted, &config)?;
         }
         let plan = self.plan(layers, wanted);
         if let Some(runtime) = &self.settings.runtime {
@@ -114,11 +114,11 @@ impl Containers {
             Output::Log => Vec::new(),
             Output::Files { stdout, stderr } => vec![stdout.as_fd(), stderr.as_fd()],
         };
-        self.order(start, &files)
+        self.request_start(start, &files)
     }
 
     /// Asks the keeper to start a container and waits until the command was executed.
-    fn order(&self, start: Start, files: &[BorrowedFd<'_>]) -> Result<State, StartError> {
+    fn request_start(&self, start: Start, files: &[BorrowedFd<'_>]) -> Result<State, StartError> {
         let asked = self
             .ask(&Request::Start(start), files)
             .and_then(|keeper| keeper.receive());
@@ -177,7 +177,11 @@ impl Containers {
         command.extend([PathBuf::from(own), directory.to_owned()]);
         if let Some(runtime) = runtime {
             command.push(runtime.to_owned());
-            command.extend(self.runtime_words(directory).into_iter().map(PathBuf::from));
+            command.extend(
+                self.runtime_options(directory)
+                    .into_iter()
+                    .map(PathBuf::from),
+            );
             command.extend(["run", "--detach", "--bundle"].map(PathBuf::from));
             command.extend([
                 directory.to_owned(),
@@ -239,7 +243,10 @@ fn refuse_for_runtime(runtime: &Path, wanted: &ContainerDescription) -> Result<(
 }
 
 /// Refuses what cannot work in a user namespace. The kernel would only say "Invalid argument".
-fn refuse_for_own_users(wanted: &ContainerDescription, config: &Config) -> Result<(), StartError> {
+fn refuse_for_user_namespace(
+    wanted: &ContainerDescription,
+    config: &Config,
+) -> Result<(), StartError> {
     let user = &config.process.user;
     let mut ids = [&user.uid, &user.gid]
         .into_iter()

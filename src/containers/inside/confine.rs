@@ -14,10 +14,10 @@ use crate::capabilities;
 use crate::oci::Config;
 use crate::seccomp;
 
-/// More than the kernel has.
+/// An upper bound for the number of capabilities that the kernel knows.
 const CAPABILITIES_MAX: u8 = 64;
 
-/// Chooses the command's AppArmor profile. Comes before the container's namespaces are entered.
+/// Sets the command's AppArmor profile. Must be called before entering the container's namespaces.
 pub(super) fn choose_profile(config: &Config) -> Result<(), Failure> {
     let Some(profile) = &config.process.apparmor_profile else {
         return Ok(());
@@ -32,7 +32,7 @@ pub(super) fn choose_profile(config: &Config) -> Result<(), Failure> {
 pub(super) fn enter_working_directory(path: &str) -> Result<(), Failure> {
     let entered = || -> io::Result<bool> {
         std::env::set_current_dir(path)?;
-        // The kernel names no absolute path for a directory outside of this root.
+        // The kernel returns a path that is not absolute for a directory outside of this root.
         Ok(std::env::current_dir()?.is_absolute())
     };
     match entered() {
@@ -96,8 +96,9 @@ pub(super) fn confine(config: &Config) -> Result<(), Failure> {
     use_only(kept).context(|| "cannot give up capabilities".to_owned())
 }
 
-/// Gives up all other capabilities before exec, which looks for the program with the caller's. With `SYS_PTRACE` it would
-/// find the host's files at `/proc/<pid>/root` of a container that is starting in the same pid namespace.
+/// Drops all capabilities except `kept` before `exec`, because `exec` resolves the program's path with the caller's
+/// capabilities. With `SYS_PTRACE` it could reach the host's files through `/proc/<pid>/root` of another container
+/// that is starting in the same pid namespace.
 fn use_only(kept: CapabilitySet) -> Result<(), Errno> {
     let left = rustix::thread::capabilities(None)?.permitted & kept;
     let sets = CapabilitySets {
@@ -146,7 +147,7 @@ fn drop_capabilities(kept: &[String]) -> Result<CapabilitySet, Failure> {
                 continue;
             }
             match rustix::thread::remove_capability_from_bounding_set(capability) {
-                // The kernel has no more.
+                // The kernel knows no capabilities from this number on.
                 Err(Errno::INVAL) => break,
                 other => other?,
             }

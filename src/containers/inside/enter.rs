@@ -1,4 +1,4 @@
-//! Runs a further command in a running container (`kubectl exec`), with the same rights as its first process.
+//! Runs an additional command in a running container (`kubectl exec`), with the same rights as its first process.
 
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
@@ -24,7 +24,7 @@ use crate::wire::Wire;
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Command {
     pub(crate) args: Vec<String>,
-    /// Beside the container's environment.
+    /// Environment variables in addition to the container's.
     pub(crate) env: Vec<(String, String)>,
     pub(crate) terminal: bool,
 }
@@ -32,15 +32,15 @@ pub(crate) struct Command {
 /// Messages of the helper about the command, in this order.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Entered {
-    /// It runs. If it has a terminal, the master side comes with this message.
+    /// The command is running. If it has a terminal, the master side comes with this message.
     Started,
-    /// It does not run.
+    /// The command could not be started.
     Failed(Failure),
-    /// It has ended: 128 + signal number if a signal ended it.
+    /// The command has ended with this exit code, or 128 + signal number if a signal ended it.
     Ended(i32),
 }
 
-/// Reads a command from standard input's connection, runs it in the container and waits for its end.
+/// Reads a command from the socket on standard input, runs it in the container and waits until it ends.
 pub(crate) fn enter(directory: &Path) -> io::Result<()> {
     let wire = take_wire()?;
     let Some(((), files)) = wire.receive()? else {
@@ -72,7 +72,7 @@ fn start(
         .context(|| format!("cannot read {}", directory.display()))?;
     set_environment(&mut config, &wanted.env);
     confine::choose_profile(&config)?;
-    enter_walls(directory, &config)?;
+    enter_container(directory, &config)?;
     confine::enter_working_directory(&config.process.cwd)?;
 
     let mut command = command(&wanted.args, &config.process.env);
@@ -131,7 +131,7 @@ fn set_environment(config: &mut Config, more: &[(String, String)]) {
 }
 
 /// Enters the cgroup and all namespaces of the container's first process.
-fn enter_walls(directory: &Path, config: &Config) -> Result<(), Failure> {
+fn enter_container(directory: &Path, config: &Config) -> Result<(), Failure> {
     let running: Option<Running> = bundle::read(directory, bundle::PROCESS)
         .context(|| "cannot read the container's process".to_owned())?;
     let running = running.context_none("the container does not run")?;
@@ -154,7 +154,7 @@ fn enter_walls(directory: &Path, config: &Config) -> Result<(), Failure> {
     let enter = || -> Result<(), Errno> {
         move_into_thread_name_spaces(process.as_fd(), all)?;
         if all.contains(ThreadNameSpaceType::USER) {
-            // The host's root has no user id there and could not change the terminal's owner.
+            // The host's root is not mapped in the user namespace and could not change the terminal's owner.
             set_thread_res_gid(Gid::ROOT, Gid::ROOT, Gid::ROOT)?;
             set_thread_res_uid(Uid::ROOT, Uid::ROOT, Uid::ROOT)?;
         }

@@ -32,7 +32,7 @@ const LINKS: [(&str, &str); 5] = [
     ("stdin", "/proc/self/fd/0"),
     ("stdout", "/proc/self/fd/1"),
 ];
-/// Links that are followed to create what they lead to; the kernel's own bound.
+/// The maximum number of dangling links that are followed to create their targets. The kernel has the same limit.
 const LINKS_MAX: u32 = 40;
 /// The type of procfs in `statfs`.
 const PROC_MAGIC: u64 = 0x9fa0;
@@ -45,8 +45,8 @@ enum Make {
     Directory,
 }
 
-/// Opens a path in the container, resolving links within the container's root. Creates what is missing, also behind
-/// links that lead nowhere yet.
+/// Opens a path in the container, resolving links within the container's root. Creates missing files and directories,
+/// including the targets of dangling links.
 fn place(root: &OwnedFd, path: &str, make: Make, resolve: ResolveFlags) -> Result<OwnedFd, Errno> {
     let mut path = path.trim_matches('/').to_owned();
     for _ in 0..LINKS_MAX {
@@ -100,7 +100,7 @@ fn in_root() -> ResolveFlags {
 }
 
 /// Mounts everything that the configuration names, hides its masked paths and makes its read-only paths read-only.
-pub(super) fn furnish(
+pub(super) fn mount_all(
     root: &OwnedFd,
     config: &Config,
     plan: &Plan,
@@ -126,7 +126,7 @@ pub(super) fn furnish(
                 };
                 let target = target(root, &mount.destination, Make::Directory, in_root() | links);
                 attach(new, target.context(shown)?).context(shown)?;
-                // Before a volume may cover it: nothing of this belongs into volumes.
+                // Do this before a volume can be mounted over `/dev`, or the devices would be created in the volume.
                 if kind == "tmpfs" && mount.destination == "/dev" {
                     devices(root).context(|| "cannot make /dev".to_owned())?;
                 }
@@ -146,7 +146,7 @@ pub(super) fn furnish(
     Ok(())
 }
 
-/// Whether a mount shows another image.
+/// Whether a mount is an image volume.
 fn is_image(config: &Config, plan: &Plan, mount: &Mount) -> bool {
     let prepared = config.root.path.with_file_name(VOLUMES);
     let mut images = plan.images.iter();
@@ -277,8 +277,8 @@ fn host_device(name: &str) -> io::Result<OwnedFd> {
     Ok(device)
 }
 
-/// Opens `/dev/null` as a container's standard input. By the host's own mount, root in the container could change its
-/// mode and owner through `/proc/self/fd/0`.
+/// Opens `/dev/null` as a container's standard input, through a read-only mount. With the host's own mount, root in
+/// the container could change the device's mode and owner through `/proc/self/fd/0`.
 pub(crate) fn no_input() -> io::Result<OwnedFd> {
     let device = host_device("null")?;
     let opened = fs::File::open(format!("/proc/self/fd/{}", device.as_raw_fd()))?;
@@ -300,7 +300,7 @@ fn devices(root: &OwnedFd) -> io::Result<()> {
     Ok(())
 }
 
-/// Covers the files that a container must not read.
+/// Mounts over the masked paths, which a container must not read.
 fn hide(root: &OwnedFd, config: &Config) -> io::Result<()> {
     for path in &config.linux.masked_paths {
         let found = match place(root, path, Make::Nothing, in_root()) {
@@ -343,7 +343,7 @@ pub(super) fn enter(root: &OwnedFd) -> Result<(), Failure> {
     }
 }
 
-/// Makes the kernel's settings read-only, once the container's own are set.
+/// Makes the read-only paths, such as `/proc/sys`, read-only. Called after the container's sysctls are set.
 pub(super) fn protect(config: &Config) -> Result<(), Failure> {
     for path in &config.linux.readonly_paths {
         let path = Path::new(path);

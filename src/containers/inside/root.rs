@@ -56,7 +56,7 @@ pub(super) fn mount(
         .context(|| format!("cannot enter {}", directory.display()))?;
     if users.is_some() {
         for (number, layer) in plan.layers.iter().enumerate() {
-            show_layer(layer, &Path::new(LAYERS).join(number.to_string()), users)
+            mount_layer(layer, &Path::new(LAYERS).join(number.to_string()), users)
                 .context(|| format!("cannot shift the owners of layer {}", layer.display()))?;
         }
     }
@@ -87,10 +87,10 @@ pub(super) fn mount(
         let shown = || volume.directory.join(&volume.path).display().to_string();
         let found = below(&volume.directory, &volume.path)
             .context(|| format!("cannot find {} within its volume", shown()))?;
-        show(&found, &target).context(|| format!("cannot show {}", shown()))?;
+        mount_at(&found, &target).context(|| format!("cannot show {}", shown()))?;
     }
     for image in &plan.images {
-        show_image(image, users).context(|| {
+        mount_image(image, users).context(|| {
             format!(
                 "cannot mount {} of an image",
                 Path::new("/").join(&image.path).display()
@@ -100,8 +100,8 @@ pub(super) fn mount(
     hold(Path::new(ROOT)).context(|| "cannot open the root".to_owned())
 }
 
-/// Mounts an overlay. The paths in its options begin in `folder`: the kernel takes at most a page of options, so the names
-/// of 500 layers must be short.
+/// Mounts an overlay. The paths in its options are relative to `folder`, because the kernel accepts at most one page
+/// of options and the names of 500 layers must fit.
 fn mount_overlay(
     folder: &str,
     at: &Path,
@@ -114,8 +114,8 @@ fn mount_overlay(
     std::env::set_current_dir("..")
 }
 
-/// Mounts a layer on a directory. The container's users own what the same users own in the image.
-fn show_layer(layer: &Path, at: &Path, users: Option<&OwnedFd>) -> std::io::Result<()> {
+/// Mounts a layer on a directory. With a user namespace, the file owners are mapped to the container's users.
+fn mount_layer(layer: &Path, at: &Path, users: Option<&OwnedFd>) -> std::io::Result<()> {
     let tree = clone_tree(layer, false)?;
     if let Some(users) = users {
         let change = MountChange {
@@ -128,7 +128,7 @@ fn show_layer(layer: &Path, at: &Path, users: Option<&OwnedFd>) -> std::io::Resu
 }
 
 /// Mounts the files of an image where volumes are prepared: an overlay of its layers without a writable one.
-fn show_image(image: &ImageVolume, users: Option<&OwnedFd>) -> std::io::Result<()> {
+fn mount_image(image: &ImageVolume, users: Option<&OwnedFd>) -> std::io::Result<()> {
     let name = |part: &str| format!("{}.{part}", image.number);
     let make = |part: &str| {
         let path = Path::new(VOLUMES).join(name(part));
@@ -139,14 +139,14 @@ fn show_image(image: &ImageVolume, users: Option<&OwnedFd>) -> std::io::Result<(
     let mut options = format!("lowerdir={}", name("empty"));
     for (number, layer) in image.layers.iter().enumerate().rev() {
         let number = number.to_string();
-        show_layer(layer, &make(&number)?, users)?;
+        mount_layer(layer, &make(&number)?, users)?;
         options = format!("{options}:{}", name(&number));
     }
     let all = make("all")?;
     let flags = MountFlags::NODEV | MountFlags::RDONLY;
     mount_overlay(VOLUMES, &all, flags, options)?;
     let found = below(&all, &Path::new(".").join(&image.path))?;
-    show(&found, &Path::new(VOLUMES).join(image.number.to_string()))
+    mount_at(&found, &Path::new(VOLUMES).join(image.number.to_string()))
 }
 
 /// Opens a path below a directory. Links that lead out of it are refused, also if they are created meanwhile.
@@ -163,7 +163,7 @@ fn below(directory: &Path, path: &Path) -> Result<OwnedFd, Errno> {
 }
 
 /// Mounts an open file or directory on a new path.
-fn show(found: &OwnedFd, target: &Path) -> std::io::Result<()> {
+fn mount_at(found: &OwnedFd, target: &Path) -> std::io::Result<()> {
     let flags = OpenTreeFlags::OPEN_TREE_CLONE
         | OpenTreeFlags::OPEN_TREE_CLOEXEC
         | OpenTreeFlags::AT_EMPTY_PATH
@@ -183,8 +183,8 @@ pub(super) fn is_directory(held: impl AsFd) -> Result<bool, Errno> {
     Ok(FileType::from_raw_mode(mode).is_dir())
 }
 
-/// Reads a small file of an image by its own links; empty if there is none. The highest layer that has it decides, or
-/// has removed it; a link from one layer into another is not followed.
+/// Reads a small file from an image's layers; empty if the file does not exist. The highest layer that contains or
+/// deletes the file decides. Links are followed within one layer only.
 pub(crate) fn read_image_file(layers: &[PathBuf], path: &str) -> std::io::Result<String> {
     let resolve = ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS;
     let flags = OFlags::PATH | OFlags::CLOEXEC;

@@ -1,7 +1,7 @@
 //! Terminals for containers. They are created in the container's own `/dev/pts`, so that `tty` and `screen` find them.
 //!
 //! `/dev` may be a volume that another container changes meanwhile. So no link is followed there, and the console is
-//! mounted from one open file to another: by its path, `/proc` could be mounted in its place (CVE-2025-52565).
+//! mounted from one open file to another. With a path, an attacker could get `/proc` mounted instead (CVE-2025-52565).
 
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
@@ -39,14 +39,14 @@ pub(super) fn take(owner: u32, root_user: u32, wire: &Wire) -> Result<(), Failur
         rustix::stdio::dup2_stdin(&program)?;
         rustix::stdio::dup2_stdout(&program)?;
         rustix::stdio::dup2_stderr(&program)?;
-        show_as_console(&program)?;
+        mount_as_console(&program)?;
         wire.send(&Report::Terminal, &[watcher.as_fd()])
     };
     taken().context(|| "cannot make a terminal".to_owned())
 }
 
 /// Mounts a terminal at `/dev/console`.
-fn show_as_console(terminal: &OwnedFd) -> Result<(), Errno> {
+fn mount_as_console(terminal: &OwnedFd) -> Result<(), Errno> {
     const CONSOLE: &str = "/dev/console";
     let new = OFlags::CREATE | OFlags::EXCL | OFlags::WRONLY;
     let target = match open_without_links(CONSOLE, new, Mode::from(0o644)) {

@@ -23,10 +23,11 @@ use crate::inside::Failure;
 use crate::processes::{Process, kill_stopped_children};
 use crate::wire::Wire;
 
-/// Bytes that are copied at once: what a pipe holds.
-const PIECE_BYTES: usize = 64 << 10;
-/// Pieces that can be left when a container ends: the largest pipe that users can make, 1 MiB, and some more.
-const LAST_PIECES_MAX: usize = 32;
+/// The number of bytes copied at once: the capacity of a pipe.
+const CHUNK_BYTES: usize = 64 << 10;
+/// The maximum number of chunks copied after a container has ended. That is more than the largest pipe that users can
+/// create (1 MiB).
+const LAST_CHUNKS_MAX: usize = 32;
 /// How long the keeper waits for a child that was stopped before exec. It serves no other container meanwhile.
 const STOPPED_MAX: Duration = Duration::from_secs(1);
 
@@ -47,7 +48,7 @@ impl Stream {
         }
     }
 
-    /// Its pipe in the container's directory. A pipe with a name can be opened again by the next keeper.
+    /// The name of this output's named pipe in the container's directory. The next keeper can open it again.
     const fn pipe(self) -> &'static str {
         match self {
             Self::Stdout | Self::Terminal => "stdout",
@@ -95,7 +96,7 @@ fn open(path: &Path, flags: OFlags) -> io::Result<OwnedFd> {
     )?)
 }
 
-/// Makes a pipe with a name, and opens the end that is read.
+/// Creates a named pipe and opens its read end.
 fn pipe(path: &Path) -> io::Result<OwnedFd> {
     match rustix::fs::mknodat(CWD, path, FileType::Fifo, Mode::from(0o600), 0) {
         Ok(()) | Err(Errno::EXIST) => {}
@@ -216,7 +217,7 @@ impl Child {
                 process: self.process,
                 started_at: Timestamp::now(),
             };
-            bundle::take_room(&self.directory, bundle::EXIT)?;
+            bundle::reserve_space(&self.directory, bundle::EXIT)?;
             bundle::write(&self.directory, bundle::PROCESS, &running)?;
             Ok(running)
         };
@@ -231,9 +232,9 @@ impl Child {
         }
     }
 
-    pub(super) fn answer(&mut self, said: &Answer) {
+    pub(super) fn answer(&mut self, response: &Answer) {
         if let Some(client) = self.client.take() {
-            answer(&client, said, &[]);
+            answer(&client, response, &[]);
         }
     }
 
@@ -257,7 +258,7 @@ impl Child {
     /// container may still write: their further output is lost.
     pub(super) fn finish_output(&mut self) {
         for mut output in std::mem::take(&mut self.outputs) {
-            for _ in 0..LAST_PIECES_MAX {
+            for _ in 0..LAST_CHUNKS_MAX {
                 if output.copy(self.log.as_mut()) != Copied::Some {
                     break;
                 }
@@ -297,8 +298,8 @@ impl Child {
     pub(super) fn take_process_of_runtime(&mut self, code: Option<i32>) -> Result<i32, Failure> {
         if code != Some(0) {
             let log = fs::read_to_string(self.directory.join(RUNTIME_LOG)).unwrap_or_default();
-            let said = log.lines().last().unwrap_or("it does not say why");
-            return Err(Failure::Setup(format!("the OCI runtime failed: {said}")));
+            let reason = log.lines().last().unwrap_or("it does not say why");
+            return Err(Failure::Setup(format!("the OCI runtime failed: {reason}")));
         }
         let pid = fs::read_to_string(self.directory.join(PID_FILE)).unwrap_or_default();
         let pid = pid
@@ -315,8 +316,8 @@ impl Child {
     }
 }
 
-/// Starts the process in the pid namespace that it is to have: only children get into one, so this thread enters it
-/// before and leaves it after.
+/// Starts the process in its pid namespace. Only child processes enter a pid namespace, so this thread switches to it
+/// before the start and switches back afterwards.
 fn spawn(
     start: &Start,
     own_pids: &OwnedFd,
@@ -328,7 +329,7 @@ fn spawn(
         .args(&start.command[1..])
         .env_clear()
         .current_dir("/");
-    // Other runtimes look for their own helpers.
+    // Other OCI runtimes need `PATH` to find their helper programs.
     command.env(
         "PATH",
         "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
@@ -336,7 +337,9 @@ fn spawn(
     command.stdin(stdin).stdout(stdout).stderr(stderr);
     match &start.processes {
         Processes::Own => kagero_system_calls::enter_new_namespaces(UnshareFlags::NEWPID)?,
-        Processes::Of(path) => return spawn_beside(&mut command, &fs::File::open(path)?, own_pids),
+        Processes::Of(path) => {
+            return spawn_in_shared_namespace(&mut command, &fs::File::open(path)?, own_pids);
+        }
         Processes::Host => return command.spawn(),
     }
     let child = command.spawn();
@@ -344,9 +347,9 @@ fn spawn(
     child
 }
 
-/// Starts a process in the pid namespace of other containers. They may stop it before exec, for which this thread waits;
-/// another thread then kills it.
-fn spawn_beside(
+/// Starts a process in a pid namespace that is shared with other containers. Those containers could stop the process
+/// before `exec`, which would block this thread. A second thread kills the process in that case.
+fn spawn_in_shared_namespace(
     command: &mut Command,
     pids: &fs::File,
     own_pids: &OwnedFd,
@@ -356,7 +359,7 @@ fn spawn_beside(
     let command_line = fs::read("/proc/self/cmdline")?;
     std::thread::scope(|scope| -> io::Result<std::process::Child> {
         let (_starting, started) = mpsc::channel::<()>();
-        // The kernel makes no thread while children would get another pid namespace, so this comes first.
+        // Start the thread first: the kernel refuses new threads once children would get another pid namespace.
         std::thread::Builder::new().spawn_scoped(scope, move || {
             while started.recv_timeout(STOPPED_MAX) == Err(RecvTimeoutError::Timeout) {
                 kill_stopped_children(&thread, &command_line);
@@ -394,23 +397,24 @@ impl Output {
         {
             return copied;
         }
-        let mut bytes = vec![0; PIECE_BYTES];
+        let mut bytes = vec![0; CHUNK_BYTES];
         let length = match rustix::io::read(&self.file, &mut bytes) {
-            Ok(0) | Err(Errno::IO) => return Copied::End, // EIO: nobody has the terminal open any more
+            Ok(0) | Err(Errno::IO) => return Copied::End, // EIO: no process has the terminal open
             Ok(length) => length,
             Err(Errno::AGAIN | Errno::INTR) => return Copied::Nothing,
             Err(_) => return Copied::End,
         };
-        let said = &bytes[..length];
+        let chunk = &bytes[..length];
         if let Some(log) = log {
             let (mut entries, now) = (Vec::new(), Timestamp::now());
-            self.lines.push(self.stream.name(), said, now, &mut entries);
+            self.lines
+                .push(self.stream.name(), chunk, now, &mut entries);
             log.write(&entries, now);
         }
         // A container never waits for an attached client: one that reads too slowly is disconnected.
         let flags = SendFlags::DONTWAIT | SendFlags::NOSIGNAL;
         self.watchers
-            .retain(|watcher| rustix::net::send(watcher, said, flags) == Ok(said.len()));
+            .retain(|watcher| rustix::net::send(watcher, chunk, flags) == Ok(chunk.len()));
         Copied::Some
     }
 
@@ -423,19 +427,19 @@ impl Output {
     }
 }
 
-/// Why a terminal cannot be read now; `None` if a read returns at once. Terminals are not opened as non-blocking,
-/// because attached clients share the file. A terminal that nobody has open is not read either: a program may open it
-/// again in that moment, and the read would block the keeper.
+/// Returns why a terminal cannot be read now, or `None` if a read would not block. Terminals are not opened as
+/// non-blocking, because attached clients share the file. A terminal that no process has open is not read either: a
+/// program could open it again at that moment, and the read would block the keeper.
 fn is_unreadable(file: &OwnedFd) -> Option<Copied> {
     let mut asked = [PollFd::new(file, PollFlags::IN)];
     if rustix::event::poll(&mut asked, Some(&Timespec::default())).is_err() {
         return Some(Copied::Nothing);
     }
-    let said = asked[0].revents();
-    if said.contains(PollFlags::IN) {
+    let events = asked[0].revents();
+    if events.contains(PollFlags::IN) {
         return None;
     }
-    let is_closed = said.intersects(PollFlags::HUP | PollFlags::ERR);
+    let is_closed = events.intersects(PollFlags::HUP | PollFlags::ERR);
     Some(if is_closed {
         Copied::End
     } else {

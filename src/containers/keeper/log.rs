@@ -1,7 +1,7 @@
 //! A container's log in Kubernetes' own format: `2026-12-19T17:39:48.123456789Z stdout F text`, one entry per line.
 //!
-//! `F` ends a line, `P` is a part of one: a line of more than [`PART_BYTES_MAX`], or one that never ended. So the exact
-//! output can be put together again (CRI's `runtimeservice` and the kubelet's `logs.go`).
+//! `F` marks the end of a line. `P` marks a partial line: one that is longer than [`PART_BYTES_MAX`] or has no final
+//! newline. So readers can reconstruct the exact output (CRI's `runtimeservice` and the kubelet's `logs.go`).
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
@@ -9,9 +9,9 @@ use std::path::{Path, PathBuf};
 
 use jiff::Timestamp;
 
-/// The longest part of a line in one entry: containerd's.
+/// The maximum length of the text in one entry, as in containerd.
 const PART_BYTES_MAX: usize = 16 << 10;
-/// A log that has grown to this becomes `log.1`, in the place of an older one; the kubelet's `containerLogMaxSize`.
+/// At this size the log is renamed to `log.1`, replacing an older one. This is the kubelet's `containerLogMaxSize`.
 const FILE_BYTES_MAX: u64 = 10 << 20;
 
 /// One of a container's outputs, with the line that has not ended yet.
@@ -23,19 +23,19 @@ pub(super) struct Lines {
 impl Lines {
     /// Appends entries for these bytes to `entries`.
     pub(super) fn push(&mut self, name: &str, bytes: &[u8], now: Timestamp, entries: &mut Vec<u8>) {
-        // Only once: a piece may be 65,536 empty lines, and all other containers wait meanwhile.
-        let begin = begin(name, now);
+        // Format the time only once: the bytes may be 65,536 empty lines, and all other containers wait meanwhile.
+        let prefix = prefix(name, now);
         for piece in bytes.split_inclusive(|byte| *byte == b'\n') {
             self.unfinished.extend_from_slice(piece);
             while self.unfinished.len() > PART_BYTES_MAX {
                 let rest = self.unfinished.split_off(PART_BYTES_MAX);
                 let is_end = rest == b"\n";
                 let tag = if is_end { "F" } else { "P" };
-                entry(&begin, tag, &self.unfinished, entries);
+                entry(&prefix, tag, &self.unfinished, entries);
                 self.unfinished = if is_end { Vec::new() } else { rest };
             }
             if let Some(line) = self.unfinished.strip_suffix(b"\n") {
-                entry(&begin, "F", line, entries);
+                entry(&prefix, "F", line, entries);
                 self.unfinished.clear();
             }
         }
@@ -49,18 +49,18 @@ impl Lines {
     pub(super) fn finish(&mut self, name: &str, now: Timestamp, entries: &mut Vec<u8>) {
         let unfinished = std::mem::take(&mut self.unfinished);
         if !unfinished.is_empty() {
-            entry(&begin(name, now), "P", &unfinished, entries);
+            entry(&prefix(name, now), "P", &unfinished, entries);
         }
     }
 }
 
-/// What all entries of one output and moment begin with.
-fn begin(name: &str, now: Timestamp) -> String {
+/// The prefix of an entry: the time and the name of the output.
+fn prefix(name: &str, now: Timestamp) -> String {
     format!("{now:.9} {name} ")
 }
 
-fn entry(begin: &str, tag: &str, text: &[u8], entries: &mut Vec<u8>) {
-    for part in [begin.as_bytes(), tag.as_bytes(), b" ", text] {
+fn entry(prefix: &str, tag: &str, text: &[u8], entries: &mut Vec<u8>) {
+    for part in [prefix.as_bytes(), tag.as_bytes(), b" ", text] {
         entries.extend_from_slice(part);
     }
     entries.push(b'\n');
@@ -72,7 +72,7 @@ pub(super) struct Log {
     path: PathBuf,
     file: File,
     length: u64,
-    /// Bytes that the disk did not take since it last took some.
+    /// The number of bytes that were lost since the last successful write.
     lost: u64,
 }
 
@@ -83,7 +83,7 @@ fn open(path: &Path) -> io::Result<(File, u64)> {
 }
 
 impl Log {
-    /// Opens a log to go on with it.
+    /// Opens a log for appending.
     pub(super) fn open(path: PathBuf) -> io::Result<Self> {
         let (file, length) = open(&path)?;
         Ok(Self {
@@ -94,8 +94,8 @@ impl Log {
         })
     }
 
-    /// Writes whole entries or none. A full disk costs entries, never the container's life; once there is room again
-    /// the log says how much is missing.
+    /// Writes whole entries or none. If the disk is full, entries are dropped and the container keeps running. When
+    /// there is space again, an entry reports how much was lost.
     pub(super) fn write(&mut self, entries: &[u8], now: Timestamp) {
         if entries.is_empty() {
             return;
@@ -106,7 +106,7 @@ impl Log {
                 "kagero: {} bytes of this log are lost: the disk did not take them",
                 self.lost
             );
-            entry(&begin("stderr", now), "F", note.as_bytes(), &mut all);
+            entry(&prefix("stderr", now), "F", note.as_bytes(), &mut all);
         }
         all.extend_from_slice(entries);
         if self.file.write_all(&all).is_ok() {
@@ -114,7 +114,7 @@ impl Log {
             self.lost = 0;
         } else {
             self.lost += entries.len() as u64;
-            // Half an entry would spoil the next; if even that fails, readers skip the broken line.
+            // A partial entry would corrupt the next one. If truncating fails too, readers skip the broken line.
             let _ = self.file.set_len(self.length);
         }
         if self.length >= FILE_BYTES_MAX {
@@ -122,7 +122,7 @@ impl Log {
         }
     }
 
-    /// Starts a new file; if that is impossible the old one just grows on.
+    /// Starts a new file. If that fails, the old file keeps growing.
     fn rotate(&mut self) {
         let older = self.path.with_extension("1");
         if fs::rename(&self.path, &older).is_err() {
@@ -130,7 +130,7 @@ impl Log {
         }
         match open(&self.path) {
             Ok((file, length)) => (self.file, self.length) = (file, length),
-            // Readers look for the name that is still written to.
+            // Rename the file back, because readers expect the current log under this name.
             Err(_) => drop(fs::rename(&older, &self.path)),
         }
     }
@@ -175,8 +175,8 @@ mod tests {
         assert_eq!(entries(&[&long, b"y\n"]), [part, "F y".to_owned()]);
     }
 
-    /// A container that says nothing but line breaks held up the keeper, and with it all other containers: each line had its
-    /// time written anew.
+    /// Regression test: the time was formatted for each line, so a container that printed only newlines delayed the
+    /// keeper and all other containers.
     #[test]
     fn many_empty_lines_take_little_time() {
         let now = Timestamp::now();
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_that_has_grown_starts_anew() {
+    fn a_full_log_is_rotated() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("log");
         let mut log = Log::open(path.clone()).unwrap();

@@ -1,4 +1,4 @@
-//! Filters are run here as the kernel runs them.
+//! Runs compiled filters in a small BPF interpreter that behaves like the kernel's.
 
 use super::*;
 
@@ -48,7 +48,7 @@ fn number(name: &str) -> u32 {
 }
 
 #[test]
-fn the_default_refuses_what_leads_out() {
+fn the_default_profile_refuses_dangerous_calls() {
     let capabilities = crate::capabilities::granted(false, &[], &[]).unwrap();
     let mut profile = default_profile(&capabilities);
     profile.architectures = vec!["SCMP_ARCH_X86_64".to_owned(), "SCMP_ARCH_X86".to_owned()];
@@ -97,7 +97,7 @@ fn the_default_refuses_what_leads_out() {
 }
 
 #[test]
-fn capabilities_open_their_calls() {
+fn capabilities_allow_their_system_calls() {
     let with = |capability: &str| compile(&default_profile(&[capability.to_owned()])).unwrap();
     let admin = with("CAP_SYS_ADMIN");
     let call = |name| run(&admin, X86_64_AUDIT, number(name), [0x1000_0000, 0]);

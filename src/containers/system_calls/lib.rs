@@ -58,7 +58,7 @@ struct Program {
 
 /// Filters all further system calls of this thread and of what it executes (`seccomp`, Linux 3.17).
 ///
-/// Unlike the safe crates it leaves `no_new_privs` alone, without which `sudo` and `ping` of an image fail. The caller
+/// Unlike the safe crates, this does not set `no_new_privs`, which would break `sudo` and `ping` in an image. The caller
 /// needs `CAP_SYS_ADMIN`, or `no_new_privs`.
 pub fn filter_system_calls(program: &[Instruction]) -> io::Result<()> {
     let Ok(length) = program.len().try_into() else {
@@ -108,8 +108,8 @@ pub fn filter_devices(cgroup: BorrowedFd<'_>, program: &[u64]) -> io::Result<()>
     const LOAD: libc::c_int = 5; // BPF_PROG_LOAD
     const ATTACH: libc::c_int = 8; // BPF_PROG_ATTACH
     const KIND: u32 = 15; // BPF_PROG_TYPE_CGROUP_DEVICE
-    const PLACE: u32 = 6; // BPF_CGROUP_DEVICE
-    const BESIDE_OTHERS: u32 = 2; // BPF_F_ALLOW_MULTI: the groups above may have theirs
+    const ATTACH_TYPE: u32 = 6; // BPF_CGROUP_DEVICE
+    const ALLOW_MULTI: u32 = 2; // BPF_F_ALLOW_MULTI: the groups above may have theirs
     let load = LoadProgram {
         kind: KIND,
         length: u32::try_from(program.len()).map_err(io::Error::other)?,
@@ -121,8 +121,8 @@ pub fn filter_devices(cgroup: BorrowedFd<'_>, program: &[u64]) -> io::Result<()>
         kernel_version: 0,
         flags: 0,
     };
-    // SAFETY: the kernel reads so many bytes of the description, and from it `length` instructions and a text; all of
-    // them outlive the call. It checks the program before it takes it.
+    // SAFETY: the kernel reads the given size of the description, and through it `length` instructions and a string.
+    // All of them outlive the call. The kernel verifies the program before it accepts it.
     let loaded = unsafe {
         libc::syscall(
             libc::SYS_bpf,
@@ -134,15 +134,15 @@ pub fn filter_devices(cgroup: BorrowedFd<'_>, program: &[u64]) -> io::Result<()>
     let Some(loaded) = i32::try_from(loaded).ok().filter(|file| *file >= 0) else {
         return Err(io::Error::last_os_error());
     };
-    // SAFETY: the kernel has just made this file for us, and nobody else knows of it.
+    // SAFETY: the kernel has just created this file descriptor, and nothing else owns it.
     let loaded = unsafe { OwnedFd::from_raw_fd(loaded) };
     let attach = AttachProgram {
         target: cgroup.as_raw_fd().unsigned_abs(),
         program: loaded.as_raw_fd().unsigned_abs(),
-        kind: PLACE,
-        flags: BESIDE_OTHERS,
+        kind: ATTACH_TYPE,
+        flags: ALLOW_MULTI,
     };
-    // SAFETY: the kernel reads so many bytes, which outlive the call.
+    // SAFETY: the kernel reads the given size of the description, which outlives the call.
     check(unsafe {
         libc::syscall(
             libc::SYS_bpf,
@@ -153,18 +153,18 @@ pub fn filter_devices(cgroup: BorrowedFd<'_>, program: &[u64]) -> io::Result<()>
     })
 }
 
-/// What changes about a mount: `MOUNT_ATTR_…` to set.
+/// The `MOUNT_ATTR_…` attributes to set on a mount.
 #[derive(Clone, Copy, Debug, Default)]
 #[expect(
     clippy::struct_excessive_bools,
     reason = "attributes that exclude nothing"
 )]
 pub struct MountChange<'a> {
-    /// Nobody can write by this mount.
+    /// The mount is read-only.
     pub read_only: bool,
     /// Devices on it cannot be opened.
     pub no_devices: bool,
-    /// Set-user-id programs on it run as whoever starts them.
+    /// The set-user-id bit of its programs is ignored.
     pub no_set_user_id: bool,
     /// Nothing on it can be executed.
     pub no_execute: bool,
@@ -223,7 +223,7 @@ pub fn enter_new_namespaces(namespaces: UnshareFlags) -> io::Result<()> {
     Ok(unsafe { rustix::thread::unshare_unsafe(namespaces) }?)
 }
 
-/// The kernel removes the ended children of this process by itself: nobody has to wait for them.
+/// Makes the kernel reap the children of this process automatically, so that they do not become zombies.
 pub fn forget_ended_children() -> io::Result<()> {
     // SAFETY: the signal gets no handler; the kernel only ignores it.
     if unsafe { libc::signal(libc::SIGCHLD, libc::SIG_IGN) } == libc::SIG_ERR {
@@ -244,7 +244,7 @@ pub fn give_terminal(command: &mut Command) {
     }
 }
 
-/// The command is killed when the thread ends that started it.
+/// The command is killed when the thread that started it ends.
 pub fn end_with_parent(command: &mut Command) {
     // SAFETY: between fork and exec there is one system call, and nothing is allocated.
     unsafe {

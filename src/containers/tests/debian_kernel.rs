@@ -1,4 +1,4 @@
-//! What needs a kernel with AppArmor, and with cgroup v2 alone: `tests/debian-kernel PROGRAM --ignored debian_kernel`.
+//! Tests that need a kernel with AppArmor and only cgroup v2: `tests/debian-kernel PROGRAM --ignored debian_kernel`.
 
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
 
@@ -36,14 +36,14 @@ mod debian_kernel {
         let app_armor = load_app_armor().unwrap();
         assert!(app_armor.is_some(), "this kernel has no AppArmor");
         let node = Node::new();
-        let said = node.run("free", &admin(TRIES)).1;
-        assert_eq!(said, "unconfined\nmounted\nwritten\nallowed\n");
+        let output = node.run("free", &admin(TRIES)).1;
+        assert_eq!(output, "unconfined\nmounted\nwritten\nallowed\n");
         let confined = ContainerDescription {
             app_armor: app_armor.clone(),
             ..admin(TRIES)
         };
-        let said = node.run("confined", &confined).1;
-        assert_eq!(said, format!("{CONFINED}allowed\n"));
+        let output = node.run("confined", &confined).1;
+        assert_eq!(output, format!("{CONFINED}allowed\n"));
 
         // The profile does not disturb a usual container: its network, its own signals and those of the host.
         let script = "trap 'exit 3' TERM; sleep 100 & kill $! && ping -c 1 127.0.0.1 >/dev/null && echo ready
@@ -54,9 +54,9 @@ mod debian_kernel {
             ..shell(script)
         };
         node.start("usual", &usual);
-        node.until_said("usual", "ready\n");
-        let said = node.exec("usual", "cat /proc/1/attr/current /proc/self/attr/current");
-        assert_eq!(said, CONFINED.repeat(2));
+        node.wait_for_output("usual", "ready\n");
+        let output = node.exec("usual", "cat /proc/1/attr/current /proc/self/attr/current");
+        assert_eq!(output, CONFINED.repeat(2));
         let exit = node.containers().stop("usual", LONG).unwrap();
         assert_eq!(exit.unwrap().code, Some(3));
     }
@@ -96,7 +96,7 @@ mod debian_kernel {
         let script = "cat /sys/fs/cgroup/memory.max /proc/self/oom_score_adj
             (echo max >/sys/fs/cgroup/memory.max) 2>/dev/null || echo read-only; exec sleep 100";
         node.start("modest", &limited(script));
-        node.until_said("modest", "16777216\n0\nread-only\n");
+        node.wait_for_output("modest", "16777216\n0\nread-only\n");
         let keeper = setting(&node, ".keeper/cgroup.procs");
         let score = fs::read_to_string(format!("/proc/{keeper}/oom_score_adj"));
         assert_eq!(score.unwrap(), "-999\n");
@@ -127,7 +127,7 @@ mod debian_kernel {
             privileged: true,
             ..shell(script)
         };
-        let said = node.run("privileged", &privileged).1;
-        assert_eq!(said, "made\nopened\nwritten\n");
+        let output = node.run("privileged", &privileged).1;
+        assert_eq!(output, "made\nopened\nwritten\n");
     }
 }

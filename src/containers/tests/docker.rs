@@ -13,8 +13,8 @@ use common::{Node, shell};
 
 const IMAGE: &str = "kagero-test-containers";
 
-/// Each line names what it asks.
-const QUESTIONS: &str = r#"
+/// The script to compare. Each line prints a label for what it checks.
+const CHECKS: &str = r#"
 echo rights; grep -E '^(Cap|NoNewPrivs|Seccomp:)' /proc/self/status
 echo user; id; pwd; umask; echo "$PATH $HOME"
 echo devices; cd /dev; for name in *; do [ $name = console ] || echo "$name $(stat -c '%F %a %t:%T' $name)"; done; cd /
@@ -43,21 +43,21 @@ fn docker_and_kagero_confine_alike() {
         IMAGE,
         "/bin/sh",
         "-c",
-        QUESTIONS,
+        CHECKS,
     ];
     let expected = docker(&run);
     docker(&["rmi", IMAGE]);
     node.layers.truncate(1);
-    let (_, said) = node.run("same", &shell(QUESTIONS));
+    let (_, message) = node.run("same", &shell(CHECKS));
     let expected = String::from_utf8(expected.stdout).unwrap();
     assert!(expected.contains("calls"), "{expected}");
     let lines = |text: &str| text.lines().map(str::to_owned).collect::<Vec<_>>();
-    let (expected, said) = (lines(&expected), lines(&said));
+    let (expected, message) = (lines(&expected), lines(&message));
     let more = |one: &[String], other: &[String]| {
         let more = one.iter().filter(|line| !other.contains(line));
         more.cloned().collect::<Vec<_>>()
     };
-    let different = (more(&expected, &said), more(&said, &expected));
+    let different = (more(&expected, &message), more(&message, &expected));
     assert_eq!(
         different,
         (Vec::new(), Vec::new()),

@@ -1,4 +1,4 @@
-//! Further commands in a container, and its own input and terminal.
+//! Tests of `exec`, and of a container's own input and terminal.
 
 #![allow(
     clippy::unwrap_used,
@@ -15,7 +15,7 @@ use std::os::fd::OwnedFd;
 use common::{LONG, Node, shell};
 use kagero_containers::{ContainerDescription, ExecDescription, StartError, resize};
 
-/// Everything until the end; a terminal ends by an error.
+/// Reads a file to its end. A terminal signals its end with an error.
 fn all_of(file: Option<OwnedFd>) -> String {
     let mut bytes = Vec::new();
     let _ = File::from(file.unwrap()).read_to_end(&mut bytes);
@@ -76,7 +76,7 @@ fn commands_run_in_a_container() {
 }
 
 #[test]
-fn a_command_ends_with_whoever_asked_for_it() {
+fn a_command_ends_when_its_handle_is_dropped() {
     let node = Node::new();
     node.start("web", &shell("exec sleep 100"));
     let exec = node
@@ -102,13 +102,13 @@ fn a_command_has_a_terminal() {
     File::from(exec.stdin.take().unwrap())
         .write_all(b"hello\n")
         .unwrap();
-    let said = all_of(exec.stdout.take());
-    assert_eq!(said, "hello\r\n/dev/pts/0\r\n30 100\r\nhello\r\n");
+    let output = all_of(exec.stdout.take());
+    assert_eq!(output, "hello\r\n/dev/pts/0\r\n30 100\r\nhello\r\n");
     assert_eq!(exec.wait().unwrap(), 4);
 }
 
 #[test]
-fn a_container_has_a_terminal_and_many_watch_it() {
+fn several_clients_attach_to_a_containers_terminal() {
     let node = Node::new();
     let wanted = ContainerDescription {
         terminal: true,

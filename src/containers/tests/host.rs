@@ -1,4 +1,4 @@
-//! What the host's overlay file system can do, and what a start says where it cannot.
+//! Tests of the limits of the host's overlay file system, and of the error messages when a start hits them.
 
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
 
@@ -54,7 +54,7 @@ fn an_image_with_the_most_layers_is_mounted() {
     }
 }
 
-/// An overlay in the place of a directory, which is its lower layer, until this is dropped.
+/// An overlay that is mounted over its own lower directory until this is dropped.
 struct Overlay(PathBuf);
 
 impl Overlay {
@@ -76,7 +76,7 @@ impl Drop for Overlay {
     }
 }
 
-/// Why a start fails. It must leave nothing.
+/// Returns the error message of a failing start, and checks that the start leaves nothing behind.
 fn refusal(node: &Node) -> String {
     let failed = node.try_start("refused", &ImageConfig::default(), &shell("true"));
     let left = fs::read_dir(node.settings.state.join("containers")).unwrap();
@@ -84,7 +84,7 @@ fn refusal(node: &Node) -> String {
     failed.unwrap_err().to_string()
 }
 
-/// As for a node that runs in a container itself.
+/// This is the situation of a node that itself runs in a container.
 #[test]
 fn images_may_be_on_an_overlay_but_not_what_containers_write() {
     let node = Node::new();
@@ -92,12 +92,12 @@ fn images_may_be_on_an_overlay_but_not_what_containers_write() {
     assert_eq!(node.run("reads", &shell("echo runs")).1, "runs\n");
     node.containers().remove("reads").unwrap();
     let _state = Overlay::over(&node.settings.state.join("containers"));
-    let said = refusal(&node);
-    assert!(said.contains("--data-dir on ext4"), "{said}");
+    let message = refusal(&node);
+    assert!(message.contains("--data-dir on ext4"), "{message}");
 }
 
-/// Lets this thread and its children get the answer of a kernel without overlay: `ENODEV`. A filter cannot read the name of
-/// the file system, but only the overlay is mounted with no other flag than `nodev`.
+/// Simulates a kernel without overlayfs for this thread and its children: the mount fails with `ENODEV`. A filter cannot
+/// read the name of the file system, so it matches the flags: only the overlay is mounted with just `nodev`.
 fn hide_overlay() {
     const LOAD: u16 = 0x20;
     const IF_EQUAL: u16 = 0x15;
@@ -131,7 +131,7 @@ fn hide_overlay() {
 #[test]
 fn a_start_says_that_the_kernel_needs_overlay() {
     hide_overlay();
-    let said = refusal(&Node::new());
-    assert!(said.contains("No such device"), "{said}");
-    assert!(said.contains("the kernel's module overlay"), "{said}");
+    let message = refusal(&Node::new());
+    assert!(message.contains("No such device"), "{message}");
+    assert!(message.contains("the kernel's module overlay"), "{message}");
 }

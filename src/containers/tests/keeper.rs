@@ -1,4 +1,4 @@
-//! What survives the death of the agent, and of the keeper.
+//! Tests that containers and exit codes survive when the agent or the keeper is killed.
 
 #![allow(
     clippy::unwrap_used,
@@ -25,7 +25,7 @@ use rustix::process::{Pid, Resource, Rlimit, Signal, kill_process, prlimit};
 /// How long a test waits for what must not happen.
 const SHORT: Duration = Duration::from_millis(300);
 
-/// The variables that tell an agent below whose containers to start.
+/// The environment variables that pass the node's settings to an `Agent` process.
 const AGENT: [&str; 3] = [
     "KAGERO_TEST_STATE",
     "KAGERO_TEST_CGROUP",
@@ -48,11 +48,11 @@ impl Agent {
             .stdout(Stdio::piped())
             .spawn()
             .unwrap();
-        let said = BufReader::new(agent.stdout.take().unwrap()).lines();
-        Self(agent, said)
+        let output = BufReader::new(agent.stdout.take().unwrap()).lines();
+        Self(agent, output)
     }
 
-    fn until_said(&mut self, word: &str) {
+    fn wait_for_output(&mut self, word: &str) {
         assert!(self.1.any(|line| line.unwrap() == word), "the agent failed");
     }
 
@@ -101,7 +101,7 @@ fn agent() {
 #[test]
 fn exit_codes_survive_the_agent() {
     let node = Node::new();
-    Agent::start(&node, "agent").until_said("started");
+    Agent::start(&node, "agent").wait_for_output("started");
 
     for number in 0..20 {
         let id = format!("job-{number}");
@@ -118,8 +118,8 @@ fn exit_codes_survive_the_agent() {
     }
 }
 
-/// Does what is left of the start of a pod, as an agent does after it has listed all. The pod's job adds a line to the file
-/// `runs` beside the layers, and ends with 7.
+/// Does the remaining steps of a pod's start, as a restarted agent would. The pod's job adds a line to the file `runs`
+/// beside the layers, and exits with code 7.
 fn start_pod(containers: &Containers, layers: &[PathBuf]) {
     let sandbox = containers.sandbox("pod").unwrap().unwrap_or_else(|| {
         let description = SandboxDescription::default();
@@ -148,7 +148,7 @@ fn start_pod(containers: &Containers, layers: &[PathBuf]) {
     started.unwrap();
 }
 
-/// Removes what is listed of that pod. It must be as it was, or not be listed at all.
+/// Removes the pod's containers and sandbox. Each must be either unchanged or no longer listed.
 fn remove_pod(containers: &Containers) {
     for found in containers.list().unwrap() {
         let has_code = matches!(found.state, State::Exited(exit) if exit.code == Some(7));
@@ -173,7 +173,7 @@ fn starting_agent() {
     println!("done");
 }
 
-/// Not a test: the other one.
+/// Not a test: the second agent that [`an_agent_may_be_killed_at_any_step`] kills.
 #[test]
 #[ignore = "another test starts it"]
 fn removing_agent() {
@@ -194,10 +194,10 @@ fn an_agent_may_be_killed_at_any_step() {
     for round in 0..=KILLS {
         let next_agent_after = |name: &str, time: &mut Duration| {
             let mut agent = Agent::start(&node, name);
-            agent.until_said("begun");
+            agent.wait_for_output("begun");
             if round == 0 {
                 let begun = Instant::now();
-                agent.until_said("done");
+                agent.wait_for_output("done");
                 *time = begun.elapsed();
             } else {
                 std::thread::sleep(*time * round / KILLS);
@@ -228,7 +228,7 @@ fn an_agent_may_be_killed_at_any_step() {
 /// The keeper is the last process that the kernel kills when memory is short, and may open many files.
 #[test]
 fn a_container_does_not_inherit_the_keepers_score_and_limits() {
-    const LOOK: &str = "cat /proc/self/oom_score_adj; ulimit -n";
+    const SCRIPT: &str = "cat /proc/self/oom_score_adj; ulimit -n";
     let node = Node::new();
     let keeper = keeper_of(&node);
     // Not every root may lower a score, so here the keeper has a higher one than the container.
@@ -241,11 +241,11 @@ fn a_container_does_not_inherit_the_keepers_score_and_limits() {
     prlimit(Some(keeper), Resource::Nofile, files).unwrap();
     let wanted = ContainerDescription {
         oom_score: 800,
-        ..shell(&format!("{LOOK}; exec sleep 100"))
+        ..shell(&format!("{SCRIPT}; exec sleep 100"))
     };
     node.start("web", &wanted);
-    node.until_said("web", "800\n1024\n");
-    assert_eq!(node.exec("web", LOOK), "800\n1024\n");
+    node.wait_for_output("web", "800\n1024\n");
+    assert_eq!(node.exec("web", SCRIPT), "800\n1024\n");
 }
 
 fn keeper_of(node: &Node) -> Pid {
@@ -277,7 +277,7 @@ fn containers_survive_the_keeper() {
         ..shell(script)
     };
     node.start("lasting", &wanted);
-    node.until_said("lasting", "before\n");
+    node.wait_for_output("lasting", "before\n");
     let watch = node.containers().watch().unwrap();
     kill_process(keeper_of(&node), Signal::KILL).unwrap();
     assert_eq!(
@@ -297,20 +297,20 @@ fn containers_survive_the_keeper() {
 }
 
 #[test]
-fn watcher_hears_of_each_end() {
+fn a_watcher_is_notified_of_each_exit() {
     let node = Node::new();
     let watch = node.containers().watch().unwrap();
     for id in ["first", "second"] {
         node.run(id, &shell("true"));
     }
     for id in ["first\n", "second\n"] {
-        let mut said = [0; 64];
-        let length = rustix::io::read(&watch, &mut said).unwrap();
-        assert_eq!(&said[..length], id.as_bytes());
+        let mut output = [0; 64];
+        let length = rustix::io::read(&watch, &mut output).unwrap();
+        assert_eq!(&output[..length], id.as_bytes());
     }
 }
 
-/// A small disk in the place of a directory, until this is dropped.
+/// A small disk that is mounted over a directory until this is dropped.
 struct Disk(PathBuf);
 
 impl Disk {
@@ -329,7 +329,7 @@ impl Drop for Disk {
 }
 
 #[test]
-fn ends_are_seen_on_a_full_disk() {
+fn exits_are_recorded_on_a_full_disk() {
     let node = Node::new();
     let disk = Disk::at(node.settings.state.join("containers"));
     let wanted = ContainerDescription {
@@ -341,7 +341,7 @@ fn ends_are_seen_on_a_full_disk() {
     }
     let filler = disk.0.join("usual/filler");
     fs::write(&filler, vec![0; 2 << 20]).expect_err("that is more than the disk has");
-    // As on a file system that writes changed files elsewhere.
+    // Simulate a copy-on-write file system, where reserving space does not help.
     let room = disk.0.join("without-room/exit.json.new");
     fs::remove_file(room).unwrap();
     fs::write(disk.0.join("usual/rest"), vec![0; 1 << 20]).expect_err("now it is full again");
@@ -375,14 +375,14 @@ fn after_a_reboot_containers_have_ended_their_logs_stay_and_sandboxes_are_gone()
     else {
         panic!("it runs");
     };
-    node.until_said("old", "before\n");
+    node.wait_for_output("old", "before\n");
     let watch = node.containers().watch().unwrap();
     kill_process(keeper_of(&node), Signal::KILL).unwrap();
     assert_eq!(rustix::io::read(&watch, &mut [0; 8]), Ok(0));
     rustix::mount::unmount(state.join("sandboxes/pod/uts"), UnmountFlags::DETACH).unwrap();
     fs::write(state.join("boot"), "earlier").unwrap();
 
-    // The process goes on. It stands for another one that has the same pid in the new boot.
+    // The process keeps running. It simulates an unrelated process that has the same pid in the new boot.
     let containers = Containers::open(node.settings.clone()).unwrap();
     let found = containers.state("old").unwrap();
     kill_process(Pid::from_raw(pid).unwrap(), Signal::KILL).unwrap();

@@ -15,10 +15,10 @@ use kagero_containers::{
 #[test]
 fn a_container_runs_and_its_exit_code_is_read() {
     let node = Node::new();
-    let (exit, said) = node.run("one", &shell("echo hello; echo oh >&2; exit 7"));
+    let (exit, text) = node.run("one", &shell("echo hello; echo oh >&2; exit 7"));
     assert_eq!(exit.code, Some(7));
     assert!(exit.finished_at >= exit.started_at);
-    let mut lines: Vec<&str> = said.lines().collect();
+    let mut lines: Vec<&str> = text.lines().collect();
     lines.sort_unstable();
     assert_eq!(lines, ["hello", "oh"]);
     let again = node.try_start("one", &ImageConfig::default(), &shell("true"));
@@ -49,23 +49,23 @@ fn a_running_containers_limits_can_change() {
     node.containers().limit("one", &more).unwrap();
     let found = node.containers().list().unwrap();
     assert_eq!(found[0].resources, more, "also for who lists it later");
-    node.until_said("one", "more\n");
+    node.wait_for_output("one", "more\n");
     node.containers().limit("two", &more).unwrap();
 }
 
-/// A program counts as run even if it has ended before anybody looks.
+/// A start succeeds even if the program has already ended when its state is read.
 #[test]
-fn the_shortest_programs_have_run() {
+fn a_program_that_exits_at_once_counts_as_started() {
     let node = Node::new();
     for number in 0..30 {
         let id = format!("short-{number}");
-        let (exit, said) = node.run(&id, &shell(&format!("echo {number}; exit {number}")));
-        assert_eq!((exit.code, said), (Some(number), format!("{number}\n")));
+        let (exit, text) = node.run(&id, &shell(&format!("echo {number}; exit {number}")));
+        assert_eq!((exit.code, text), (Some(number), format!("{number}\n")));
     }
 }
 
 #[test]
-fn the_image_says_what_the_description_does_not() {
+fn the_image_provides_defaults_for_the_description() {
     let node = Node::new();
     let words = |words: &[&str]| {
         words
@@ -136,13 +136,13 @@ fn container_that_ignores_its_stop_signal_is_killed() {
     };
     let obeys = shell("trap 'echo bye; exit 3' USR1; echo ready; while :; do sleep 0.05; done");
     node.try_start("obeys", &image, &obeys).unwrap();
-    node.until_said("obeys", "ready\n");
+    node.wait_for_output("obeys", "ready\n");
     let exit = node.containers().stop("obeys", LONG).unwrap().unwrap();
     assert_eq!(
         (exit.code, node.log_text("obeys")),
         (Some(3), "ready\nbye\n".to_owned())
     );
-    // A first process without a handler never hears SIGTERM.
+    // Process 1 of a pid namespace ignores SIGTERM unless it has a handler.
     node.start("deaf", &shell("while :; do sleep 1; done"));
     let exit = node
         .containers()
@@ -153,7 +153,7 @@ fn container_that_ignores_its_stop_signal_is_killed() {
 }
 
 #[test]
-fn limits_hold_and_use_is_told() {
+fn limits_are_enforced_and_usage_is_reported() {
     let node = Node::new();
     let limited = |script: &str| ContainerDescription {
         resources: Resources {
@@ -169,7 +169,7 @@ fn limits_hold_and_use_is_told() {
     assert!(exit.out_of_memory);
     assert_eq!(exit.code, Some(137));
     node.start("modest", &limited("echo ready; exec sleep 100"));
-    node.until_said("modest", "ready\n");
+    node.wait_for_output("modest", "ready\n");
     let usage = node.containers().usage("modest").unwrap();
     assert_eq!(usage.pids, 1);
     assert!(
@@ -177,10 +177,10 @@ fn limits_hold_and_use_is_told() {
         "{usage:?}"
     );
     let forks = "i=0; while [ $i -lt 40 ]; do sleep 5 & i=$((i+1)); done; echo all";
-    let (exit, said) = node.run("forks", &limited(forks));
+    let (exit, text) = node.run("forks", &limited(forks));
     assert!(
-        exit.code != Some(0) && !said.contains("all"),
-        "{exit:?} {said}"
+        exit.code != Some(0) && !text.contains("all"),
+        "{exit:?} {text}"
     );
 }
 
@@ -251,8 +251,8 @@ fn a_sandbox_is_shared() {
     node.start("server", &inside(listen));
     let ask =
         "until nc 127.0.0.1 80 2>/dev/null </dev/null; do sleep 0.02; done; cat /dev/shm/note";
-    let (exit, said) = node.run("client", &inside(ask));
-    assert_eq!((exit.code, said.as_str()), (Some(0), "hello\nhere\n"));
+    let (exit, text) = node.run("client", &inside(ask));
+    assert_eq!((exit.code, text.as_str()), (Some(0), "hello\nhere\n"));
     assert_eq!(node.log_text("server"), "web-1\n");
 
     assert_eq!(
@@ -267,7 +267,7 @@ fn a_sandbox_is_shared() {
     assert_eq!(node.containers().sandboxes().unwrap(), []);
 }
 
-/// As `shareProcessNamespace` of Kubernetes, with users of the host and with others.
+/// Kubernetes' `shareProcessNamespace`, with and without a user namespace.
 #[test]
 fn the_containers_of_a_sandbox_can_share_their_processes() {
     let node = Node::new();
@@ -298,9 +298,9 @@ fn the_containers_of_a_sandbox_can_share_their_processes() {
             capabilities_add: vec!["SYS_PTRACE".to_owned()],
             ..inside(look)
         };
-        let (exit, said) = node.run(&name("look"), &look);
+        let (exit, text) = node.run(&name("look"), &look);
         assert_eq!(
-            (exit.code, said.as_str()),
+            (exit.code, text.as_str()),
             (Some(0), "pause\nempty\nnone\n")
         );
         let web = node.containers().wait(&name("web"), LONG).unwrap();
@@ -342,6 +342,6 @@ fn a_container_does_not_run_without_its_app_armor_profile() {
     };
     let node = Node::new();
     let failed = node.try_start("wrong", &ImageConfig::default(), &wanted);
-    let said = failed.expect_err("it cannot run").to_string();
-    assert!(said.contains("AppArmor profile not-loaded"), "{said}");
+    let text = failed.expect_err("it cannot run").to_string();
+    assert!(text.contains("AppArmor profile not-loaded"), "{text}");
 }

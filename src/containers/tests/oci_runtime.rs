@@ -1,4 +1,4 @@
-//! The same containers by another OCI runtime: Debian's `runc`.
+//! Runs containers with another OCI runtime: Debian's `runc`.
 
 mod common;
 
@@ -26,10 +26,10 @@ fn runc_runs_what_kagero_describes() {
         namespaces: sandbox.namespaces(),
         ..shell("hostname; id -u; grep -E '^(CapBnd|Seccomp):' /proc/self/status; exit 7")
     };
-    let (exit, said) = node.run("one", &wanted);
+    let (exit, output) = node.run("one", &wanted);
     let rights = "CapBnd:\t00000000a80425fb\nSeccomp:\t2\n";
     assert_eq!(
-        (exit.code, said),
+        (exit.code, output),
         (Some(7), format!("web-1\n1000\n{rights}"))
     );
 

@@ -28,8 +28,8 @@ fn no_file_of_the_host_is_open_inside() {
     let leaked = rustix::io::fcntl_dupfd_cloexec(&host, 20).unwrap();
     rustix::io::fcntl_setfd(&leaked, rustix::io::FdFlags::empty()).unwrap();
     let list = "for file in /proc/self/fd/*; do echo ${file##*/}; done | sort -n | tr '\\n' ' '";
-    let (_, said) = node.run("list", &shell(&format!("exec 2>/dev/null; {list}")));
-    assert!(said.starts_with("0 1 2") && said.len() < 12, "{said}");
+    let (_, output) = node.run("list", &shell(&format!("exec 2>/dev/null; {list}")));
+    assert!(output.starts_with("0 1 2") && output.len() < 12, "{output}");
     for number in (3..12).chain([leaked.as_raw_fd()]) {
         let wanted = ContainerDescription {
             working_dir: Some(format!("/proc/self/fd/{number}")),
@@ -49,19 +49,19 @@ fn no_file_of_the_host_is_open_inside() {
 fn rights_are_dockers_default() {
     let node = Node::new();
     let status = "grep -E '^(CapInh|CapPrm|CapEff|CapBnd|CapAmb|NoNewPrivs|Seccomp):' /proc/self/status | tr -d '\\t'";
-    let (_, said) = node.run("root", &shell(status));
+    let (_, output) = node.run("root", &shell(status));
     let expected = "CapInh:0000000000000000\nCapPrm:00000000a80425fb\nCapEff:00000000a80425fb\n\
         CapBnd:00000000a80425fb\nCapAmb:0000000000000000\nNoNewPrivs:0\nSeccomp:2\n";
-    assert_eq!(said, expected);
+    assert_eq!(output, expected);
     let ann = ContainerDescription {
         user: Some("ann".to_owned()),
         no_new_privileges: true,
         ..shell(status)
     };
-    let (_, said) = node.run("ann", &ann);
+    let (_, output) = node.run("ann", &ann);
     assert!(
-        said.contains("CapEff:0000000000000000\n") && said.contains("NoNewPrivs:1"),
-        "{said}"
+        output.contains("CapEff:0000000000000000\n") && output.contains("NoNewPrivs:1"),
+        "{output}"
     );
 }
 
@@ -81,13 +81,14 @@ fn a_command_has_the_containers_rights_and_no_more() {
         ..ExecDescription::default()
     };
     let mut exec = node.containers().exec("web", &exec).unwrap();
-    let said = std::io::read_to_string(fs::File::from(exec.stdout.take().unwrap())).unwrap();
+    let output = std::io::read_to_string(fs::File::from(exec.stdout.take().unwrap())).unwrap();
     let nothing = "0000000000000000";
     let expected = format!("CapPrm:\t{nothing}\nCapBnd:\t{nothing}\nSeccomp:\t2\n4\nrefused\n");
-    assert_eq!(said, expected);
+    assert_eq!(output, expected);
 }
 
-/// With the runtime's capabilities, exec finds the host's programs below `/proc`. A closed folder shows whose it uses.
+/// With the runtime's capabilities, `exec` could find the host's programs below `/proc`. A directory without
+/// permissions shows which capabilities are used for the lookup.
 #[test]
 fn a_program_is_looked_for_with_the_containers_rights() {
     let node = Node::new();
@@ -104,8 +105,8 @@ fn a_program_is_looked_for_with_the_containers_rights() {
     };
     assert_eq!(node.run("may", &wanted("NET_RAW")).0.code, Some(0));
     let refused = node.try_start("may-not", &ImageConfig::default(), &wanted("ALL"));
-    let said = refused.unwrap_err().to_string();
-    assert!(said.contains("Permission denied"), "{said}");
+    let output = refused.unwrap_err().to_string();
+    assert!(output.contains("Permission denied"), "{output}");
 }
 
 #[test]
@@ -143,8 +144,12 @@ fn the_host_cannot_be_changed() {
             )
         })
         .collect();
-    let (exit, said) = node.run("vandal", &shell(&(script.join("\n") + "\ntrue")));
-    assert_eq!((exit.code, said.as_str()), (Some(0), ""), "these must fail");
+    let (exit, output) = node.run("vandal", &shell(&(script.join("\n") + "\ntrue")));
+    assert_eq!(
+        (exit.code, output.as_str()),
+        (Some(0), ""),
+        "these must fail"
+    );
     let after = fs::metadata("/dev/full").unwrap();
     assert_eq!((before.mode(), before.uid()), (after.mode(), after.uid()));
 }
@@ -171,14 +176,14 @@ fn a_container_that_can_mount_cannot_open_the_hosts_devices() {
         capabilities_add: vec!["SYS_ADMIN".to_owned()],
         ..shell(script)
     };
-    let (_, said) = node.run("admin", &admin);
-    assert_eq!(said, "made\nwritten\n");
+    let (_, output) = node.run("admin", &admin);
+    assert_eq!(output, "made\nwritten\n");
     let privileged = ContainerDescription {
         privileged: true,
         ..shell(script)
     };
-    let (_, said) = node.run("privileged", &privileged);
-    assert_eq!(said, "made\nopened\nwritten\n");
+    let (_, output) = node.run("privileged", &privileged);
+    assert_eq!(output, "made\nopened\nwritten\n");
 }
 
 /// CVE-2019-5736: a container that can write to `/proc/<pid>/exe` of the runtime controls the host.
@@ -219,8 +224,8 @@ fn links_of_an_image_lead_nowhere_else() {
         ],
         ..shell("echo x >/data/x; echo x >/tmp/new/x; mount | grep -c 'size=1024k'")
     };
-    let (_, said) = node.run("links", &wanted);
-    assert_eq!(said, "2\n");
+    let (_, output) = node.run("links", &wanted);
+    assert_eq!(output, "2\n");
     assert_eq!(fs::read_dir(&outside).unwrap().count(), 0);
     symlink("/proc/sys", node.layers[2].join("kernel")).unwrap();
     let wanted = ContainerDescription {
@@ -260,8 +265,8 @@ fn a_path_below_a_volume_stays_there() {
         mounts: vec![mounted("/logs", below(path), true)],
         ..shell("cat /logs/file; touch /logs/new 2>/dev/null || echo read-only")
     };
-    let (_, said) = node.run("good", &with("logs/today"));
-    assert_eq!(said, "text\nread-only\n");
+    let (_, output) = node.run("good", &with("logs/today"));
+    assert_eq!(output, "text\nread-only\n");
     for path in ["out", "out/passwd", "../volume", "/etc"] {
         let failed = node.try_start("bad", &ImageConfig::default(), &with(path));
         let text = failed.expect_err("it leads out").to_string();
@@ -327,7 +332,7 @@ fn the_files_of_another_image_can_only_be_read() {
     }
 }
 
-/// The container's devices were made in the volume, where they were in the way of the next start.
+/// Regression test: the container's devices were created in the volume, where they made the next start fail.
 #[test]
 fn a_volume_at_dev_stays_as_it_is() {
     let node = Node::new();
@@ -339,8 +344,8 @@ fn a_volume_at_dev_stays_as_it_is() {
             mounts: vec![mounted("/dev", MountSource::Host(volume.clone()), false)],
             ..shell("ls /dev")
         };
-        let (exit, said) = node.run(id, &wanted);
-        assert_eq!((exit.code, said.as_str()), (Some(0), "own\n"), "{id}");
+        let (exit, output) = node.run(id, &wanted);
+        assert_eq!((exit.code, output.as_str()), (Some(0), "own\n"), "{id}");
     }
     assert_eq!(fs::read_dir(&volume).unwrap().count(), 1);
 }
@@ -365,14 +370,14 @@ fn a_terminal_is_not_made_behind_links() {
     };
     let script = "ln -s /proc/$$/root/dev/pts /data/pts && echo ready; exec sleep 100";
     node.start("helper", &beside("/data", script));
-    node.until_said("helper", "ready\n");
+    node.wait_for_output("helper", "ready\n");
     let wanted = ContainerDescription {
         terminal: true,
         ..beside("/dev", "true")
     };
     let refused = node.try_start("thief", &ImageConfig::default(), &wanted);
-    let said = refused.unwrap_err().to_string();
-    assert!(said.contains("cannot make a terminal"), "{said}");
+    let output = refused.unwrap_err().to_string();
+    assert!(output.contains("cannot make a terminal"), "{output}");
 }
 
 #[test]
@@ -397,13 +402,16 @@ fn what_needs_the_hosts_users_is_refused_in_a_user_namespace() {
         (with("0", true), "privileged container"),
     ] {
         let failed = node.try_start("bad", &ImageConfig::default(), &wanted);
-        let said = failed.unwrap_err().to_string();
-        assert!(said.contains(what) && said.contains("hostUsers"), "{said}");
+        let output = failed.unwrap_err().to_string();
+        assert!(
+            output.contains(what) && output.contains("hostUsers"),
+            "{output}"
+        );
     }
 }
 
 #[test]
-fn root_is_nobody_on_the_host() {
+fn root_in_a_user_namespace_is_unprivileged_on_the_host() {
     let node = Node::new();
     let first = 300_000;
     let description = SandboxDescription {
@@ -428,7 +436,7 @@ fn root_is_nobody_on_the_host() {
     let kagero_containers::State::Running { pid, .. } = node.start("rootless", &wanted) else {
         panic!("it runs");
     };
-    node.until_said("rootless", "0\n0\n0\n0\n 0 300000 65536\nready\n");
+    node.wait_for_output("rootless", "0\n0\n0\n0\n 0 300000 65536\nready\n");
     assert_eq!(fs::metadata(format!("/proc/{pid}")).unwrap().uid(), first);
     // Volumes have the pod's own owners, so that its neighbours and successors can read them.
     assert_eq!(fs::metadata(volume.join("file")).unwrap().uid(), 0);

@@ -1,4 +1,4 @@
-//! Starts and removes a hundred containers, beside Docker: `cargo bench -p kagero-containers`.
+//! Starts and removes a hundred containers with Kagero and with Docker: `cargo bench -p kagero-containers`.
 //!
 //! Both give each container a network of its own without an interface, the same busybox and the same limits, eight at a
 //! time. Needs root, busybox-static and a Docker engine at its usual socket.
@@ -28,7 +28,7 @@ const MEMORY: u64 = 64 << 20;
 const IMAGE: &str = "kagero-bench-containers";
 const SCRIPT: &str = "exec sleep 1000";
 
-/// Does this for each container's number, some at once.
+/// Calls `work` with each container's number, `AT_ONCE` at a time.
 fn for_all(work: impl Fn(usize) + Sync) -> Duration {
     let begun = Instant::now();
     let next = AtomicUsize::new(0);
@@ -103,7 +103,7 @@ fn own(node: &Node) -> Round {
     }
 }
 
-/// Asks the engine and expects success.
+/// Sends a request to the Docker engine and expects success.
 fn engine(method: &str, path: &str, body: &str) -> String {
     let mut engine = UnixStream::connect("/var/run/docker.sock").expect("needs a Docker engine");
     let length = body.len();

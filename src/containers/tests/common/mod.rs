@@ -115,8 +115,8 @@ impl Node {
         started.unwrap_or_else(|error| panic!("{id}: {error}"))
     }
 
-    /// Waits until a container has said exactly this.
-    pub fn until_said(&self, id: &str, text: &str) {
+    /// Waits until a container's log is exactly this text.
+    pub fn wait_for_output(&self, id: &str, text: &str) {
         let begun = Instant::now();
         while self.log_text(id) != text {
             assert!(begun.elapsed() < LONG, "{id} said {:?}", self.log_text(id));
@@ -141,7 +141,7 @@ impl Node {
         std::io::read_to_string(fs::File::from(exec.stdout.take().unwrap())).unwrap()
     }
 
-    /// Gives the Docker engine the same files as an image.
+    /// Imports the same files into the Docker engine as an image.
     pub fn import_to_docker(&self, image: &str) {
         let mut pack = Command::new("tar")
             .arg("-C")
@@ -156,8 +156,8 @@ impl Node {
             .stdin(files)
             .output()
             .expect("needs the docker command");
-        let said = String::from_utf8_lossy(&imported.stderr);
-        assert!(imported.status.success(), "needs a Docker engine: {said}");
+        let errors = String::from_utf8_lossy(&imported.stderr);
+        assert!(imported.status.success(), "needs a Docker engine: {errors}");
         pack.wait().unwrap();
     }
 
