@@ -1,4 +1,4 @@
-//! One image by turns through `docker pull` and through this crate, from Debian's `docker-registry` on loopback.
+//! Pulls one image alternately with `docker pull` and with this crate, from Debian's `docker-registry` on loopback.
 //!
 //! `cargo bench -p kagero-images -- DIRECTORY…`: each directory becomes a layer. Or `-- 127.0.0.1:PORT/NAME:TAG`, of a
 //! registry that runs already. Needs root, a running dockerd and the package `docker-registry`; removes what it made.
@@ -19,7 +19,7 @@ use tokio::sync::watch;
 mod docker_registry;
 
 const ROUNDS: usize = 3;
-/// What the kernel counts processor time in.
+/// The unit in which the kernel reports processor time.
 const TICKS_PER_SECOND: f64 = 100.0;
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
@@ -66,7 +66,7 @@ fn compare(image: &str) -> Result<()> {
     Ok(())
 }
 
-/// Makes an image, pushes it and lets Docker forget it.
+/// Builds an image, pushes it and removes it from Docker's store.
 fn push(image: &str, directories: &[String]) -> Result<()> {
     let context = TempDir::new_in("/var/tmp")?;
     let mut steps = "FROM scratch\n".to_owned();
@@ -137,7 +137,7 @@ fn measure(processes: &[String], work: impl FnOnce() -> Result<()>) -> Result<Me
     })
 }
 
-/// Of a process, its threads and its ended children.
+/// The processor time of a process, including its threads and its exited children.
 fn processor_seconds(process: &str) -> Result<f64> {
     let text = fs::read_to_string(format!("/proc/{process}/stat"))?;
     let (_, fields) = text.rsplit_once(") ").ok_or("a malformed stat")?;
@@ -173,8 +173,8 @@ fn median(mut seconds: Vec<f64>) -> f64 {
 fn run(program: &str, arguments: &[&str]) -> Result<()> {
     let output = Command::new(program).args(arguments).output()?;
     if !output.status.success() {
-        let said = String::from_utf8_lossy(&output.stderr);
-        return Err(format!("{program} {}: {said}", arguments.join(" ")).into());
+        let errors = String::from_utf8_lossy(&output.stderr);
+        return Err(format!("{program} {}: {errors}", arguments.join(" ")).into());
     }
     Ok(())
 }

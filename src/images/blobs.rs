@@ -1,6 +1,7 @@
-//! [`Blobs`]: the layers, configurations and manifests of pushed images, as they came: one file each, named by its digest.
+//! [`Blobs`]: stores the layers, configurations and manifests of pushed images unchanged, each in a file named by its
+//! digest.
 //!
-//! It does not know which images there are. All functions wait for the disk.
+//! It does not track which images exist. All functions block on disk I/O.
 
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Read, Seek, SeekFrom, Write};
@@ -12,7 +13,7 @@ use crate::ImageError;
 use crate::digest::{Digest, Hasher};
 use crate::manifest::{self, Document};
 
-/// How much of the disk stays free, in percent. With less, unused images are removed, and soon pods have to leave.
+/// The percentage of the disk that must stay free. Below it, unused images are removed and soon pods are evicted.
 const FREE_PERCENT_MIN: u64 = 15;
 /// Bytes that are hashed at once.
 const HASHED_BYTES: usize = 256 << 10;
@@ -24,7 +25,7 @@ const HASHED_BYTES: usize = 256 << 10;
 pub struct Blobs(pub PathBuf);
 
 impl Blobs {
-    /// The size of a blob, and up to `bytes_max` of it from an offset on.
+    /// Returns the size of a blob, and up to `bytes_max` of its bytes starting at `offset`.
     pub fn read(&self, digest: &Digest, offset: u64, bytes_max: u64) -> io::Result<(u64, Vec<u8>)> {
         let mut file = File::open(self.0.join(digest.as_str()))?;
         let size = file.metadata()?.len();
@@ -34,7 +35,7 @@ impl Blobs {
         Ok((size, piece))
     }
 
-    /// The size of a blob, which counts as new again.
+    /// Updates a blob's modification time, which protects it from [`sweep`](Self::sweep), and returns its size.
     pub fn renew(&self, digest: &Digest, now: SystemTime) -> io::Result<u64> {
         let file = File::open(self.0.join(digest.as_str()))?;
         file.set_modified(now)?;
@@ -66,7 +67,7 @@ impl Blobs {
         Ok(file.metadata()?.len())
     }
 
-    /// Makes an upload the blob with this digest. Fails with `InvalidData` if it has another.
+    /// Turns an upload into the blob with this digest. Fails with `InvalidData` if the content has a different digest.
     pub fn finish(&self, upload: u64, digest: &Digest) -> io::Result<()> {
         let mut file = File::open(self.upload(upload))?;
         let (mut hasher, mut piece) = (Hasher::like(digest), vec![0; HASHED_BYTES]);
@@ -94,7 +95,7 @@ impl Blobs {
         entries.filter_map(|entry| digest_of(&entry)).collect()
     }
 
-    /// Removes uploads and these blobs, unless they were written or renewed since a time.
+    /// Removes unfinished uploads and the `unused` blobs, except those that were written or renewed after `since`.
     pub fn sweep(&self, unused: &[Digest], since: SystemTime) -> io::Result<()> {
         for entry in fs::read_dir(&self.0).into_iter().flatten().flatten() {
             let is_unused = digest_of(&entry).is_none_or(|digest| unused.contains(&digest));
@@ -114,7 +115,7 @@ fn digest_of(entry: &fs::DirEntry) -> Option<Digest> {
     entry.file_name().to_str()?.parse().ok()
 }
 
-/// What a manifest or an index names: further manifests, and other blobs.
+/// Returns the digests that a manifest or index refers to: first the manifests, then the other blobs.
 pub fn named_by(name: &str, text: &[u8]) -> Result<(Vec<Digest>, Vec<Digest>), ImageError> {
     Ok(match manifest::read(name, text)? {
         Document::Index(index) => (
@@ -136,7 +137,7 @@ mod tests {
     use crate::testing::Mounted;
 
     #[test]
-    fn only_what_is_old_and_unused_is_removed() {
+    fn only_old_unused_blobs_are_removed() {
         let disk = Mounted::new("tmpfs", "size=1m");
         let blobs = Blobs(disk.0.path().join("blobs"));
         let year = |year: u64| SystemTime::UNIX_EPOCH + Duration::from_secs((year - 1970) << 25);

@@ -19,7 +19,7 @@ use crate::name::Reference;
 /// All images of a store.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Catalog {
-    /// By whole name, e.g. `docker.io/library/busybox:1.36`.
+    /// By full name, e.g. `docker.io/library/busybox:1.36`.
     pub names: BTreeMap<String, Named>,
     /// By id, the digest of the configuration.
     pub images: BTreeMap<Digest, Stored>,
@@ -136,7 +136,7 @@ impl CatalogFiles {
         })
     }
 
-    /// Changes the catalog, and removes the configurations of images that it has no more.
+    /// Changes the catalog, and removes the configurations of images that are no longer in it.
     pub fn change<T>(&self, change: impl FnOnce(&mut Catalog) -> io::Result<T>) -> io::Result<T> {
         let _held = Lock::wait(&self.lock, Kind::Exclusive)?;
         let before = self.read()?;
@@ -156,7 +156,7 @@ impl CatalogFiles {
         Ok(answer)
     }
 
-    /// Keeps an image's configuration. Only within [`change`](Self::change), whose lock keeps it from being removed.
+    /// Stores an image's configuration. Call it only within [`change`](Self::change), whose lock prevents its removal.
     pub fn keep(&self, id: &Digest, configuration: &[u8]) -> io::Result<()> {
         replace(&self.configuration(id), configuration)
     }
@@ -165,7 +165,7 @@ impl CatalogFiles {
         fs::read(self.configuration(id))
     }
 
-    /// Notes that an image is used now; the time is that of its configuration's file.
+    /// Records that an image is used now, as the modification time of its configuration file.
     pub fn touch(&self, id: &Digest) -> io::Result<()> {
         let now = Timespec {
             tv_sec: 0,
@@ -192,15 +192,15 @@ impl CatalogFiles {
         self.configurations.join(id.hex())
     }
 
-    /// Notes who uses an image, beside those that it uses already. Only within [`change`](Self::change). The file is not
-    /// synced: after a crash of the machine nobody uses the image.
+    /// Records that `user` uses an image, in addition to its other images. Call it only within [`change`](Self::change).
+    /// The file is not synced, because no container is running after a crash of the machine.
     pub fn add_user(&self, user: &str, id: &Digest) -> io::Result<()> {
         let mut file = File::options();
         let mut file = file.create(true).append(true).open(self.user(user)?)?;
         file.write_all(format!("{}\n", id.as_str()).as_bytes())
     }
 
-    /// Removes a user. Its images count as used until now.
+    /// Removes a user, and records the current time as the last use of its images.
     pub fn remove_user(&self, user: &str) -> io::Result<()> {
         let path = self.user(user)?;
         for id in ids(&fs::read_to_string(&path).unwrap_or_default()) {
@@ -219,7 +219,7 @@ impl CatalogFiles {
                 text => text?,
             };
             let used: BTreeSet<Digest> = ids(&text).collect();
-            // An empty file was being written when the machine stopped, or is just now.
+            // An empty file is being written now, or was being written when the machine stopped.
             if let (Ok(name), false) = (entry.file_name().into_string(), used.is_empty()) {
                 users.insert(name, used);
             }
@@ -243,7 +243,7 @@ fn ids(text: &str) -> impl Iterator<Item = Digest> {
     text.lines().filter_map(|line| line.parse().ok())
 }
 
-/// Puts a file in place at once: after a crash it has its old content or the new one.
+/// Replaces a file atomically: after a crash it has either the old or the new content.
 fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
     let new = path.with_extension("new");
     let mut file = File::create(&new)?;

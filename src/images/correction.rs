@@ -1,7 +1,9 @@
-//! A layer's archive may use directories that only the layers below describe: `tmp/x` without `tmp`, or `lib/x` where
-//! `lib` is a link to `usr/lib`. Layers are unpacked by themselves, since images share them, so such a directory would
-//! hide what is below: `/tmp` would lose its mode, `/lib` its libraries. A correction is one more layer, mounted above
-//! that one, which sets this right. Most images need none.
+//! Correction layers, which repair directories that a layer uses without describing them.
+//!
+//! A layer's archive may contain `tmp/x` without `tmp`, or `lib/x` where a lower layer has `lib` as a link to `usr/lib`.
+//! Each layer is unpacked separately, because images share layers. So the new directory would hide the lower one: `/tmp`
+//! would lose its mode, and `/lib` its libraries. A correction is an extra layer, mounted directly above that layer,
+//! which fixes this. Most images need none.
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
@@ -15,12 +17,12 @@ use rustix::io::Errno;
 
 use crate::layer::{DEPTH_MAX, OPAQUE};
 
-/// Links that are followed one after the other, as many as the kernel does.
+/// The maximum number of symbolic links followed in one path, as in the kernel.
 const LINKS_MAX: usize = 40;
 
-/// What is wrong with one layer above certain others.
+/// The fixes that one layer needs on top of a given stack of lower layers.
 pub(crate) struct Correction<'a> {
-    /// The lowest first.
+    /// The lower layers, the lowest first.
     below: &'a [PathBuf],
     layer: PathBuf,
     undescribed: &'a BTreeSet<PathBuf>,
@@ -29,7 +31,7 @@ pub(crate) struct Correction<'a> {
 
 /// The file or directory that a stack of layers has at a path.
 struct Found {
-    /// On the disk.
+    /// Its path on the disk.
     at: PathBuf,
     facts: Metadata,
 }
@@ -49,11 +51,11 @@ impl<'a> Correction<'a> {
             if wrong.iter().any(moves) {
                 continue;
             }
-            let Some(found) = look(below, path)? else {
+            let Some(found) = look_up(below, path)? else {
                 continue;
             };
-            // A later entry of the archive may have put a link there or above it, which may lead to the node's files.
-            let here = look(std::slice::from_ref(&layer), path)?.map(|here| here.facts);
+            // A later entry may have replaced this path or a parent with a link, which could lead to the node's files.
+            let here = look_up(std::slice::from_ref(&layer), path)?.map(|here| here.facts);
             let Some(here) = here.filter(Metadata::is_dir) else {
                 continue;
             };
@@ -93,12 +95,12 @@ impl<'a> Correction<'a> {
         Ok(())
     }
 
-    /// Makes a directory with those above it, all as they should look.
+    /// Creates a directory and its parents, each with the correct metadata.
     fn directory(&self, path: &Path, to: &Path) -> io::Result<()> {
         if path.components().count() > DEPTH_MAX {
             return Err(Errno::NAMETOOLONG.into());
         }
-        // Those above come first: the kernel follows a link in the middle of a path.
+        // Check the parents first, because the kernel follows a link in the middle of a path.
         if let Some(above) = path.parent() {
             self.directory(above, to)?;
         }
@@ -120,12 +122,12 @@ impl<'a> Correction<'a> {
 
     /// Sets a directory's metadata as in the topmost layer that describes it.
     fn describe(&self, path: &Path, to: &Path) -> io::Result<()> {
-        let here = look(std::slice::from_ref(&self.layer), path)?;
+        let here = look_up(std::slice::from_ref(&self.layer), path)?;
         let is_described = here.is_some() && !self.undescribed.contains(path);
         let like = if is_described {
             here
         } else {
-            look(self.below, path)?.or(here)
+            look_up(self.below, path)?.or(here)
         };
         let (mode, uid, gid) = match like {
             Some(Found { facts, .. }) if facts.is_dir() => (facts.mode(), facts.uid(), facts.gid()),
@@ -135,7 +137,7 @@ impl<'a> Correction<'a> {
         fs::set_permissions(to.join(path), Permissions::from_mode(mode & 0o7777))
     }
 
-    /// Puts what the layer has in one directory into another one. Files are linked, not copied.
+    /// Copies the content of one of the layer's directories into another directory. Files are hard-linked.
     fn copy_content(&self, from: &Path, target: &Path, to: &Path) -> io::Result<()> {
         self.directory(target, to)?;
         for entry in fs::read_dir(self.layer.join(from))? {
@@ -162,8 +164,8 @@ impl<'a> Correction<'a> {
     }
 }
 
-/// What a stack of layers, the lowest first, shows under a path; nothing where a link stands on the way there.
-fn look(stack: &[PathBuf], path: &Path) -> io::Result<Option<Found>> {
+/// Looks up a path in a stack of layers, the lowest first. Returns `None` if a parent in the path is a link.
+fn look_up(stack: &[PathBuf], path: &Path) -> io::Result<Option<Found>> {
     let mut merged: Vec<PathBuf> = stack.iter().rev().cloned().collect();
     let depth = path.components().count();
     for (level, name) in path.components().enumerate() {
@@ -202,7 +204,7 @@ fn is_opaque(directory: &Path) -> io::Result<bool> {
     }
 }
 
-/// Where a path leads in a stack of layers; what is not there counts as a directory.
+/// Resolves the links of a path in a stack of layers. Missing components count as directories.
 fn resolve(stack: &[PathBuf], path: &Path) -> io::Result<PathBuf> {
     let parts = |path: &Path| -> Vec<OsString> {
         path.components()
@@ -220,7 +222,7 @@ fn resolve(stack: &[PathBuf], path: &Path) -> io::Result<PathBuf> {
             Some(Component::Normal(name)) => done.push(name),
             _ => {}
         }
-        if let Some(found) = look(stack, &done)?.filter(|found| found.facts.is_symlink()) {
+        if let Some(found) = look_up(stack, &done)?.filter(|found| found.facts.is_symlink()) {
             links += 1;
             if links > LINKS_MAX {
                 return Err(Errno::LOOP.into());

@@ -24,14 +24,14 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
 );
 /// Time limit of a credential helper, which asks a keyring or a cloud.
 const HELPER_SECONDS_MAX: u64 = 30;
-/// The name by which Docker's files call Docker Hub.
+/// The key for Docker Hub in Docker's configuration files.
 const HUB_KEY: &str = "https://index.docker.io/v1/";
 
 /// Logins for registries, in the order in which they are tried. The default is none: anonymous.
 #[derive(Clone, Default)]
 pub struct Credentials {
     known: Vec<(Pattern, Login)>,
-    /// Program suffix by registry; `` for all others.
+    /// The suffix of the helper program's name, by registry. The empty key is for all other registries.
     helpers: BTreeMap<String, String>,
 }
 
@@ -47,7 +47,7 @@ impl std::fmt::Debug for Credentials {
     }
 }
 
-/// How to prove who we are.
+/// One way to authenticate to a registry.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) enum Login {
     Password {
@@ -71,9 +71,9 @@ pub enum CredentialsError {
     /// The file is there but cannot be read.
     #[error("cannot read the credentials in {path}: {reason}")]
     File {
-        /// Where.
+        /// The file's path.
         path: String,
-        /// What the system said.
+        /// The operating system's error message.
         reason: String,
     },
 }
@@ -139,7 +139,7 @@ impl Credentials {
 
     fn of_file(content: &[u8]) -> Result<Self, CredentialsError> {
         let malformed = |error: serde_json::Error| {
-            // Not the error's whole text: it may quote a password.
+            // Report only the position, because the error's full text may quote a password.
             CredentialsError::Format(format!("line {}, column {}", error.line(), error.column()))
         };
         let whole: serde_json::Value = serde_json::from_slice(content).map_err(malformed)?;
@@ -178,7 +178,7 @@ impl Credentials {
         Ok(Self { known, helpers })
     }
 
-    /// The most specific user name and password for an image, for an engine that takes only one. Helpers are not asked.
+    /// The most specific user name and password for an image, for an engine that accepts only one. Helpers are not run.
     pub fn password(&self, image: &str) -> Option<(String, String)> {
         let image: Reference = image.parse().ok()?;
         let fitting = self
@@ -186,29 +186,29 @@ impl Credentials {
             .iter()
             .filter_map(|(pattern, login)| match login {
                 Login::Password { user, password } => pattern
-                    .fits(&image.registry, &image.repository)
-                    .then(|| (pattern.specific(), (user.clone(), password.clone()))),
+                    .matches(&image.registry, &image.repository)
+                    .then(|| (pattern.specificity(), (user.clone(), password.clone()))),
                 Login::Identity(_) | Login::Token(_) => None,
             });
         fitting
-            .max_by_key(|(specific, _)| *specific)
+            .max_by_key(|(specificity, _)| *specificity)
             .map(|(_, login)| login)
     }
 
-    /// What to try at a registry for one of its repositories, the most specific first.
+    /// The logins to try for a repository at a registry, the most specific first.
     pub(crate) async fn logins(&self, registry: &str, repository: &str) -> Vec<Login> {
         let fitting = self
             .known
             .iter()
-            .filter(|(pattern, _)| pattern.fits(registry, repository));
+            .filter(|(pattern, _)| pattern.matches(registry, repository));
         let mut fitting: Vec<_> = fitting.collect();
-        fitting.sort_by_key(|(pattern, _)| std::cmp::Reverse(pattern.specific()));
+        fitting.sort_by_key(|(pattern, _)| std::cmp::Reverse(pattern.specificity()));
         let mut logins: Vec<Login> = fitting
             .into_iter()
             .map(|(_, login)| login.clone())
             .collect();
         if let Some(helper) = self.helpers.get(registry).or_else(|| self.helpers.get("")) {
-            match ask(helper, registry).await {
+            match run_helper(helper, registry).await {
                 Ok(login) => logins.extend(login),
                 Err(reason) => {
                     tracing::warn!(helper, registry, reason, "a credential helper failed");
@@ -281,7 +281,7 @@ impl Pattern {
         }
     }
 
-    fn fits(&self, registry: &str, repository: &str) -> bool {
+    fn matches(&self, registry: &str, repository: &str) -> bool {
         let (host, port) = split_port(&self.host);
         let registry = registry.to_ascii_lowercase();
         let (wanted_host, wanted_port) = split_port(&registry);
@@ -296,11 +296,11 @@ impl Pattern {
             && labels
                 .iter()
                 .zip(&wanted)
-                .all(|(pattern, label)| label_fits(pattern, label))
+                .all(|(pattern, label)| label_matches(pattern, label))
             && below
     }
 
-    fn specific(&self) -> (usize, bool, usize) {
+    fn specificity(&self) -> (usize, bool, usize) {
         (self.path.len(), !self.host.contains('*'), self.host.len())
     }
 }
@@ -311,7 +311,7 @@ fn split_port(host: &str) -> (&str, &str) {
 }
 
 /// Whether a label matches a pattern, in which one `*` may stand for any part of it. No registry needs more than one.
-fn label_fits(pattern: &str, label: &str) -> bool {
+fn label_matches(pattern: &str, label: &str) -> bool {
     match pattern.split_once('*') {
         None => pattern == label,
         Some((start, end)) => {
@@ -322,9 +322,9 @@ fn label_fits(pattern: &str, label: &str) -> bool {
     }
 }
 
-/// Docker's protocol for helpers (<https://github.com/docker/docker-credential-helpers>): the registry goes in, JSON
-/// comes out. None if the helper does not know the registry.
-async fn ask(helper: &str, registry: &str) -> Result<Option<Login>, String> {
+/// Runs a credential helper (<https://github.com/docker/docker-credential-helpers>), which reads the registry's name and
+/// prints JSON. Returns `None` if the helper does not know the registry.
+async fn run_helper(helper: &str, registry: &str) -> Result<Option<Login>, String> {
     #[derive(Deserialize)]
     #[serde(rename_all = "PascalCase")]
     struct Answer {
@@ -360,12 +360,12 @@ async fn ask(helper: &str, registry: &str) -> Result<Option<Login>, String> {
     let output = output.map_err(|_| format!("no answer within {HELPER_SECONDS_MAX} seconds"))?;
     let output = output.map_err(|error| error.to_string())?;
     if !output.status.success() {
-        let said = String::from_utf8_lossy(&output.stdout);
-        let unknown = said.contains("credentials not found");
+        let printed = String::from_utf8_lossy(&output.stdout);
+        let unknown = printed.contains("credentials not found");
         return if unknown {
             Ok(None)
         } else {
-            Err(said.trim().chars().take(200).collect())
+            Err(printed.trim().chars().take(200).collect())
         };
     }
     let answer: Answer =

@@ -73,8 +73,8 @@ async fn a_missing_file_is_no_error_and_a_broken_one_shows_no_password() {
     let unreadable = Credentials::of_docker(folder.path());
     assert!(matches!(unreadable, Err(CredentialsError::File { .. })));
     for login in [json!("hunter2"), json!({"auth": "hunter2"})] {
-        let said = of_file(&json!({"auths": {"a.example": login}})).unwrap_err();
-        assert!(!said.to_string().contains("hunter2"), "{said}");
+        let output = of_file(&json!({"auths": {"a.example": login}})).unwrap_err();
+        assert!(!output.to_string().contains("hunter2"), "{output}");
     }
 }
 
@@ -89,8 +89,8 @@ fn only_the_nodes_own_file_runs_helpers() {
     }
     let mut test = Command::new(std::env::current_exe().unwrap());
     test.args(["--ignored", "--nocapture", "with_helpers_in_the_path"]);
-    let said = run(test.env("PATH", folder.path()));
-    assert!(said.contains("1 passed"), "{said}");
+    let output = run(test.env("PATH", folder.path()));
+    assert!(output.contains("1 passed"), "{output}");
 }
 
 #[tokio::test]

@@ -6,7 +6,8 @@ use std::str::FromStr;
 use ring::digest::{Algorithm, Context, SHA256, SHA512};
 use serde::{Deserialize, Serialize};
 
-/// The hash of some content, as `sha256:<64 hexadecimal digits>`. SHA-512 is known too; the specification has no other.
+/// The hash of some content, as `sha256:<64 hexadecimal digits>`. SHA-512, the specification's only other algorithm, is
+/// supported too.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Digest(String);
@@ -24,7 +25,7 @@ impl Digest {
         hasher.finish()
     }
 
-    /// The digits alone. They are a file's name in the store.
+    /// The hexadecimal digits without the algorithm. The store uses them as a file name.
     pub fn hex(&self) -> &str {
         self.0.split_once(':').map_or("", |(_, hex)| hex)
     }

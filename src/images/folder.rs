@@ -1,7 +1,7 @@
-//! Packs a folder into one compressed archive, and unpacks it elsewhere: a volume that moves to another machine.
+//! Packs a folder into one compressed archive and unpacks it again. This moves a volume to another machine.
 //!
-//! The archive is a tar stream in zstd. It keeps owners, modes, times, extended attributes, links of both kinds, and the holes of
-//! sparse files. Sockets and devices are left out: they hold no data, and their programs make them again.
+//! The archive is a zstd-compressed tar stream. It keeps owners, modes, times, extended attributes, hard and symbolic
+//! links, and the holes of sparse files. Sockets and devices are left out: they hold no data, and programs recreate them.
 //!
 //! Both functions block: call them on a thread of their own.
 
@@ -21,7 +21,7 @@ use crate::layer::{FreeSpace, unpack_plain};
 
 /// zstd's fastest regular level: the archive must leave the machine within seconds.
 const LEVEL: i32 = 1;
-/// The longest list of names and the longest value of extended attributes that Linux has.
+/// Linux's limit for the list of extended attribute names, and for one value.
 const ATTRIBUTE_BYTES_MAX: usize = 64 << 10;
 
 /// Writes an archive of everything in a folder. Nothing may change the folder meanwhile.
@@ -42,8 +42,8 @@ pub fn pack_folder(folder: &Path, to: impl Write) -> io::Result<()> {
     packing.archive.into_inner()?.finish()?.flush()
 }
 
-/// Makes an empty folder what [`pack_folder`] packed, and waits until it is on the disk. Fails if the archive is cut off or
-/// the disk has too little room; the folder is useless then. It `may_fill_disk` if the disk is the folder's own.
+/// Unpacks an archive of [`pack_folder`] into an empty folder and syncs it to the disk. Fails if the archive is truncated
+/// or the disk is too small, and the folder is then unusable. Set `may_fill_disk` if the folder has a disk to itself.
 pub fn unpack_folder(from: impl BufRead, to: &Path, may_fill_disk: bool) -> io::Result<()> {
     let refused = |error: crate::layer::LayerError| io::Error::other(error.to_string());
     let mut plain = zstd::Decoder::with_buffer(from)?;
@@ -53,7 +53,7 @@ pub fn unpack_folder(from: impl BufRead, to: &Path, may_fill_disk: bool) -> io::
         FreeSpace::of(to).map_err(refused)?
     };
     unpack_plain(&mut plain, to, space, false).map_err(refused)?;
-    // Only the end of the stream shows that all of it came.
+    // Read the stream to its end, to detect truncation.
     io::copy(&mut plain, &mut io::sink())?;
     rustix::fs::syncfs(File::open(to)?)?;
     Ok(())
@@ -62,12 +62,12 @@ pub fn unpack_folder(from: impl BufRead, to: &Path, may_fill_disk: bool) -> io::
 struct Packing<'a, W: Write> {
     folder: &'a Path,
     archive: Builder<W>,
-    /// The first path of each file that has several, by device and inode.
+    /// The first path of each file that has several hard links, by device and inode.
     linked: BTreeMap<(u64, u64), PathBuf>,
 }
 
 impl<W: Write> Packing<'_, W> {
-    /// Adds one file or directory. Returns what is in the directory.
+    /// Adds one file or directory. Returns the directory's entries.
     fn add(&mut self, path: &Path) -> io::Result<Vec<PathBuf>> {
         let place = self.folder.join(path);
         let found = fs::symlink_metadata(&place)?;
@@ -117,7 +117,7 @@ impl<W: Write> Packing<'_, W> {
         self.archive.append_data(&mut header, path, io::empty())
     }
 
-    /// Writes what has no place in the next entry's header: where it links to, its exact time, its attributes.
+    /// Writes the metadata that does not fit in the next entry's header: link target, exact time and attributes.
     fn describe(
         &mut self,
         place: &Path,
@@ -174,7 +174,7 @@ mod tests {
 
     use super::*;
 
-    /// Everything that must come back, by path.
+    /// The content and metadata that must survive packing, by path.
     fn described(folder: &Path) -> BTreeMap<PathBuf, String> {
         let mut all = BTreeMap::new();
         let mut waiting = vec![folder.to_owned()];
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_comes_back_as_it_was() {
+    fn a_folder_is_unchanged_after_packing_and_unpacking() {
         let dir = tempfile::tempdir().unwrap();
         let (from, to) = (dir.path().join("from"), dir.path().join("to"));
         let long = format!("{}/{}", "d".repeat(120), "f".repeat(200));
@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn holes_stay_holes_and_sockets_stay_behind() {
+    fn holes_are_kept_and_sockets_are_left_out() {
         let dir = tempfile::tempdir().unwrap();
         let (from, to) = (dir.path().join("from"), dir.path().join("to"));
         fs::create_dir(&from).unwrap();
@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn a_part_of_an_archive_is_refused() {
+    fn a_truncated_archive_is_refused() {
         let dir = tempfile::tempdir().unwrap();
         let (from, to) = (dir.path().join("from"), dir.path().join("to"));
         fs::create_dir(&from).unwrap();

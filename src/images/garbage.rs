@@ -1,6 +1,7 @@
-//! Keeps track of who uses an image, and removes images that nobody uses.
+//! Garbage collection: tracks which containers use an image, and removes unused images.
 //!
-//! Several nodes of a machine may share a store, so uses are files in it and no node can remove what another one runs.
+//! Several nodes on a machine may share a store. Uses are recorded as files in the store, so that no node removes an
+//! image that another node runs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -13,12 +14,12 @@ use crate::digest::Digest;
 use crate::name::Reference;
 use crate::store::{Image, ImageId, ImageStore, StoreError};
 
-/// When images are removed by themselves. The defaults are the kubelet's.
+/// When images are removed automatically. The defaults are the kubelet's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Nothing is removed while less than this of the disk is in use, percent.
+    /// Collection starts when disk usage reaches this percentage.
     pub high: u8,
-    /// Enough is removed when no more than this is in use, percent.
+    /// Collection stops when disk usage has fallen to this percentage.
     pub low: u8,
     /// An image stays for at least this time after its last use.
     pub unused: Duration,
@@ -34,10 +35,10 @@ impl Default for Limits {
     }
 }
 
-/// What a collection did.
+/// The result of a garbage collection.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Collected {
-    /// The images that are gone, by their names; by their ids where they had none.
+    /// The names of the removed images, or their ids if they had no name.
     pub removed: Vec<String>,
     /// How much of the disk is in use now, percent.
     pub percent: u8,
@@ -48,25 +49,25 @@ pub struct Collected {
 /// Why an image was not removed.
 #[derive(Debug, thiserror::Error)]
 pub enum RemoveError {
-    /// There is none of that name.
+    /// There is no image with this name.
     #[error("no such image: {0}")]
     NotFound(String),
     /// Containers run from it.
     #[error("the image {name} is in use by {}; remove them first", users.join(", "))]
     InUse {
-        /// The image, as it was asked for.
+        /// The image's name, as the caller gave it.
         name: String,
-        /// Who uses it.
+        /// The users of the image.
         users: Vec<String>,
     },
-    /// The disk refuses.
+    /// The store could not be read or written.
     #[error(transparent)]
     Store(#[from] StoreError),
 }
 
 impl ImageStore {
-    /// Finds an image, and keeps it from removal until [`release`](Self::release). The user is a file's name: a
-    /// container's id, best with its node's. It may use several images; also a restart of the machine keeps them.
+    /// Finds an image and protects it from removal until [`release`](Self::release). `user` must be a valid file name,
+    /// ideally a container's id with its node's name. A user may use several images. Uses survive a reboot.
     pub fn acquire(&self, name: &str, user: &str) -> Result<Option<Image>, StoreError> {
         let acquire = || {
             self.catalog_files.change(|catalog| {
@@ -81,21 +82,21 @@ impl ImageStore {
         acquire().map_err(|error| self.failure(error))
     }
 
-    /// A user does not need its images any more.
+    /// Releases all images of a user.
     pub fn release(&self, user: &str) -> Result<(), StoreError> {
         self.catalog_files
             .remove_user(user)
             .map_err(|error| self.failure(error))
     }
 
-    /// All users with their images, to release those that are gone.
+    /// Lists all users with their images, so that the caller can release users that no longer exist.
     pub fn users(&self) -> Result<BTreeMap<String, BTreeSet<ImageId>>, StoreError> {
         self.catalog_files
             .users()
             .map_err(|error| self.failure(error))
     }
 
-    /// Removes a name, and the image with its last one; by its id, the image with all its names.
+    /// Removes a name, and also the image if that was its last name. Given an id, removes the image with all its names.
     pub fn remove(&self, name: &str) -> Result<(), RemoveError> {
         let remove = || {
             self.catalog_files.change(|catalog| {
@@ -135,8 +136,8 @@ impl ImageStore {
         removed
     }
 
-    /// Removes what interrupted pulls and removals left, and, if the disk is too full, images that nobody uses: the
-    /// longest unused first, imported ones never. Best called from time to time, on a thread that may wait for the disk.
+    /// Removes the leftovers of interrupted pulls and removals. If the disk is too full, also removes unused images, the
+    /// least recently used first. Imported images are never removed. Call it periodically, on a thread that may block.
     pub fn collect(&self, limits: Limits, now: SystemTime) -> Result<Collected, StoreError> {
         let collect = || {
             self.layers.sync()?;
@@ -162,7 +163,7 @@ impl ImageStore {
         collect().map_err(|error| self.failure(error))
     }
 
-    /// The names of the image that was removed; `None` if there is nothing to remove.
+    /// Removes the least recently used image and returns its names; `None` if there is nothing to remove.
     fn remove_longest_unused(
         &self,
         unused: Duration,
@@ -206,7 +207,7 @@ impl ImageStore {
         })
     }
 
-    /// As `df` counts it: what only root may use is in use.
+    /// The disk usage in percent. Blocks that are reserved for root count as used.
     fn percent_used(&self) -> io::Result<u8> {
         let disk = statvfs(&self.directory)?;
         let used = disk.f_blocks.saturating_sub(disk.f_bfree);

@@ -1,4 +1,4 @@
-//! Removal: by hand, by a full disk, and of what a crash left.
+//! Tests of image removal: on request, when the disk is full, and after a crash.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -12,7 +12,7 @@ use crate::testing::registry::{Packed, Server};
 use crate::testing::{Mounted, Tar};
 use crate::{Credentials, ImageStore, Limits, Options, Progress, RemoveError};
 
-/// A registry with an image for each letter: a layer for all, and a mebibyte of its own.
+/// A registry with an image for each letter. Each has one shared layer and one of its own, of 1 MiB.
 fn registry() -> Server {
     let packed = |letter: &str| {
         let own = Tar::default().file("own", &letter.repeat(1 << 20));
@@ -42,7 +42,7 @@ fn layers(store: &Path) -> usize {
 }
 
 #[tokio::test]
-async fn an_image_goes_with_its_last_name_and_keeps_shared_layers() {
+async fn an_image_is_removed_with_its_last_name_but_shared_layers_stay() {
     let (registry, directory) = (registry(), TempDir::new().unwrap());
     let store = ImageStore::open(directory.path(), Options::default()).unwrap();
     let name = |image: &str| format!("{}/{image}", registry.address);
@@ -79,7 +79,7 @@ async fn an_image_goes_with_its_last_name_and_keeps_shared_layers() {
 }
 
 #[tokio::test]
-async fn a_full_disk_loses_the_longest_unused_images_first() {
+async fn on_a_full_disk_the_least_recently_used_images_are_removed_first() {
     let (registry, disk) = (registry(), Mounted::new("tmpfs", "size=16m"));
     let store = ImageStore::open(disk.0.path(), Options::default()).unwrap();
     let name = |image: &str| format!("{}/{image}", registry.address);
@@ -161,7 +161,7 @@ async fn half_written_layers_of_a_crash_are_removed() {
 }
 
 #[tokio::test]
-async fn an_image_was_used_until_it_was_released() {
+async fn releasing_an_image_updates_its_last_use() {
     let (registry, directory) = (registry(), TempDir::new().unwrap());
     let store = ImageStore::open(directory.path(), Options::default()).unwrap();
     let name = format!("{}/a", registry.address);

@@ -1,7 +1,7 @@
 //! Images from an archive: what `docker save` and `podman save` write, or an OCI layout in a tar (buildx, skopeo).
 //!
-//! The archive is read once, as it comes, also through a pipe. Layers stand in it before the manifests that name them:
-//! each is unpacked and known by its own digest, and at the end a configuration says which of them make an image.
+//! The archive is read in one pass, so it may come through a pipe. Layers appear in it before the manifests that name
+//! them. So each layer is unpacked and stored by its digest, and at the end the configurations assign layers to images.
 
 use std::collections::BTreeMap;
 use std::io::{self, BufRead, BufReader, Read};
@@ -24,16 +24,16 @@ use crate::store::{Image, ImageStore};
 
 /// Largest manifest, index or configuration.
 const DOCUMENT_BYTES_MAX: u64 = 4 << 20;
-/// All of them together.
+/// The maximum total size of these documents in one archive.
 const DOCUMENTS_BYTES_MAX: u64 = 64 << 20;
 /// How deep indexes may be nested: an index may name further indexes.
 const INDEXES_MAX: usize = 3;
-/// Says an image's whole name in an index; containerd, Docker and buildx write it.
-const WHOLE_NAME: &str = "io.containerd.image.name";
-/// Says a tag, or a whole name, as podman and skopeo write it.
+/// The annotation with an image's full name, as containerd, Docker and buildx write it in an index.
+const FULL_NAME: &str = "io.containerd.image.name";
+/// The annotation with a tag or a full name, as podman and skopeo write it.
 const REFERENCE: &str = "org.opencontainers.image.ref.name";
 
-/// What an archive holds beside its layers, by path.
+/// The files of an archive other than its layers, by path.
 #[derive(Default)]
 struct Documents(BTreeMap<PathBuf, Vec<u8>>);
 
@@ -47,10 +47,10 @@ struct Saved {
 }
 
 impl ImageStore {
-    /// Reads an archive to its end and keeps its images for this machine's platform, under the archive's names and this
-    /// one. They are never collected, only removed. Blocks: give it a thread.
+    /// Reads an archive to its end and stores its images for this machine's platform, under the names in the archive and
+    /// under `name`. Garbage collection never removes imported images. This function blocks.
     pub fn import(&self, archive: impl Read, name: Option<&str>) -> Result<Vec<Image>, ImageError> {
-        let given = name.map(whole_name).transpose()?;
+        let given = name.map(full_name).transpose()?;
         let mut archive = Archive::new(layer::decode(BufReader::new(archive)).map_err(broken)?);
         let mut documents = Documents::default();
         let mut held = Vec::new();
@@ -106,15 +106,15 @@ impl ImageStore {
         self.keep(names, image, Origin::Archive, held)
     }
 
-    /// Keeps a root file system, a tar archive, as an image of one layer, as `docker import` does. `config` is the image
-    /// specification's: `{"Entrypoint": ["/app"]}`. Blocks: give it a thread.
+    /// Stores a tar archive of a root file system as an image with one layer, like `docker import`. `config` has the
+    /// image specification's format: `{"Entrypoint": ["/app"]}`. This function blocks.
     pub fn import_root(
         &self,
         archive: impl Read,
         config: &serde_json::Value,
         name: &str,
     ) -> Result<Image, ImageError> {
-        let name = whole_name(name)?;
+        let name = full_name(name)?;
         let content = layer::decode(BufReader::new(archive)).map_err(broken)?;
         let (layer, held) = self.import_layer(BufReader::new(content))?;
         let architecture = &self.options.platform.architecture;
@@ -132,7 +132,7 @@ impl ImageStore {
         self.keep(&[name], &image, Origin::Archive, vec![held])
     }
 
-    /// Unpacks a layer, and holds it once it is one of the store's.
+    /// Unpacks a layer into the store. Returns its digest and a lock that protects it from removal.
     fn import_layer(&self, content: impl BufRead) -> Result<(Digest, Lock), ImageError> {
         let failure = |error| ImageError::from(self.failure(error));
         let (name, _named) = self.layers.free_name().map_err(failure)?;
@@ -201,7 +201,7 @@ impl Documents {
         let names = saved.repo_tags.unwrap_or_default();
         let names: Vec<String> = names
             .iter()
-            .map(|name| whole_name(name))
+            .map(|name| full_name(name))
             .collect::<Result<_, _>>()?;
         let shown = names.first().map_or("the archive's image", String::as_str);
         let missing =
@@ -209,7 +209,7 @@ impl Documents {
         let config = self.0.get(&saved.config).ok_or_else(missing)?.clone();
         let id = Digest::of(&config);
         let layers = manifest::layers(shown, &config, here)?;
-        // Such an archive has no manifests that a registry would know.
+        // This archive format has no registry manifests.
         let image = Described {
             digest: id.clone(),
             manifest: id.clone(),
@@ -288,17 +288,17 @@ impl Documents {
     }
 }
 
-/// By which name an index knows an image, if it says a whole one.
+/// The full name that an index gives an image, if any.
 fn name_of(descriptor: &Descriptor) -> Option<String> {
     let notes = &descriptor.annotations;
     let reference = notes
         .get(REFERENCE)
         .filter(|text| text.contains([':', '/'])); // a tag alone names nothing
-    let name = notes.get(WHOLE_NAME).or(reference)?;
+    let name = notes.get(FULL_NAME).or(reference)?;
     name.parse().ok().map(|name: Reference| name.to_string())
 }
 
-fn whole_name(name: &str) -> Result<String, ImageError> {
+fn full_name(name: &str) -> Result<String, ImageError> {
     let name: Result<Reference, _> = name.parse();
     name.map(|name| name.to_string())
         .map_err(|error| ImageError::Name(error.to_string()))

@@ -1,4 +1,4 @@
-//! Archives as `docker save` and others write them.
+//! Imports archives as `docker save` and other tools write them.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -119,7 +119,7 @@ fn image_for_this_machine_is_imported_out_of_several() {
 }
 
 #[test]
-fn an_archive_that_is_incomplete_or_none_is_refused() {
+fn an_incomplete_or_invalid_archive_is_refused() {
     let mut packed = Packed::new(&[Tar::default().file("a", "a")]);
     packed.blobs.retain(|digest, _| *digest == packed.id);
     let without_layer = layout(&packed, &json!({}));

@@ -1,9 +1,9 @@
 //! Layers on the disk: `layers/<diff id>/fs` is a layer's content, shared by all images that have it and by all nodes of
 //! the machine.
 //!
-//! A layer is complete or absent, because it is unpacked as `<diff id>.part` and renamed. A process that uses a layer
-//! which no image names yet holds the layer's lock together with others. A process that writes or removes a layer holds
-//! the lock alone.
+//! A layer is either complete or absent, because it is unpacked as `<diff id>.part` and then renamed. A process that uses
+//! a layer which no image refers to yet holds a shared lock on it. A process that writes or removes a layer holds an
+//! exclusive lock.
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
@@ -33,7 +33,7 @@ pub(crate) struct Layers {
     locks: PathBuf,
 }
 
-/// A layer that we may use or write, as long as the lock is held.
+/// The result of locking a layer. The caller may use or write the layer as long as it holds the lock.
 pub(crate) enum Held {
     There(Lock),
     Missing(Lock),
@@ -48,7 +48,7 @@ impl Layers {
             locks: store.join("locks"),
         };
         for directory in [store, &layers.layers, &layers.locks] {
-            // Images hold programs with setuid and devices: nobody but root may reach them.
+            // Images contain setuid programs and devices, so only root may access them.
             fs::DirBuilder::new()
                 .recursive(true)
                 .mode(0o700)
@@ -66,7 +66,7 @@ impl Layers {
         self.locks.join(name)
     }
 
-    /// Whether it is there, whole. After a crash of the machine, one that was not yet on the disk does not count.
+    /// Whether the layer exists and is complete. A layer that was not synced before a crash of the machine is not.
     pub fn has(&self, id: &Digest) -> bool {
         let layer = self.layers.join(id.hex());
         layer.join(CONTENT).is_dir() && !is_lost(&layer)
@@ -90,7 +90,7 @@ impl Layers {
             .map_or(Held::Busy, Held::Missing))
     }
 
-    /// Like [`hold`](Self::hold), but waits while another is writing or removing it.
+    /// Like [`hold`](Self::hold), but waits while another process is writing or removing the layer.
     pub fn wait(&self, id: &Digest) -> io::Result<Held> {
         loop {
             match self.hold(id)? {
@@ -100,7 +100,7 @@ impl Layers {
         }
     }
 
-    /// A name for a part whose id is not known yet, with its lock.
+    /// Returns an unused name, with its lock, for unpacking a layer whose id is not known yet.
     pub fn free_name(&self) -> io::Result<(String, Lock)> {
         let mut at = 0_u64;
         loop {
@@ -122,7 +122,7 @@ impl Layers {
         Ok(Part(part))
     }
 
-    /// Makes an unpacked layer one of the store's. The caller holds its lock exclusively, and it is missing.
+    /// Adds an unpacked layer to the store. The layer must be missing, and the caller must hold its exclusive lock.
     pub fn commit(&self, part: Part, id: &Digest, unpacked: &Unpacked) -> io::Result<()> {
         write_facts(&part.0.join(FACTS), unpacked)?;
         fs::write(part.0.join(UNSYNCED), fs::read(BOOT)?)?;
@@ -152,10 +152,10 @@ impl Layers {
         for mark in &unsynced {
             ignore_missing(fs::remove_file(mark))?;
         }
-        Ok(rustix::fs::syncfs(&disk)?) // a mark that came back after a crash would condemn a whole layer
+        Ok(rustix::fs::syncfs(&disk)?) // or a crash could bring back a mark, and a good layer would be discarded
     }
 
-    /// Removes what no image has: unneeded layers, and what was interrupted or lost. What others hold stays.
+    /// Removes layers that no image needs, and incomplete or lost ones. Skips layers that other processes have locked.
     pub fn sweep(&self, needed: impl Fn() -> io::Result<BTreeSet<Digest>>) -> io::Result<()> {
         let stays = |name: &str, needed: &BTreeSet<Digest>| {
             needed.iter().any(|id| id.hex() == name) && !is_lost(&self.layers.join(name))
@@ -169,7 +169,7 @@ impl Layers {
                 continue;
             }
             let lock = self.lock_file(id);
-            // Asked again under the lock: until it was free, an image may have been made of the layer.
+            // Check again under the lock, because a new image may have started to use the layer meanwhile.
             if let Some(_held) = Lock::try_take(&lock, Kind::Exclusive)?
                 && !stays(&name, &needed()?)
             {

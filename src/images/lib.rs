@@ -3,15 +3,15 @@
 //! A pull is one pass. Bytes are hashed, decompressed, hashed again and written as they come; no compressed copy is
 //! kept. The result is what overlayfs mounts: one directory per layer, shared by all images and all nodes of a machine.
 //!
-//! | from the bottom | what |
+//! | modules, lowest first | purpose |
 //! |---|---|
-//! | `digest`, `name`, `platform`, `specification`, `manifest` | the words of the image specification; pure |
-//! | `layer` | a tar stream becomes a directory |
+//! | `digest`, `name`, `platform`, `specification`, `manifest` | the types of the image specification; no I/O |
+//! | `layer` | unpacks a tar stream into a directory |
 //! | `registry`, `credentials` | the registry's protocol |
 //! | `lock`, `layers`, `correction`, `catalog` | the files on the disk, and their locks |
 //! | `store`, `pull`, `import`, `garbage` | the API of this crate |
 //! | `blobs` | the files of images that were pushed to this node |
-//! | `folder` | a folder that is no image becomes an archive, and again a folder |
+//! | `folder` | packs and unpacks a volume's folder |
 //!
 //! Deliberately absent: building, pushing, signatures.
 
@@ -57,7 +57,7 @@ pub use registry::Deadlines;
 pub use specification::ImageConfig;
 pub use store::{Image, ImageId, ImageStore, Options, StoreError};
 
-/// Why an image was not pulled or imported. The text says what happened and what to do; it is for an Event.
+/// Why an image was not pulled or imported. The message is shown in an Event, and says what happened and what to do.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ImageError {
     /// The name is malformed.
@@ -70,10 +70,10 @@ pub enum ImageError {
     /// exist.
     #[error("{0}")]
     Unauthorized(String),
-    /// The image is for other machines.
+    /// The image is only available for other platforms.
     #[error("{0}")]
     NoPlatform(String),
-    /// The registry does not answer, is too slow or fails. Later it may not.
+    /// The registry is unreachable, too slow or returns a server error. A retry may succeed.
     #[error("{0}")]
     Unavailable(String),
     /// The image does not fit on the disk.

@@ -1,4 +1,4 @@
-//! Locks that hold between the processes of one machine, and end with the process that has them.
+//! File locks between the processes of one machine. A lock is released when its process ends.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -8,20 +8,20 @@ use std::path::Path;
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 
-/// A locked file; free when dropped.
+/// A locked file. Dropping it releases the lock.
 #[derive(Debug)]
 pub(crate) struct Lock(File);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// Any number may have it at once.
+    /// Any number of processes may hold it at the same time.
     Shared,
-    /// Nobody else has it in either way.
+    /// No other process holds a shared or exclusive lock.
     Exclusive,
 }
 
 impl Lock {
-    /// None if another has it.
+    /// Takes the lock without waiting. Returns `None` if another process holds it.
     pub fn try_take(path: &Path, kind: Kind) -> io::Result<Option<Self>> {
         let operation = match kind {
             Kind::Shared => FlockOperation::NonBlockingLockShared,
@@ -30,7 +30,7 @@ impl Lock {
         Self::take(path, operation)
     }
 
-    /// Waits until it is free.
+    /// Waits until the lock is free, and takes it.
     pub fn wait(path: &Path, kind: Kind) -> io::Result<Self> {
         let operation = match kind {
             Kind::Shared => FlockOperation::LockShared,
@@ -55,7 +55,7 @@ impl Lock {
                 Err(Errno::INTR) => continue,
                 other => other?,
             }
-            // Whoever had it before may have removed the file: then the lock is on nothing.
+            // The previous holder may have removed the file. A lock on a removed file protects nothing.
             if std::fs::metadata(path)
                 .is_ok_and(|now| file.metadata().is_ok_and(|ours| ours.ino() == now.ino()))
             {
@@ -64,7 +64,7 @@ impl Lock {
         }
     }
 
-    /// Lets others share an exclusive lock. False if it was lost on the way, which the kernel allows.
+    /// Downgrades an exclusive lock to a shared one. That is not atomic: returns false if the lock was lost.
     pub fn share(&self) -> io::Result<bool> {
         match flock(&self.0, FlockOperation::NonBlockingLockShared) {
             Err(Errno::WOULDBLOCK) => Ok(false),

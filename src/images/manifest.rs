@@ -1,4 +1,4 @@
-//! What manifests, indexes and configurations say, checked before anybody relies on it. Pure.
+//! Parses and validates manifests, indexes and configurations. Does no I/O.
 
 use serde::Deserialize;
 
@@ -7,12 +7,13 @@ use crate::digest::{Digest, Hasher};
 use crate::platform::Platform;
 use crate::specification::{Configuration, Index, Manifest, Target};
 
-/// What overlayfs can stack, with room for the layers that the store adds. `containers/tests/host.rs` mounts so many.
+/// The maximum number of layers: as many as overlayfs can stack if the store adds correction layers.
+/// `containers/tests/host.rs` tests this limit.
 const LAYERS_MAX: usize = 250;
 
 /// An image as a registry or an archive describes it.
 pub(crate) struct Described {
-    /// What its names stand for: the digest of an index or of its own manifest.
+    /// The digest that the image's names resolve to: that of an index, or of its own manifest.
     pub digest: Digest,
     /// The digest of its own manifest.
     pub manifest: Digest,
@@ -28,7 +29,7 @@ pub(crate) enum Document {
     Manifest(Manifest),
 }
 
-/// Tells an index from a manifest by what it holds: the media type is optional in both.
+/// Parses an index or a manifest. The fields decide which it is, because the media type is optional in both.
 pub(crate) fn read(name: &str, text: &[u8]) -> Result<Document, ImageError> {
     #[derive(Deserialize)]
     #[serde(rename_all = "camelCase")]
@@ -58,7 +59,7 @@ pub(crate) fn read(name: &str, text: &[u8]) -> Result<Document, ImageError> {
         .map_err(malformed)
 }
 
-/// The digest of a text, if it is the wanted one.
+/// Checks that a document has the expected digest.
 pub(crate) fn check(name: &str, text: &[u8], wanted: &Digest) -> Result<(), ImageError> {
     let mut hasher = Hasher::like(wanted);
     hasher.update(text);

@@ -1,22 +1,22 @@
 //! Names of images, by the grammar that registries, Docker and the kubelet share
 //! (<https://github.com/distribution/reference>): `[registry[:port]/]path[:tag][@digest]`.
 //!
-//! A short name is Docker Hub's: `busybox` means `docker.io/library/busybox:latest`. Whether there is such an image, a
-//! registry knows.
+//! A short name refers to Docker Hub: `busybox` means `docker.io/library/busybox:latest`. This module checks only the
+//! syntax, not whether the image exists.
 
 use std::fmt;
 use std::str::FromStr;
 
 use crate::digest::Digest;
 
-/// The registry of names without one.
+/// The default registry.
 pub(crate) const DOCKER_HUB: &str = "docker.io";
 /// Longest path, bytes (the grammar's own bound).
 const PATH_BYTES_MAX: usize = 255;
 /// Longest tag, bytes (the grammar's own bound).
 const TAG_BYTES_MAX: usize = 128;
 
-/// An image's whole name. Written out, it is the name by which the store keeps the image.
+/// An image's full name. The store uses its string form as the key.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Reference {
     /// Host, with its port if it has one: `docker.io`, `localhost:5000`.
@@ -27,10 +27,10 @@ pub struct Reference {
     pub version: Version,
 }
 
-/// One version of a repository. A digest wins over a tag beside it.
+/// One version of a repository. If a name has both a tag and a digest, the digest is used.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Version {
-    /// A name that may point elsewhere tomorrow.
+    /// A name that may later point to different content.
     Tag(String),
     /// Always the same content.
     Digest(Digest),
@@ -96,7 +96,7 @@ impl FromStr for Reference {
 }
 
 impl Reference {
-    /// Docker Hub has several names, and its official images stand in `library/`.
+    /// Normalizes a name. Docker Hub has several host names, and its official images are in `library/`.
     fn normal(registry: &str, path: &str, version: Version) -> Self {
         let hub = matches!(
             registry,
@@ -114,7 +114,7 @@ impl Reference {
         }
     }
 
-    /// The digest that it demands, if it does.
+    /// The digest, if the name has one.
     pub fn digest(&self) -> Option<&Digest> {
         match &self.version {
             Version::Digest(digest) => Some(digest),
@@ -133,7 +133,7 @@ impl fmt::Display for Reference {
     }
 }
 
-/// Whether what stands before the first `/` is a registry and not a part of the path.
+/// Whether the text before the first `/` is a registry and not a part of the path.
 fn is_registry(first: &str) -> bool {
     first == "localhost"
         || first.contains(['.', ':'])
@@ -190,7 +190,7 @@ mod tests {
     const HASH: &str = "dbcc1c35ac38df41fd2f5e4130b32ffdb93ebae8b3dbe638c23575912276fc9c";
 
     #[test]
-    fn short_names_are_written_out() {
+    fn short_names_are_expanded() {
         let by_digest = format!("registry.example:5000/a/b-c:1.0@sha256:{HASH}");
         let without_tag = format!("registry.example:5000/a/b-c@sha256:{HASH}");
         for (text, whole) in [

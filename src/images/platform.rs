@@ -1,6 +1,6 @@
-//! The choice of one image among those that an index offers for several processors.
+//! Chooses the image for this machine's processor from a multi-platform index.
 //!
-//! An image for another processor is never taken, though Docker may: its programs would not start.
+//! Unlike Docker, it never takes an image for another processor, because the image's programs would not start.
 
 use std::fmt;
 
@@ -17,7 +17,7 @@ pub struct Platform {
 }
 
 impl Platform {
-    /// This machine's.
+    /// The platform of this machine.
     pub fn of_this_machine() -> Self {
         let (architecture, variant) = match std::env::consts::ARCH {
             "x86_64" => ("amd64", Some(variant_of_amd64())),
@@ -50,7 +50,7 @@ impl Platform {
         (wanted <= self.variant?).then_some(wanted)
     }
 
-    /// The variant that is meant where none is named.
+    /// The default variant, for images that name none.
     fn baseline(&self) -> u8 {
         match self.architecture.as_str() {
             "arm64" => 8,
@@ -59,11 +59,11 @@ impl Platform {
         }
     }
 
-    /// The best image for this platform among an index's; the first of equals.
+    /// The best image of an index for this platform. If several fit equally well, the first one.
     fn choose<'a>(&self, offered: &'a [Descriptor]) -> Option<&'a Descriptor> {
         let mut best: Option<(u8, &Descriptor)> = None;
         for image in offered {
-            // Without a platform it is an index's only image, as some tools write it.
+            // Some tools write no platform for the only image of an index.
             let fits = match &image.platform {
                 Some(platform) => self.fits(platform),
                 None => (offered.len() == 1).then_some(0),
@@ -77,7 +77,7 @@ impl Platform {
         best.map(|(_, image)| image)
     }
 
-    /// The best image of an index, or the error that says what there is instead.
+    /// The best image of an index, or an error that lists the available platforms.
     pub(crate) fn choose_of<'a>(
         &self,
         name: &str,
@@ -91,7 +91,7 @@ impl Platform {
         })
     }
 
-    /// Whether an image that says this architecture of itself may run here. Careless tools leave it empty.
+    /// Whether an image with this architecture in its configuration can run here. Some tools leave the field empty.
     pub(crate) fn runs(&self, image: &Target) -> bool {
         matches!(image.os.as_str(), "" | "linux")
             && (image.architecture.is_empty() || image.architecture == self.architecture)
@@ -104,7 +104,7 @@ impl fmt::Display for Platform {
     }
 }
 
-/// What an index offers, for an error's text: `linux/arm64, windows/amd64`.
+/// Lists the platforms of an index for an error message: `linux/arm64, windows/amd64`.
 fn describe(offered: &[Descriptor]) -> String {
     const NAMED_MAX: usize = 12;
     let known = offered.iter().filter_map(|image| image.platform.as_ref());
@@ -125,7 +125,7 @@ fn describe(offered: &[Descriptor]) -> String {
     names.join(", ")
 }
 
-/// The level of x86-64 that compilers and distributions have agreed on; level 4 is in no image that we know of.
+/// This processor's x86-64 microarchitecture level. Level 4 is not detected, because no known image uses it.
 fn variant_of_amd64() -> u8 {
     #[cfg(target_arch = "x86_64")]
     {

@@ -1,5 +1,5 @@
-//! A pull asks a registry what an image is made of, and brings the layers that the store does not have: three at once,
-//! each unpacked while it comes.
+//! Pulls an image: fetches its manifest from a registry, then downloads the layers that the store does not have. Three
+//! layers are downloaded at a time, and each is unpacked as it arrives.
 
 use std::sync::Mutex;
 
@@ -24,21 +24,21 @@ use crate::store::{Image, ImageStore};
 const LAYERS_AT_ONCE: usize = 3;
 /// How deep indexes may be nested: an index may name further indexes.
 const INDEXES_MAX: usize = 3;
-/// How often a layer is looked at that another pull or node is writing.
-const BUSY_LOOK: Duration = Duration::from_millis(100);
+/// The interval for polling a layer that another pull or node is writing.
+const BUSY_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The progress of a pull.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
-    /// Compressed bytes that have come.
+    /// Compressed bytes received so far.
     pub received: u64,
     /// Compressed bytes of the layers that were missing; 0 until the manifest is there.
     pub wanted: u64,
 }
 
 impl ImageStore {
-    /// Brings an image from its registry or a mirror; the store has it under that name then. What is here already is not
-    /// downloaded again. Dropping the future ends the pull and leaves nothing but whole layers.
+    /// Pulls an image from its registry or a mirror, and stores it under that name. Layers that are already present are
+    /// not downloaded again. Dropping the future cancels the pull and leaves only complete layers.
     pub async fn pull(
         &self,
         name: &str,
@@ -91,10 +91,11 @@ impl ImageStore {
             return Ok(image);
         }
         let (image, manifest) = self.describe(&registry, reference).await?;
-        self.expect_room(reference, &image, &manifest)?;
+        self.check_free_space(reference, &image, &manifest)?;
         let held = Mutex::new(Vec::new());
         let layers = image.layers.iter().zip(&manifest.layers);
-        let layers = layers.map(|(id, layer)| self.bring(&registry, id, layer, progress, &held));
+        let layers =
+            layers.map(|(id, layer)| self.ensure_layer(&registry, id, layer, progress, &held));
         stream::iter(layers)
             .buffer_unordered(LAYERS_AT_ONCE)
             .try_collect::<()>()
@@ -106,8 +107,8 @@ impl ImageStore {
         blocking(move || store.keep(&[name], &image, Origin::Registry, held)).await
     }
 
-    /// The image that the store has under a name, if the name still means it. The registry is asked even then: it may not
-    /// let us have the image any more.
+    /// Returns the stored image if the name still resolves to it. The registry is always asked, because it may no longer
+    /// grant access to the image.
     async fn unchanged(
         &self,
         registry: &Registry,
@@ -125,7 +126,7 @@ impl ImageStore {
         Ok(if is_same { self.find(&name)? } else { None })
     }
 
-    /// Manifest and configuration, checked against the digests that name them.
+    /// Fetches the manifest and the configuration, and verifies their digests.
     async fn describe(
         &self,
         registry: &Registry,
@@ -184,8 +185,8 @@ impl ImageStore {
         )))
     }
 
-    /// Refuses what cannot fit before its first byte comes. Unpacked it may still be too large.
-    fn expect_room(
+    /// Fails before the download if the compressed layers cannot fit on the disk. Unpacked, they may still be too large.
+    fn check_free_space(
         &self,
         reference: &Reference,
         image: &Described,
@@ -209,7 +210,7 @@ impl ImageStore {
     }
 
     /// Makes sure that the store has a layer, and keeps it from being removed.
-    async fn bring(
+    async fn ensure_layer(
         &self,
         registry: &Registry,
         id: &Digest,
@@ -224,12 +225,12 @@ impl ImageStore {
                     progress.send_modify(|progress| progress.wanted += layer.size);
                     let lock = self.download(registry, id, layer, progress, lock).await?;
                     if !lock.share().map_err(|error| self.failure(error))? || !self.layers.has(id) {
-                        continue; // somebody was quicker and removed it
+                        continue; // another process removed the layer meanwhile
                     }
                     lock
                 }
                 Held::Busy => {
-                    sleep(BUSY_LOOK).await;
+                    sleep(BUSY_POLL_INTERVAL).await;
                     continue;
                 }
             };
@@ -277,7 +278,7 @@ impl ImageStore {
     }
 }
 
-/// Does what keeps a processor or disk busy on a thread of its own.
+/// Runs work that blocks on the processor or the disk on a separate thread.
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, ImageError> + Send + 'static,
 ) -> Result<T, ImageError> {

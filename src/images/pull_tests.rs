@@ -25,7 +25,7 @@ impl Store {
         Self::with(Options::default())
     }
 
-    /// With deadlines that a test can wait for.
+    /// A store with timeouts that are short enough for a test.
     fn with(options: Options) -> Self {
         let deadlines = Deadlines {
             connect: Duration::from_secs(2),
@@ -141,7 +141,7 @@ async fn an_image_of_a_real_registry_is_whole_and_found() {
 }
 
 #[tokio::test]
-async fn a_broken_or_silent_connection_is_taken_up_where_it_stopped() {
+async fn a_download_resumes_after_a_broken_or_stalled_connection() {
     for (behaviour, ranged) in [("breaks", true), ("breaks", false), ("stalls", true)] {
         let packed = Packed::new(&[Tar::default().file("a", &noise(100_000))]);
         let (id, layer_length) = (
@@ -159,7 +159,7 @@ async fn a_broken_or_silent_connection_is_taken_up_where_it_stopped() {
             } else {
                 answer
             };
-            // Without ranges a connection must bring more than the one before.
+            // Without range requests, each connection must deliver more bytes than the previous one.
             let bytes = 30_000
                 * if ranged {
                     1
@@ -190,7 +190,7 @@ async fn a_broken_or_silent_connection_is_taken_up_where_it_stopped() {
 }
 
 #[tokio::test]
-async fn a_registry_that_never_gets_further_is_given_up() {
+async fn a_download_without_progress_fails() {
     let packed = Packed::new(&[Tar::default().file("a", &noise(10_000))]);
     let id = packed.id.clone();
     let server = Server::start(move |request| {
@@ -213,8 +213,8 @@ async fn a_registry_that_never_gets_further_is_given_up() {
 
 #[tokio::test]
 async fn wrong_blob_is_refused_and_leaves_nothing() {
-    type Lie = fn(&mut Packed, &Digest);
-    let lies: [(&str, Lie); 4] = [
+    type Corruption = fn(&mut Packed, &Digest);
+    let lies: [(&str, Corruption); 4] = [
         ("another layer", |packed, layer| {
             let mut content = noise(10_000).into_bytes();
             content.reverse(); // as long when it is compressed
@@ -290,7 +290,7 @@ async fn a_pull_that_does_not_fit_on_the_disk_says_so_and_leaves_nothing() {
     pull(&"a".repeat(100_000)).await.0.unwrap();
 }
 
-/// A registry that gives its content for a token only, and the token for a password or an identity.
+/// A registry that requires a token, and issues one for a password or an identity token.
 fn guarded() -> Server {
     let packed = Packed::new(&[Tar::default().file("a", "a")]);
     let address = std::sync::OnceLock::new();
@@ -320,7 +320,7 @@ fn guarded() -> Server {
 }
 
 #[tokio::test]
-async fn a_token_is_fetched_for_whom_the_registry_knows() {
+async fn a_token_is_fetched_with_valid_credentials() {
     let secret = |server: &Server, login: serde_json::Value| {
         let auths = BTreeMap::from([(server.address.clone(), login)]);
         Credentials::of_secret(json!({"auths": auths}).to_string().as_bytes()).unwrap()
@@ -432,9 +432,9 @@ async fn unchanged_image_is_not_pulled_again() {
     let packed = |content: &str| Packed::new(&[Tar::default().file("a", content)]);
     let asked = AtomicUsize::new(0);
     let server = Server::start(move |request| {
-        // Its tag means another image from the second question for it on.
-        let is_question = request.method == "HEAD";
-        let before = asked.fetch_add(usize::from(is_question), Ordering::Relaxed);
+        // From the second HEAD request on, the tag resolves to another image.
+        let is_head = request.method == "HEAD";
+        let before = asked.fetch_add(usize::from(is_head), Ordering::Relaxed);
         let image = packed(if before == 0 { "old" } else { "new" });
         let digest = Digest::of(&image.manifest);
         image
@@ -460,7 +460,7 @@ async fn unchanged_image_is_not_pulled_again() {
 }
 
 #[tokio::test]
-async fn layers_say_nothing_of_directories_that_they_do_not_describe() {
+async fn a_layer_does_not_change_directories_that_it_does_not_describe() {
     let links = Tar::default()
         .directory("tmp/")
         .directory("usr/lib/")

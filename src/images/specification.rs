@@ -1,8 +1,8 @@
 //! The documents of an image (<https://github.com/opencontainers/image-spec>), as far as a store needs them. Docker's own
 //! older format has the same fields.
 //!
-//! The crate `oci-spec` has all of them, and brings twenty crates for its builders. Tools leave out or write `null` what
-//! the specification demands; that counts as nothing here.
+//! The `oci-spec` crate has all of these types, but depends on twenty crates for its builders. Some tools omit required
+//! fields or write `null` for them. Both are read as empty here.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,18 +18,18 @@ pub(crate) struct Descriptor {
     pub size: u64,
     #[serde(default)]
     pub platform: Option<Target>,
-    #[serde(default, deserialize_with = "or_nothing")]
+    #[serde(default, deserialize_with = "or_default")]
     pub annotations: BTreeMap<String, String>,
 }
 
-/// For which machines an image is.
+/// The platform that an image is built for.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 pub(crate) struct Target {
-    #[serde(default, deserialize_with = "or_nothing")]
+    #[serde(default, deserialize_with = "or_default")]
     pub os: String,
-    #[serde(default, deserialize_with = "or_nothing")]
+    #[serde(default, deserialize_with = "or_default")]
     pub architecture: String,
-    #[serde(default, deserialize_with = "or_nothing")]
+    #[serde(default, deserialize_with = "or_default")]
     pub variant: String,
 }
 
@@ -52,7 +52,7 @@ pub(crate) struct Index {
 pub(crate) struct Configuration {
     #[serde(flatten)]
     pub target: Target,
-    #[serde(default, deserialize_with = "or_nothing")]
+    #[serde(default, deserialize_with = "or_default")]
     pub config: ImageConfig,
     pub rootfs: RootFs,
 }
@@ -60,49 +60,49 @@ pub(crate) struct Configuration {
 #[derive(Clone, Debug, Deserialize)]
 pub(crate) struct RootFs {
     /// The digests of the unpacked layers.
-    #[serde(default, deserialize_with = "or_nothing")]
+    #[serde(default, deserialize_with = "or_default")]
     pub diff_ids: Vec<Digest>,
 }
 
-/// How the image's maker wants containers to run. What is not said is empty.
+/// The image's defaults for its containers. Fields that the image does not set are empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ImageConfig {
     /// `USER`, `UID`, `USER:GROUP`, …, by the image's own `/etc/passwd` and `/etc/group`.
-    #[serde(deserialize_with = "or_nothing")]
+    #[serde(deserialize_with = "or_default")]
     pub user: String,
     /// `NAME=VALUE`.
-    #[serde(deserialize_with = "or_nothing")]
+    #[serde(deserialize_with = "or_default")]
     pub env: Vec<String>,
     /// A pod's `command` replaces it, and `cmd` too.
-    #[serde(deserialize_with = "or_nothing")]
+    #[serde(deserialize_with = "or_default")]
     pub entrypoint: Vec<String>,
     /// Arguments of the entry point, or the whole command where there is none. A pod's `args` replace them.
-    #[serde(deserialize_with = "or_nothing")]
+    #[serde(deserialize_with = "or_default")]
     pub cmd: Vec<String>,
-    /// Where the command starts.
-    #[serde(deserialize_with = "or_nothing")]
+    /// The working directory.
+    #[serde(deserialize_with = "or_default")]
     pub working_dir: String,
     /// `SIGQUIT` or `3`; SIGTERM where it is empty.
-    #[serde(deserialize_with = "or_nothing")]
+    #[serde(deserialize_with = "or_default")]
     pub stop_signal: String,
-    /// Directories that the maker wants outside of the container's own layer.
+    /// Directories that the image declares as volumes.
     #[serde(deserialize_with = "keys")]
     pub volumes: BTreeSet<String>,
-    /// For people and programs.
-    #[serde(deserialize_with = "or_nothing")]
+    /// Arbitrary metadata.
+    #[serde(deserialize_with = "or_default")]
     pub labels: BTreeMap<String, String>,
 }
 
-fn or_nothing<'de, D: Deserializer<'de>, T: Default + Deserialize<'de>>(
+fn or_default<'de, D: Deserializer<'de>, T: Default + Deserialize<'de>>(
     from: D,
 ) -> Result<T, D::Error> {
     Option::deserialize(from).map(Option::unwrap_or_default)
 }
 
-/// Go writes a set as a map to nothing.
+/// Reads a set, which Go writes as a map with empty values.
 fn keys<'de, D: Deserializer<'de>>(from: D) -> Result<BTreeSet<String>, D::Error> {
-    let map: BTreeMap<String, serde_json::Value> = or_nothing(from)?;
+    let map: BTreeMap<String, serde_json::Value> = or_default(from)?;
     Ok(map.into_keys().collect())
 }
 

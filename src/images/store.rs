@@ -1,4 +1,4 @@
-//! The store is one directory of a machine, which its nodes share: layers, and the images made of them.
+//! [`ImageStore`]: a directory with unpacked layers and the images made of them. All nodes on a machine share it.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -23,12 +23,12 @@ pub type ImageId = Digest;
 /// How images are found and chosen.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// By registry (`docker.io`), the URLs of servers that are asked before it, in order: `https://mirror.example`,
-    /// `http://10.0.0.2:5000`, also with a path that stands before the repositories there.
+    /// The mirror URLs of each registry (`docker.io`), which are tried in order before the registry itself. Examples:
+    /// `https://mirror.example`, `http://10.0.0.2:5000`. A path in the URL is a prefix for repository names.
     pub mirrors: BTreeMap<String, Vec<String>>,
-    /// For which machine images are chosen.
+    /// The platform for which images are chosen.
     pub platform: Platform,
-    /// How long a registry may take.
+    /// Timeouts for requests to a registry.
     pub deadlines: Deadlines,
 }
 
@@ -55,11 +55,11 @@ pub struct Image {
     pub layers: Vec<PathBuf>,
     /// Entry point, environment, user and more.
     pub config: ImageConfig,
-    /// Unpacked, shared layers included.
+    /// The unpacked size, including shared layers.
     pub bytes: u64,
 }
 
-/// Why the store itself fails: its disk, or its files.
+/// An I/O error of the store, or a damaged file in it.
 #[derive(Debug, thiserror::Error)]
 #[error("the image store {path} fails: {source}")]
 pub struct StoreError {
@@ -97,7 +97,7 @@ pub struct ImageStore {
 }
 
 impl ImageStore {
-    /// Opens a store, or makes one. Its file system must know overlayfs's attributes, and it belongs to root.
+    /// Opens or creates a store. It belongs to root, and its file system must support overlayfs's extended attributes.
     pub fn open(directory: &Path, options: Options) -> Result<Self, StoreError> {
         let open = || {
             let layers = Layers::open(directory)?;
@@ -113,7 +113,7 @@ impl ImageStore {
         })
     }
 
-    /// The image of that name, digest or id, if all of it is here. Counts as a use of it.
+    /// Returns the image with this name, digest or id, if it is complete. Updates the time of its last use.
     pub fn find(&self, name: &str) -> Result<Option<Image>, StoreError> {
         let found = self.find_in_catalog(name).or_else(absent_if_missing);
         found.map_err(|error| self.failure(error))
@@ -148,7 +148,7 @@ impl ImageStore {
         self.image(&catalog, &id, stored).map(Some)
     }
 
-    /// What a registry had under a whole name when it was pulled.
+    /// The digest that a full name resolved to when it was pulled.
     pub(crate) fn digest_of(&self, name: &str) -> Result<Option<Digest>, StoreError> {
         let catalog = self
             .catalog_files
@@ -157,7 +157,7 @@ impl ImageStore {
         Ok(catalog.names.get(name).map(|named| named.digest.clone()))
     }
 
-    /// An image of which nothing is missing.
+    /// Looks up an image whose layers are all present.
     pub(crate) fn lookup<'a>(
         &self,
         catalog: &'a Catalog,
@@ -202,7 +202,7 @@ impl ImageStore {
         })
     }
 
-    /// Makes an image of layers that are here and held, and gives it its names. Waits for the disk.
+    /// Records an image and its names. Its layers must be present and locked. Blocks on disk I/O.
     pub(crate) fn keep(
         &self,
         names: &[String],
@@ -211,14 +211,14 @@ impl ImageStore {
         held: Vec<Lock>,
     ) -> Result<Image, ImageError> {
         let keep = || {
-            let mut held = held; // until the image is written down, only the locks keep its layers from being removed
+            let mut held = held; // until the image is recorded, only the locks protect its layers from removal
             let layers = self.stack(&image.layers, &mut held)?;
             let bytes = layers
                 .iter()
                 .map(|id| self.layers.facts(id).map(|facts| facts.bytes));
             let bytes = bytes.sum::<io::Result<u64>>()?;
             if origin == Origin::Archive {
-                self.layers.sync()?; // it may be nowhere else
+                self.layers.sync()?; // there may be no other copy
             }
             self.catalog_files.change(|catalog| {
                 self.catalog_files.keep(&image.id, &image.config)?;
@@ -230,7 +230,7 @@ impl ImageStore {
                 };
                 if let Some(known) = catalog.images.get(&image.id) {
                     if known.origin == Origin::Archive {
-                        stored.origin = known.origin; // whoever imported it wants it to stay
+                        stored.origin = known.origin; // an imported image must stay exempt from garbage collection
                     }
                     if stored.manifest == image.id {
                         stored.manifest = known.manifest.clone(); // an archive without manifests knows none
@@ -250,12 +250,12 @@ impl ImageStore {
         keep().map_err(|error| self.failure(error).into())
     }
 
-    /// The layers to mount for those of an image, with corrections where they need any.
+    /// The layers to mount for an image: its own, plus correction layers where needed.
     fn stack(&self, layers: &[Digest], held: &mut Vec<Lock>) -> io::Result<Vec<Digest>> {
         let mut stack: Vec<Digest> = Vec::new();
         for (at, id) in layers.iter().enumerate() {
             if layers[at + 1..].contains(id) {
-                continue; // overlayfs refuses one twice, and the upper one hides the lower one anyway
+                continue; // overlayfs refuses duplicate layers, and the upper copy hides the lower one anyway
             }
             let below: Vec<PathBuf> = stack.iter().map(|id| self.layers.content(id)).collect();
             stack.push(id.clone());
@@ -293,7 +293,7 @@ impl ImageStore {
     }
 }
 
-/// An image whose configuration is gone was removed just now; if a crash took it, the next pull brings it again.
+/// Treats a missing configuration as a missing image. It was just removed, or lost in a crash; the next pull restores it.
 fn absent_if_missing<T>(error: io::Error) -> io::Result<Option<T>> {
     if error.kind() == io::ErrorKind::NotFound {
         Ok(None)

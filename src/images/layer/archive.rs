@@ -1,8 +1,9 @@
-//! Tar archives are read here as layers bring them: one entry after the other from a stream, every length bounded.
+//! A streaming reader for the tar archives of layers. It reads one entry at a time and limits every length.
 //!
-//! The crate `tar` is not used for it. It takes a long name of any size into memory, and it ends an extended attribute
-//! at its first line feed, which is a byte like any other in `security.capability`.
-//! Formats: POSIX ustar and pax, GNU with long names and sparse files, Unix version 7.
+//! The `tar` crate is not used for reading. It loads long names of any size into memory, and it cuts an extended
+//! attribute at the first line feed, although `security.capability` may contain that byte.
+//!
+//! Supported formats: POSIX ustar and pax, GNU with long names and sparse files, Unix version 7.
 
 use std::ffi::OsString;
 use std::io::{self, Read};
@@ -13,10 +14,10 @@ use super::fields::{BLOCK_BYTES, broken, number, until_nul};
 use super::pax::{self, Extended};
 use super::sparse::{self, Segment};
 
-/// Longest name or extended header. Linux takes 4 KiB of a path and 64 KiB of an attribute.
+/// The maximum size of a long name or an extended header. Linux allows 4 KiB for a path and 64 KiB for an attribute.
 const EXTENDED_BYTES_MAX: u64 = 1 << 20;
 
-/// An archive; also the reader of its current entry's content.
+/// A tar archive. Its `Read` implementation returns the content of the current entry.
 pub(crate) struct Archive<R> {
     from: R,
     content: u64,
@@ -40,23 +41,23 @@ pub(crate) struct Entry {
 pub(crate) enum Kind {
     /// Its content follows.
     File,
-    /// Only these pieces of its content follow, one after the other; the rest is zeros up to `size`.
+    /// Only these segments of its content follow, in order. The rest of the file, up to `size`, is zeros.
     Sparse {
         size: u64,
         segments: Vec<Segment>,
     },
     Directory,
     Symlink(PathBuf),
-    /// To an earlier entry, by its path in the archive.
+    /// A hard link to an earlier entry, given by its path in the archive.
     HardLink(PathBuf),
     Fifo,
     CharacterDevice(u32, u32),
     BlockDevice(u32, u32),
 }
 
-/// The names that the headers before an entry gave it.
+/// The values from the extension headers that precede an entry.
 #[derive(Default)]
-struct Before {
+struct Overrides {
     path: Option<Vec<u8>>,
     link: Option<Vec<u8>>,
     extended: Extended,
@@ -71,9 +72,9 @@ impl<R: Read> Archive<R> {
         }
     }
 
-    /// The next entry, or none after the last. What was not read of the one before is skipped.
+    /// Returns the next entry, or `None` after the last one. Skips any unread content of the previous entry.
     pub fn next(&mut self) -> io::Result<Option<Entry>> {
-        let mut before = Before::default();
+        let mut overrides = Overrides::default();
         loop {
             self.skip()?;
             let Some(block) = self.header()? else {
@@ -82,11 +83,11 @@ impl<R: Read> Archive<R> {
             let header = Header(&block);
             self.begin(header.number(124..136)?)?;
             match header.kind() {
-                b'L' => before.path = Some(until_nul(&self.extended_content()?).to_vec()),
-                b'K' => before.link = Some(until_nul(&self.extended_content()?).to_vec()),
-                b'x' => before.extended = pax::parse(&self.extended_content()?)?,
+                b'L' => overrides.path = Some(until_nul(&self.extended_content()?).to_vec()),
+                b'K' => overrides.link = Some(until_nul(&self.extended_content()?).to_vec()),
+                b'x' => overrides.extended = pax::parse(&self.extended_content()?)?,
                 b'g' => {} // for all entries that follow: in practice a commit's id from `git archive`
-                _ => return self.entry(&header, before).map(Some),
+                _ => return self.entry(&header, overrides).map(Some),
             }
         }
     }
@@ -104,26 +105,26 @@ impl<R: Read> Archive<R> {
         (self.content, self.padding) = (0, 0);
         let skipped = io::copy(&mut (&mut self.from).take(rest), &mut io::sink())?;
         if skipped < rest {
-            return Err(cut_off());
+            return Err(truncated());
         }
         Ok(())
     }
 
-    /// Two blocks of zeros end an archive; one suffices, as does the stream's own end.
+    /// Reads the next header; `None` at the end. Two zero blocks mark the end, but one block or end of file is accepted.
     fn header(&mut self) -> io::Result<Option<[u8; BLOCK_BYTES]>> {
         let mut block = [0; BLOCK_BYTES];
         let mut read = 0;
         while read < BLOCK_BYTES {
             match self.from.read(&mut block[read..])? {
                 0 if read == 0 => return Ok(None),
-                0 => return Err(cut_off()),
+                0 => return Err(truncated()),
                 more => read += more,
             }
         }
         if block.iter().all(|byte| *byte == 0) {
             return Ok(None);
         }
-        if !Header(&block).has_its_checksum() {
+        if !Header(&block).has_valid_checksum() {
             return Err(broken(
                 "this is not a tar archive: a header's checksum is wrong",
             ));
@@ -143,12 +144,12 @@ impl<R: Read> Archive<R> {
         Ok(content)
     }
 
-    fn entry(&mut self, header: &Header, before: Before) -> io::Result<Entry> {
-        let Before {
+    fn entry(&mut self, header: &Header, overrides: Overrides) -> io::Result<Entry> {
+        let Overrides {
             path,
             link,
             extended,
-        } = before;
+        } = overrides;
         let path = extended.path.or(path).unwrap_or_else(|| header.path());
         let link = || {
             let link = extended.link.or(link);
@@ -218,14 +219,14 @@ impl<R: Read> Read for Archive<R> {
         }
         let read = self.from.read(&mut into[..most])?;
         if read == 0 {
-            return Err(cut_off());
+            return Err(truncated());
         }
         self.content -= read as u64;
         Ok(read)
     }
 }
 
-fn cut_off() -> io::Error {
+fn truncated() -> io::Error {
     io::Error::new(
         io::ErrorKind::UnexpectedEof,
         "the archive ends in the middle of an entry",
@@ -247,7 +248,7 @@ impl Header<'_> {
     fn path(&self) -> Vec<u8> {
         let name = until_nul(&self.0[..100]);
         let prefix = until_nul(&self.0[345..500]);
-        // GNU's own format has other things where ustar has a prefix.
+        // GNU's own format uses the prefix field of ustar for other data.
         if prefix.is_empty() || &self.0[257..263] != b"ustar\0" {
             return name.to_vec();
         }
@@ -264,7 +265,7 @@ impl Header<'_> {
 
     /// Whether the header's checksum is right: the sum of all bytes, those of the checksum counted as spaces. Old programs
     /// summed signed bytes.
-    fn has_its_checksum(&self) -> bool {
+    fn has_valid_checksum(&self) -> bool {
         let (before, own, after) = (&self.0[..148], &self.0[148..156], &self.0[156..]);
         let counted = || before.iter().chain(b"        ").chain(after);
         let sum: u64 = counted().map(|byte| u64::from(*byte)).sum();
@@ -273,6 +274,6 @@ impl Header<'_> {
                 .map(|byte| i64::from(byte.cast_signed()))
                 .sum::<i64>()
         };
-        number(own).is_ok_and(|said| said == sum || i64::try_from(said) == Ok(signed()))
+        number(own).is_ok_and(|stored| stored == sum || i64::try_from(stored) == Ok(signed()))
     }
 }

@@ -48,7 +48,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_bytes_tell_the_compression() {
+    fn the_compression_is_detected_from_the_first_bytes() {
         let text = b"of several members or frames ".repeat(50);
         let gzip = || {
             let mut encoder = flate2::read::GzEncoder::new(&text[..], flate2::Compression::fast());
@@ -70,7 +70,7 @@ mod tests {
         let mut encoder = zstd::stream::write::Encoder::new(Vec::new(), 1).unwrap();
         encoder.window_log(ZSTD_WINDOW_LOG_MAX + 1).unwrap();
         io::copy(&mut io::repeat(7).take(1 << 20), &mut encoder).unwrap();
-        let said = decoded(&encoder.finish().unwrap()).unwrap_err().to_string();
-        assert!(said.contains("memory"), "{said}");
+        let message = decoded(&encoder.finish().unwrap()).unwrap_err().to_string();
+        assert!(message.contains("memory"), "{message}");
     }
 }

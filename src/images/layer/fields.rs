@@ -12,7 +12,8 @@ pub(super) fn until_nul(bytes: &[u8]) -> &[u8] {
     bytes.split(|byte| *byte == 0).next().unwrap_or(bytes)
 }
 
-/// Octal digits between spaces and zero bytes, or GNU's binary form for what is too large. Nothing is 0.
+/// Parses a numeric field: octal digits padded with spaces or zero bytes, or GNU's binary form for large values. An
+/// empty field is 0.
 pub(super) fn number(field: &[u8]) -> io::Result<u64> {
     let bad = || broken("a number in a header is none");
     if field[0] & 0x80 != 0 {

@@ -11,7 +11,7 @@ use super::LayerError;
 /// A hundredth of the disk's bytes and inodes stays free; this is the divisor.
 const KEPT_FREE: u64 = 100;
 /// How much may be written before the free space is read again.
-const UNASKED_BYTES_MAX: u64 = 16 << 20;
+const UNCHECKED_BYTES_MAX: u64 = 16 << 20;
 /// What a file costs beside its content: an inode and the last, half empty block.
 const FILE_BYTES: u64 = 4 << 10;
 
@@ -20,7 +20,7 @@ pub(crate) struct FreeSpace {
     /// `None` if nothing has to stay free.
     directory: Option<File>,
     free: u64,
-    unasked: u64,
+    unchecked: u64,
 }
 
 impl FreeSpace {
@@ -33,18 +33,18 @@ impl FreeSpace {
         let mut space = Self {
             directory: Some(directory),
             free: 0,
-            unasked: 0,
+            unchecked: 0,
         };
-        space.ask()?;
+        space.check()?;
         Ok(space)
     }
 
-    /// For what may fill its disk. The disk itself says when it is full.
+    /// Performs no checks, for writers that may fill the disk. A write then fails when the disk is full.
     pub fn unwatched() -> Self {
         Self {
             directory: None,
             free: u64::MAX,
-            unasked: 0,
+            unchecked: 0,
         }
     }
 
@@ -55,15 +55,15 @@ impl FreeSpace {
 
     /// Counts a file that is about to be written, or a piece of one.
     pub fn take(&mut self, bytes: u64) -> Result<(), LayerError> {
-        self.unasked += bytes + FILE_BYTES;
-        if self.unasked >= UNASKED_BYTES_MAX {
-            self.ask()?;
+        self.unchecked += bytes + FILE_BYTES;
+        if self.unchecked >= UNCHECKED_BYTES_MAX {
+            self.check()?;
         }
         Ok(())
     }
 
-    fn ask(&mut self) -> Result<(), LayerError> {
-        self.unasked = 0;
+    fn check(&mut self) -> Result<(), LayerError> {
+        self.unchecked = 0;
         let Some(directory) = &self.directory else {
             return Ok(());
         };
@@ -71,7 +71,7 @@ impl FreeSpace {
             LayerError::Disk(format!("cannot ask how much of the disk is free: {error}"))
         })?;
         self.free = free(&disk);
-        // Some file systems make inodes as needed and say 0.
+        // Some file systems create inodes on demand and report a total of 0.
         let inodes_left = disk.f_files == 0 || disk.f_favail > disk.f_files / KEPT_FREE;
         match (self.free, inodes_left) {
             (0, _) => Err(LayerError::Full(format!(

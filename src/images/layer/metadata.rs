@@ -1,4 +1,4 @@
-//! Sets the metadata of unpacked files as the archive's entries say: owner, mode, extended attributes and time.
+//! Sets the metadata of unpacked files from the archive's entries: owner, mode, extended attributes and time.
 
 use std::ffi::OsStr;
 use std::os::fd::AsFd;

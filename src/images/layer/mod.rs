@@ -24,10 +24,10 @@ pub(crate) use unpack::{DEPTH_MAX, OPAQUE, Unpacked, unpack as unpack_plain};
 use crate::ImageError;
 use crate::digest::{Digest, Hasher};
 
-/// A layer of this many bytes may be as small in the registry as it likes: it takes some ten seconds to unpack.
+/// Layers up to this unpacked size may have any compression ratio. Unpacking this much takes about ten seconds.
 const SHORT_BYTES: u64 = 8 << 30;
-/// How many times as long as its download a longer one may be. Programs shrink to a third, and gzip makes a thousandth of
-/// zeros: some megabytes would keep a thread busy for as long as the disk has room.
+/// The maximum compression ratio of larger layers. Programs compress about 3:1, but gzip compresses zeros 1000:1.
+/// Without a limit, a small download could keep a thread busy until the disk is full.
 const RATIO_MAX: u64 = 100;
 
 /// Why a layer was not unpacked.
@@ -125,7 +125,7 @@ impl<R: Read> Read for Hashed<'_, R> {
     }
 }
 
-/// The compressed stream, and how much of it was read.
+/// The compressed stream, with a count of the bytes read.
 struct Counted<'a, R> {
     from: R,
     bytes: &'a Cell<u64>,

@@ -7,7 +7,7 @@ use std::os::unix::ffi::OsStringExt;
 use super::fields::{broken, decimal};
 use super::sparse::{self, Segment};
 
-/// What an extended header says of the next entry, in place of the entry's own header.
+/// The values of an extended header, which override those in the next entry's own header.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Extended {
     pub path: Option<Vec<u8>>,
@@ -26,7 +26,7 @@ pub(super) enum Sparse {
     /// The file is not sparse.
     #[default]
     No,
-    /// GNU's format 0.1: here.
+    /// GNU's format 0.1: in the extended header.
     Listed { size: u64, segments: Vec<Segment> },
     /// GNU's format 1.0: at the beginning of the file's content.
     Ahead { size: u64 },
@@ -40,7 +40,7 @@ pub(super) fn parse(mut records: &[u8]) -> io::Result<Extended> {
             record(records).ok_or_else(|| broken("an extended header is malformed"))?;
         records = rest;
         if value.is_empty() && !key.starts_with(b"SCHILY.xattr.") {
-            continue; // an empty value takes an earlier one back; no earlier one is kept
+            continue; // an empty value cancels an earlier one, and no earlier ones are kept
         }
         match key {
             b"path" => found.path = Some(value.to_vec()),
@@ -67,7 +67,7 @@ pub(super) fn parse(mut records: &[u8]) -> io::Result<Extended> {
             }
         }
     }
-    found.path = name.or(found.path); // of a sparse file, `path` is an invented one
+    found.path = name.or(found.path); // for a sparse file, `path` is only a placeholder
     found.sparse = match (size, listed, ahead) {
         (Some(size), Some(segments), _) => Sparse::Listed { size, segments },
         (Some(size), None, true) => Sparse::Ahead { size },

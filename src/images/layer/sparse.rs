@@ -1,11 +1,11 @@
-//! Sparse files in tar archives: the pieces that hold data, in the three ways of writing them that GNU tar, bsdtar and
-//! Go's library still use or read (<https://www.gnu.org/software/tar/manual/html_section/Sparse-Formats.html>).
+//! Parses the list of data segments of a sparse file in a tar archive. Supports the three formats that GNU tar, bsdtar
+//! and Go's library still use (<https://www.gnu.org/software/tar/manual/html_section/Sparse-Formats.html>).
 
 use std::io::{self, Read};
 
 use super::fields::{BLOCK_BYTES, broken, decimal, number};
 
-/// Most pieces of one file. A file that alternates data and holes this often is better packed whole.
+/// The maximum number of segments in one file. A file with more is better packed without holes.
 const SEGMENTS_MAX: usize = 1 << 16;
 /// Digits of the longest number, with its line feed.
 const LINE_BYTES_MAX: usize = 21;
@@ -35,7 +35,7 @@ pub(super) fn check(size: u64, segments: &[Segment], content: u64) -> io::Result
     Ok(())
 }
 
-/// GNU's own format: four pieces in the header, 21 in each block that follows.
+/// Reads GNU's own format: four segments in the header, and 21 in each block that follows.
 pub(super) fn gnu(header: &[u8; BLOCK_BYTES], mut from: impl Read) -> io::Result<Vec<Segment>> {
     let mut segments = Vec::new();
     let mut take = |fields: &[u8]| {
@@ -71,7 +71,7 @@ pub(super) fn parse_segments(text: &[u8]) -> io::Result<Vec<Segment>> {
     pairs(&numbers)
 }
 
-/// Reads the list from the beginning of the content: how many, then offsets and lengths, a line each; then padding.
+/// Reads the list from the start of the content: the count, then offsets and lengths, one per line, then padding.
 pub(super) fn ahead(archive: &mut impl Read) -> io::Result<Vec<Segment>> {
     let mut read = 0;
     let mut line = || {

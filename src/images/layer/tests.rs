@@ -22,7 +22,7 @@ impl Tar {
     }
 }
 
-/// One of everything that a root file system may hold.
+/// Creates one file of every kind that a root file system may contain.
 fn fill(root: &Path) {
     let long = "long-name-".repeat(20);
     fs::create_dir_all(root.join("usr/bin")).unwrap();
@@ -80,7 +80,7 @@ fn every_format_of_gnu_tar_is_unpacked_as_it_was() {
         for (path, facts) in &before {
             let (mut facts, mut found) = (facts.clone(), after[path].clone());
             if !format.contains(&"--xattrs") {
-                // This format has neither attributes nor parts of a second.
+                // This format has no attributes and no fractions of a second.
                 for text in [&mut facts, &mut found] {
                     let words = text.split(' ').map(|word| {
                         let time = word
@@ -204,7 +204,7 @@ fn no_mixture_of_entries_leaves_the_layer() {
     for at in 0..ARCHIVES {
         let mut archive = Tar::default();
         for _ in 0..8 {
-            // Whole paths out of the layer are refused at once, so most of them begin inside.
+            // Paths that lead out of the layer are refused at once, so most paths start inside it.
             let path = format!("{}/{}", parts[next(3)], parts[next(parts.len())]);
             let path = if next(2) == 0 {
                 parts[next(3)].to_owned()
@@ -423,7 +423,7 @@ fn damaged_archive_is_refused() {
     ] {
         let refused = super::unpack(text, to.path()).unwrap_err();
         assert!(
-            matches!(&refused, LayerError::Broken(said) if said.contains(reason)),
+            matches!(&refused, LayerError::Broken(output) if output.contains(reason)),
             "{refused:?}"
         );
     }
@@ -439,7 +439,7 @@ fn damaged_archive_is_refused() {
 }
 
 #[test]
-fn what_expands_without_end_is_given_up() {
+fn a_decompression_bomb_is_refused() {
     let read = |content: &[u8], short_bytes: u64| {
         let mut packed = Vec::new();
         let mut encoder = flate2::read::GzEncoder::new(content, flate2::Compression::fast());

@@ -1,7 +1,7 @@
-//! Entries of an archive become files beneath one directory, as overlayfs wants a layer.
+//! Writes the entries of an archive into a directory, in the form that overlayfs expects for a layer.
 //!
-//! An archive is a stranger's: every path is resolved with the layer's directory as root (`openat2`, `RESOLVE_IN_ROOT`),
-//! so that links in it lead nowhere else. Nobody but this function writes there meanwhile.
+//! Archives are untrusted. Every path is resolved with the layer's directory as root (`openat2`, `RESOLVE_IN_ROOT`), so
+//! that links cannot lead out of it. No other process writes to the directory meanwhile.
 
 use std::collections::BTreeSet;
 use std::ffi::{OsStr, OsString};
@@ -29,15 +29,15 @@ use super::sparse::Segment;
 pub(crate) const OPAQUE: &str = "trusted.overlay.opaque";
 /// `.wh.name` in an archive deletes `name` of the layers below.
 const WHITEOUT: &[u8] = b".wh.";
-/// An entry of this name makes its directory opaque. Other names with this beginning were for aufs and are ignored.
+/// An entry with this name makes its directory opaque. Other names that start with `.wh..wh.` are for aufs and ignored.
 const WHITEOUT_OPAQUE: &[u8] = b".wh..wh..opq";
 const WHITEOUT_META: &[u8] = b".wh..wh.";
 const BUFFER_BYTES: usize = 128 << 10;
-/// How deep directories may lie in each other. Whoever removes a layer again has one of them open on each level.
+/// The maximum nesting depth of directories. Removing a layer needs one open file for each level.
 pub(crate) const DEPTH_MAX: usize = 256;
-/// Links that are followed one after the other, as many as the kernel does.
+/// The maximum number of symbolic links followed in one path, as in the kernel.
 const LINKS_MAX: usize = 40;
-/// What is remembered of directories, as bytes of their paths.
+/// The maximum total length of the directory paths that are kept in memory.
 const REMEMBERED_BYTES_MAX: usize = 8 << 20;
 
 /// The size and the undescribed directories of an unpacked layer.
@@ -45,8 +45,8 @@ const REMEMBERED_BYTES_MAX: usize = 8 << 20;
 pub(crate) struct Unpacked {
     /// The total length of all files.
     pub bytes: u64,
-    /// Directories that the archive uses without describing them, `` for its root. They have mode 0755 and belong to
-    /// root, but should look as in the layers below.
+    /// Directories that the archive uses without having an entry for them; the empty path is the root. They get mode
+    /// 0755 and belong to root, but should have the same metadata as in the layers below.
     pub undescribed: BTreeSet<PathBuf>,
 }
 
@@ -61,21 +61,21 @@ struct Layer {
     root: Rc<OwnedFd>,
     /// Where the layer's directory is on the disk.
     place: PathBuf,
-    /// The directory of the entry before, by the path in the archive: most often it is also the next one's.
+    /// Caches the previous entry's directory, by its path in the archive. The next entry is usually in the same one.
     last: Option<(PathBuf, Rc<Directory>)>,
     space: FreeSpace,
-    /// Whether names like `.wh.a` say what is deleted of the layers below. In a folder they are names like others.
+    /// Whether names like `.wh.a` are whiteouts, which delete files of lower layers. False when unpacking a volume.
     has_whiteouts: bool,
     buffer: Vec<u8>,
-    /// When directories were changed, to be set when nothing is put into them any more.
+    /// The modification times of directories. They are set last, because adding a file would change them.
     modified: Vec<(PathBuf, (i64, u32))>,
     modified_bytes: usize,
     undescribed_bytes: usize,
     unpacked: Unpacked,
 }
 
-/// Writes every entry of an archive into an empty directory, which belongs to nobody else yet. Only a layer
-/// `has_whiteouts`.
+/// Writes every entry of an archive into an empty directory that no other process uses yet. Set `has_whiteouts` only for
+/// image layers.
 pub(crate) fn unpack(
     archive: impl Read,
     directory: &Path,
@@ -167,7 +167,7 @@ impl Layer {
             .map_err(|error| refused(&entry.path, error))
     }
 
-    /// Opens a directory; makes it and those above it if the archive did not. `links` counts those that were followed.
+    /// Opens a directory, and creates it and its parents if they are missing. `links` counts the links followed so far.
     fn directory(&mut self, path: &Path, links: usize) -> rustix::io::Result<Rc<Directory>> {
         if let Some((known, directory)) = &self.last
             && known == path
@@ -249,9 +249,9 @@ impl Layer {
         file.map(File::from)
     }
 
-    /// The later of two entries of one name counts.
+    /// Removes an existing file, because the later of two entries with the same name wins.
     fn remove(&mut self, parent: &OwnedFd, name: &OsStr) -> rustix::io::Result<()> {
-        self.last = None; // it may be what is removed
+        self.last = None; // the cached directory may be the one that is removed
         if !is_directory(parent, name)? {
             return unlinkat(parent, name, AtFlags::empty());
         }
@@ -279,7 +279,7 @@ impl Layer {
             };
             self.space.take(read as u64)?;
             to.write_all(&self.buffer[..read])
-                .map_err(|error| unwritten(path, &error))?;
+                .map_err(|error| write_error(path, &error))?;
             copied += read as u64;
         }
     }
@@ -299,7 +299,7 @@ impl Layer {
                 quoted(path)
             )));
         }
-        let failed = |error| unwritten(path, &error);
+        let failed = |error| write_error(path, &error);
         for Segment { offset, length } in segments {
             to.seek(SeekFrom::Start(*offset)).map_err(failed)?;
             self.unpacked.bytes += self.copy(from, to, path, *length)?;
@@ -318,7 +318,7 @@ impl Layer {
         if to == path {
             return Ok(());
         }
-        // The kernel calls a link to a directory forbidden, whoever asks.
+        // The kernel returns EPERM for a hard link to a directory, even to root.
         let failed = |error| match error {
             Errno::PERM => refused(path, Errno::ISDIR),
             error => refused(path, error),
@@ -372,7 +372,7 @@ impl Layer {
         self.described(&above.path.join(name), entry.modified)
     }
 
-    /// Notes that the archive says itself what the directory is like.
+    /// Records that the archive has its own entry for this directory.
     fn described(&mut self, path: &Path, modified: (i64, u32)) -> rustix::io::Result<()> {
         if self.unpacked.undescribed.remove(path) {
             self.undescribed_bytes = self
@@ -398,7 +398,7 @@ impl Layer {
         self.modified_bytes = 0;
         for (path, modified) in std::mem::take(&mut self.modified) {
             match self.open(&path) {
-                // A later entry took its place.
+                // A later entry has replaced the directory.
                 Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP) => {}
                 directory => futimens(&directory?.open, &times(modified))?,
             }
@@ -445,7 +445,7 @@ impl Layer {
     }
 }
 
-/// Where a link leads, without dots. What is above the root is the root, as in a container.
+/// Removes `.` and `..` from a link's target. As in a container, `..` at the root stays at the root.
 fn inside(path: &Path) -> PathBuf {
     let mut clean = PathBuf::new();
     for part in path.components() {
@@ -494,7 +494,7 @@ fn link_target(parent: &OwnedFd, name: &OsStr) -> rustix::io::Result<Option<Path
     }
 }
 
-/// A whiteout is about the layers below, never about this one's own files.
+/// Creates a whiteout. It hides files of the lower layers only, never those of this layer.
 fn white_out(parent: &OwnedFd, name: &OsStr, deleted: &OsStr) -> rustix::io::Result<()> {
     if name.as_bytes() == WHITEOUT_OPAQUE {
         return fsetxattr(parent, OPAQUE, b"y", XattrFlags::empty());
@@ -547,11 +547,11 @@ fn refused(path: &Path, error: Errno) -> LayerError {
     } else {
         path.into()
     };
-    unwritten(Path::new(&shown), &error.into())
+    write_error(Path::new(&shown), &error.into())
 }
 
 /// Distinguishes errors of the disk from those that only a broken or hostile archive can cause.
-fn unwritten(path: &Path, error: &io::Error) -> LayerError {
+fn write_error(path: &Path, error: &io::Error) -> LayerError {
     use io::ErrorKind::{FileTooLarge, QuotaExceeded, StorageFull};
     let text = format!("{}: {error}", quoted(path));
     match (error.kind(), Errno::from_io_error(error)) {

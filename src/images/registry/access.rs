@@ -1,4 +1,4 @@
-//! Authentication at a registry: what it demands with a 401, and what we answer
+//! Authentication to a registry: parses the challenge of a 401 response, and produces the `Authorization` header
 //! (<https://distribution.github.io/distribution/spec/auth/token/>).
 
 use std::time::Duration;
@@ -20,22 +20,22 @@ const TOKEN_BYTES_MAX: usize = 256 << 10;
 
 /// The state of the authentication at a registry: the login in use, and the authorization that it gave.
 pub(super) struct Access {
-    /// Those not tried yet, the next one last; `None` is anonymous.
+    /// The logins not tried yet, the next one last. `None` means anonymous.
     left: Vec<Option<Login>>,
     current: Option<Login>,
-    /// Sent with every request; its number tells a renewed one from an old one.
+    /// Sent with every request. A counter distinguishes a renewed authorization from an old one.
     authorization: Option<HeaderValue>,
     renewed: u64,
-    /// What the registry wanted last; a 403 does not say it again.
-    demand: Option<Demand>,
-    /// It was accepted once, so a refusal means that it has expired.
+    /// The registry's last challenge. It is kept because a 403 response does not repeat it.
+    challenge: Option<Challenge>,
+    /// Whether the authorization was accepted before. If so, a refusal means that it has expired.
     worked: bool,
     refusal: Option<ImageError>,
 }
 
-/// What a registry wants.
+/// The authentication scheme that a registry asks for in `WWW-Authenticate`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Demand {
+enum Challenge {
     Basic,
     Bearer {
         realm: String,
@@ -54,13 +54,13 @@ impl Access {
             current,
             authorization: None,
             renewed: 0,
-            demand: None,
+            challenge: None,
             worked: false,
             refusal: None,
         }
     }
 
-    /// What to send now, and its number.
+    /// The current authorization and its number.
     pub fn authorization(&self) -> (Option<HeaderValue>, u64) {
         (self.authorization.clone(), self.renewed)
     }
@@ -69,7 +69,7 @@ impl Access {
         self.worked |= sent == self.renewed && self.authorization.is_some();
     }
 
-    /// Answers a refusal of what was sent with number `sent`: afterwards there is something new to send.
+    /// Handles the refusal of authorization number `sent`. On success there is a new authorization to retry with.
     pub async fn renew(
         &mut self,
         http: &reqwest::Client,
@@ -81,18 +81,18 @@ impl Access {
         if sent != self.renewed {
             return Ok(()); // another request was refused at the same time
         }
-        self.demand = demand(refused).or(self.demand.take());
-        let demand = self.demand.clone();
+        self.challenge = challenge(refused).or(self.challenge.take());
+        let challenge = self.challenge.clone();
         if self.authorization.is_some() && !self.worked {
             self.next(refused)?;
         }
         self.worked = false;
         loop {
-            let answered = match &demand {
-                Some(Demand::Basic) => basic(self.current.as_ref()),
-                Some(Demand::Bearer { realm, service }) => {
+            let answered = match &challenge {
+                Some(Challenge::Basic) => basic(self.current.as_ref()),
+                Some(Challenge::Bearer { realm, service }) => {
                     let scope = format!("repository:{repository}:pull");
-                    let asked = Asked {
+                    let asked = TokenRequest {
                         realm,
                         service: service.as_deref(),
                         scope: &scope,
@@ -125,7 +125,7 @@ impl Access {
         }
     }
 
-    /// Goes on to the next login; the error if there is none.
+    /// Switches to the next login. Fails if there is none left.
     fn next(&mut self, refused: &Response) -> Result<(), ImageError> {
         let Some(next) = self.left.pop() else {
             let host = refused.url().host_str().unwrap_or_default();
@@ -144,25 +144,25 @@ impl Access {
 }
 
 /// Bearer is preferred where both are offered.
-fn demand(refused: &Response) -> Option<Demand> {
+fn challenge(refused: &Response) -> Option<Challenge> {
     let headers = refused.headers().get_all(WWW_AUTHENTICATE).iter();
     let texts = headers.filter_map(|header| header.to_str().ok());
-    let demands = texts.flat_map(|text| {
+    let challenges = texts.flat_map(|text| {
         ChallengeParser::new(text)
             .filter_map(Result::ok)
-            .map(|one| read_demand(&one))
+            .map(|one| read_challenge(&one))
     });
-    let mut demands: Vec<Demand> = demands.flatten().collect();
-    let bearer = demands
+    let mut challenges: Vec<Challenge> = challenges.flatten().collect();
+    let bearer = challenges
         .iter()
-        .position(|demand| *demand != Demand::Basic)
+        .position(|challenge| *challenge != Challenge::Basic)
         .unwrap_or(0);
-    (bearer < demands.len()).then(|| demands.swap_remove(bearer))
+    (bearer < challenges.len()).then(|| challenges.swap_remove(bearer))
 }
 
-fn read_demand(challenge: &ChallengeRef) -> Option<Demand> {
+fn read_challenge(challenge: &ChallengeRef) -> Option<Challenge> {
     if challenge.scheme.eq_ignore_ascii_case("basic") {
-        return Some(Demand::Basic);
+        return Some(Challenge::Basic);
     }
     let value = |name: &str| {
         let found = challenge
@@ -175,7 +175,7 @@ fn read_demand(challenge: &ChallengeRef) -> Option<Demand> {
     is_bearer
         .then(|| value("realm"))
         .flatten()
-        .map(|realm| Demand::Bearer {
+        .map(|realm| Challenge::Bearer {
             realm,
             service: value("service"),
         })
@@ -202,12 +202,12 @@ fn header(text: &str) -> Result<HeaderValue, ImageError> {
     Ok(header)
 }
 
-/// A token that a registry wants from another server.
-struct Asked<'a> {
+/// A request to the token server that a registry has named.
+struct TokenRequest<'a> {
     realm: &'a str,
     service: Option<&'a str>,
     scope: &'a str,
-    /// The request that was refused.
+    /// The URL of the request that was refused.
     from: &'a Url,
 }
 
@@ -219,7 +219,7 @@ struct Token {
     access_token: String,
 }
 
-impl Asked<'_> {
+impl TokenRequest<'_> {
     async fn token(
         &self,
         http: &reqwest::Client,
@@ -235,8 +235,8 @@ impl Asked<'_> {
             ))
         };
         let mut url: Url = self.realm.parse().map_err(|_| malformed())?;
-        // Also without a password: the registry gets the token, and could name a program on the node's loopback or the
-        // cloud's metadata service.
+        // Required even without a password. The registry receives the token, so it could otherwise read from a server on
+        // the node's loopback or from the cloud's metadata service.
         if url.scheme() != "https" && self.from.scheme() == "https" {
             let reason =
                 format!("the registry names the unencrypted token server {url}; that is refused");
@@ -294,10 +294,10 @@ mod tests {
     use crate::registry::Source;
 
     #[tokio::test]
-    async fn a_registry_with_tls_gets_no_token_of_a_server_without() {
+    async fn a_tls_registry_cannot_name_a_token_server_without_tls() {
         let http = Source::origin("a.example").client(Duration::from_secs(1));
         let from: Url = "https://a.example/v2/".parse().unwrap();
-        let asked = Asked {
+        let asked = TokenRequest {
             realm: "http://127.0.0.1:1/token",
             service: None,
             scope: "repository:a:pull",

@@ -1,5 +1,5 @@
-//! A layer's bytes on their way from a registry to the thread that unpacks them. A broken or silent connection is
-//! replaced, and the bytes go on where they stopped.
+//! Streams a layer from a registry to the thread that unpacks it. If the connection breaks or stalls, the download
+//! resumes on a new connection.
 
 use std::io::{self, BufRead, Read};
 
@@ -13,11 +13,11 @@ use super::{RETRY_AFTER, Registry, unreachable};
 use crate::ImageError;
 use crate::digest::{Digest, Hasher};
 
-/// Pieces between download and unpacking; with more, memory grows and time does not shrink.
+/// The maximum number of chunks buffered between download and unpacking. More would use memory without saving time.
 const PIECES_MAX: usize = 4;
-/// What must come within the deadline for silence.
+/// The number of bytes that must arrive within `Deadlines::silence`.
 const PROGRESS_BYTES: usize = 16 << 10;
-/// Connections in a row that may break without bringing anything.
+/// The maximum number of consecutive connections that may break without progress.
 const BREAKS_MAX: u32 = 5;
 
 /// The unpacking side: a reader that hashes what it reads.
@@ -55,7 +55,7 @@ pub(crate) fn pipe(digest: &Digest, size: u64) -> (Download, Pieces) {
 }
 
 impl Pieces {
-    /// What all of it hashed to, once it was read to its end.
+    /// The digest of the whole blob. Call it after reading to the end.
     pub fn digest(self) -> Digest {
         self.hasher.finish()
     }
@@ -92,18 +92,18 @@ impl Read for Pieces {
     }
 }
 
-/// Why a connection brought no more.
+/// Why a download over one connection stopped.
 enum Break {
-    /// Another one may do.
+    /// The connection failed, and a new one may work.
     Connection(ImageError),
-    /// No other will.
+    /// A permanent error: retrying would not help.
     Final(ImageError),
-    /// Nobody reads any more; the reader knows why.
+    /// The reader has stopped, and reports its own error.
     Reader,
 }
 
 impl Registry {
-    /// Downloads a blob into its pipe. Ends well if the reader has gone: then the reader's own error counts.
+    /// Downloads a blob into its pipe. Returns `Ok` if the reader has stopped, because the reader reports that error.
     pub async fn download(
         &self,
         mut blob: Download,
@@ -115,7 +115,7 @@ impl Registry {
             let before = blob.received;
             let ended = tokio::select! {
                 biased;
-                ended = self.follow(&mut blob, &received) => ended,
+                ended = self.download_once(&mut blob, &received) => ended,
                 () = reader.closed() => return Ok(()), // also while a registry is silent
             };
             let error = match ended {
@@ -136,8 +136,12 @@ impl Registry {
         }
     }
 
-    /// Takes what one connection brings.
-    async fn follow(&self, blob: &mut Download, received: &impl Fn(u64)) -> Result<(), Break> {
+    /// Downloads as much as possible over one connection.
+    async fn download_once(
+        &self,
+        blob: &mut Download,
+        received: &impl Fn(u64),
+    ) -> Result<(), Break> {
         let silence = self.deadlines.silence;
         let silent = || Break::Connection(self.slow("go on with a layer", silence));
         let path = format!("blobs/{}", blob.digest);
@@ -188,7 +192,7 @@ impl Registry {
 }
 
 impl Download {
-    /// How many of the bytes that come now are known already: a server may ignore that we asked for the rest only.
+    /// The number of bytes to skip in a response. A server may ignore the `Range` header and send the whole blob again.
     fn known(&self, response: &Response) -> Result<u64, Break> {
         if response.status() != StatusCode::PARTIAL_CONTENT {
             return match response.content_length() {

@@ -1,8 +1,8 @@
 //! A registry's client, for pulling only (<https://github.com/opencontainers/distribution-spec/blob/main/spec.md>).
 //!
-//! Why not the crate `oci-client` (0.18): it takes manifests and tokens of any size into memory, panics on a token that no
-//! header can hold, forgets why a login failed, and has neither identity tokens nor a deadline for a slow answer. What is
-//! left, URLs and headers, is in this room. Its types come from `oci-spec`.
+//! The `oci-client` crate (0.18) is not used. It loads manifests and tokens of any size into memory, panics on a token
+//! that is not a valid header value, and drops the reason why a login failed. It also supports neither identity tokens
+//! nor a timeout for slow responses. The rest of its work, building URLs and headers, is done in this module.
 
 mod access;
 mod blob;
@@ -24,24 +24,24 @@ pub(crate) use source::Source;
 
 /// Largest manifest, index or configuration: registries take no larger manifests either.
 const DOCUMENT_BYTES_MAX: usize = 4 << 20;
-/// What is read of an error's text.
+/// The maximum number of bytes read from an error response.
 const FAILURE_BYTES_MAX: usize = 16 << 10;
 const FAILURE_CHARS_MAX: usize = 300;
-/// How often a document is asked for before a broken connection or a failing server counts.
+/// The number of attempts to fetch a document when the connection breaks or the server fails.
 const DOCUMENT_TRIES: u32 = 3;
 const RETRY_AFTER: Duration = Duration::from_millis(300);
 const MANIFESTS: &str = "application/vnd.oci.image.index.v1+json, application/vnd.oci.image.manifest.v1+json, \
      application/vnd.docker.distribution.manifest.list.v2+json, application/vnd.docker.distribution.manifest.v2+json";
 
-/// How long a registry may take.
+/// Timeouts for requests to a registry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Deadlines {
     /// To accept a connection.
     pub connect: Duration,
     /// For a whole small answer: a manifest, a configuration, a token.
     pub answer: Duration,
-    /// Between 16 KiB of a layer and the next 16 KiB. Then the download goes on over a new connection, five times in a
-    /// row at most.
+    /// For each 16 KiB of a layer. After this timeout the download resumes on a new connection, at most five times in a
+    /// row.
     pub silence: Duration,
 }
 
@@ -80,7 +80,7 @@ impl Registry {
         })
     }
 
-    /// A manifest or index by its tag or digest, as it came.
+    /// Fetches the raw bytes of a manifest or index, by tag or digest.
     pub async fn manifest(&self, version: &str) -> Result<Vec<u8>, ImageError> {
         self.document(&format!("manifests/{version}"), Some(MANIFESTS))
             .await
@@ -117,7 +117,7 @@ impl Registry {
         ))
     }
 
-    /// The digest that a registry has for a version now, if it says one. Docker Hub does not count this as a pull.
+    /// The registry's current digest for a version, if it reports one. Docker Hub does not count this as a pull.
     pub async fn digest(&self, version: &str) -> Option<Digest> {
         let path = format!("manifests/{version}");
         let answer = self.ask(Method::HEAD, &path, Some(MANIFESTS), 0);
@@ -127,7 +127,7 @@ impl Registry {
         digest.to_str().ok()?.parse().ok()
     }
 
-    /// Asks with the authorization that the registry wants; from a byte on if that is not 0.
+    /// Sends a request with the authorization that the registry requires. A nonzero offset adds a `Range` header.
     async fn ask(
         &self,
         method: Method,
@@ -150,7 +150,7 @@ impl Registry {
             }
             let response = request.send().await.map_err(unreachable)?;
             let mut access = self.access.lock().await;
-            // A host to which the registry has redirected may not say where the password goes.
+            // Ignore challenges from a host that the registry redirected to, which could otherwise obtain the password.
             let is_registry =
                 reqwest::Url::parse(&url).is_ok_and(|url| url.origin() == response.url().origin());
             match response.status() {
@@ -175,7 +175,7 @@ impl Registry {
     }
 }
 
-/// A whole body, if it is not larger.
+/// Reads a whole body. Fails if it is larger than `bytes_max`.
 async fn body(mut response: Response, bytes_max: usize) -> Result<Vec<u8>, ImageError> {
     let mut body = Vec::new();
     while let Some(piece) = response.chunk().await.map_err(unreachable)? {
@@ -191,7 +191,7 @@ async fn body(mut response: Response, bytes_max: usize) -> Result<Vec<u8>, Image
     Ok(body)
 }
 
-/// The error that a registry's refusal means, in its own words where it has any.
+/// Converts an error response into an error, with the registry's own message if there is one.
 async fn failure(response: Response, what: &str) -> ImageError {
     #[derive(Deserialize)]
     struct Failure {
@@ -210,39 +210,40 @@ async fn failure(response: Response, what: &str) -> ImageError {
         response.url().host_str().unwrap_or_default().to_owned(),
     );
     let body = body(response, FAILURE_BYTES_MAX).await.unwrap_or_default();
-    let said = serde_json::from_slice::<Failure>(&body).ok();
-    let said = said.map(|said| {
-        said.errors
+    let detail = serde_json::from_slice::<Failure>(&body).ok();
+    let detail = detail.map(|detail| {
+        detail
+            .errors
             .into_iter()
             .next()
-            .map_or(said.details, |reason| reason.message)
+            .map_or(detail.details, |reason| reason.message)
     });
     let printable = |c: &char| !c.is_control();
-    let said: String = said
+    let detail: String = detail
         .unwrap_or_default()
         .chars()
         .filter(printable)
         .take(FAILURE_CHARS_MAX)
         .collect();
-    let said = if said.is_empty() {
+    let detail = if detail.is_empty() {
         status.to_string()
     } else {
-        format!("{said} ({})", status.as_u16())
+        format!("{detail} ({})", status.as_u16())
     };
     match status {
-        StatusCode::NOT_FOUND => ImageError::NotFound(format!("{host} has no {what}: {said}")),
+        StatusCode::NOT_FOUND => ImageError::NotFound(format!("{host} has no {what}: {detail}")),
         StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => ImageError::Unauthorized(format!(
-            "{host} refuses the credentials given for it: {said}"
+            "{host} refuses the credentials given for it: {detail}"
         )),
         StatusCode::TOO_MANY_REQUESTS => ImageError::Unavailable(format!(
-            "{host} limits how much may be pulled: {said}; give credentials, name a mirror, or wait"
+            "{host} limits how much may be pulled: {detail}; give credentials, name a mirror, or wait"
         )),
-        _ => ImageError::Unavailable(format!("{host} failed to give {what}: {said}")),
+        _ => ImageError::Unavailable(format!("{host} failed to give {what}: {detail}")),
     }
 }
 
-/// A transport error with its causes, which reqwest's own text leaves out. Only the host is named: the rest of a URL to
-/// which a registry sent us may be as good as a password.
+/// Converts a transport error, adding the causes that reqwest's own message leaves out. Names only the host, because
+/// the rest of a redirect URL may contain a secret.
 fn unreachable(error: reqwest::Error) -> ImageError {
     let host = error.url().and_then(Url::host_str).unwrap_or("a registry");
     let mut text = host.to_owned();

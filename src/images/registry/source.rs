@@ -1,4 +1,4 @@
-//! Where a registry's content is asked for: at itself, or at mirrors of it.
+//! The servers from which a registry's content is fetched: the registry itself, or its mirrors.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -14,14 +14,14 @@ use crate::name::DOCKER_HUB;
 pub(crate) struct Source {
     /// `https://host:port`.
     base: String,
-    /// What stands before every repository there: `dockerhub-proxy/` on a mirror for several registries, else nothing.
+    /// The prefix of every repository name, such as `dockerhub-proxy/` on a mirror for several registries. May be empty.
     prefix: String,
-    /// Whose content a mirror is asked for.
+    /// For a mirror, the registry that it mirrors.
     mirrored: Option<String>,
 }
 
 impl Source {
-    /// The registry itself. On this machine it may speak plain HTTP, which nobody else can listen to.
+    /// The registry itself. It may use plain HTTP on loopback, where other machines cannot read the traffic.
     pub fn origin(registry: &str) -> Self {
         let host = if registry == DOCKER_HUB {
             "registry-1.docker.io"
@@ -64,7 +64,7 @@ impl Source {
         })
     }
 
-    /// The name by which credentials know the server.
+    /// The name under which credentials for this server are looked up.
     pub fn login_key<'a>(&'a self, registry: &'a str) -> &'a str {
         if self.mirrored.is_some() {
             self.host()
@@ -84,7 +84,7 @@ impl Source {
     }
 
     pub fn url(&self, repository: &str, path: &str) -> String {
-        // Mirrors for several registries (Spegel, Dragonfly) learn from `ns` which one is meant, as containerd tells them.
+        // As containerd does, pass the registry in `ns`. Mirrors for several registries (Spegel, Dragonfly) need it.
         let namespace = self
             .mirrored
             .as_ref()
@@ -99,7 +99,7 @@ impl Source {
         let builder = reqwest::Client::builder()
             .user_agent(concat!("kagero/", env!("CARGO_PKG_VERSION")))
             .connect_timeout(connect)
-            // Layers are hashed as they were stored, also where another crate lets reqwest decompress.
+            // Hash layers exactly as stored, even if another crate has enabled reqwest's decompression.
             .no_gzip()
             .no_brotli()
             .no_zstd()
@@ -143,7 +143,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_this_machine_is_asked_without_tls() {
+    fn only_loopback_registries_are_used_without_tls() {
         let url = |registry| Source::origin(registry).url("a/b", "manifests/1");
         assert_eq!(
             url("localhost:5000"),
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn mirrors_have_their_own_scheme_and_place() {
+    fn mirrors_have_their_own_scheme_and_path() {
         let url = |mirror| {
             let mirror = Source::mirror(mirror, "docker.io").unwrap();
             mirror.url(&mirror.repository("library/a"), "blobs/x")

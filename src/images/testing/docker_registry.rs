@@ -18,7 +18,7 @@ impl DockerRegistry {
         Self::start_with("")
     }
 
-    /// `settings` are further ones of its configuration, e.g. `, auth: {…}`.
+    /// `settings` are appended to the registry's configuration, e.g. `, auth: {…}`.
     pub fn start_with(settings: &str) -> Self {
         let storage = TempDir::new().expect("a temporary directory can be made");
         let place = storage.path().display();

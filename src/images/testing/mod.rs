@@ -1,4 +1,4 @@
-//! What tests of several rooms need: archives, mounts, and registries.
+//! Helpers for the tests of several modules: archives, mounts and registries.
 
 mod docker_registry;
 pub(crate) mod registry;
@@ -13,7 +13,7 @@ use tempfile::TempDir;
 
 use crate::digest::Digest;
 
-/// An archive that may say anything.
+/// A builder for tar archives, which allows invalid and hostile entries.
 #[derive(Default)]
 pub(crate) struct Tar(pub Vec<u8>);
 
@@ -91,7 +91,7 @@ impl Drop for Mounted {
     }
 }
 
-/// All that `tar` keeps of a file, by its path.
+/// The content and metadata that `tar` preserves, for each path below `root`.
 pub(crate) fn everything_below(root: &Path) -> BTreeMap<PathBuf, String> {
     let mut found = BTreeMap::new();
     let mut left = vec![root.to_owned()];

@@ -1,4 +1,4 @@
-//! Registries for tests: one that answers whatever a test wants, badly too, and what is pushed to a real one.
+//! Registries for tests: a scriptable fake that can also misbehave, and a function that pushes to a real one.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -24,12 +24,12 @@ pub(crate) struct Packed {
 }
 
 impl Packed {
-    /// Of layers that are compressed by gzip.
+    /// An image of these layers, compressed with gzip.
     pub fn new(layers: &[Tar]) -> Self {
         Self::for_platform(layers, std::env::consts::ARCH)
     }
 
-    /// For a processor, by Rust's name for it.
+    /// An image for an architecture, given by Rust's name for it.
     pub fn for_platform(layers: &[Tar], architecture: &str) -> Self {
         let architecture = match architecture {
             "x86_64" => "amd64",
@@ -66,7 +66,7 @@ impl Packed {
         }
     }
 
-    /// What a registry answers to a path below `/v2/REPOSITORY/`; the manifest has every tag.
+    /// A registry's response for a path below `/v2/REPOSITORY/`. Every tag resolves to the manifest.
     pub fn answer(&self, path: &str) -> Answer {
         let (kind, what) = path.rsplit_once('/').unwrap();
         let what = what.split('?').next().unwrap();
@@ -80,7 +80,7 @@ impl Packed {
     }
 }
 
-/// What a test's server was asked.
+/// A request that the test server received.
 #[derive(Clone, Debug)]
 pub(crate) struct Request {
     pub method: String,
@@ -91,7 +91,7 @@ pub(crate) struct Request {
 }
 
 impl Request {
-    /// The first byte that is wanted.
+    /// The first byte of the requested range.
     pub fn from(&self) -> usize {
         let range = self.headers.get("range").map_or("0", |range| {
             range.trim_start_matches("bytes=").trim_end_matches('-')
@@ -104,7 +104,7 @@ pub(crate) struct Answer {
     status: u16,
     headers: Vec<(String, String)>,
     body: Vec<u8>,
-    /// After so many bytes of the body the connection breaks, or nothing more comes for so long.
+    /// The number of body bytes after which the connection breaks, and how long it stalls before that.
     stop: Option<(usize, Duration)>,
 }
 
@@ -133,7 +133,7 @@ impl Answer {
         self
     }
 
-    /// The part that a request wants.
+    /// Limits the body to the requested range.
     pub fn ranged(mut self, from: usize) -> Self {
         if from > 0 {
             let whole = self.body.len();
@@ -199,7 +199,7 @@ impl Server {
                         return;
                     };
                     asked.lock().unwrap().push(request.clone());
-                    // The client may go away whenever it likes.
+                    // The client may disconnect at any time.
                     let _ = answer(&request).write(&mut connection);
                 });
             }
