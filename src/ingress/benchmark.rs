@@ -1,4 +1,4 @@
-//! This proxy and Debian's nginx by turns, each on a processor of its own, before the same backend.
+//! Benchmarks this proxy and Debian's nginx alternately, each pinned to one processor, in front of the same backend.
 //!
 //! `cargo bench -p kagero-ingress` needs the packages `nginx-light` and `wrk`, and two processors on which nothing else
 //! runs: one has the proxy, the other the backend (nginx with a short text) and the load.
@@ -36,15 +36,15 @@ const OURS: &str = "127.0.0.1:18092";
 
 /// An observer that ignores all answers.
 #[derive(Debug)]
-struct Nobody;
+struct NoObserver;
 
-impl Observer for Nobody {
+impl Observer for NoObserver {
     fn on_answer(&self, _: u16, _: Duration) {}
 }
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
-/// Ends a process with the benchmark.
+/// A child process that is killed when this is dropped.
 struct Running(Child);
 
 impl Drop for Running {
@@ -110,7 +110,7 @@ fn serve() -> Result<()> {
         threads: 1,
         connections_max: 1_000,
         guard: |work| work,
-        observer: Arc::new(Nobody),
+        observer: Arc::new(NoObserver),
     };
     let _proxy = Proxy::start(&listeners, state, settings)?;
     loop {
@@ -152,7 +152,7 @@ fn on_processor(number: &str, command: &[&str]) -> Result<Running> {
     Ok(Running(child.map_err(|error| format!("taskset: {error}"))?))
 }
 
-/// Requests a second, and milliseconds within which 99 % were answered.
+/// Runs `wrk`. Returns the requests per second and the 99th percentile of the latency in milliseconds.
 fn load(address: &str) -> Result<(f64, f64)> {
     let (connections, seconds) = (format!("-c{CONNECTIONS}"), format!("-d{SECONDS}s"));
     let url = format!("http://{address}/");
@@ -169,14 +169,14 @@ fn load(address: &str) -> Result<(f64, f64)> {
         ])
         .stderr(Stdio::inherit())
         .output()?;
-    let said = String::from_utf8(output.stdout)?;
-    if said.contains("Non-2xx") || said.contains("Socket errors") {
-        return Err(format!("requests failed:\n{said}").into());
+    let text = String::from_utf8(output.stdout)?;
+    if text.contains("Non-2xx") || text.contains("Socket errors") {
+        return Err(format!("requests failed:\n{text}").into());
     }
     let field = |name: &str| -> Result<&str> {
-        let line = said.lines().find_map(|line| line.trim().strip_prefix(name));
+        let line = text.lines().find_map(|line| line.trim().strip_prefix(name));
         Ok(line
-            .ok_or_else(|| format!("wrk says no {name}:\n{said}"))?
+            .ok_or_else(|| format!("wrk says no {name}:\n{text}"))?
             .trim())
     };
     let late = field("99%")?;

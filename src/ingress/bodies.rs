@@ -1,4 +1,4 @@
-//! Bodies of requests ([`Upload`]) and of answers ([`Download`]), with limits on size and silence.
+//! Request bodies ([`Upload`]) and response bodies ([`Download`]), with size limits and idle timeouts.
 
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -23,7 +23,7 @@ pub(crate) enum BodyError {
     Silent(Duration),
 }
 
-/// The body of an answer, of any origin.
+/// A response body, from a backend or from the proxy itself.
 pub(crate) type AnswerBody = UnsyncBoxBody<Bytes, BodyError>;
 
 /// A short text.
@@ -34,14 +34,14 @@ pub(crate) fn text(text: impl Into<Bytes>) -> AnswerBody {
 
 /// The progress of a request's body, for the task that waits for the answer.
 #[derive(Debug)]
-pub(crate) struct Course {
+pub(crate) struct Progress {
     began: Instant,
-    /// When the last piece was read, in milliseconds after `began`.
+    /// When the last chunk was read, in milliseconds after `began`.
     last_ms: AtomicU64,
     too_long: AtomicBool,
 }
 
-impl Course {
+impl Progress {
     fn new() -> Arc<Self> {
         Arc::new(Self {
             began: Instant::now(),
@@ -50,7 +50,7 @@ impl Course {
         })
     }
 
-    /// When the last piece was read, or the request came.
+    /// When the last chunk was read, or when the request arrived if none was read yet.
     pub(crate) fn last(&self) -> Instant {
         self.began + Duration::from_millis(self.last_ms.load(Ordering::Relaxed))
     }
@@ -60,14 +60,14 @@ impl Course {
     }
 }
 
-/// The client's body, which may be sent again as long as nobody has read from it.
+/// The client's request body. It can be sent to another endpoint as long as nothing has been read from it.
 #[derive(Clone, Debug)]
 pub(crate) struct Source {
-    /// `None` once somebody reads it, or if the request has no body.
+    /// `None` once an [`Upload`] has started to read it, or if the request has no body.
     unread: Arc<Mutex<Option<Incoming>>>,
     is_empty: bool,
     bytes_max: Option<u64>,
-    pub(crate) course: Arc<Course>,
+    pub(crate) progress: Arc<Progress>,
 }
 
 impl Source {
@@ -77,7 +77,7 @@ impl Source {
             unread: Arc::new(Mutex::new(Some(body).filter(|_| !is_empty))),
             is_empty,
             bytes_max,
-            course: Course::new(),
+            progress: Progress::new(),
         }
     }
 
@@ -87,7 +87,7 @@ impl Source {
             unread: Arc::default(),
             is_empty: true,
             bytes_max: None,
-            course: Course::new(),
+            progress: Progress::new(),
         }
     }
 
@@ -95,13 +95,13 @@ impl Source {
         self.is_empty
     }
 
-    /// Whether an [`Upload`] would be whole.
+    /// Whether a new [`Upload`] would still get the complete body.
     pub(crate) fn is_unread(&self) -> bool {
         let unread = self.unread.lock();
         self.is_empty || unread.unwrap_or_else(PoisonError::into_inner).is_some()
     }
 
-    /// A body to send. It takes the client's with its first poll.
+    /// Returns a body to send to an endpoint. It takes over the client's body when it is first polled.
     pub(crate) fn upload(&self) -> Upload {
         let size = match &*self.unread.lock().unwrap_or_else(PoisonError::into_inner) {
             Some(body) => body.size_hint(),
@@ -150,16 +150,16 @@ impl Body for Upload {
             return Poll::Ready(None);
         };
         let frame = ready!(Pin::new(body).poll_frame(cx));
-        let course = self.source.course.clone();
-        let ms = u64::try_from(course.began.elapsed().as_millis()).unwrap_or(u64::MAX);
-        course.last_ms.store(ms, Ordering::Relaxed);
+        let progress = self.source.progress.clone();
+        let ms = u64::try_from(progress.began.elapsed().as_millis()).unwrap_or(u64::MAX);
+        progress.last_ms.store(ms, Ordering::Relaxed);
         let bytes = match &frame {
             Some(Ok(frame)) => frame.data_ref().map_or(0, Bytes::len) as u64,
             _ => 0,
         };
         if let Some(left) = &mut self.left {
             let Some(rest) = left.checked_sub(bytes) else {
-                course.too_long.store(true, Ordering::Relaxed);
+                progress.too_long.store(true, Ordering::Relaxed);
                 return Poll::Ready(Some(Err(BodyError::TooLong)));
             };
             *left = rest;
@@ -184,7 +184,7 @@ impl Body for Upload {
 pub(crate) struct Download {
     body: Incoming,
     silence_max: Duration,
-    /// Set while a piece is waited for.
+    /// The idle timer, set while waiting for the next chunk.
     waiting: Option<Pin<Box<Sleep>>>,
 }
 
@@ -227,7 +227,7 @@ impl Body for Download {
     }
 }
 
-/// The body of an answer, which holds something until the client has taken it.
+/// A response body that keeps a value alive until the client has received the whole body.
 #[derive(Debug)]
 pub(crate) struct Held<T> {
     body: AnswerBody,

@@ -1,4 +1,4 @@
-//! [`Certificates`]: the certificate for each host name, chosen by what the client asks for (SNI).
+//! [`Certificates`]: selects the TLS certificate by the host name that the client requests (SNI).
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -63,12 +63,12 @@ pub struct Certificates {
 }
 
 impl Certificates {
-    /// Certificates by host (`a.example.com`, `*.example.com`; in lower case), and the one for all others.
+    /// Takes the certificates by host in lower case (`a.example.com`, `*.example.com`), and a default certificate.
     pub fn new(hosts: BTreeMap<String, Arc<CertifiedKey>>, other: Arc<CertifiedKey>) -> Self {
         Self { hosts, other }
     }
 
-    /// The certificate for a name; for clients that ask for none, `None`.
+    /// The certificate for a host name. `name` is `None` if the client sent no SNI.
     pub(crate) fn find(&self, name: Option<&str>) -> &Arc<CertifiedKey> {
         let exact = name.and_then(|name| self.hosts.get(name));
         let parent = || {
@@ -85,11 +85,11 @@ impl fmt::Debug for Certificates {
     }
 }
 
-/// Chooses from the newest state at each handshake.
+/// A certificate resolver that reads the current [`State`] at each handshake.
 #[derive(Debug)]
-pub(crate) struct Newest(pub(crate) watch::Receiver<Arc<State>>);
+pub(crate) struct CurrentCertificates(pub(crate) watch::Receiver<Arc<State>>);
 
-impl ResolvesServerCert for Newest {
+impl ResolvesServerCert for CurrentCertificates {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         let name = hello.server_name().map(str::to_ascii_lowercase);
         let state = self.0.borrow();
@@ -139,7 +139,7 @@ mod tests {
         assert!(matches!(parse(&chain, b"x"), Err(CertificateError::Key(_))));
     }
 
-    /// PEM by hand: rcgen's needs one crate more.
+    /// Encodes PEM by hand, because rcgen would need another crate for it.
     fn pem(kind: &str, der: &[u8]) -> Vec<u8> {
         const DIGITS: &[u8; 64] =
             b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";

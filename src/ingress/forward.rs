@@ -26,7 +26,7 @@ use crate::table::{AddressRanges, Protocol, Route};
 use crate::upstream::Upstream;
 use external_auth::AuthHeaders;
 
-/// Endpoints that are tried for one request. If three refuse, the fourth most likely would, too.
+/// The maximum number of endpoints tried for one request. If three fail, a fourth would most likely fail too.
 const ENDPOINTS_TRIED_MAX: usize = 3;
 /// Longest path, in bytes; nginx has the same limit. Paths are compared with regular expressions, and a path that is
 /// too long for them must not get past a rule.
@@ -34,7 +34,7 @@ const PATH_BYTES_MAX: usize = 8 << 10;
 /// Where an ACME server looks for the answer to its challenge (RFC 8555, 8.3).
 const CHALLENGES: &str = "/.well-known/acme-challenge/";
 /// Headers that concern one connection, not the request (RFC 9110, 7.6.1).
-const OF_CONNECTION: [HeaderName; 6] = [
+const HOP_BY_HOP: [HeaderName; 6] = [
     header::CONNECTION,
     header::PROXY_AUTHENTICATE,
     header::PROXY_AUTHORIZATION,
@@ -44,14 +44,14 @@ const OF_CONNECTION: [HeaderName; 6] = [
 ];
 const KEEP_ALIVE: HeaderName = HeaderName::from_static("keep-alive");
 const PROXY_CONNECTION: HeaderName = HeaderName::from_static("proxy-connection");
-/// What backends are told of the client. Values that the client itself sends are dropped: anybody can write them.
+/// Headers that describe the client to the backend. Values sent by the client are dropped, because they can be forged.
 const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 const FORWARDED_PORT: HeaderName = HeaderName::from_static("x-forwarded-port");
 const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 const REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
-/// These and their relatives, which backends and authentication servers believe, too. CGI turns `proxy` into `HTTP_PROXY`.
-const OF_PROXIES: [&str; 16] = [
+/// All proxy headers that backends and authentication servers trust. CGI turns `proxy` into `HTTP_PROXY`.
+const PROXY_HEADERS: [&str; 16] = [
     "forwarded",
     "proxy",
     "x-forwarded-for",
@@ -79,7 +79,7 @@ pub(crate) struct Client {
     pub(crate) port: u16,
 }
 
-/// What all requests of a thread share.
+/// The state that all requests of one thread share.
 #[derive(Debug)]
 pub(crate) struct Forwarder {
     pub(crate) state: watch::Receiver<Arc<State>>,
@@ -87,11 +87,11 @@ pub(crate) struct Forwarder {
     pub(crate) spawner: Spawner,
     /// The port of HTTPS, for redirects.
     pub(crate) tls_port: u16,
-    /// Counts requests, so that endpoints take turns.
+    /// Counts requests, for round-robin load balancing.
     pub(crate) turn: AtomicUsize,
 }
 
-pub(crate) fn say(code: StatusCode, why: impl Into<String>) -> Response<AnswerBody> {
+pub(crate) fn reply(code: StatusCode, why: impl Into<String>) -> Response<AnswerBody> {
     let mut answer = Response::new(text(why.into() + "\n"));
     *answer.status_mut() = code;
     let plain = HeaderValue::from_static("text/plain; charset=utf-8");
@@ -108,13 +108,13 @@ impl Forwarder {
     ) -> Response<AnswerBody> {
         let state = self.state.borrow().clone();
         let Some(host) = host(&request).filter(|host| is_host(host)) else {
-            return say(StatusCode::BAD_REQUEST, "the request names no host");
+            return reply(StatusCode::BAD_REQUEST, "the request names no host");
         };
         if request.uri().path().len() > PATH_BYTES_MAX {
-            return say(StatusCode::URI_TOO_LONG, "the path is too long");
+            return reply(StatusCode::URI_TOO_LONG, "the path is too long");
         }
         let Some(path) = normal(request.uri().path()) else {
-            return say(StatusCode::BAD_REQUEST, "the path leads nowhere");
+            return reply(StatusCode::BAD_REQUEST, "the path leads nowhere");
         };
         let token = path.strip_prefix(CHALLENGES);
         if let Some(proof) = token.and_then(|token| state.challenges.get(token)) {
@@ -122,16 +122,16 @@ impl Forwarder {
         }
         let name = name_of(&host);
         let Some(found) = state.table.find(&name, &path) else {
-            return say(StatusCode::NOT_FOUND, "no Ingress leads here");
+            return reply(StatusCode::NOT_FOUND, "no Ingress leads here");
         };
-        // `/admin/../a` was judged as `/a`, and a rewrite to `/static/$1` may turn `/app../a` into `/static/../a`.
+        // `/admin/../a` was matched as `/a`, and a rewrite to `/static/$1` may turn `/app../a` into `/static/../a`.
         if climbs(request.uri().path()) || found.path.as_deref().is_some_and(climbs) {
-            return say(StatusCode::BAD_REQUEST, "the path must not contain `..`");
+            return reply(StatusCode::BAD_REQUEST, "the path must not contain `..`");
         }
         let route = found.route;
         let other = lenient(&path).and_then(|path| state.table.find(&name, &path));
         if other.is_some_and(|other| !Arc::ptr_eq(other.route, route)) {
-            return say(
+            return reply(
                 StatusCode::BAD_REQUEST,
                 "without its `;` and `\\` the path leads elsewhere",
             );
@@ -141,10 +141,10 @@ impl Forwarder {
         }
         if let Some(users) = &route.users
             && !users
-                .know(request.headers().get(header::AUTHORIZATION))
+                .accepts(request.headers().get(header::AUTHORIZATION))
                 .await
         {
-            let mut answer = say(StatusCode::UNAUTHORIZED, "the password is wrong or missing");
+            let mut answer = reply(StatusCode::UNAUTHORIZED, "the password is wrong or missing");
             let headers = answer.headers_mut();
             headers.insert(header::WWW_AUTHENTICATE, users.challenge());
             return answer;
@@ -165,7 +165,7 @@ impl Forwarder {
         answer
     }
 
-    /// The answer to a request that does not meet the conditions of its route.
+    /// Checks the route's conditions. Returns the error response or redirect if the request does not meet them.
     fn refuse(
         &self,
         route: &Route,
@@ -174,13 +174,13 @@ impl Forwarder {
         client: Client,
     ) -> Option<Response<AnswerBody>> {
         if let Some(why) = &route.closed {
-            return Some(say(StatusCode::SERVICE_UNAVAILABLE, why.as_str()));
+            return Some(reply(StatusCode::SERVICE_UNAVAILABLE, why.as_str()));
         }
         let has = |ranges: &AddressRanges| ranges.contains(client.address);
         if !route.allowed_from.as_ref().is_none_or(has)
             || route.denied_from.as_ref().is_some_and(has)
         {
-            return Some(say(StatusCode::FORBIDDEN, "not from your address"));
+            return Some(reply(StatusCode::FORBIDDEN, "not from your address"));
         }
         if route.needs_tls && !client.is_tls {
             return Some(self.to_tls(request.uri(), host));
@@ -192,7 +192,7 @@ impl Forwarder {
         }
         if route.endpoints.is_empty() {
             let why = format!("{} has no ready endpoint", route.name);
-            return Some(say(StatusCode::SERVICE_UNAVAILABLE, why));
+            return Some(reply(StatusCode::SERVICE_UNAVAILABLE, why));
         }
         None
     }
@@ -204,9 +204,9 @@ impl Forwarder {
             port => format!(":{port}"),
         };
         let path = uri.path_and_query().map_or("/", |path| path.as_str());
-        let mut answer = say(StatusCode::PERMANENT_REDIRECT, "use https");
-        if let Ok(place) = HeaderValue::try_from(format!("https://{name}{port}{path}")) {
-            answer.headers_mut().insert(header::LOCATION, place);
+        let mut answer = reply(StatusCode::PERMANENT_REDIRECT, "use https");
+        if let Ok(location) = HeaderValue::try_from(format!("https://{name}{port}{path}")) {
+            answer.headers_mut().insert(header::LOCATION, location);
         }
         answer
     }
@@ -223,12 +223,12 @@ impl Forwarder {
         let is_http1 = request.version() <= Version::HTTP_11;
         let upgrade = request.headers().get(header::UPGRADE).cloned();
         let upgrade = upgrade.filter(|to| is_http1 && !is_grpc(route.protocol) && !is_to_http2(to));
-        let theirs = upgrade.as_ref().map(|_| hyper::upgrade::on(&mut request));
+        let client_side = upgrade.as_ref().map(|_| hyper::upgrade::on(&mut request));
         let (mut parts, body) = request.into_parts();
         // The remaining extensions belong to the client's connection.
         parts.extensions.clear();
         headers_for_backend(&mut parts.headers, host, upgrade, client);
-        // Only now, because a client could name them in `Connection` to have them removed.
+        // Add these headers last, because a client could name them in `Connection` to have them removed.
         if let Some(auth) = auth {
             auth.change_request(&mut parts.headers);
         }
@@ -256,10 +256,10 @@ impl Forwarder {
             Ok(answer) => answer,
             Err(refusal) => return *refusal,
         };
-        self.pass_on(answer, theirs, route)
+        self.pass_on(answer, client_side, route)
     }
 
-    /// Sends the request to one endpoint after the other, until one takes it.
+    /// Sends the request to an endpoint, and retries with other endpoints where that is safe.
     pub(crate) async fn try_endpoints(
         &self,
         route: &Route,
@@ -278,7 +278,7 @@ impl Forwarder {
             let at = endpoint_to_try(turn, number, route.endpoints.len());
             let endpoint = &route.endpoints[at];
             let Some(request) = Self::request(route.protocol, parts, endpoint, path, source) else {
-                return Err(Box::new(say(
+                return Err(Box::new(reply(
                     StatusCode::BAD_REQUEST,
                     "the path leads nowhere",
                 )));
@@ -287,24 +287,24 @@ impl Forwarder {
             let error = match in_time(sending, route, source).await {
                 Some(Ok(answer)) => return Ok(answer),
                 Some(Err(error)) => error,
-                None if source.course.is_too_long() => return Err(Box::new(too_long())),
+                None if source.progress.is_too_long() => return Err(Box::new(too_long())),
                 None => {
                     let seconds = route.silence_max.as_secs();
                     let why = format!("{} did not answer within {seconds} s", route.name);
-                    return Err(Box::new(say(StatusCode::GATEWAY_TIMEOUT, why)));
+                    return Err(Box::new(reply(StatusCode::GATEWAY_TIMEOUT, why)));
                 }
             };
-            if source.course.is_too_long() {
+            if source.progress.is_too_long() {
                 return Err(Box::new(too_long()));
             }
             tracing::debug!(route = route.name, %endpoint, %error, "an endpoint failed");
-            // Nothing has reached the endpoint, or nothing that would matter if it came twice.
+            // Retry only if nothing has reached the endpoint, or if the request is safe to repeat.
             let is_harmless = source.is_empty() && is_idempotent(&parts.method);
             if !(error.is_connect() && source.is_unread() || is_harmless) {
                 last = Some(error);
                 break;
             }
-            // A single endpoint is tried again only if an old connection may have been the reason.
+            // Retry a single endpoint only if a stale pooled connection may have caused the error.
             if route.endpoints.len() == 1 && error.is_connect() {
                 last = Some(error);
                 break;
@@ -320,7 +320,7 @@ impl Forwarder {
             }
             _ => format!("{} ended the connection without an answer", route.name),
         };
-        Err(Box::new(say(StatusCode::BAD_GATEWAY, why)))
+        Err(Box::new(reply(StatusCode::BAD_GATEWAY, why)))
     }
 
     fn request(
@@ -335,7 +335,7 @@ impl Forwarder {
             Protocol::Https | Protocol::Grpcs => "https",
         };
         let mut request = Request::new(source.upload());
-        // In one text, a path such as `@127.0.0.1/` would name another server.
+        // Build the URI from parts. In a concatenated string, a path like `@127.0.0.1/` would name another server.
         let uri = Uri::builder().scheme(scheme).authority(endpoint);
         *request.uri_mut() = uri.path_and_query(path).build().ok()?;
         *request.method_mut() = parts.method.clone();
@@ -346,23 +346,23 @@ impl Forwarder {
         Some(request)
     }
 
-    /// Turns an endpoint's answer into the client's.
+    /// Turns an endpoint's response into the response for the client.
     fn pass_on(
         &self,
         mut answer: Response<Incoming>,
-        theirs: Option<OnUpgrade>,
+        client_side: Option<OnUpgrade>,
         route: &Route,
     ) -> Response<AnswerBody> {
         if answer.status() == StatusCode::SWITCHING_PROTOCOLS {
-            let Some(theirs) = theirs else {
+            let Some(client_side) = client_side else {
                 let why = format!("{} changes the protocol without being asked", route.name);
-                return say(StatusCode::BAD_GATEWAY, why);
+                return reply(StatusCode::BAD_GATEWAY, why);
             };
-            let ours = hyper::upgrade::on(&mut answer);
+            let backend_side = hyper::upgrade::on(&mut answer);
             self.spawner.spawn(async move {
-                if let (Ok(client), Ok(backend)) = (theirs.await, ours.await) {
+                if let (Ok(client), Ok(backend)) = (client_side.await, backend_side.await) {
                     let (mut client, mut backend) = (TokioIo::new(client), TokioIo::new(backend));
-                    // However it ends, both sides see it.
+                    // Ignore errors: both sides see their connection close.
                     let _ = copy_bidirectional(&mut client, &mut backend).await;
                 }
             });
@@ -376,7 +376,8 @@ impl Forwarder {
     }
 }
 
-/// Waits for an answer. Gives up when neither the client sends nor the backend answers for too long.
+/// Waits for the response. Returns `None` if the client sends nothing and the backend does not answer for
+/// `silence_max`.
 async fn in_time<T>(
     sending: impl Future<Output = Result<T, Error>>,
     route: &Route,
@@ -387,11 +388,11 @@ async fn in_time<T>(
     }
     let mut sending = std::pin::pin!(sending);
     loop {
-        let until = source.course.last() + route.silence_max;
+        let until = source.progress.last() + route.silence_max;
         tokio::select! {
             answer = &mut sending => return Some(answer),
             () = sleep_until(until) => {
-                if source.course.last() + route.silence_max <= until {
+                if source.progress.last() + route.silence_max <= until {
                     return None;
                 }
             }
@@ -400,7 +401,7 @@ async fn in_time<T>(
 }
 
 fn too_long() -> Response<AnswerBody> {
-    say(
+    reply(
         StatusCode::PAYLOAD_TOO_LARGE,
         "the body is larger than this Ingress allows",
     )
@@ -423,8 +424,8 @@ fn host(request: &Request<Incoming>) -> Option<String> {
     Some(host.to_owned())
 }
 
-/// Whether it is a name or an address, and perhaps a port. `a@admin.example.com` and `admin.example.com:x` would miss the rules of
-/// the host that a backend reads in them.
+/// Whether `host` is a valid name or address with an optional port. Otherwise `a@admin.example.com` or
+/// `admin.example.com:x` would bypass the rules for `admin.example.com`, although a backend may read them as that host.
 fn is_host(host: &str) -> bool {
     let name = without_port(host);
     let address = name
@@ -438,7 +439,7 @@ fn is_host(host: &str) -> bool {
     }
 }
 
-/// Whether a client wants to change to HTTP/2. Its next requests would reach the backend past all rules.
+/// Whether a client requests an upgrade to HTTP/2. Its later requests would then bypass all rules.
 fn is_to_http2(upgrade: &HeaderValue) -> bool {
     let mut parts = upgrade.as_bytes().windows(2);
     parts.any(|part| part.eq_ignore_ascii_case(b"h2"))
@@ -451,7 +452,7 @@ fn without_port(host: &str) -> &str {
     }
 }
 
-/// A host as rules write it.
+/// Normalizes a host for matching: lower case, without port and trailing dot.
 pub(crate) fn name_of(host: &str) -> String {
     let name = without_port(host).to_ascii_lowercase();
     name.trim_end_matches('.').to_owned()
@@ -466,12 +467,12 @@ fn strip(headers: &mut HeaderMap) {
             }
         }
     }
-    for name in OF_CONNECTION.iter().chain([&KEEP_ALIVE, &PROXY_CONNECTION]) {
+    for name in HOP_BY_HOP.iter().chain([&KEEP_ALIVE, &PROXY_CONNECTION]) {
         headers.remove(name);
     }
 }
 
-/// Removes headers, also where they are spelled with `_` for `-`: many backends take both for the same.
+/// Removes headers, including spellings with `_` instead of `-`, which many backends treat as the same header.
 pub(crate) fn remove_alike(headers: &mut HeaderMap, names: &[&str]) {
     let is_same = |(sent, own): (u8, u8)| sent == own || (sent, own) == (b'_', b'-');
     let is_named = |sent: &str| {
@@ -505,9 +506,9 @@ pub(crate) fn headers_for_backend(
     client: Client,
 ) {
     strip(headers);
-    remove_alike(headers, &OF_PROXIES);
+    remove_alike(headers, &PROXY_HEADERS);
     join_cookies(headers);
-    // The client was told to go on as soon as its body was read.
+    // This proxy sends `100 Continue` itself, when it starts to read the body.
     headers.remove(header::EXPECT);
     if let Some(protocol) = upgrade {
         headers.insert(header::CONNECTION, HeaderValue::from_static("upgrade"));
@@ -526,8 +527,8 @@ pub(crate) fn headers_for_backend(
     }
 }
 
-/// Which of `count` endpoints a request tries after `failed` tries. The tries are spread over the list, because neighbours in
-/// it are often on the same machine, which may be dead.
+/// The index of the endpoint to try after `failed` attempts. Attempts are spread over the list, because adjacent
+/// endpoints are often on the same machine, which may be down.
 fn endpoint_to_try(turn: usize, failed: usize, count: usize) -> usize {
     let distance = failed.max(failed * count / ENDPOINTS_TRIED_MAX);
     (turn % count + distance) % count
@@ -538,7 +539,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_request_tries_only_the_endpoints_of_a_machine_that_has_half_of_them() {
+    fn retries_reach_the_other_half_of_the_endpoints() {
         for count in 2..40 {
             for turn in (0..count).chain([usize::MAX]) {
                 let failures = 0..ENDPOINTS_TRIED_MAX;

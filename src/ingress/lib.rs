@@ -1,16 +1,17 @@
 //! A reverse proxy that passes HTTP and HTTPS requests from outside of the cluster directly to endpoints of Services.
 //!
-//! | from the bottom | what |
+//! | modules, lowest first | purpose |
 //! |---|---|
-//! | `path`, `table` | which backend a host and path belong to; pure |
-//! | `certificates` | which certificate a client is shown |
-//! | `passwords`, `external_auth` | who may pass: clients with a password, or those that another server lets pass |
+//! | `path`, `table` | finds the backend for a host and path; no I/O |
+//! | `certificates` | selects the TLS certificate for a client |
+//! | `passwords` | HTTP basic authentication |
 //! | `bodies`, `stalls` | limits for clients and backends that are slow or send too much |
-//! | `upstream`, `forward` | one request |
+//! | `spawner` | starts tasks and contains their panics |
+//! | `upstream`, `forward` | forwards one request, after external authentication if the route has it |
 //! | `server` | listeners and connections |
 //!
-//! It knows nothing of Kubernetes: `actors/ingress` makes its [`State`] from Ingresses, and a reader of HTTPRoutes could
-//! make the same one. Deliberately absent: caches, compression, changes of answers, HTTP/3.
+//! This crate does not depend on Kubernetes: `actors/ingress` builds its [`State`] from Ingresses, and HTTPRoutes could
+//! be mapped to it too. Caching, compression, rewriting of responses and HTTP/3 are not supported.
 
 mod bodies;
 mod certificates;
@@ -35,13 +36,13 @@ pub use spawner::{Guard, Guarded};
 pub use table::{AddressRanges, ExternalAuth, PathMatch, Protocol, Route, Rule, Table};
 pub use upstream::{Proof, is_outside, trust_anybody};
 
-/// All rules and certificates by which the proxy answers. They are replaced together.
+/// The proxy's routing rules and certificates. They are replaced together.
 #[derive(Debug)]
 pub struct State {
     /// Where requests go.
     pub table: Table,
     /// The certificates for HTTPS.
     pub certificates: Certificates,
-    /// Answers to an ACME server that checks who has a host's name (RFC 8555, HTTP-01), by token.
+    /// The responses to ACME HTTP-01 challenges (RFC 8555), by token.
     pub challenges: BTreeMap<String, String>,
 }

@@ -11,32 +11,32 @@ use md5::{Digest, Md5};
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, SHA256, digest};
 use tokio::sync::Semaphore;
 
-/// Passwords that are checked at once. A check by bcrypt may take a tenth of a second of a processor, on purpose.
+/// Limits the number of concurrent password checks. By design, a bcrypt check may take 100 ms of processor time.
 static CHECKS: Semaphore = Semaphore::const_new(2);
-/// The most work that a hash by bcrypt may ask for, as a power of two: a second. A Secret could ask for a year, and with two
-/// such passwords nobody could check any other.
+/// The highest accepted bcrypt cost, which takes about a second. Without a limit, a Secret could contain hashes that take
+/// a year to check, and two such checks would block all others.
 const BCRYPT_COST_MAX: u32 = 14;
-/// The longest password that is checked, in bytes. A hash by MD5 reads it 2,000 times. `htpasswd` takes 255.
+/// The maximum length of a password in bytes, because the MD5 scheme reads it 2,000 times. `htpasswd` allows 255.
 const PASSWORD_BYTES_MAX: usize = 1 << 10;
-/// Right passwords that are remembered, so that not every request costs such a check. More are forgotten, all at once.
-const KNOWN_MAX: usize = 1_000;
-/// Letters of the hashes by MD5, from 0 to 63.
+/// The size of the cache of correct passwords, which avoids a check for every request. A full cache is cleared.
+const CACHED_MAX: usize = 1_000;
+/// The base-64 alphabet of the MD5 scheme.
 const LETTERS: &[u8; 64] = b"./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
 
-/// Who may use a route with a password.
+/// The users of a route with basic authentication.
 pub struct Users {
     realm: HeaderValue,
-    /// By name.
+    /// Password hashes by user name.
     hashes: BTreeMap<String, Hash>,
-    /// Digests of right names and passwords.
+    /// A cache with the digests of correct name and password pairs.
     known: Mutex<BTreeSet<[u8; 32]>>,
-    /// One check at a time: whoever guesses the passwords of one Ingress keeps only its own users waiting.
+    /// Allows one check at a time, so that guessing the passwords of one Ingress delays only that Ingress' users.
     turn: Arc<Semaphore>,
 }
 
 #[derive(Clone, Debug)]
 enum Hash {
-    /// `$apr1$`, of which `htpasswd` makes one if it is not told otherwise, and `$1$`.
+    /// `$apr1$`, the default of `htpasswd`, and `$1$`.
     Md5 {
         magic: &'static str,
         whole: String,
@@ -94,7 +94,7 @@ impl Users {
     }
 
     /// Whether an `Authorization` header has the name and password of a user.
-    pub(crate) async fn know(&self, authorization: Option<&HeaderValue>) -> bool {
+    pub(crate) async fn accepts(&self, authorization: Option<&HeaderValue>) -> bool {
         let Some((name, password)) = authorization.and_then(credentials) else {
             return false;
         };
@@ -122,8 +122,8 @@ impl Users {
             reason = "no simulation has an Ingress, and the other connections of this thread must go on"
         )]
         let checked = tokio::task::spawn_blocking(move || {
-            // The check goes on when its client leaves, so it must keep the turns itself.
-            let is_right = hash.fits(&password);
+            // The check continues if the client disconnects, so it must own the semaphore permits.
+            let is_right = hash.verify(&password);
             drop(turn);
             (is_right, own_turn)
         });
@@ -132,7 +132,7 @@ impl Users {
         };
         if is_right {
             let mut known = known();
-            if known.len() >= KNOWN_MAX {
+            if known.len() >= CACHED_MAX {
                 known.clear();
             }
             known.insert(pair);
@@ -170,7 +170,7 @@ impl Hash {
         (cost <= BCRYPT_COST_MAX).then(|| Self::Bcrypt(text.to_owned()))
     }
 
-    fn fits(&self, password: &str) -> bool {
+    fn verify(&self, password: &str) -> bool {
         match self {
             Self::Bcrypt(hash) => bcrypt::verify(password, hash).unwrap_or(false),
             Self::Sha1(hash) => {
@@ -178,14 +178,14 @@ impl Hash {
             }
             Self::Md5 { magic, whole } => {
                 let salt = whole[magic.len()..].split('$').next();
-                by_md5(magic, salt.unwrap_or_default(), password) == *whole
+                md5_crypt(magic, salt.unwrap_or_default(), password) == *whole
             }
         }
     }
 }
 
-/// Poul-Henning Kamp's hash of FreeBSD, which Apache has with another `magic` (`apr_md5_encode`).
-fn by_md5(magic: &str, salt: &str, password: &str) -> String {
+/// FreeBSD's MD5-crypt, by Poul-Henning Kamp. Apache uses it with a different `magic` (`apr_md5_encode`).
+fn md5_crypt(magic: &str, salt: &str, password: &str) -> String {
     let (salt, password) = (salt.as_bytes(), password.as_bytes());
     let all = |parts: &[&[u8]]| {
         let hash = parts.iter().fold(Md5::new(), Md5::chain_update);
@@ -236,7 +236,7 @@ fn by_md5(magic: &str, salt: &str, password: &str) -> String {
 mod tests {
     use super::*;
 
-    /// Made by `openssl passwd`, and the one by bcrypt by `crypt` of the C library.
+    /// Generated with `openssl passwd`, except for the bcrypt hash, which is from the C library's `crypt`.
     const SECRET: [&str; 4] = [
         "$apr1$xxxxxxxx$/mULyOsdWlXlIt5U99q7h1",
         "$1$xxxxxxxx$bH1lrXyGkOmN4z/eqsnKd0",
@@ -261,15 +261,15 @@ mod tests {
                 ("me", false),
             ] {
                 assert_eq!(
-                    users.know(Some(&basic(pair))).await,
+                    users.accepts(Some(&basic(pair))).await,
                     expected,
                     "{hash} {pair}"
                 );
             }
-            assert!(!users.know(None).await);
+            assert!(!users.accepts(None).await);
             assert!(
                 !users
-                    .know(Some(&HeaderValue::from_static("Bearer x")))
+                    .accepts(Some(&HeaderValue::from_static("Bearer x")))
                     .await
             );
         }
@@ -296,15 +296,15 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_check_keeps_its_turn_when_its_client_leaves() {
+    async fn a_check_keeps_its_permit_when_its_client_disconnects() {
         let slow = SECRET[3].replace("$04$", "$08$");
         let users = Users::parse("r", &format!("me:{slow}")).unwrap();
         let header = basic("me:guess");
-        // Other tests may have the common turns, and then no check begins.
+        // Other tests may hold the global permits, in which case no check starts.
         let mut is_kept = false;
         for _ in 0..1_000 {
             let soon = std::time::Duration::from_millis(1);
-            let _ = tokio::time::timeout(soon, users.know(Some(&header))).await;
+            let _ = tokio::time::timeout(soon, users.accepts(Some(&header))).await;
             is_kept = users.turn.available_permits() == 0;
             if is_kept {
                 break;

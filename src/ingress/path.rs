@@ -1,4 +1,4 @@
-//! Paths as backends will read them, so that no other spelling of a path leads past a rule.
+//! Normalizes paths the way backends read them, so that a different spelling of a path cannot bypass a rule.
 
 use std::borrow::Cow;
 use std::fmt::Write;
@@ -31,7 +31,8 @@ pub(crate) fn normal(path: &str) -> Option<Cow<'_, str>> {
     Some(Cow::Owned(normal))
 }
 
-/// A normal path as Java and Windows read it, without what follows a `;` in an element and with `/` for `\`. `None` if it has neither.
+/// Returns a normalized path as Java and Windows read it: `;` parameters are dropped and `\` becomes `/`. Returns `None`
+/// if the path contains neither character.
 pub(crate) fn lenient(path: &str) -> Option<String> {
     path.contains([';', '\\']).then(|| {
         let elements = path
@@ -83,7 +84,7 @@ pub(crate) fn encode(path: &str) -> String {
         if byte.is_ascii_alphanumeric() || PLAIN.contains(&byte) {
             encoded.push(char::from(byte));
         } else {
-            // Writing to a text cannot fail.
+            // Writing to a `String` cannot fail.
             let _ = write!(encoded, "%{byte:02X}");
         }
     }
@@ -95,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn some_backends_read_semicolons_and_backslashes_otherwise() {
+    fn some_backends_read_semicolons_and_backslashes_differently() {
         for path in ["/admin;x/y", "/.;/admin/y", "/admin\\y", "/;/admin/y;a=b"] {
             assert_eq!(lenient(path).as_deref(), Some("/admin/y"), "{path}");
         }

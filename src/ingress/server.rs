@@ -1,6 +1,7 @@
 //! [`Proxy`]: listens, and serves each connection with HTTP/1.1 or HTTP/2, in threads of its own.
 //!
-//! A node's actors share one thread with Raft's heartbeats; the bytes of other people's requests must not pass there.
+//! The proxy has its own threads because a node's actors share one thread with Raft's heartbeats, which user traffic
+//! must not delay.
 #![expect(
     clippy::disallowed_types,
     reason = "its sockets are real; simulated nodes have no Ingress"
@@ -31,36 +32,36 @@ use tokio_rustls::TlsAcceptor;
 
 use crate::State;
 use crate::bodies::Held;
-use crate::certificates::Newest;
-use crate::forward::{Client, Forwarder, say};
+use crate::certificates::CurrentCertificates;
+use crate::forward::{Client, Forwarder, reply};
 use crate::spawner::{Guard, Spawner};
 use crate::stalls::Stalling;
 use crate::upstream::Upstream;
 
 /// Longest time for a TLS handshake.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
-/// Longest time for the head of a request, and until the next one begins. nginx's default is the same.
+/// The timeout for reading a request's head, and for waiting for the next request. nginx has the same default.
 const HEAD_MAX: Duration = Duration::from_secs(60);
 /// Largest head of a request, bytes. nginx takes 32 KiB by default.
 const HEAD_BYTES_MAX: usize = 64 << 10;
-/// How long a client may read nothing of an answer.
+/// How long a client may go without reading any of its response.
 const STALL_MAX: Duration = Duration::from_secs(60);
-/// Requests at once in one HTTP/2 connection. nginx's default is the same.
+/// The maximum number of concurrent requests on one HTTP/2 connection. nginx has the same default.
 const STREAMS_MAX: u32 = 128;
-/// How much of the bodies of one HTTP/2 connection waits to be read, bytes. HTTP/2 has no other way to slow a client down,
-/// and hyper's default is a megabyte.
+/// The HTTP/2 flow-control window of a connection in bytes, which limits unread request bodies. HTTP/2 has no other way
+/// to slow a client down, and hyper's default is a megabyte.
 const WINDOW_BYTES: u32 = 128 << 10;
-/// How much of one answer waits until an HTTP/2 client takes it, bytes. By default 400 KB, and that for each of 128 requests:
-/// a hundred connections that read nothing would take 5 GB.
+/// The send buffer of one HTTP/2 response, in bytes. The default is 400 KB for each of 128 requests, so a hundred
+/// connections that read nothing would use 5 GB.
 const ANSWER_BYTES_MAX: usize = 64 << 10;
 /// Interval of pings to HTTP/2 clients, and the time limit for their answers.
 const PING_INTERVAL: Duration = Duration::from_secs(30);
 /// One client may have at most a quarter of all connections; this is the divisor.
 const CLIENT_SHARE: usize = 4;
-/// Pause after an error of `accept`: it means that files or memory are short.
+/// The pause after `accept` fails, which means that file descriptors or memory are short.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// Sockets to serve at.
+/// The listening sockets.
 #[derive(Debug)]
 pub struct Listeners {
     /// For plain HTTP.
@@ -69,19 +70,19 @@ pub struct Listeners {
     pub https: TcpListener,
 }
 
-/// Hears of each answer: its code, and how long the client waited for its head.
+/// Is notified of each response, with its status code and how long the client waited for its head.
 pub trait Observer: fmt::Debug + Send + Sync {
-    /// An answer goes to its client.
+    /// Called when a response is sent to its client.
     fn on_answer(&self, code: u16, after: Duration);
 }
 
-/// How the proxy works.
+/// The proxy's settings.
 #[derive(Clone, Debug)]
 pub struct Settings {
     /// Threads that serve connections.
     pub threads: usize,
-    /// Connections of all clients together. Each takes up to two files. They have as many requests at once, since one
-    /// connection may have many.
+    /// The maximum number of connections of all clients together. Each uses up to two file descriptors. The same limit
+    /// applies to concurrent requests, because one connection may carry many.
     pub connections_max: usize,
     /// See [`Guard`].
     pub guard: Guard,
@@ -89,7 +90,7 @@ pub struct Settings {
     pub observer: Arc<dyn Observer>,
 }
 
-/// Listens at an address; the port is taken over at once from a process that has ended.
+/// Listens on an address. The port can be reused immediately after a previous process has ended.
 pub fn bind(address: SocketAddr) -> io::Result<TcpListener> {
     let listener = TcpListener::bind(address)?;
     listener.set_nonblocking(true)?;
@@ -100,7 +101,7 @@ pub fn bind(address: SocketAddr) -> io::Result<TcpListener> {
 #[derive(Debug)]
 pub struct Proxy {
     state: watch::Sender<Arc<State>>,
-    /// Tells the threads to end.
+    /// Dropping this stops the threads.
     _running: watch::Sender<()>,
 }
 
@@ -113,7 +114,7 @@ impl Proxy {
             .with_safe_default_protocol_versions()
             .map_err(io::Error::other)?
             .with_no_client_auth()
-            .with_cert_resolver(Arc::new(Newest(states.clone())));
+            .with_cert_resolver(Arc::new(CurrentCertificates(states.clone())));
         tls.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
         let tls = TlsAcceptor::from(Arc::new(tls));
         let clients = Arc::new(Clients::new(settings.connections_max));
@@ -121,7 +122,7 @@ impl Proxy {
         let tls_port = listeners.https.local_addr()?.port();
         for number in 0..settings.threads.max(1) {
             let spawner = Spawner(settings.guard);
-            let entrance = Entrance {
+            let entrance = PortServer {
                 forwarder: Arc::new(Forwarder {
                     state: states.clone(),
                     upstream: Upstream::new(spawner).map_err(io::Error::other)?,
@@ -138,7 +139,7 @@ impl Proxy {
             let https = listeners.https.try_clone()?;
             let https = (
                 https,
-                Entrance {
+                PortServer {
                     tls: Some(tls.clone()),
                     ..entrance
                 },
@@ -167,15 +168,15 @@ impl Proxy {
         })
     }
 
-    /// Requests that come from now on are answered by this state.
+    /// Replaces the state for all future requests.
     pub fn set(&self, state: State) {
         self.state.send_replace(Arc::new(state));
     }
 }
 
-/// One port.
+/// Serves the connections of one port.
 #[derive(Clone)]
-struct Entrance {
+struct PortServer {
     forwarder: Arc<Forwarder>,
     clients: Arc<Clients>,
     /// The requests that are being answered.
@@ -184,7 +185,7 @@ struct Entrance {
     tls: Option<TlsAcceptor>,
 }
 
-impl Entrance {
+impl PortServer {
     async fn accept_all(self, listener: TcpListener) {
         let listener = match tokio::net::TcpListener::from_std(listener) {
             Ok(listener) => listener,
@@ -211,7 +212,7 @@ impl Entrance {
     }
 
     async fn serve(self, stream: TcpStream, from: SocketAddr, port: u16, ticket: Ticket) {
-        // Only a connection that is closed already refuses this.
+        // This fails only if the connection is already closed.
         let _ = stream.set_nodelay(true);
         let client = Client {
             address: from.ip().to_canonical(),
@@ -220,16 +221,16 @@ impl Entrance {
         };
         let stream = Stalling::new(stream, STALL_MAX, ticket);
         match &self.tls {
-            None => self.talk(stream, client).await,
+            None => self.serve_http(stream, client).await,
             Some(tls) => match timeout(HANDSHAKE_MAX, tls.accept(stream)).await {
-                Ok(Ok(stream)) => self.talk(stream, client).await,
+                Ok(Ok(stream)) => self.serve_http(stream, client).await,
                 Ok(Err(error)) => tracing::debug!(%from, %error, "no TLS"),
                 Err(_) => tracing::debug!(%from, "no TLS in time"),
             },
         }
     }
 
-    async fn talk<S>(&self, stream: S, client: Client)
+    async fn serve_http<S>(&self, stream: S, client: Client)
     where
         S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin + Send + 'static,
     {
@@ -254,25 +255,25 @@ impl Entrance {
             used.store(true, Ordering::Relaxed);
             let in_work = used.clone();
             let (forwarder, observer) = (self.forwarder.clone(), self.observer.clone());
-            let place = self.requests.enter(client.address);
+            let permit = self.requests.enter(client.address);
             async move {
-                // An answer would wait until the client takes it, 128 times for each connection. An error resets the stream.
-                if place.is_none() && request.version() == Version::HTTP_2 {
+                // An error response would stay buffered until the client reads it, up to 128 per connection. So reset the stream.
+                if permit.is_none() && request.version() == Version::HTTP_2 {
                     observer.on_answer(StatusCode::SERVICE_UNAVAILABLE.as_u16(), Duration::ZERO);
                     return Err(io::Error::other("too many requests at once"));
                 }
                 let began = Instant::now();
-                let answer = if place.is_some() {
+                let answer = if permit.is_some() {
                     forwarder.answer(request, client).await
                 } else {
-                    say(
+                    reply(
                         StatusCode::SERVICE_UNAVAILABLE,
                         "too many requests at once: wait for the answers",
                     )
                 };
                 observer.on_answer(answer.status().as_u16(), began.elapsed());
-                // Until the client has taken all of it.
-                let held = (place, in_work);
+                // Keep the request counted until the client has received the whole response.
+                let held = (permit, in_work);
                 Ok::<_, io::Error>(answer.map(|body| Held::new(body, held).boxed_unsync()))
             }
         });
@@ -283,22 +284,22 @@ impl Entrance {
                 tracing::trace!(%error, "a connection ended early");
             },
             () = until_idle(&used, HEAD_MAX) => {
-                // The client is told first, and a request that is just on its way is still answered.
+                // Notify the client first, and still answer a request that is already on its way.
                 serving.as_mut().graceful_shutdown();
                 tokio::select! {
                     _ = serving => {}
-                    () = until_idle(&used, GOODBYE_MAX) => {}
+                    () = until_idle(&used, SHUTDOWN_GRACE) => {}
                 }
             }
         }
     }
 }
 
-/// How long an idle connection stays after its client was told that it ends.
-const GOODBYE_MAX: Duration = Duration::from_secs(5);
+/// How long an idle connection stays open after the graceful shutdown has begun.
+const SHUTDOWN_GRACE: Duration = Duration::from_secs(5);
 
-/// Ends when a connection has had no request for a whole `interval`. A request sets `used`, and has a clone of it until it is
-/// answered. hyper's own limit counts neither before the first bytes, which tell the version of HTTP, nor for HTTP/2.
+/// Returns when a connection has had no request for a whole `interval`. A request sets `used`, and holds a clone of it
+/// until it is answered. hyper's own timeout applies neither to HTTP/2 nor before the first bytes have arrived.
 async fn until_idle(used: &Arc<AtomicBool>, interval: Duration) {
     loop {
         sleep(interval).await;
@@ -323,7 +324,7 @@ struct Open {
     by_client: BTreeMap<IpAddr, usize>,
 }
 
-/// A place for a connection or a request, until it is dropped.
+/// Counts as one connection or request of a client until it is dropped.
 #[derive(Debug)]
 struct Ticket(Arc<Clients>, IpAddr);
 
@@ -366,7 +367,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_client_leaves_room_for_others() {
+    fn one_client_cannot_use_all_connections() {
         let clients = Arc::new(Clients::new(8));
         let (greedy, other) = ("10.0.0.1".parse().unwrap(), "10.0.0.2".parse().unwrap());
         let held: Vec<_> = (0..9).filter_map(|_| clients.enter(greedy)).collect();

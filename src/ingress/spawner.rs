@@ -2,9 +2,9 @@
 
 use std::pin::Pin;
 
-/// Work that serves one connection.
+/// A future that serves one connection.
 pub type Guarded = Pin<Box<dyn Future<Output = ()> + Send>>;
-/// Wraps the work for one connection, so that a panic in it ends only that connection.
+/// Wraps the future of one connection, so that a panic in it ends only that connection.
 pub type Guard = fn(Guarded) -> Guarded;
 
 /// Starts tasks under a [`Guard`].

@@ -11,14 +11,14 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Sleep, sleep};
 
-/// See the module. Reads have no limit here. It holds `T` as long as the connection is open, also when its protocol
-/// changes.
+/// A stream with a write timeout; reads have none. It keeps `T` alive as long as the connection is open, even after a
+/// protocol upgrade.
 #[derive(Debug)]
 pub(crate) struct Stalling<S, T> {
     stream: S,
     _held: T,
     stall_max: Duration,
-    /// Set while the other side takes nothing.
+    /// The timer, set while writes are blocked.
     stalled: Option<Pin<Box<Sleep>>>,
 }
 

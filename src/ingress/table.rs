@@ -1,7 +1,7 @@
 //! [`Table`]: finds the backend of a host and path.
 //!
-//! An exact host goes before `*.host`, and that before rules for any host. Then the longest path wins; of two that are
-//! equally long, the exact one; and then the one that was there first.
+//! An exact host takes precedence over `*.host`, which takes precedence over rules for any host. Within a host, the
+//! longest path wins. For equal lengths an exact path wins, and then the earlier rule.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -15,8 +15,8 @@ use regex_lite::{Regex, RegexBuilder};
 use crate::passwords::Users;
 use crate::path::encode;
 
-/// The sizes that a compiled pattern may have, in bytes. The smallest one that suffices counts as its size. People
-/// write patterns like `/app(/|$)(.*)`, which take a few hundred.
+/// The size classes of compiled patterns, in bytes. A pattern counts as the smallest class that it fits in. Typical
+/// patterns like `/app(/|$)(.*)` take a few hundred bytes.
 const PATTERN_BYTES: [usize; 7] = [
     1 << 10,
     2 << 10,
@@ -35,11 +35,11 @@ const PATTERNS_BYTES_MAX: usize = 256 << 10;
 pub struct Rule {
     /// `a.example.com`, `*.example.com` (one label more, not several) or "" for any host. In lower case.
     pub host: String,
-    /// The paths that it is for.
+    /// The paths that the rule matches.
     pub path: PathMatch,
     /// A new path for the backend, in which `$1` stands for the first group of [`PathMatch::Pattern`].
     pub rewrite: Option<String>,
-    /// Where they lead.
+    /// The route for matching requests.
     pub route: Arc<Route>,
 }
 
@@ -50,7 +50,7 @@ pub enum PathMatch {
     Exact(String),
     /// The first elements: `/a` matches `/a` and `/a/b`, but not `/ab`.
     Prefix(String),
-    /// A regular expression that the path begins with, in upper or lower case.
+    /// A case-insensitive regular expression that must match the start of the path.
     Pattern(String),
 }
 
@@ -82,7 +82,7 @@ pub struct Route {
     pub needs_tls: bool,
     /// Only these clients may use it; all if it is `None`.
     pub allowed_from: Option<AddressRanges>,
-    /// These clients may not.
+    /// These clients may not use it.
     pub denied_from: Option<AddressRanges>,
     /// If set, clients need one of these names and passwords.
     pub users: Option<Arc<Users>>,
@@ -92,18 +92,18 @@ pub struct Route {
     pub closed: Option<String>,
 }
 
-/// A server that decides who may use a route.
+/// An authentication server that decides whether a request may use a route.
 #[derive(Clone, Debug)]
 pub struct ExternalAuth {
     /// Its host. If an Ingress has a rule for this host, the request goes to that Ingress' backend.
     pub(crate) host: String,
-    /// The host is a Service of the cluster. Then no Ingress is asked in its place: whoever may write one could otherwise let
-    /// himself in everywhere.
+    /// Whether the host is a Service of the cluster. Ingress rules for that host are then ignored. Otherwise any user who
+    /// may write an Ingress could replace the server and gain access everywhere.
     pub(crate) is_service: bool,
     /// Its path and query.
     pub(crate) path: String,
-    /// The server if no Ingress has its host. `None` if the host comes from the client's request, which must never
-    /// choose a server outside.
+    /// The route to use if no Ingress has a rule for the host. `None` if the host comes from the client's request,
+    /// because a client must never choose a server outside the cluster.
     pub(crate) server: Option<Arc<Route>>,
     /// The page to which browsers without permission are redirected.
     pub(crate) sign_in: Option<String>,
@@ -111,17 +111,17 @@ pub struct ExternalAuth {
     pub(crate) answer_headers: Vec<HeaderName>,
 }
 
-/// What a backend speaks.
+/// The protocol of a backend.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Protocol {
     /// HTTP/1.1.
     #[default]
     Http,
-    /// HTTP/1.1 by TLS. As in ingress-nginx, any certificate will do.
+    /// HTTP/1.1 over TLS. As in ingress-nginx, any certificate is accepted.
     Https,
     /// HTTP/2 without TLS.
     Grpc,
-    /// HTTP/2 by TLS, with any certificate.
+    /// HTTP/2 over TLS. Any certificate is accepted.
     Grpcs,
 }
 
@@ -235,7 +235,7 @@ impl Table {
         self.find_by_name(host, path).or_else(any)
     }
 
-    /// The same without the rules for any host.
+    /// Like [`find`](Self::find), but ignores the rules for any host.
     pub(crate) fn find_by_name(&self, host: &str, path: &str) -> Option<Found<'_>> {
         let wildcard = || {
             let (_, rest) = host.split_once('.')?;
@@ -435,7 +435,7 @@ mod tests {
         assert!(table.find("h", "/a(").is_none() && table.find("h", "/b").is_some());
     }
 
-    /// Whoever may write an Ingress could otherwise keep the proxy busy for minutes with one request.
+    /// Without the limit, a user who may write an Ingress could keep the proxy busy for minutes with one request.
     #[test]
     fn the_patterns_of_one_host_have_a_bound() {
         let hostile = |host: &str, number: usize| {

@@ -85,20 +85,20 @@ fn start(routes: Vec<(&str, Route)>) -> Started {
     }
 }
 
-/// A backend that answers with what it was asked, and speaks HTTP/1.1 and HTTP/2.
+/// A backend that echoes the request, and speaks HTTP/1.1 and HTTP/2.
 async fn backend() -> SocketAddr {
     async fn echo(request: Request<Incoming>) -> Result<Response<Full<Bytes>>, hyper::Error> {
-        let mut told = format!(
+        let mut echoed = format!(
             "{} {}\n",
             request.method(),
             request.uri().path_and_query().unwrap()
         );
         for (name, value) in request.headers() {
-            told.extend([name.as_str(), ": ", value.to_str().unwrap(), "\n"]);
+            echoed.extend([name.as_str(), ": ", value.to_str().unwrap(), "\n"]);
         }
         let body = request.into_body().collect().await?.to_bytes();
-        told.extend(["bytes: ", &body.len().to_string(), "\n"]);
-        Ok(Response::new(Full::from(told)))
+        echoed.extend(["bytes: ", &body.len().to_string(), "\n"]);
+        Ok(Response::new(Full::from(echoed)))
     }
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
@@ -114,13 +114,13 @@ async fn backend() -> SocketAddr {
     address
 }
 
-/// An address at which nobody listens.
-async fn nobody() -> SocketAddr {
+/// An address on which no server listens.
+async fn closed_address() -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     listener.local_addr().unwrap()
 }
 
-/// Sends a request as it is written, and reads until the end.
+/// Sends a raw request and reads the response until the connection closes.
 async fn ask(to: SocketAddr, request: &str) -> String {
     let mut stream = TcpStream::connect(to).await.unwrap();
     stream.write_all(request.as_bytes()).await.unwrap();
@@ -135,7 +135,7 @@ async fn get(to: SocketAddr, path: &str) -> String {
 }
 
 #[tokio::test]
-async fn a_request_reaches_its_backend_and_says_who_asked() {
+async fn a_request_reaches_its_backend_with_forwarding_headers() {
     let started = start(vec![("/a", route(&[backend().await]))]);
     let answer = get(started.http, "/a/b?c=d").await;
     for part in [
@@ -164,8 +164,12 @@ async fn a_request_reaches_its_backend_and_says_who_asked() {
 }
 
 #[tokio::test]
-async fn another_endpoint_takes_what_one_refuses() {
-    let endpoints = [nobody().await, nobody().await, backend().await];
+async fn a_refused_request_is_retried_on_another_endpoint() {
+    let endpoints = [
+        closed_address().await,
+        closed_address().await,
+        backend().await,
+    ];
     let started = start(vec![
         ("/", route(&endpoints)),
         ("/none", route(&endpoints[..2])),
@@ -200,7 +204,7 @@ async fn an_old_backend_does_not_end_the_clients_connection() {
 }
 
 #[tokio::test]
-async fn conditions_of_a_route_are_kept() {
+async fn conditions_of_a_route_are_enforced() {
     let web = route(&[backend().await]);
     let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let with = |change: fn(&mut Route)| {
@@ -270,7 +274,7 @@ async fn conditions_of_a_route_are_kept() {
 }
 
 #[tokio::test]
-async fn a_body_that_is_too_long_is_refused_also_if_nobody_said_its_length() {
+async fn a_body_that_is_too_long_is_refused_even_without_content_length() {
     let small = Route {
         body_bytes_max: Some(2),
         ..route(&[backend().await])
@@ -342,7 +346,7 @@ async fn http2_by_tls_reaches_a_backend_that_speaks_grpc() {
         .await;
     assert!(refused.is_err(), "nobody has signed the certificate");
 
-    let anybody = Arc::new(crate::upstream::Anybody(provider));
+    let anybody = Arc::new(crate::upstream::AcceptAny(provider));
     let mut tls = tls
         .dangerous()
         .with_custom_certificate_verifier(anybody)
@@ -363,23 +367,23 @@ async fn http2_by_tls_reaches_a_backend_that_speaks_grpc() {
         .body(Empty::<Bytes>::new());
     let answer = sender.send_request(request.unwrap()).await.unwrap();
     assert_eq!(answer.status(), 200);
-    let told = answer.into_body().collect().await.unwrap().to_bytes();
-    let told = String::from_utf8(told.to_vec()).unwrap();
-    assert!(told.starts_with("POST /pkg.Service/Method\n"), "{told}");
-    assert!(told.contains("cookie: a=1; b=2\n"), "{told}");
+    let echoed = answer.into_body().collect().await.unwrap().to_bytes();
+    let echoed = String::from_utf8(echoed.to_vec()).unwrap();
+    assert!(echoed.starts_with("POST /pkg.Service/Method\n"), "{echoed}");
+    assert!(echoed.contains("cookie: a=1; b=2\n"), "{echoed}");
     assert!(
-        told.contains("te: trailers") && told.contains("x-forwarded-proto: https"),
-        "{told}"
+        echoed.contains("te: trailers") && echoed.contains("x-forwarded-proto: https"),
+        "{echoed}"
     );
 }
 
-/// A server that gives each request the code in its cookie.
+/// An authentication server that answers each request with the status code in the request's cookie.
 async fn auth_server() -> Route {
     async fn answer(request: Request<Incoming>) -> Result<Response<String>, hyper::Error> {
         let headers = request.headers();
         let get = |name: &str| headers.get(name).map_or("", |v| v.to_str().unwrap());
-        let told = (get("x-original-method"), get("content-length"));
-        assert_eq!(told, ("POST", ""));
+        let echoed = (get("x-original-method"), get("content-length"));
+        assert_eq!(echoed, ("POST", ""));
         assert!(get("x-original-url").ends_with("/app?a"));
         assert_eq!(get("x_original_url"), "");
         let code = get("cookie").parse().unwrap_or(401);
@@ -400,7 +404,7 @@ async fn auth_server() -> Route {
 }
 
 #[tokio::test]
-async fn another_server_may_decide_who_passes() {
+async fn an_authentication_server_decides_which_requests_pass() {
     let auth_server = auth_server().await;
     let web = route(&[backend().await]);
     let guarded = |url: &str, sign_in| {
@@ -465,7 +469,7 @@ async fn streams_beyond_a_clients_share_are_reset() {
     let shaken = hyper::client::conn::http2::handshake(TokioExecutor::new(), stream);
     let (mut sender, connection) = shaken.await.unwrap();
     tokio::spawn(connection);
-    // A quarter of the 100 places, and one more.
+    // One more than a client's share, which is a quarter of the limit of 100.
     let mut asked = tokio::task::JoinSet::new();
     for _ in 0..26 {
         let request = Request::get("http://a/").body(Empty::<Bytes>::new());
@@ -475,7 +479,7 @@ async fn streams_beyond_a_clients_share_are_reset() {
 }
 
 #[tokio::test]
-async fn neither_an_odd_host_nor_an_upgrade_leads_past_the_rules() {
+async fn neither_a_malformed_host_nor_an_upgrade_bypasses_the_rules() {
     let started = start(vec![("/", route(&[backend().await]))]);
     for (host, code) in [
         ("u@a", 400),
@@ -492,11 +496,11 @@ async fn neither_an_odd_host_nor_an_upgrade_leads_past_the_rules() {
 }
 
 #[tokio::test]
-async fn little_of_a_backends_answer_is_read_at_once() {
+async fn the_read_buffer_for_backends_is_small() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let started = start(vec![("/", route(&[listener.local_addr().unwrap()]))]);
     tokio::spawn(async move {
-        // A head must fit into the buffer, so it shows its size.
+        // A response head must fit into the read buffer, so a large one reveals the buffer's size.
         let head = format!("HTTP/1.1 204 \r\nA: {}\r\n\r\n", "a".repeat(300 << 10));
         while let Ok((mut stream, _)) = listener.accept().await {
             assert!(stream.read(&mut [0; 1_000]).await.unwrap() > 0);

@@ -32,27 +32,27 @@ const CONNECT_MAX: Duration = Duration::from_secs(2);
 /// How long an unused connection is kept, and how many for each endpoint.
 const IDLE_MAX: Duration = Duration::from_secs(30);
 const IDLE_PER_ENDPOINT_MAX: usize = 64;
-/// Bytes read from a backend at once, and so the largest head of an answer. With hyper's 400 KB, a download that its client
-/// does not read holds 1.3 MB.
+/// The read buffer for a backend in bytes, which also limits the size of a response head. With hyper's default of 400 KB,
+/// a download that the client does not read uses 1.3 MB.
 const READ_BYTES_MAX: usize = 64 << 10;
-/// How much of one answer an HTTP/2 backend may send ahead, bytes.
+/// The HTTP/2 flow-control window for one response from a backend, in bytes.
 const STREAM_WINDOW_BYTES: u32 = 128 << 10;
-/// The same for all answers of one connection. Many clients share it, and those who read nothing must not stop the others.
+/// The window for a whole connection. It is large because many clients share it, and a slow one must not block the rest.
 const CONNECTION_WINDOW_BYTES: u32 = 1 << 30;
 
 /// Sends requests to endpoints.
 #[derive(Clone, Debug)]
 pub(crate) struct Upstream {
-    http1: Client<HttpsConnector<HttpConnector<Outside>>, Upload>,
-    http2: Client<HttpsConnector<HttpConnector<Outside>>, Upload>,
+    http1: Client<HttpsConnector<HttpConnector<ExternalResolver>>, Upload>,
+    http2: Client<HttpsConnector<HttpConnector<ExternalResolver>>, Upload>,
 }
 
-/// Looks up names of servers outside of the cluster, as the host does it. A name that leads to this machine itself is refused:
-/// whoever may write an Ingress could otherwise open to everybody what only local programs may ask, a cloud's secrets included.
+/// Resolves names of servers outside the cluster with the host's resolver, and refuses names that resolve to this
+/// machine. Otherwise an Ingress could expose services that are meant for local programs, such as a cloud's secrets.
 #[derive(Clone, Debug)]
-struct Outside(GaiResolver);
+struct ExternalResolver(GaiResolver);
 
-impl Service<Name> for Outside {
+impl Service<Name> for ExternalResolver {
     type Response = std::vec::IntoIter<SocketAddr>;
     type Error = io::Error;
     type Future = Pin<Box<dyn Future<Output = io::Result<Self::Response>> + Send>>;
@@ -81,7 +81,7 @@ pub fn is_outside(address: IpAddr) -> bool {
         // Azure has a second metadata service at a public address.
         IpAddr::V4(address) => address.is_link_local() || address.octets() == [168, 63, 129, 16],
         IpAddr::V6(address) => {
-            // Those of AWS and Google. By IPv4 they are at a link-local address.
+            // The IPv6 metadata services of AWS and Google. Their IPv4 address is link-local.
             let is_metadata_service = matches!(
                 address.segments(),
                 [0xfd00, 0xec2, .., 0x254] | [0xfd20, 0xce, .., 0x254]
@@ -94,7 +94,7 @@ pub fn is_outside(address: IpAddr) -> bool {
 
 impl Upstream {
     pub(crate) fn new(spawner: Spawner) -> Result<Self, rustls::Error> {
-        let mut tcp = HttpConnector::new_with_resolver(Outside(GaiResolver::new()));
+        let mut tcp = HttpConnector::new_with_resolver(ExternalResolver(GaiResolver::new()));
         tcp.enforce_http(false);
         tcp.set_nodelay(true);
         tcp.set_connect_timeout(Some(CONNECT_MAX));
@@ -132,10 +132,10 @@ impl Upstream {
     }
 }
 
-/// A certificate, those that lead from it to its authority, and its key.
+/// A client certificate with its chain, and its private key.
 pub type Proof = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
 
-/// Speaks TLS over a connection to a pod, which may have any certificate. `own` is shown to it, if it asks.
+/// Starts TLS on a connection to a pod and accepts any certificate. `own` is the client certificate, if one is needed.
 pub async fn trust_anybody<S>(stream: S, own: Option<Proof>) -> io::Result<TlsStream<S>>
 where
     S: AsyncRead + AsyncWrite + Unpin,
@@ -152,18 +152,18 @@ fn tls_to_anybody(own: Option<Proof>) -> Result<ClientConfig, rustls::Error> {
     let tls = ClientConfig::builder_with_provider(provider.clone())
         .with_safe_default_protocol_versions()?
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(Anybody(provider)));
+        .with_custom_certificate_verifier(Arc::new(AcceptAny(provider)));
     match own {
         Some((chain, key)) => tls.with_client_auth_cert(chain, key),
         None => Ok(tls.with_no_client_auth()),
     }
 }
 
-/// Accepts every certificate: those of pods are made by the programs in them, for names that nobody asks for.
+/// Accepts every certificate. Programs in pods generate their own, for names that the proxy does not use.
 #[derive(Debug)]
-pub(crate) struct Anybody(pub(crate) Arc<CryptoProvider>);
+pub(crate) struct AcceptAny(pub(crate) Arc<CryptoProvider>);
 
-impl ServerCertVerifier for Anybody {
+impl ServerCertVerifier for AcceptAny {
     fn verify_server_cert(
         &self,
         _: &CertificateDer<'_>,
@@ -205,7 +205,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_name_leads_into_this_machine() {
+    fn names_that_resolve_to_this_machine_are_refused() {
         for (address, expected) in [
             ("93.184.216.34", true),
             ("192.168.1.7", true),

@@ -10,7 +10,7 @@ use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
 use hyper::http::request::Parts;
 use hyper::{Method, Request, Response, StatusCode};
 
-use super::{Client, Forwarder, headers_for_backend, name_of, remove_alike, say};
+use super::{Client, Forwarder, headers_for_backend, name_of, remove_alike, reply};
 use crate::State;
 use crate::bodies::{AnswerBody, Source};
 use crate::path::normal;
@@ -22,8 +22,8 @@ const ORIGINAL_METHOD: HeaderName = HeaderName::from_static("x-original-method")
 const REDIRECT: HeaderName = HeaderName::from_static("x-auth-request-redirect");
 /// The query parameter with the address to which the sign-in page returns.
 const RETURN: &str = "rd";
-/// Variables that the two addresses may contain, each after a `$`. A name that begins with another name comes before
-/// it.
+/// The variables, written after a `$`, that the authentication and sign-in URLs may contain. If one name is a prefix of
+/// another, the longer one must come first.
 const VARIABLES: [&str; 7] = [
     "best_http_host",
     "escaped_request_uri",
@@ -35,13 +35,13 @@ const VARIABLES: [&str; 7] = [
 ];
 
 /// The client's request, whose parts replace the variables in [`ExternalAuth`]'s addresses.
-struct Asked<'a> {
+struct Original<'a> {
     host: &'a str,
     path: &'a str,
     scheme: &'static str,
 }
 
-/// Headers of the server's answer: some are added to the client's request, cookies to the client's answer.
+/// Headers from the authentication server's response. Some go to the backend, and cookies go to the client.
 #[derive(Debug, Default)]
 pub(crate) struct AuthHeaders {
     for_backend: Vec<(HeaderName, Option<HeaderValue>)>,
@@ -68,8 +68,8 @@ impl AuthHeaders {
 }
 
 impl ExternalAuth {
-    /// The server at `url`, which begins with `http://` or `https://`. `server` makes the route to its scheme and host.
-    /// `answer_headers` is a list with commas. `None` if an argument is malformed.
+    /// Parses the settings. `url` begins with `http://` or `https://`, and `server` builds the route for its scheme and
+    /// host. `answer_headers` is a comma-separated list. Returns `None` if an argument is malformed.
     pub fn new(
         url: &str,
         sign_in: Option<&str>,
@@ -112,19 +112,19 @@ impl ExternalAuth {
     }
 
     /// The address of the sign-in page, with the address to return to.
-    fn sign_in_url(&self, asked: &Asked) -> Option<HeaderValue> {
-        let mut place = asked.fill(self.sign_in.as_ref()?);
-        let has_return = place
+    fn sign_in_url(&self, original: &Original) -> Option<HeaderValue> {
+        let mut location = original.fill(self.sign_in.as_ref()?);
+        let has_return = location
             .split(['?', '&'])
             .skip(1)
             .any(|one| one.starts_with("rd="));
         if !has_return {
-            let back = escape(&asked.url());
-            let mark = if place.contains('?') { '&' } else { '?' };
-            // Writing to a text cannot fail.
-            let _ = write!(place, "{mark}{RETURN}={back}");
+            let back = escape(&original.url());
+            let mark = if location.contains('?') { '&' } else { '?' };
+            // Writing to a `String` cannot fail.
+            let _ = write!(location, "{mark}{RETURN}={back}");
         }
-        HeaderValue::try_from(place).ok()
+        HeaderValue::try_from(location).ok()
     }
 }
 
@@ -152,7 +152,7 @@ fn escape(text: &str) -> String {
     escaped
 }
 
-impl Asked<'_> {
+impl Original<'_> {
     fn url(&self) -> String {
         format!("{}://{}{}", self.scheme, self.host, self.path)
     }
@@ -177,7 +177,7 @@ impl Asked<'_> {
 }
 
 impl Forwarder {
-    /// Asks whether a request may pass. Returns the answer for the client if not.
+    /// Asks the authentication server whether a request may pass. If not, returns the response for the client.
     pub(crate) async fn ask_auth_server<B>(
         &self,
         auth: &ExternalAuth,
@@ -187,15 +187,15 @@ impl Forwarder {
         client: Client,
     ) -> Result<AuthHeaders, Box<Response<AnswerBody>>> {
         let path = request.uri().path_and_query();
-        let asked = Asked {
+        let original = Original {
             host,
             path: path.map_or("/", |path| path.as_str()),
             scheme: if client.is_tls { "https" } else { "http" },
         };
-        let (auth_host, mut path) = (asked.fill(&auth.host), asked.fill(&auth.path));
-        let nobody = |why: String| {
+        let (auth_host, mut path) = (original.fill(&auth.host), original.fill(&auth.path));
+        let unavailable = |why: String| {
             let why = format!("the authentication server does not answer: {why}");
-            Box::new(say(StatusCode::SERVICE_UNAVAILABLE, why))
+            Box::new(reply(StatusCode::SERVICE_UNAVAILABLE, why))
         };
         let own = state.find_auth_server(&auth_host, &path, auth.server.is_none());
         let own = own.filter(|_| !auth.is_service);
@@ -204,20 +204,23 @@ impl Forwarder {
         }
         let route = own.map(|found| found.route).or(auth.server.as_ref());
         let route =
-            route.ok_or_else(|| nobody(format!("no Ingress leads to {auth_host}{path}")))?;
-        // A server that itself needs authentication could cause an endless loop of questions.
+            route.ok_or_else(|| unavailable(format!("no Ingress leads to {auth_host}{path}")))?;
+        // A server that itself needs authentication could cause an endless loop of requests.
         if route.external_auth.is_some() || route.users.is_some() || route.closed.is_some() {
-            return Err(nobody(format!("{} does not answer everybody", route.name)));
+            return Err(unavailable(format!(
+                "{} does not answer everybody",
+                route.name
+            )));
         }
         if route.endpoints.is_empty() {
-            return Err(nobody(format!("{} has no ready endpoint", route.name)));
+            return Err(unavailable(format!("{} has no ready endpoint", route.name)));
         }
-        let parts = question(request, &asked, &auth_host, client);
+        let parts = auth_request(request, &original, &auth_host, client);
         let body = Source::empty();
         let answer = self.try_endpoints(route, &parts, &path, &body).await?;
         if !answer.status().is_success() {
             let name = &route.name;
-            return Err(Box::new(refusal(auth, &asked, name, &answer)));
+            return Err(Box::new(refusal(auth, &original, name, &answer)));
         }
         let headers = answer.headers();
         let answer_headers = auth.answer_headers.iter();
@@ -232,8 +235,8 @@ impl Forwarder {
 }
 
 impl State {
-    /// The route to the server if an Ingress leads there. If the client chooses the host, rules for any host count,
-    /// too.
+    /// The route to the authentication server, if an Ingress has one. Rules without a host match only if the host comes
+    /// from the client's request (`is_chosen`).
     fn find_auth_server(&self, host: &str, path: &str, is_chosen: bool) -> Option<Found<'_>> {
         let path = normal(path.split('?').next()?)?;
         let host = name_of(host);
@@ -245,20 +248,20 @@ impl State {
     }
 }
 
-/// The head of the request to the server.
-fn question<B>(request: &Request<B>, asked: &Asked, auth: &str, client: Client) -> Parts {
+/// Builds the head of the request to the authentication server.
+fn auth_request<B>(request: &Request<B>, original: &Original, auth: &str, client: Client) -> Parts {
     let (mut parts, ()) = Request::new(()).into_parts();
     parts.method = Method::GET;
     parts.headers = request.headers().clone();
-    headers_for_backend(&mut parts.headers, asked.host, None, client);
+    headers_for_backend(&mut parts.headers, original.host, None, client);
     for name in [header::CONTENT_LENGTH, header::CONTENT_TYPE, header::RANGE] {
         parts.headers.remove(name);
     }
     for (name, value) in [
         (header::HOST, auth),
-        (ORIGINAL_URL, &asked.url()),
+        (ORIGINAL_URL, &original.url()),
         (ORIGINAL_METHOD, request.method().as_str()),
-        (REDIRECT, asked.path),
+        (REDIRECT, original.path),
     ] {
         remove_alike(&mut parts.headers, &[name.as_str()]);
         if let Ok(value) = HeaderValue::try_from(value) {
@@ -271,21 +274,21 @@ fn question<B>(request: &Request<B>, asked: &Asked, auth: &str, client: Client) 
 /// The answer to a client that may not pass.
 fn refusal<B>(
     auth: &ExternalAuth,
-    asked: &Asked,
+    original: &Original,
     name: &str,
     answer: &Response<B>,
 ) -> Response<AnswerBody> {
     let code = answer.status();
-    let place = auth.sign_in_url(asked);
-    let place = place.filter(|_| code == StatusCode::UNAUTHORIZED);
+    let location = auth.sign_in_url(original);
+    let location = location.filter(|_| code == StatusCode::UNAUTHORIZED);
     let mut refusal = match code {
-        _ if place.is_some() => say(StatusCode::FOUND, "sign in first"),
+        _ if location.is_some() => reply(StatusCode::FOUND, "sign in first"),
         StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {
-            say(code, format!("{name} does not let you pass"))
+            reply(code, format!("{name} does not let you pass"))
         }
         _ => {
             let why = format!("the authentication server {name} answers {code}");
-            say(StatusCode::INTERNAL_SERVER_ERROR, why)
+            reply(StatusCode::INTERNAL_SERVER_ERROR, why)
         }
     };
     let headers = refusal.headers_mut();
@@ -294,8 +297,8 @@ fn refusal<B>(
             headers.append(name.clone(), value.clone());
         }
     }
-    if let Some(place) = place {
-        headers.insert(header::LOCATION, place);
+    if let Some(location) = location {
+        headers.insert(header::LOCATION, location);
     }
     refusal
 }
@@ -315,7 +318,7 @@ mod tests {
 
     #[test]
     fn addresses_have_the_variables_of_nginx() {
-        let asked = Asked {
+        let original = Original {
             host: "App.example.com:8443",
             path: "/a?b=c d",
             scheme: "https",
@@ -331,18 +334,21 @@ mod tests {
             ),
             ("plain", "plain"),
         ] {
-            assert_eq!(asked.fill(template), filled);
+            assert_eq!(original.fill(template), filled);
         }
-        let place = |sign_in| {
+        let location = |sign_in| {
             auth("http://auth/", Some(sign_in))
                 .unwrap()
-                .sign_in_url(&asked)
+                .sign_in_url(&original)
         };
-        assert_eq!(place("https://in/?rd=x").unwrap(), "https://in/?rd=x");
+        assert_eq!(location("https://in/?rd=x").unwrap(), "https://in/?rd=x");
         let back = "rd=https%3A%2F%2FApp.example.com%3A8443%2Fa%3Fb%3Dc%20d";
-        assert_eq!(place("https://in/").unwrap(), format!("https://in/?{back}"));
         assert_eq!(
-            place("https://in/?a=b").unwrap(),
+            location("https://in/").unwrap(),
+            format!("https://in/?{back}")
+        );
+        assert_eq!(
+            location("https://in/?a=b").unwrap(),
             format!("https://in/?a=b&{back}")
         );
     }
