@@ -1,4 +1,4 @@
-//! Ranges of IPv4 and IPv6 addresses, and which address of a node's range the next pod gets. Pure.
+//! IPv4 and IPv6 address ranges, and the allocation of pod addresses from a node's range. Does no I/O.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -33,7 +33,7 @@ impl IpFamily {
         addresses.iter().copied().find(|address| self.has(*address))
     }
 
-    /// The length of an address.
+    /// The length of an address in bytes.
     pub(crate) const fn bytes(self) -> u8 {
         match self {
             Self::V4 => 4,
@@ -49,7 +49,7 @@ impl IpFamily {
         }
     }
 
-    /// The addresses at which a machine reaches only itself.
+    /// The loopback range.
     pub(crate) fn loopback(self) -> Range {
         match self {
             Self::V4 => Range {
@@ -60,7 +60,7 @@ impl IpFamily {
         }
     }
 
-    /// The address that has the lowest of these bits.
+    /// Converts a number to an address. IPv4 uses the lowest 32 bits.
     pub(crate) fn address(self, bits: u128) -> IpAddr {
         match self {
             Self::V4 => Ipv4Addr::from_bits(bits as u32).into(),
@@ -86,7 +86,7 @@ pub fn bits(address: IpAddr) -> u128 {
     }
 }
 
-/// An address as it is in a packet.
+/// An address in network byte order.
 pub fn octets(address: IpAddr) -> Vec<u8> {
     match address {
         IpAddr::V4(address) => address.octets().to_vec(),
@@ -94,24 +94,24 @@ pub fn octets(address: IpAddr) -> Vec<u8> {
     }
 }
 
-/// The address in 4 or 16 bytes.
+/// Parses an address of 4 or 16 bytes.
 pub fn read_address(octets: &[u8]) -> Option<IpAddr> {
     let four = <[u8; 4]>::try_from(octets).map(IpAddr::from);
     let either = four.or_else(|_| <[u8; 16]>::try_from(octets).map(IpAddr::from));
     either.ok()
 }
 
-/// A range of addresses as Kubernetes writes them, e.g. `10.42.1.0/24`. Invariant: no bit is set behind the prefix.
+/// An address range in CIDR notation, e.g. `10.42.1.0/24`. Invariant: all host bits of its first address are zero.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Range {
     first: IpAddr,
     prefix: u8,
 }
 
-/// Why a text is not a range, or not one of each family.
+/// Why a string cannot be parsed as a range, or as one range per family.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RangeError {
-    /// It is no range at all.
+    /// It is not in CIDR notation.
     #[error("{0:?} is not a range of addresses; one looks like 10.42.1.0/24 or fd00:42:0:1::/64")]
     Malformed(String),
     /// It has two ranges of one family.
@@ -138,7 +138,7 @@ impl Range {
         }
     }
 
-    /// The range that begins at an address; `None` if bits are set behind the prefix, or that is longer than the address.
+    /// The range that begins at `first`. `None` if `first` has host bits set, or the prefix is longer than the address.
     pub fn new(first: IpAddr, prefix: u8) -> Option<Self> {
         let range = Self {
             first,
@@ -162,12 +162,12 @@ impl Range {
         self.prefix
     }
 
-    /// How many bits are behind the prefix.
+    /// The number of bits after the prefix.
     pub const fn host_bits(self) -> u8 {
         Self::one(self.first).prefix - self.prefix
     }
 
-    /// The address that has this number in the range; the lowest has 0. Bits of the number that do not fit are left out.
+    /// The address at this offset in the range, counted from 0. Bits of the offset that do not fit are ignored.
     pub fn at(self, number: u128) -> IpAddr {
         let number = number & self.last_number();
         self.family().address(bits(self.first) | number)
@@ -183,12 +183,12 @@ impl Range {
         self.contains(other.first) || other.contains(self.first)
     }
 
-    /// The bits that all addresses share are set.
+    /// The network mask.
     pub(crate) fn mask(self) -> IpAddr {
         self.family().address(!self.last_number())
     }
 
-    /// The number of the highest address: all bits behind the prefix are set.
+    /// The offset of the highest address.
     fn last_number(self) -> u128 {
         !u128::MAX.checked_shl(self.host_bits().into()).unwrap_or(0)
     }
@@ -214,7 +214,7 @@ impl fmt::Display for Range {
 
 /// One range, or one of each family, e.g. `10.42.1.0/24,fd00:42:0:1::/64`.
 ///
-/// A pod has the same number in each range of its node. So its first address, the one in the first range, tells the other.
+/// A pod has the same offset in each range of its node. So its address in the first range determines the other one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ranges {
     first: Range,
@@ -245,13 +245,13 @@ impl Ranges {
         self.all().find(|range| range.family() == family)
     }
 
-    /// All addresses of the pod that has this one, in the order of the ranges.
+    /// All addresses of the pod with this address, in the order of the ranges.
     pub fn addresses(self, pod: IpAddr) -> impl Iterator<Item = IpAddr> {
         let number = bits(pod) & self.for_pods().last_number();
         self.all().map(move |range| range.at(number))
     }
 
-    /// The part of the first range whose numbers are in all ranges.
+    /// The part of the first range whose offsets exist in all ranges.
     pub(crate) fn for_pods(self) -> Range {
         let usable = |range: Range| match range.family() {
             IpFamily::V4 => range.host_bits(),
@@ -288,15 +288,15 @@ impl fmt::Display for Ranges {
     }
 }
 
-/// The free addresses of a node's range, the one longest unused first: so that a late packet for a dead pod does not
-/// reach another one.
+/// The free addresses of a node's range. The least recently used one is allocated first, so that a late packet for a
+/// deleted pod does not reach a new pod.
 ///
-/// The range's lowest and highest address are nobody's, the second lowest is the node's own.
+/// The range's lowest and highest address are never allocated. The second lowest is the node's own.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FreeAddresses(VecDeque<IpAddr>);
 
-/// The prefixes that a node's range may have. The longest leaves one address for a pod. The shortest of IPv4 has 65,533,
-/// which are kept as a list.
+/// The shortest and longest prefix that a node's range may have. The longest leaves one address for a pod. The shortest
+/// for IPv4 leaves 65,533, and all free addresses are kept in a list.
 pub const fn node_prefixes(family: IpFamily) -> (u8, u8) {
     match family {
         IpFamily::V4 => (16, 30),
@@ -305,7 +305,7 @@ pub const fn node_prefixes(family: IpFamily) -> (u8, u8) {
 }
 
 impl FreeAddresses {
-    /// All of a range but those in use. It begins behind the highest one in use, which was most likely the last given.
+    /// All addresses of a range except `used`. Allocation continues after the highest used one, probably the newest.
     pub fn new(range: Range, used: &[IpAddr]) -> Self {
         let mut free: VecDeque<_> = (GATEWAY + 1..range.last_number())
             .map(|number| range.at(number))
@@ -318,25 +318,25 @@ impl FreeAddresses {
         Self(free)
     }
 
-    /// Takes the address longest unused; `None` if all are in use.
+    /// Allocates the least recently used address; `None` if all are in use.
     pub fn take(&mut self) -> Option<IpAddr> {
         self.0.pop_front()
     }
 
-    /// Takes a certain address; false if it is in use or no pod may have it.
+    /// Allocates a specific address. Returns false if it is in use or not available to pods.
     pub fn take_this(&mut self, address: IpAddr) -> bool {
         let place = self.0.iter().position(|free| *free == address);
         place.and_then(|place| self.0.remove(place)).is_some()
     }
 
-    /// Gives one back.
+    /// Frees an address.
     pub fn give_back(&mut self, address: IpAddr) {
         debug_assert!(!self.0.contains(&address), "{address} was not in use");
         self.0.push_back(address);
     }
 }
 
-/// The number of the node's own address in its pods' range.
+/// The offset of the node's own address in its pods' range.
 const GATEWAY: u128 = 1;
 
 /// The node's own address in its pods' range: their gateway, and their DNS server's address.
@@ -403,7 +403,7 @@ mod tests {
     }
 
     #[test]
-    fn the_address_longest_unused_is_given() {
+    fn the_least_recently_used_address_is_allocated() {
         let mut free = FreeAddresses::new(range("10.0.0.0/29"), &[]);
         let given: Vec<_> = std::iter::from_fn(|| free.take())
             .map(|address| octets(address)[3])
@@ -416,7 +416,7 @@ mod tests {
     }
 
     #[test]
-    fn after_a_restart_it_goes_on_behind_those_in_use() {
+    fn after_a_restart_allocation_continues_after_the_used_addresses() {
         let used = [IpAddr::from([10, 0, 0, 3]), IpAddr::from([10, 0, 0, 4])];
         let mut free = FreeAddresses::new(range("10.0.0.0/29"), &used);
         let given: Vec<_> = std::iter::from_fn(|| free.take())
@@ -426,7 +426,7 @@ mod tests {
     }
 
     #[test]
-    fn a_certain_address_is_given_once() {
+    fn a_specific_address_is_allocated_only_once() {
         let mut free = FreeAddresses::new(range("10.0.0.0/29"), &[]);
         assert!(free.take_this(IpAddr::from([10, 0, 0, 4])));
         assert!(!free.take_this(IpAddr::from([10, 0, 0, 4])));

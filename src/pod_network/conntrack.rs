@@ -1,7 +1,7 @@
-//! Connections that the kernel tracks, so that translated packets keep their way (linux/netfilter/nfnetlink_conntrack.h).
+//! Lists and deletes entries of the kernel's connection tracking (linux/netfilter/nfnetlink_conntrack.h).
 //!
-//! A TCP client learns that its server is gone. A UDP client does not: as long as it sends, the kernel passes on its packets
-//! to the old address, whatever the rules say by now (kubernetes#139628: 13 hours). Hence such flows are deleted here.
+//! A TCP client notices that its server is gone, but a UDP client does not. As long as it keeps sending, the kernel forwards
+//! its packets to the old address, even if the rules have changed (kubernetes#139628: 13 hours). So such flows are deleted.
 
 use std::net::IpAddr;
 
@@ -27,14 +27,14 @@ const UDP: u8 = 17;
 #[derive(Debug)]
 pub struct Conntrack(Socket);
 
-/// A flow: by whom it was begun, and who answers.
+/// A tracked flow.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Flow {
-    /// To whom the first packet was sent, and to which port.
+    /// The destination address and port of the first packet, before translation.
     pub asked: (IpAddr, u16),
-    /// Who really got it.
+    /// The destination after translation.
     pub answering: (IpAddr, u16),
-    /// The kernel's own words for it.
+    /// The attributes that identify the flow to the kernel.
     key: Attributes,
 }
 
@@ -44,10 +44,10 @@ impl Conntrack {
         Socket::open(Family::Netfilter).map(Self)
     }
 
-    /// Deletes the UDP flows that an address answers after translation; its own ones, to others, stay.
+    /// Deletes the UDP flows whose translated destination is `address`. Flows that this address has started stay.
     pub fn forget_udp_to(&mut self, address: IpAddr) -> Result<(), Refusal> {
         let flows = self.udp_flows(IpFamily::of(address))?;
-        // The kernel could choose them by address, but many versions compare IPv6 addresses the wrong way round.
+        // The kernel could filter by address, but many versions invert the comparison of IPv6 addresses.
         let answered = flows.iter().filter(|flow| flow.answering.0 == address);
         self.delete(answered.filter(|flow| flow.asked != flow.answering))
     }
@@ -67,7 +67,7 @@ impl Conntrack {
             .collect())
     }
 
-    /// Deletes flows. It is no error if one has ended meanwhile.
+    /// Deletes flows. Flows that have already ended are ignored.
     pub fn delete<'a>(&mut self, flows: impl IntoIterator<Item = &'a Flow>) -> Result<(), Refusal> {
         for flow in flows {
             let family = IpFamily::of(flow.asked.0);
@@ -103,7 +103,7 @@ fn read_flow(family: IpFamily, found: Found) -> Option<Flow> {
         let port = <[u8; 2]>::try_from(tuple.inner(2).get(end + 1)?).ok()?;
         Some((address, u16::from_be_bytes(port)))
     };
-    // The number keeps us from deleting a new flow between the same ends.
+    // Include the id, so that a new flow between the same endpoints is not deleted by mistake.
     let key = Attributes::new()
         .nested_bytes(ORIGINAL, found.get(ORIGINAL)?)
         .bytes(ID, found.get(ID)?);

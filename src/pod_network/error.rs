@@ -10,7 +10,7 @@ use crate::address::{Range, node_prefixes};
 use crate::host_port::Binding;
 use crate::netlink::Refusal;
 
-/// A device's alias has 255 bytes: `kagero NODE POD`.
+/// The maximum length of a node's name. A device's alias, `kagero NODE POD`, is limited to 255 bytes.
 pub const NODE_NAME_BYTES_MAX: usize = 160;
 /// See [`NODE_NAME_BYTES_MAX`].
 pub const POD_ID_BYTES_MAX: usize = 80;
@@ -18,7 +18,7 @@ pub const POD_ID_BYTES_MAX: usize = 80;
 /// Why a node's network did not open.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// The node's name cannot be written on devices.
+    /// The node's name is not valid in a device's alias.
     #[error(
         "a node's name has 1 to {NODE_NAME_BYTES_MAX} letters, digits, dots and dashes; {0:?} is none"
     )]
@@ -27,22 +27,22 @@ pub enum OpenError {
     #[error("a node's pods need a range between /{shortest} and /{longest}, not {0}",
         shortest = node_prefixes(.0.family()).0, longest = node_prefixes(.0.family()).1)]
     Range(Range),
-    /// The pods shall have IPv6 addresses, and the machine can have none.
+    /// Pods need IPv6 addresses, but IPv6 is disabled on this machine.
     #[error(
         "--pod-cidr has an IPv6 range, but IPv6 is switched off on this machine: see net.ipv6.conf.default.disable_ipv6, the same for lo, and the kernel's option ipv6.disable"
     )]
     NoIpv6,
-    /// The machine's network does not carry the packets that every IPv6 network must carry.
+    /// The MTU of the machine's network is too small for IPv6 in the overlay.
     #[error(
         "--pod-cidr has an IPv6 range, which needs an MTU of {needed} between machines, but the default route has only {found}"
     )]
     Mtu {
-        /// The longest packet of the machine's network, in bytes.
+        /// The MTU of the machine's network, in bytes.
         found: u32,
-        /// The least that IPv6 and the overlay's headers need, in bytes.
+        /// The minimum MTU for IPv6 plus the overlay's headers, in bytes.
         needed: u32,
     },
-    /// The machine reaches a part of the range elsewhere, which pods or Services would take from it.
+    /// The range overlaps an existing route, whose addresses the machine could then no longer reach.
     #[error(
         "range {range} overlaps {route}, which this machine reaches by {device}: choose another one"
     )]
@@ -51,10 +51,10 @@ pub enum OpenError {
         range: Range,
         /// The machine's own route.
         route: Range,
-        /// Where that leads.
+        /// The device of that route.
         device: String,
     },
-    /// The kernel refuses.
+    /// The kernel returned an error.
     #[error("cannot prepare the pods' network: {0}")]
     Kernel(#[from] KernelError),
 }
@@ -62,17 +62,17 @@ pub enum OpenError {
 /// Why a pod has no network.
 #[derive(Debug, thiserror::Error)]
 pub enum AttachError {
-    /// The pod's id cannot be written on a device.
+    /// The pod's id is not valid in a device's alias.
     #[error(
         "a pod's id has 1 to {POD_ID_BYTES_MAX} letters, digits, dots and dashes; {0:?} is none"
     )]
     Id(String),
-    /// The path leads to no network namespace.
+    /// The path is not a network namespace.
     #[error("{path}: no network namespace: {source}", path = path.display())]
     Namespace {
-        /// What was given.
+        /// The given path.
         path: PathBuf,
-        /// What the system said.
+        /// The operating system's error.
         source: io::Error,
     },
     /// The path leads to the host's own network namespace, which would have lost its routes.
@@ -89,18 +89,18 @@ pub enum AttachError {
     /// The range is full.
     #[error("all addresses of {0} are in use: this node has room for no more pods")]
     Full(Range),
-    /// The kernel refuses.
+    /// The kernel returned an error.
     #[error("cannot connect the pod: {0}")]
     Kernel(#[from] KernelError),
 }
 
-/// Why a host port does not lead to its pod.
+/// Why a host port could not be forwarded to its pod.
 #[derive(Debug, thiserror::Error)]
 pub enum PublishError {
     /// The pod has no network.
     #[error("pod {0} is not attached")]
     NotAttached(String),
-    /// Another pod or a program of the host has it.
+    /// Another pod or a program on the host is using the port.
     #[error("{0} is in use on the host")]
     PortInUse(Binding),
     /// The host does not have that address.
@@ -114,18 +114,18 @@ pub enum PublishError {
         "{0}: Linux cannot pass on connections to this address; use 127.0.0.1 or another address of the host"
     )]
     Ipv6Loopback(Binding),
-    /// The kernel refuses.
+    /// The kernel returned an error.
     #[error("cannot publish the pod's ports: {0}")]
     Kernel(#[from] KernelError),
 }
 
-/// The kernel refuses something that it usually does.
+/// An unexpected error from the kernel.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{step}: {reason}{hint}", hint = hint(*reason))]
 pub struct KernelError {
-    /// What was to be done.
+    /// The operation that failed.
     pub step: &'static str,
-    /// What the kernel said.
+    /// The kernel's error number.
     pub reason: Errno,
 }
 
@@ -139,9 +139,9 @@ fn hint(reason: Errno) -> &'static str {
     }
 }
 
-/// Names the step in which the kernel refused.
+/// Converts a kernel error into a [`KernelError`].
 pub trait Step<T> {
-    /// While this was to be done.
+    /// Adds the name of the operation that failed.
     fn step(self, step: &'static str) -> Result<T, KernelError>;
 }
 

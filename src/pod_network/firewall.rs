@@ -1,4 +1,4 @@
-//! A node's nftables table in each family of its pods: masquerade for them, and host ports.
+//! A node's nftables table, one for each IP family of its pods. It masquerades pod traffic and forwards host ports.
 //!
 //! ```nft
 //! table ip kagero-NODE {
@@ -32,8 +32,8 @@
 //!   chain input        { ip6 daddr ::1 meta l4proto . th dport @ports reject }  # clients of localhost:PORT try 127.0.0.1 next
 //! ```
 //!
-//! Other tables must let the pods' packets pass as well. Docker and ufw set policy DROP on iptables' chain `FORWARD`, so two
-//! rules stand at that chain's head.
+//! Other tables must accept the pods' packets as well. Docker and ufw set policy DROP on iptables' chain `FORWARD`, so
+//! two accept rules are inserted at the start of that chain.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -54,7 +54,7 @@ const PORTS: &str = "ports";
 const ADDRESS_PORTS: &str = "address_ports";
 const ITSELF: &str = "itself";
 const CLOUD: &str = "cloud";
-/// Where iptables keeps the rules for packets that go through the machine.
+/// The table that contains iptables' chain `FORWARD`.
 const IPTABLES: &str = "filter";
 const FORWARD: &str = "FORWARD";
 const COMMENT: &str = "kagero pods";
@@ -78,7 +78,7 @@ impl Forwarding {
     }
 }
 
-/// One node's tables. A pod is named by its first address, and gets its elements in all of them.
+/// One node's tables. A pod is identified by its first address, and gets elements in each table.
 #[derive(Debug)]
 pub struct Firewall {
     nftables: Nftables,
@@ -106,7 +106,7 @@ impl Firewall {
         Ok(all.iter().filter_map(read_forwarding).collect())
     }
 
-    /// The pods that an earlier process let ask the cloud.
+    /// The pods to which an earlier process gave access to the cloud's metadata service.
     pub fn cloud(&mut self) -> Result<Vec<IpAddr>, Errno> {
         let family = self.ranges.first().family();
         let all = self.nftables.elements(family, &self.table, CLOUD)?;
@@ -116,7 +116,7 @@ impl Firewall {
             .collect())
     }
 
-    /// Replaces the whole tables at once: no packet meets a gap. `cloud` are those of the pods that may ask the cloud.
+    /// Replaces the tables atomically. `cloud` lists the pods that may access the cloud's metadata service.
     pub fn load(
         &mut self,
         (pods, cloud): (&[IpAddr], &[IpAddr]),
@@ -149,7 +149,7 @@ impl Firewall {
         })
     }
 
-    /// Lets a pod ask the cloud's metadata service, or no longer.
+    /// Allows or denies a pod access to the cloud's metadata service.
     pub fn set_cloud(&mut self, pod: IpAddr, may: bool) -> Result<(), Refusal> {
         let pod = self.addresses(&[pod]);
         self.change(|table, range| {
@@ -162,7 +162,7 @@ impl Firewall {
         })
     }
 
-    /// Forgets pods and their host ports.
+    /// Removes the elements of pods and of their host ports.
     pub fn remove_pods(
         &mut self,
         pods: &[IpAddr],
@@ -175,7 +175,7 @@ impl Firewall {
         })
     }
 
-    /// Takes some host ports away and adds others, at once.
+    /// Removes and adds host ports in one transaction.
     pub fn forward(&mut self, removed: &[Forwarding], added: &[Forwarding]) -> Result<(), Refusal> {
         self.change(|table, _| add_forwardings(delete_forwardings(table, removed), added))
     }
@@ -196,7 +196,7 @@ impl Firewall {
         self.nftables.commit_all(self.ranges.all().map(of))
     }
 
-    /// A number that changes whenever anybody changed any nftables rule.
+    /// The nftables generation, which changes whenever any process changes any rule.
     pub fn generation(&mut self) -> Result<u32, Errno> {
         self.nftables.generation()
     }
@@ -244,13 +244,13 @@ impl Firewall {
             .any(|table| table.starts_with("kagero-") && *table != self.table))
     }
 
-    /// Takes back what [`accept_forwarded`](Self::accept_forwarded) added.
+    /// Removes the rules that [`accept_forwarded`](Self::accept_forwarded) added.
     pub fn forget_forwarded(&mut self, family: IpFamily) -> Result<(), Refusal> {
         let there = self.accepting(family)?.unwrap_or_default();
         self.nftables.commit(delete_accepting(family, &there))
     }
 
-    /// The numbers of our rules in the chain `FORWARD`; `None` if there is no such chain.
+    /// The handles of our rules in the chain `FORWARD`; `None` if there is no such chain.
     fn accepting(&mut self, family: IpFamily) -> Result<Option<Vec<u64>>, Errno> {
         if !self.nftables.has_chain(family, IPTABLES, FORWARD)? {
             return Ok(None);
@@ -319,14 +319,11 @@ fn fixed_part(table: Transaction, range: Range) -> Transaction {
         })
         .add_chain(LAST_CHAIN, hook("filter", Point::Input, 0))
         .add_rule(LAST_CHAIN, &guard_loopback(family))
-        .add_rule(LAST_CHAIN, &drop_strangers(gateway(range)))
+        .add_rule(LAST_CHAIN, &drop_from_outside(gateway(range)))
+        .add_rule(LAST_CHAIN, &drop_tunneled_dns(gateway(range), VXLAN_DEVICE))
         .add_rule(
             LAST_CHAIN,
-            &drop_far_questions(gateway(range), VXLAN_DEVICE),
-        )
-        .add_rule(
-            LAST_CHAIN,
-            &drop_far_questions(gateway(range), WIREGUARD_DEVICE),
+            &drop_tunneled_dns(gateway(range), WIREGUARD_DEVICE),
         );
     match family {
         IpFamily::V4 => table.add_rule(LAST_CHAIN, &drop_from_loopback()),
@@ -336,8 +333,8 @@ fn fixed_part(table: Transaction, range: Range) -> Transaction {
     }
 }
 
-/// The rules for packets whose sender's address is replaced: those of a pod to itself, of the host's 127.0.0.1 to pods,
-/// and of pods to the outside.
+/// The masquerade rules: for packets from a pod to itself, from the host's 127.0.0.1 to pods, and from pods to the
+/// outside.
 fn masqueraded(range: Range) -> Vec<Vec<Expression>> {
     let family = range.family();
     let to_itself = [
@@ -366,10 +363,10 @@ fn masqueraded(range: Range) -> Vec<Vec<Expression>> {
 
 /// The rule for new connections to the host's loopback addresses.
 ///
-/// IPv4: `route_localnet`, by which `localhost:PORT` works on the host, lets a pod send packets to the host's 127.0.0.1, where
-/// programs listen that trust whoever reaches them (CVE-2020-8558).
+/// IPv4: `route_localnet` is needed for `localhost:PORT` on the host. But it also lets a pod send packets to the host's
+/// 127.0.0.1, where programs may listen that trust every client (CVE-2020-8558).
 ///
-/// IPv6: a host port cannot be reached at `::1`. The socket that holds it would take the connection, and never answer.
+/// IPv6: a host port cannot be forwarded from `::1`. The socket that reserves the port would accept and never answer.
 fn guard_loopback(family: IpFamily) -> Vec<Expression> {
     let to_loopback = compare_range(Part::Destination(family), equal, family.loopback(), R0);
     let (which, end) = match family {
@@ -421,9 +418,9 @@ const METADATA_SERVICES: [IpAddr; 4] = [
     IpAddr::V6(Ipv6Addr::new(0xfd20, 0xce, 0, 0, 0, 0, 0, 0x254)),
 ];
 
-/// Whoever asks a metadata service is the machine: he gets its identity, which may start and stop others, and its user data,
-/// which may have the cluster's secret. Only its name server is open: Azure's also answers at port 32526. Pods may answer
-/// it, because the health checks of Azure's load balancers come from there.
+/// Blocks pods from a metadata service, which treats every client as the machine. It hands out the machine's identity,
+/// which may start and stop machines, and its user data, which may contain the cluster's secret. All ports but DNS are
+/// blocked, because Azure's also listens on port 32526. Replies pass, because Azure's load balancer probes come from there.
 fn drop_to_metadata(service: IpAddr) -> Vec<Expression> {
     let family = IpFamily::of(service);
     let asked = [
@@ -439,9 +436,9 @@ fn drop_to_metadata(service: IpAddr) -> Vec<Expression> {
     [&asked[..], &is_new(R0), &[verdict(&Verdict::Drop)]].concat()
 }
 
-/// The node's address for its pods is on no device of the machine's own networks, but Linux answers for it there, too: whoever
-/// is on the same wire could use the pods' DNS server.
-fn drop_strangers(gateway: IpAddr) -> Vec<Expression> {
+/// Drops new connections to the pods' gateway from other devices. Linux accepts packets for that address on every device,
+/// so other machines on the same network could otherwise use the pods' DNS server.
+fn drop_from_outside(gateway: IpAddr) -> Vec<Expression> {
     const LOOPBACK_DEVICE: &[u8; 16] = b"lo\0\0\0\0\0\0\0\0\0\0\0\0\0\0"; // a device's name has 16 bytes
     let others = [
         payload(Part::Destination(IpFamily::of(gateway)), R0),
@@ -454,9 +451,9 @@ fn drop_strangers(gateway: IpAddr) -> Vec<Expression> {
     [&others[..], &is_new(R0), &[verdict(&Verdict::Drop)]].concat()
 }
 
-/// Pods ask the DNS server of their own machine. A question that comes from another machine may be a stranger's, who has used that
-/// one as his router.
-fn drop_far_questions(gateway: IpAddr, tunnel: &str) -> Vec<Expression> {
+/// Drops DNS queries that arrive through a tunnel. Pods always use the DNS server of their own machine, so such a query
+/// may come from an outside host that uses another node as its router.
+fn drop_tunneled_dns(gateway: IpAddr, tunnel: &str) -> Vec<Expression> {
     vec![
         meta(Meta::InputDevice, R0),
         equal(R0, format!("{tunnel:\0<16}").as_bytes()), // a device's name has 16 bytes
@@ -485,7 +482,7 @@ pub fn alone(address: IpAddr) -> Element {
     (octets(address), Value::None)
 }
 
-/// A pod's address as sender and as receiver.
+/// An element with a pod's address as both source and destination.
 pub fn itself(pod: IpAddr) -> Element {
     (octets(pod).repeat(2), Value::None)
 }
@@ -530,7 +527,7 @@ fn read_forwarding((key, value): &Element) -> Option<Forwarding> {
     })
 }
 
-/// The elements for each of both maps of a family.
+/// Splits host ports into the elements for a family's two maps.
 fn split(family: IpFamily, forwardings: &[Forwarding]) -> [(&'static str, Vec<Element>); 2] {
     let of = |named: bool| {
         let chosen = forwardings

@@ -26,12 +26,12 @@ use crate::netlink::nftables::{Field, Hook, Nftables, Point, Transaction, Values
 use crate::overlay::to_udp;
 use crate::services::chains::is_from_outside;
 
-/// One for all nodes of the machine.
+/// All nodes on a machine share this table.
 pub const TABLE: &str = "kagero_counters";
 const NODES: &str = "nodes";
 /// The two places at which packets are counted, with their priorities. Firewalls filter at 0 (iptables) or 10 (firewalld).
 const PLACES: [(&str, i32); 2] = [("before", -5), ("after", 1_000)];
-/// So many packets must be missing. A single one may be just between the two counters when they are read.
+/// The minimum number of missing packets that counts as dropping. One packet may just be between the two counters.
 const MISSING_MIN: u64 = 2;
 const DNS_PORT: u16 = 53;
 const R0: Register = Register(0);
@@ -103,17 +103,17 @@ impl Traffic {
     }
 }
 
-/// One kind of packets in one family.
+/// The counters for one kind of traffic in one family.
 #[derive(Debug)]
 struct Watched {
     family: IpFamily,
     traffic: Traffic,
-    /// Both counters, when a packet last passed.
+    /// The values of both counters when a packet last passed.
     passed: [u64; 2],
     is_dropped: bool,
 }
 
-/// Watches what the machine's firewall does to pods' packets. It changes no packet's way.
+/// Detects whether the machine's firewall drops pods' packets. It only counts packets and does not affect them.
 #[derive(Debug)]
 pub struct HostFirewall {
     nftables: Nftables,
@@ -145,8 +145,8 @@ impl HostFirewall {
         Ok(firewall)
     }
 
-    /// Says what the firewall drops and what to do about it, from the moment when packets were missing until one passes again.
-    /// `nodes` are the other machines. Call it every other second.
+    /// Returns a message that names the dropped traffic and the fix. A problem is reported from when packets go missing
+    /// until one passes again. `nodes` are the other machines. Call it every two seconds.
     pub fn problem(&mut self, nodes: &BTreeSet<IpAddr>) -> Result<Option<String>, KernelError> {
         let is_loaded = self.count()?;
         if !is_loaded || self.nodes != *nodes {

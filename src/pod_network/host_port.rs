@@ -1,4 +1,4 @@
-//! Ports of the host that lead into pods, and the sockets that keep them from everybody else.
+//! Host ports that are forwarded to pods, and the sockets that reserve these ports on the host.
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
@@ -10,7 +10,7 @@ use rustix::net::{AddressFamily, Shutdown, SocketFlags, SocketType, ipproto, soc
 
 use crate::address::IpFamily;
 
-/// What a port belongs to.
+/// The transport protocol of a port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Protocol {
     /// TCP, the default.
@@ -67,7 +67,7 @@ impl fmt::Display for Binding {
     }
 }
 
-/// A port of a pod that the host's port leads to.
+/// A host port and the pod's port to which it is forwarded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct HostPort {
     /// On the host.
@@ -81,20 +81,20 @@ pub struct HostPort {
 pub struct HeldPort(OwnedFd);
 
 impl Drop for HeldPort {
-    /// A program that this process is just starting has a copy of the socket until it is executed: closing ours would not end
-    /// it. This does for TCP; for UDP there is nothing like it, see [`hold`].
+    /// Shuts the socket down, because closing it is not enough: a child process that is just starting holds a copy until
+    /// `exec`. This works only for TCP. For UDP, [`hold`] retries instead.
     fn drop(&mut self) {
         let _ = rustix::net::shutdown(&self.0, Shutdown::Read);
     }
 }
 
-/// Attempts at a UDP port that seems to be in use, see [`HeldPort`].
+/// The number of attempts to bind a UDP port that seems to be in use, see [`HeldPort`].
 const UDP_TRIES: usize = 10;
 const BETWEEN_TRIES: Duration = Duration::from_millis(5);
 
-/// Takes a port of the calling thread's namespace in one family, so that no program of the host can listen there in
-/// vain: its packets would go to the pod. No packet reaches this socket, nftables translates them before. None if the
-/// machine has no such protocol, and so nobody else to take the port.
+/// Reserves a port in the calling thread's namespace, in one family. Otherwise a host program could listen on it and never
+/// receive anything, because nftables forwards the packets to the pod. Returns `None` if the kernel does not support the
+/// protocol, in which case no program can use the port either.
 #[expect(
     clippy::disallowed_methods,
     reason = "for at most 50 ms, and the kernel has no event for it"

@@ -12,7 +12,8 @@ use crate::error::{KernelError, OpenError, Step};
 /// Has a folder for each device of the calling thread's namespace, and `all` and `default`.
 const IPV6_DEVICES: &str = "/proc/sys/net/ipv6/conf";
 const CONNECTIONS_MAX: &str = "/proc/sys/net/netfilter/nf_conntrack_max";
-/// A machine of 512 MB has room for 4,096 by default, which one busy pod fills. Each takes some 300 bytes while it is there.
+/// The conntrack limit to set. A 512 MB machine defaults to 4,096, which one busy pod can fill. An entry takes about
+/// 300 bytes.
 const CONNECTIONS: u64 = 131_072;
 
 /// Enables IP forwarding in the families of these ranges, and raises the limit of tracked connections.
@@ -25,11 +26,11 @@ pub fn prepare(ranges: Ranges) -> Result<(), OpenError> {
             IpFamily::V6 => forward_ipv6()?,
         }
     }
-    // Absent in a kernel that has not tracked a connection yet, and read-only in a container: both work, only less.
-    let room = fs::read_to_string(CONNECTIONS_MAX)
+    // The file is missing until the kernel tracks a connection, and read-only in a container. The limit then stays lower.
+    let limit = fs::read_to_string(CONNECTIONS_MAX)
         .ok()
         .and_then(|text| text.trim().parse::<u64>().ok());
-    if room.is_some_and(|room| room < CONNECTIONS) {
+    if limit.is_some_and(|limit| limit < CONNECTIONS) {
         match fs::write(CONNECTIONS_MAX, CONNECTIONS.to_string()) {
             Ok(()) => tracing::info!(CONNECTIONS, "net.netfilter.nf_conntrack_max was raised"),
             Err(error) => {
@@ -46,10 +47,10 @@ pub fn families() -> Vec<IpFamily> {
     std::iter::once(IpFamily::V4).chain(six).collect()
 }
 
-/// Keeps a pod from using IPv6 on its own terms. Call it for the host's end of the pod's veth, before that is switched on.
+/// Restricts a pod's use of IPv6. Call it for the host's end of the pod's veth, before that is brought up.
 ///
-/// The device gets no link-local address, and the host does not take the pod for a router (CVE-2020-10749). If the pod has
-/// no IPv6 address, the device takes no IPv6 packet at all, because no rule would judge it.
+/// The device gets no link-local address, and the host ignores the pod's router advertisements (CVE-2020-10749). If the pod
+/// has no IPv6 address, IPv6 is disabled on the device, because no firewall rule would cover its packets.
 pub fn guard_pod_device(device: &str, has_ipv6: bool) -> Result<(), KernelError> {
     const NO_LINK_LOCAL_ADDRESS: &str = "1";
     let set = |name, value| fs::write(Path::new(IPV6_DEVICES).join(device).join(name), value);
@@ -66,7 +67,7 @@ pub fn guard_pod_device(device: &str, has_ipv6: bool) -> Result<(), KernelError>
     Ok(())
 }
 
-/// The number of an error of the system.
+/// The `errno` of an I/O error.
 pub fn errno(error: io::Error) -> Errno {
     Errno::from_io_error(&error).unwrap_or(Errno::IO)
 }

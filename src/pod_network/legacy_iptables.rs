@@ -1,7 +1,7 @@
 //! Rules of `iptables-legacy` (iptables before 2018). Netlink cannot change them, so this file runs the program itself,
 //! on machines that use it.
 //!
-//! Older systems with Docker do (Ubuntu 20.04 among them), and Docker sets policy DROP on its chain `FORWARD`.
+//! Older systems such as Ubuntu 20.04 use it, and Docker sets policy DROP on its chain `FORWARD`.
 
 use std::fs;
 use std::process::Command;
@@ -9,11 +9,11 @@ use std::process::Command;
 use crate::address::IpFamily;
 
 /// How long to wait for the lock of iptables, which other programs hold only for a moment.
-const TURN_SECONDS: &str = "5";
+const LOCK_WAIT_SECONDS: &str = "5";
 /// Packets from our devices, and to them.
 const RULES: [&str; 2] = ["-i", "-o"];
 
-/// Lets packets from and to our devices pass. If that fails, the log tells what to do.
+/// Adds rules that accept packets from and to our devices. If that fails, logs what to do.
 pub fn accept_forwarded(family: IpFamily) {
     if !is_used(family) {
         return;
@@ -66,16 +66,16 @@ fn run(family: IpFamily, action: &str, way: &str) -> Result<(), String> {
     let comment = ["-m", "comment", "--comment", "kagero pods"];
     let mut command = Command::new(&program);
     command
-        .args(["-w", TURN_SECONDS, action, "FORWARD", way, "kg+"])
+        .args(["-w", LOCK_WAIT_SECONDS, action, "FORWARD", way, "kg+"])
         .args(comment)
         .args(["-j", "ACCEPT"]);
     let output = command
         .output()
         .map_err(|error| format!("{program}: {error}"))?;
-    let said = String::from_utf8_lossy(&output.stderr).trim().to_owned();
+    let errors = String::from_utf8_lossy(&output.stderr).trim().to_owned();
     if output.status.success() {
         Ok(())
     } else {
-        Err(said)
+        Err(errors)
     }
 }

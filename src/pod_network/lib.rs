@@ -1,11 +1,11 @@
-//! A pod's network on its node: a veth into the pod's namespace, an address, routes, the way out, and host ports.
+//! A pod's network on its node: a veth into the pod's namespace, an address, routes, outbound NAT, and host ports.
 //!
 //! This crate configures the kernel by netlink. It has no daemon and does not need the programs `ip`, `iptables`, `nft`
 //! and `conntrack`. It runs `iptables-legacy` only on machines that use it.
 //!
-//! | from the bottom | what |
+//! | modules, lowest first | purpose |
 //! |---|---|
-//! | `address`, `slots` | families and ranges, and which address comes next; which endpoint a connection gets; pure |
+//! | `address`, `slots`, `device_names` | address ranges and allocation, endpoint selection, names of devices; no I/O |
 //! | `netlink` | attributes, requests, nftables' transactions |
 //! | `links`, `conntrack`, `namespace`, `kernel` | devices and routes, tracked connections, network namespaces, settings of the kernel |
 //! | `host_port`, `firewall` | a node's nftables table |
@@ -13,11 +13,11 @@
 //! | `wiring` | one pod's veth, addresses and routes |
 //! | `network` | [`PodNetwork`]: the pods of one node |
 //! | `services` | [`Services`]: connections to a ClusterIP or node port go to one of the endpoints |
-//! | `policies` | [`Policies`]: who may connect to whom |
+//! | `policies` | [`Policies`]: enforces NetworkPolicies |
 //! | `overlay`, `wireguard` | the tunnels to pods on other machines: VXLAN, and the encrypted one |
 //! | `node_routes` | [`NodeRoutes`]: the route to each other machine's pods, through a tunnel or plain |
-//! | `host_firewall` | [`HostFirewall`]: tells when ufw, firewalld or the like drops pods' packets |
-//! | `dns` | [`DnsServer`]: answers pods' questions for Kubernetes' names; independent of the other files, and the only one that needs tokio |
+//! | `host_firewall` | [`HostFirewall`]: detects when ufw, firewalld or the like drops pods' packets |
+//! | `dns` | [`DnsServer`]: DNS for pods; independent of the other modules, and the only one that needs tokio |
 //!
 //! ```no_run
 //! use kagero_pod_network::{Binding, HostPort, IpFamily, PodNetwork, Protocol};
@@ -31,7 +31,7 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! Deliberately absent: bridges, CNI plug-ins.
+//! No bridges or CNI plug-ins are used.
 
 mod address;
 mod conntrack;

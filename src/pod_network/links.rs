@@ -1,7 +1,7 @@
 //! Links, addresses and routes of one network namespace, by netlink (linux/rtnetlink.h, if_link.h, veth.h).
 //!
-//! Everything here may be repeated: what is there already is overwritten or left. Only [`Links::create_veth`] refuses a
-//! name that exists.
+//! All operations are idempotent: an existing object is overwritten or left as it is. The exception is
+//! [`Links::create_veth`], which fails if the name exists.
 
 use std::net::IpAddr;
 use std::os::fd::{AsRawFd, BorrowedFd};
@@ -30,7 +30,7 @@ mod link {
     pub const ADDRESS: u16 = 1;
     pub const NAME: u16 = 3;
     pub const MTU: u16 = 4;
-    /// At the other end of a veth: its index there.
+    /// For a veth, the index of the other end.
     pub const PEER: u16 = 5;
     pub const INFO: u16 = 18;
     pub const INFO_KIND: u16 = 1;
@@ -78,8 +78,8 @@ pub const RP_FILTER: u16 = 8;
 /// `net.ipv4.conf.DEVICE.route_localnet`.
 pub const ROUTE_LOCALNET: u16 = 26;
 
-/// Any number that nobody else gives to devices: the group is removed as a whole.
-const GROUP_OF_LEAVING: u32 = 0x6b67_7030;
+/// An arbitrary, otherwise unused device group. Devices are moved into it so that they can be deleted together.
+const DELETION_GROUP: u32 = 0x6b67_7030;
 
 /// In each namespace, loopback is the first device.
 pub const LOOPBACK_INDEX: u32 = 1;
@@ -90,15 +90,15 @@ pub type LinkAddress = [u8; 6];
 /// A network device.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Link {
-    /// Its number in its namespace, from 1.
+    /// Its index in its namespace, from 1.
     pub index: u32,
     /// Its name, e.g. `eth0`.
     pub name: String,
-    /// The text that its maker left on it, if any.
+    /// Its alias, a free-form text.
     pub alias: Option<String>,
-    /// The longest packet, in bytes.
+    /// Its MTU in bytes.
     pub mtu: u32,
-    /// Of a veth: the other end's number in its own namespace.
+    /// For a veth, the other end's index in that end's namespace.
     pub peer: Option<u32>,
 }
 
@@ -107,7 +107,7 @@ pub struct Link {
 pub struct Veth<'a> {
     /// The end in this namespace.
     pub name: &'a str,
-    /// Its Ethernet address. A given one is left alone by systemd-udevd; a random one would be changed under way.
+    /// Its Ethernet address. It is set explicitly because systemd-udevd would later change a random one.
     pub address: LinkAddress,
     /// The other end's name.
     pub peer_name: &'a str,
@@ -115,24 +115,24 @@ pub struct Veth<'a> {
     pub peer_address: LinkAddress,
     /// The other end's namespace.
     pub peer_namespace: BorrowedFd<'a>,
-    /// The longest packet, in bytes.
+    /// The MTU in bytes.
     pub mtu: u32,
 }
 
 /// Where packets for a range go.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Route {
-    /// For whom.
+    /// The destination range.
     pub destination: Range,
-    /// Through which device.
+    /// The index of the outgoing device.
     pub device: u32,
-    /// By which neighbour; `None` if the destination itself is at the device.
+    /// The next hop; `None` if the destination is directly on the device's link.
     pub gateway: Option<IpAddr>,
-    /// The sender's address, if it has not chosen one.
+    /// The preferred source address.
     pub source: Option<IpAddr>,
-    /// Through a tunnel: the machine at its other end.
+    /// For a tunnel, the remote machine's address.
     pub tunnel_end: Option<IpAddr>,
-    /// Through a tunnel: this machine's address, if the kernel shall not choose one.
+    /// For a tunnel, this machine's address. `None` lets the kernel choose.
     pub tunnel_start: Option<IpAddr>,
 }
 
@@ -230,16 +230,16 @@ impl Links {
             .text(link::INFO_KIND, "veth")
             .nested(link::INFO_DATA, &data);
         let wanted = end(veth.name, &veth.address).nested(link::INFO, &info);
-        let how = flags::CREATE | flags::EXCLUSIVE | flags::ACK;
+        let request_flags = flags::CREATE | flags::EXCLUSIVE | flags::ACK;
         self.0.perform(&[Message::new(
             kind::NEW_LINK,
-            how,
+            request_flags,
             &link_body(0, 0, 0),
             &wanted,
         )])
     }
 
-    /// Switches a device on, leaves a text on it and changes settings of `net.ipv4.conf.DEVICE`.
+    /// Brings a device up, sets its alias and changes settings of `net.ipv4.conf.DEVICE`.
     pub fn set_up(
         &mut self,
         device: u32,
@@ -270,7 +270,7 @@ impl Links {
         )])
     }
 
-    /// Removes a device, with its other end and its routes. It is no error if it is gone.
+    /// Removes a device, with its other end and its routes. Succeeds if it does not exist.
     pub fn remove(&mut self, name: &str) -> Result<(), Refusal> {
         let named = Attributes::new().text(link::NAME, name);
         let removed = self.0.perform(&[Message::new(
@@ -282,13 +282,13 @@ impl Links {
         ignore(removed, Errno::NODEV)
     }
 
-    /// Removes devices as [`remove`](Self::remove) does, but at once: the kernel waits only once until no packet is under way
-    /// in any of them.
+    /// Like [`remove`](Self::remove) for several devices. This is faster, because the kernel waits only once for packets
+    /// in flight.
     pub fn remove_all(&mut self, names: &[String]) -> Result<(), Refusal> {
         if let [name] = names {
             return self.remove(name);
         }
-        let leaving = Attributes::new().number(link::GROUP, GROUP_OF_LEAVING);
+        let leaving = Attributes::new().number(link::GROUP, DELETION_GROUP);
         for name in names {
             let wanted = leaving.clone().text(link::NAME, name);
             let moved = self.0.perform(&[Message::new(
@@ -308,19 +308,22 @@ impl Links {
         ignore(removed, Errno::NODEV)
     }
 
-    /// Gives a device an address of its own, without a network around it. False if it has the address already.
+    /// Adds a single address (/32 or /128) to a device. Returns false if the device already has it.
     pub fn add_address(&mut self, device: u32, address: IpAddr) -> Result<bool, Refusal> {
-        let how = flags::CREATE | flags::EXCLUSIVE | flags::ACK;
-        let added = self
-            .0
-            .perform(&[address_message(kind::NEW_ADDRESS, how, device, address)]);
+        let request_flags = flags::CREATE | flags::EXCLUSIVE | flags::ACK;
+        let added = self.0.perform(&[address_message(
+            kind::NEW_ADDRESS,
+            request_flags,
+            device,
+            address,
+        )]);
         match added {
             Err(refusal) if refusal.errno == Errno::EXIST => Ok(false),
             added => added.map(|()| true),
         }
     }
 
-    /// Takes an address from a device. It is no error if the device has not got it.
+    /// Removes an address from a device. Succeeds if the device does not have it.
     pub fn remove_address(&mut self, device: u32, address: IpAddr) -> Result<(), Refusal> {
         let removed = self.0.perform(&[address_message(
             kind::DELETE_ADDRESS,
@@ -331,7 +334,7 @@ impl Links {
         ignore(removed, Errno::ADDRNOTAVAIL)
     }
 
-    /// Tells the Ethernet address of a neighbour, who then need not be asked.
+    /// Adds a permanent neighbour entry, so that no ARP or neighbour discovery is needed.
     pub fn add_neighbour(
         &mut self,
         device: u32,
@@ -346,9 +349,13 @@ impl Links {
         let wanted = Attributes::new()
             .bytes(attribute::NEIGHBOUR, &octets(address))
             .bytes(attribute::NEIGHBOUR_LINK_ADDRESS, &link);
-        let how = flags::CREATE | flags::REPLACE | flags::ACK;
-        self.0
-            .perform(&[Message::new(kind::NEW_NEIGHBOUR, how, &body, &wanted)])
+        let request_flags = flags::CREATE | flags::REPLACE | flags::ACK;
+        self.0.perform(&[Message::new(
+            kind::NEW_NEIGHBOUR,
+            request_flags,
+            &body,
+            &wanted,
+        )])
     }
 
     /// Adds a route, in place of one for the same destination.
@@ -360,7 +367,7 @@ impl Links {
         )])
     }
 
-    /// Removes a route. It is no error if it is gone.
+    /// Removes a route. Succeeds if it does not exist.
     pub fn remove_route(&mut self, route: &Route) -> Result<(), Refusal> {
         ignore(
             self.0
@@ -371,12 +378,12 @@ impl Links {
 
     /// Adds a route that answers "unreachable" for addresses of this range without a route of their own.
     pub fn refuse(&mut self, range: Range) -> Result<(), Refusal> {
-        let how = flags::CREATE | flags::REPLACE | flags::ACK;
+        let request_flags = flags::CREATE | flags::REPLACE | flags::ACK;
         self.0
-            .perform(&[refusal_message(kind::NEW_ROUTE, how, range)])
+            .perform(&[refusal_message(kind::NEW_ROUTE, request_flags, range)])
     }
 
-    /// Removes that route. It is no error if it is gone.
+    /// Removes that route. Succeeds if it does not exist.
     pub fn stop_refusing(&mut self, range: Range) -> Result<(), Refusal> {
         let removed = self
             .0
@@ -384,7 +391,7 @@ impl Links {
         ignore(removed, Errno::SRCH)
     }
 
-    /// Sets a device's longest packet, in bytes.
+    /// Sets a device's MTU in bytes.
     pub fn set_mtu(&mut self, device: u32, mtu: u32) -> Result<(), Refusal> {
         let (body, wanted) = (
             link_body(device, 0, 0),
@@ -400,14 +407,14 @@ impl Links {
         let wanted = Attributes::new()
             .text(link::NAME, name)
             .nested(link::INFO, &info);
-        let how = flags::CREATE | flags::EXCLUSIVE | flags::ACK;
-        let message = Message::new(kind::NEW_LINK, how, &link_body(0, 0, 0), &wanted);
+        let request_flags = flags::CREATE | flags::EXCLUSIVE | flags::ACK;
+        let message = Message::new(kind::NEW_LINK, request_flags, &link_body(0, 0, 0), &wanted);
         ignore(self.0.perform(&[message]), Errno::EXIST)
     }
 
-    /// Creates a device for packets between machines in UDP, which learns the other end from each packet's route.
+    /// Creates a VXLAN device that takes the remote machine's address from each packet's route.
     ///
-    /// It carries bare IP packets (VXLAN-GPE): no Ethernet addresses, nothing to learn, nobody to ask.
+    /// It carries bare IP packets (VXLAN-GPE), so it needs no Ethernet addresses, learning or ARP.
     pub fn create_vxlan(&mut self, name: &str, port: u16, mtu: u32) -> Result<(), Refusal> {
         let data = Attributes::new()
             .bytes(link::VXLAN_METADATA, &[1])
@@ -422,10 +429,10 @@ impl Links {
             .text(link::NAME, name)
             .number(link::MTU, mtu)
             .nested(link::INFO, &info);
-        let how = flags::CREATE | flags::EXCLUSIVE | flags::ACK;
+        let request_flags = flags::CREATE | flags::EXCLUSIVE | flags::ACK;
         self.0.perform(&[Message::new(
             kind::NEW_LINK,
-            how,
+            request_flags,
             &link_body(0, 0, 0),
             &wanted,
         )])
@@ -482,7 +489,7 @@ fn refusal_message(kind: u16, flags: u16, range: Range) -> Message {
     Message::new(kind, flags, &body, &wanted)
 }
 
-/// The VXLAN network identifier of all clusters: who may talk to whom is decided by address.
+/// The VXLAN network identifier. All clusters use the same one, because access is controlled by address.
 const TUNNEL_NUMBER: u64 = 7;
 
 fn ignore(result: Result<(), Refusal>, harmless: Errno) -> Result<(), Refusal> {
@@ -494,7 +501,7 @@ fn ignore(result: Result<(), Refusal>, harmless: Errno) -> Result<(), Refusal> {
 
 const LINK_BODY: usize = 16;
 
-/// `struct ifinfomsg`: which device by number, and which of its flags become what.
+/// `struct ifinfomsg`: the device's index, its new flags, and the mask of flags to change.
 fn link_body(device: u32, flags: u32, changed: u32) -> [u8; LINK_BODY] {
     let mut body = [0; LINK_BODY];
     body[4..8].copy_from_slice(&device.to_ne_bytes());
@@ -519,7 +526,7 @@ const TABLE_MAIN: u8 = 254;
 const UNICAST: u8 = 1;
 
 fn read_route(family: IpFamily, answer: &[u8]) -> Option<Route> {
-    /// What the kernel has learned about one address, such as the MTU of the way there.
+    /// The flag of cached routes, in which the kernel keeps data such as the path MTU to one address.
     const LEARNED: u32 = 0x200;
     let (body, attributes) = body_and_attributes(answer, ROUTE_BODY);
     let flags = u32::from_ne_bytes(body.get(8..)?.try_into().ok()?);
@@ -572,7 +579,7 @@ fn address_message(kind: u16, flags: u16, device: u32, address: IpAddr) -> Messa
         .bytes(attribute::LOCAL, &octets(address))
         .bytes(attribute::ADDRESS, &octets(address));
     if address.is_ipv6() {
-        // Else it could not be used for a second, while the kernel asks whether a neighbour has it.
+        // Skip duplicate address detection, which would make the address unusable for a second.
         wanted = wanted.number(attribute::ADDRESS_FLAGS, NO_DUPLICATE_DETECTION | NO_ROUTE);
     }
     Message::new(kind, flags, &body, &wanted)

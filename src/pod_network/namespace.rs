@@ -1,4 +1,4 @@
-//! Network namespaces: opened by path, entered by a thread of its own that ends there.
+//! Opens network namespaces by path, and runs code inside them on a temporary thread.
 
 use std::fs::File;
 use std::io;
@@ -23,7 +23,7 @@ impl Namespace {
         Self::open(Path::new("/proc/thread-self/ns/net"))
     }
 
-    /// The open file, to be named to the kernel.
+    /// The open file, for passing to the kernel.
     pub fn file(&self) -> &File {
         &self.0
     }
@@ -34,7 +34,7 @@ impl Namespace {
         Ok((own.dev(), own.ino()) == (other.dev(), other.ino()))
     }
 
-    /// Does something inside, on a thread that ends with it: no thread is left in a foreign namespace by a failure.
+    /// Runs `work` inside the namespace on a temporary thread, so that a failure cannot leave a thread in the wrong one.
     pub fn inside<T: Send>(&self, work: impl FnOnce() -> T + Send) -> io::Result<T> {
         let enter = || move_into_link_name_space(self.0.as_fd(), Some(LinkNameSpaceType::Network));
         std::thread::scope(|scope| {

@@ -30,14 +30,14 @@ use crate::{host_firewall, kernel, legacy_iptables, node_routes, overlay, polici
 /// It works in the network namespace of the thread that opened it, whichever thread calls later. Several nodes may share a
 /// machine, each with a name and a range of its own; two processes with the same name may not.
 ///
-/// A pod has an address in each of the node's ranges. Where one address stands for the pod, it is that in the first range.
+/// A pod has an address in each of the node's ranges. Functions that take or return one address use the first range.
 ///
 /// Invariants: every address is either free or exactly one pod's; every host port of a living pod is held by a socket.
 #[derive(Debug)]
 pub struct PodNetwork {
     wiring: Wiring,
     state: Mutex<State>,
-    /// Pods that the next thread with the lock on `state` detaches.
+    /// Pods waiting to be detached by the next thread that locks `state`.
     leaving: Mutex<BTreeSet<String>>,
 }
 
@@ -50,19 +50,19 @@ struct State {
     free: FreeAddresses,
     /// Each pod's address by its id.
     pods: BTreeMap<String, IpAddr>,
-    /// The addresses of those that may ask the cloud's metadata service.
+    /// The addresses of the pods that may access the cloud's metadata service.
     cloud: BTreeSet<IpAddr>,
     /// Host ports with the sockets that hold them.
     forwardings: BTreeMap<Forwarding, Option<HeldPort>>,
-    /// Of nftables, when it was last seen complete.
+    /// The nftables generation at which the table was last seen complete.
     generation: u32,
 }
 
 impl PodNetwork {
     /// Makes the machine ready for the pods of a node, and finds those that an earlier process attached.
     ///
-    /// `ranges` are the node's `podCIDRs`; the second address of each becomes the host's own, the pods' gateway. `node` tells
-    /// several nodes on one machine apart. `underlay` is the family of the packets between machines, whose headers need room.
+    /// `ranges` are the node's `podCIDRs`; the second address of each becomes the pods' gateway. `node` distinguishes
+    /// nodes on one machine. `underlay` is the IP family between machines, which determines the tunnel's overhead.
     pub fn open(ranges: Ranges, node: &str, underlay: IpFamily) -> Result<Self, OpenError> {
         if !is_word(node, NODE_NAME_BYTES_MAX) {
             return Err(OpenError::Name(node.to_owned()));
@@ -143,18 +143,18 @@ impl PodNetwork {
         gateway(self.ranges().first())
     }
 
-    /// All addresses of the pod or gateway that has this one, in the order of the ranges.
+    /// All addresses of the pod or gateway with this first address, in the order of the ranges.
     pub fn addresses(&self, first: IpAddr) -> Vec<IpAddr> {
         self.ranges().addresses(first).collect()
     }
 
-    /// The longest packet that pods send, in bytes: what the node's own network carries, less the overlay's headers.
+    /// The pods' MTU in bytes: the MTU of the node's network minus the overlay's headers.
     pub fn mtu(&self) -> u32 {
         self.wiring.mtu
     }
 
-    /// All attached pods by id with their first addresses, those of an earlier process among them. The caller
-    /// [detaches](Self::detach) whichever no longer lives.
+    /// The first address of each attached pod by id, including pods that an earlier process attached. The caller must
+    /// [detach](Self::detach) those that no longer run.
     pub fn pods(&self) -> BTreeMap<String, IpAddr> {
         self.state().pods.clone()
     }
@@ -241,7 +241,7 @@ impl PodNetwork {
             state.free.give_back(address);
         }
         let address = address?;
-        // Another cluster's node with the same range may have taken it along.
+        // Another cluster's node with the same range may have removed the gateway address.
         self.wiring.add_gateways(&mut state.links)?;
         let connected = state
             .firewall
@@ -259,7 +259,7 @@ impl PodNetwork {
         Ok(address)
     }
 
-    /// Whether a pod may ask the cloud's metadata service, which takes it for the machine. It may not unless this says so.
+    /// Allows or denies a pod access to the cloud's metadata service, which treats it as the machine. Denied by default.
     pub fn let_ask_cloud(&self, pod: &str, may: bool) -> Result<(), KernelError> {
         let mut state = self.state();
         let address = state.pods.get(pod).copied();
@@ -277,7 +277,7 @@ impl PodNetwork {
         Ok(())
     }
 
-    /// Makes these the host ports of a pod, in place of all it had. On an error nothing has changed.
+    /// Replaces all host ports of a pod. Changes nothing if it fails.
     pub fn publish(&self, pod: &str, ports: &[HostPort]) -> Result<(), PublishError> {
         let mut state = self.state();
         let address = *state
@@ -298,7 +298,7 @@ impl PodNetwork {
             .copied()
             .collect();
 
-        // A port that only leads elsewhere in the pod now is held already.
+        // If only the pod's side of a port changes, the host port is already reserved.
         let is_held = |new: &Forwarding| removed.iter().any(|old| old.place() == new.place());
         let mut held = BTreeMap::new();
         for forwarding in &added {
@@ -347,11 +347,11 @@ impl PodNetwork {
         })
     }
 
-    /// Takes a pod's network away: device, routes, host ports. Its address is free again, and given last. It is no error
-    /// if there is no such pod, or its namespace is gone.
+    /// Removes a pod's device, routes and host ports. Its address goes to the end of the free list. Succeeds if the pod
+    /// or its namespace no longer exists.
     ///
-    /// The kernel takes some 10 ms to remove a device, but hardly longer for a hundred at once. So whoever has to wait for
-    /// another thread here leaves its pod to the next one that has its turn.
+    /// The kernel takes about 10 ms to remove one device, and hardly longer for a hundred at once. So concurrent calls
+    /// are batched: the next thread that gets the lock detaches the pods of all waiting threads.
     pub fn detach(&self, pod: &str) -> Result<(), KernelError> {
         self.leaving().insert(pod.to_owned());
         let mut state = self.state();
@@ -360,15 +360,15 @@ impl PodNetwork {
         if together.len() == 1 && together.contains(pod) {
             return detached;
         }
-        // If one of several could not be detached, each thread learns here whether that was its own.
+        // If the batch failed, each thread retries its own pod here and so gets its own result.
         state.forget(&BTreeSet::from([pod.to_owned()]))
     }
 
-    /// Looks whether another program has flushed our rules or taken the gateway's address away, and restores them. True if
-    /// something was missing.
+    /// Restores our rules and the gateway's address if another program has removed them. Returns true if something was
+    /// missing.
     ///
-    /// `nft flush ruleset`, a restart of `nftables.service`, `firewalld --reload` or `ufw enable` do the one, `ip addr flush
-    /// dev lo` the other. It takes some 10 µs if nobody changed anything: call it every other second.
+    /// `nft flush ruleset`, restarting `nftables.service`, `firewalld --reload` and `ufw enable` remove the rules, and `ip addr
+    /// flush dev lo` the address. The check takes about 10 µs if nothing has changed. Call it every two seconds.
     pub fn repair(&self) -> Result<bool, KernelError> {
         let state = &mut *self.state();
         let pods = state.pods.values().copied();
@@ -385,7 +385,7 @@ impl PodNetwork {
         Ok(had_no_gateway || was_missing || was_refused)
     }
 
-    /// Removes everything of this node's from the machine: for a node that will not return.
+    /// Removes this node's whole network from the machine. Use it when the node will not run again.
     pub fn remove(self) -> Result<(), KernelError> {
         let state = &mut *self.state();
         let devices: Vec<_> = state
@@ -473,7 +473,7 @@ impl State {
         Ok(true)
     }
 
-    /// Removes everything that pods have; those that are not there are none.
+    /// Removes the devices, rules and addresses of these pods. Unknown pods are ignored.
     fn forget(&mut self, pods: &BTreeSet<String>) -> Result<(), KernelError> {
         let addresses: Vec<_> = pods
             .iter()
@@ -510,12 +510,12 @@ impl State {
         for address in addresses {
             self.free.give_back(address);
         }
-        // Else the next pod with this address would get what clients of a UDP host port still send.
+        // Otherwise the next pod with this address would receive packets from old clients of a UDP host port.
         self.forget_flows(&forwardings)
     }
 
-    /// Ends the flows that come by host ports which are no more. Only for UDP: it takes the kernel some 10 ms to look through
-    /// all its connections, and a TCP client learns by itself that its server is gone.
+    /// Deletes the tracked flows of removed host ports. Only for UDP, because scanning all connections takes the kernel
+    /// about 10 ms, and a TCP client notices by itself that its server is gone.
     fn forget_flows(&mut self, removed: &[Forwarding]) -> Result<(), KernelError> {
         let by_udp = removed
             .iter()
@@ -529,7 +529,7 @@ impl State {
         Ok(())
     }
 
-    /// Undoes a connection that failed half-way; says so in the log if that fails too.
+    /// Undoes a partly failed attach. Logs an error if that fails too.
     fn clean_up(&mut self, address: IpAddr) {
         let device = self
             .links
@@ -554,7 +554,7 @@ impl State {
     }
 }
 
-/// Leads each port to those addresses of a pod that can be reached from the host's address: all, if it names none.
+/// Maps each host port to the pod's addresses in the family of the host's address, or to all if the port has none.
 /// `0.0.0.0` and `::` stand for all addresses of one family.
 fn forwardings(ports: &[HostPort], pod: &[IpAddr]) -> Result<BTreeSet<Forwarding>, PublishError> {
     let mut all = BTreeSet::new();
@@ -582,7 +582,7 @@ fn forwardings(ports: &[HostPort], pod: &[IpAddr]) -> Result<BTreeSet<Forwarding
     Ok(all)
 }
 
-/// What a process that has ended held is held again. If the port was taken in between, the pod keeps it all the same.
+/// Reserves a host port again after a restart. If another program took it meanwhile, the pod still keeps the port.
 fn hold_again(forwarding: Forwarding) -> (Forwarding, Option<HeldPort>) {
     let (binding, family) = forwarding.place();
     let held = hold(binding, family);

@@ -1,4 +1,4 @@
-//! [`NodeRoutes`]: the routes to the pods of other machines, each by its own way: the overlay, WireGuard, or a plain route.
+//! [`NodeRoutes`]: the routes to the pods of other machines. Each uses the overlay, WireGuard, or a plain route.
 //!
 //! ```nft
 //! table ip kagero_routes {
@@ -11,7 +11,7 @@
 //! }
 //! ```
 //!
-//! So packets that must be encrypted are dropped while that is impossible, and pods keep their addresses on plain routes.
+//! These rules drop packets that must be encrypted but cannot be, and preserve pod addresses on plain routes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv6Addr};
@@ -32,7 +32,7 @@ use crate::netlink::nftables::{Field, Hook, Nftables, Point, Transaction, Values
 use crate::overlay::Overlay;
 use crate::wireguard::{self, KeyedPeers, PublicKey, WireGuard, WireGuardKey};
 
-/// One for all nodes of the machine.
+/// All nodes on a machine share this table.
 pub const TABLE: &str = "kagero_routes";
 /// The chain that is written last.
 const LAST_CHAIN: &str = "keep";
@@ -43,16 +43,16 @@ const R0: Register = Register(0);
 pub enum Way {
     /// In UDP, not encrypted (VXLAN).
     Overlay,
-    /// As they are. The machine must be on a network of this one, and its address of the pods' family.
+    /// Without a tunnel. The machine must share a network with this one, and have an address in the pods' family.
     Direct,
     /// Encrypted for the owner of this key. Without a key they are dropped.
     WireGuard(Option<PublicKey>),
 }
 
-/// The other machines: each range of their pods, with the machine's address and the way there.
+/// The pod ranges of the other machines, each with the machine's address and the way to reach it.
 pub type PeerRanges = BTreeMap<Range, (IpAddr, Way)>;
 
-/// This machine's end of the ways.
+/// This machine's tunnel settings.
 #[derive(Clone, Debug)]
 pub struct RouteOptions {
     /// The overlay's UDP port, the same on all machines.
@@ -64,13 +64,13 @@ pub struct RouteOptions {
     /// The ranges of all pods of the cluster, if no packet for one may ever leave this machine in plain text. Then packets for
     /// addresses that no peer has are dropped, too.
     pub always_encrypted: Option<Ranges>,
-    /// The IPv6 address by which the other machines know this one, if it is one of its own.
+    /// The IPv6 address by which the other machines know this one, if it is assigned to a local device.
     pub own_ipv6: Option<Ipv6Addr>,
 }
 
 /// Routes to the pods of other machines. If several nodes share a machine, one of them keeps the routes for all.
 ///
-/// A device is switched on when the first peer needs it. After an error the kernel's state is unknown: open it anew.
+/// A device is brought up when the first peer needs it. After an error the kernel's state is unknown, so open a new one.
 #[derive(Debug)]
 pub struct NodeRoutes {
     links: Links,
@@ -81,7 +81,7 @@ pub struct NodeRoutes {
     overlay: Option<Overlay>,
     wireguard: Option<WireGuard>,
     peers: PeerRanges,
-    /// Peers with plain routes that are on no network of this machine.
+    /// Peers that need a plain route, but share no network with this machine.
     distant: BTreeSet<IpAddr>,
 }
 
@@ -101,8 +101,8 @@ impl NodeRoutes {
         })
     }
 
-    /// Makes these the only peers, also in place of an earlier process's. Ranges of a family in which this node has no pods are
-    /// left out.
+    /// Replaces all peers, including those of an earlier process. Ranges of a family in which this node has no pods are
+    /// ignored.
     pub fn set_peers(&mut self, wanted: &PeerRanges) -> Result<(), KernelError> {
         self.peers = wanted.clone();
         let gateways = &self.gateways;
@@ -208,7 +208,7 @@ impl NodeRoutes {
             }
         }
         let Some(key) = &self.options.key else {
-            // An earlier process may have left it, with peers that are no nodes any more.
+            // An earlier process may have left the device, with peers that are no longer nodes.
             let removed = self.links.remove(WIREGUARD_DEVICE);
             return removed.step("remove the WireGuard device");
         };
@@ -227,15 +227,15 @@ impl NodeRoutes {
 
     /// Writes the routes through WireGuard and the plain ones, where they differ from the kernel's.
     fn write_routes(&mut self) -> Result<(), KernelError> {
-        let there = self
+        let existing = self
             .links
             .routes_in_families_of(&self.gateways)
             .step("list routes")?;
-        let wanted = self.wanted_routes(&there);
+        let wanted = self.wanted_routes(&existing);
         let tunnel = self.wireguard.as_ref().map(|open| open.device);
         let is_ours =
             |route: &&Route| is_plain(route, &self.gateways) || Some(route.device) == tunnel;
-        let ours: BTreeMap<_, _> = there
+        let ours: BTreeMap<_, _> = existing
             .iter()
             .filter(is_ours)
             .map(|route| (route.destination, route))
@@ -247,7 +247,7 @@ impl NodeRoutes {
                     .as_ref()
                     .is_err_and(|refusal| refusal.errno == Errno::INVAL);
                 if let Some(address) = route.gateway.filter(|_| is_invalid) {
-                    // A broadcast address, for example. One node's wrong address must not cost the routes to the others.
+                    // For example a broadcast address. One node's invalid address must not break the routes to the others.
                     self.distant.insert(address);
                 } else {
                     added.step("add the route to a node")?;
@@ -264,9 +264,9 @@ impl NodeRoutes {
         Ok(())
     }
 
-    /// `there` are the kernel's routes, which say what the machine's own networks are.
-    fn wanted_routes(&mut self, there: &[Route]) -> BTreeMap<Range, Route> {
-        let networks = there
+    /// Computes the desired routes. `existing` are the kernel's routes, which show the machine's own networks.
+    fn wanted_routes(&mut self, existing: &[Route]) -> BTreeMap<Range, Route> {
+        let networks = existing
             .iter()
             .filter(|route| route.gateway.is_none() && route.destination.prefix() > 0);
         let networks: Vec<_> = networks
@@ -374,8 +374,8 @@ impl NodeRoutes {
     }
 }
 
-/// Adds the chains, and the rule that makes TCP's packets fit WireGuard's MTU. The pods' own MTU is larger, and clients outside
-/// may never get the kernel's ICMP message about that.
+/// Adds the chains, and a rule that clamps TCP's MSS to WireGuard's MTU. The pods' own MTU is larger, and outside clients
+/// may never receive the kernel's ICMP "packet too big" message.
 fn with_chains(table: Transaction, mtu: u32) -> Transaction {
     let hook = |kind, point, priority| {
         Some(Hook {
@@ -420,7 +420,7 @@ pub fn remove_plain(links: &mut Links, gateway: IpAddr) -> Result<(), KernelErro
         .step("remove the route to a node")
 }
 
-/// Whether a route is a plain one to another machine's pods. No other route has both a next machine and a gateway as its source.
+/// Whether a route is a plain one to another machine's pods. Only those have a next hop and a pod gateway as source.
 fn is_plain(route: &Route, gateways: &[IpAddr]) -> bool {
     route.gateway.is_some()
         && route
@@ -428,7 +428,7 @@ fn is_plain(route: &Route, gateways: &[IpAddr]) -> bool {
             .is_some_and(|source| gateways.contains(&source))
 }
 
-/// Goes on only if the set has the masked address.
+/// Matches if the set contains the masked address.
 fn is_in_set(address: Part, mask: IpAddr, set: &str) -> [Expression; 3] {
     let [load, mask] = masked(address, mask, R0);
     [load, mask, lookup(set, R0)]

@@ -1,10 +1,10 @@
-//! The way to pods on other machines: each packet goes in a UDP packet between the nodes' own addresses (VXLAN).
+//! The VXLAN overlay: wraps packets for pods on other machines in UDP packets between the nodes' own addresses.
 //!
-//! Clouds drop packets whose sender is no address of the machine, so plain routes do not work there; this needs one open UDP
-//! port. One device, and one route for each other node. Nothing is encrypted, and a sender's address can be forged on
-//! the open internet: between public addresses, `wireguard` is the way.
+//! Clouds drop packets whose source is not an address of the sending machine, so plain routes do not work there. The
+//! overlay needs only one open UDP port, one device, and one route for each other node. It does not encrypt, and source
+//! addresses can be forged on the open internet, so use `wireguard` between public addresses.
 //!
-//! The pods' families do not depend on the nodes': IPv4 and IPv6 both travel in either.
+//! The pods' IP families are independent of the nodes': IPv4 and IPv6 can each be carried over either.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv6Addr};
@@ -23,7 +23,7 @@ use crate::netlink::expression::{
 use crate::netlink::nftables::{Field, Hook, Nftables, Point, Transaction, Values};
 use crate::wiring::index;
 
-/// Who may send there.
+/// The nftables table that restricts access to the overlay's port. All nodes on a machine share it.
 pub const TABLE: &str = "kagero_overlay";
 const NODES: &str = "nodes";
 
@@ -36,15 +36,15 @@ pub struct Overlay {
     gateways: Vec<IpAddr>,
     own: Option<Ipv6Addr>,
     port: u16,
-    /// The address of the node that has a range.
+    /// The address of the node that owns each range.
     peers: BTreeMap<Range, IpAddr>,
 }
 
 impl Overlay {
-    /// Makes the device, or takes that of an earlier process with its routes. All nodes use the same UDP port.
+    /// Creates the device, or reuses an earlier process's device and routes. All nodes use the same UDP port.
     ///
     /// `gateways` and `mtu` are those of the machine's [`PodNetwork`](crate::PodNetwork). Until the first
-    /// [`set_peers`](Self::set_peers) nobody new is let in.
+    /// [`set_peers`](Self::set_peers), no new peer is admitted.
     ///
     /// `own` is the IPv6 address by which the other nodes know this machine. A machine often has several, and the others would
     /// drop packets from one that they do not know.
@@ -90,7 +90,7 @@ impl Overlay {
         Ok(overlay)
     }
 
-    /// Makes these the other nodes: the range of each one's pods, and its address. Only differences are written.
+    /// Replaces the peers, given as each node's pod range and address. Only differences are written.
     /// Ranges of a family in which this node has no pods are left out.
     pub fn set_peers(&mut self, wanted: &BTreeMap<Range, IpAddr>) -> Result<(), KernelError> {
         let mut wanted = wanted.clone();
@@ -99,7 +99,7 @@ impl Overlay {
         if earlier == wanted {
             return Ok(());
         }
-        self.load()?; // first: who is no node any more is shut out, who is one now is let in
+        self.load()?; // first block former nodes and admit new ones
         for range in earlier.keys().filter(|range| !wanted.contains_key(range)) {
             self.links
                 .remove_route(&Route::direct(*range, self.device))
@@ -176,8 +176,8 @@ impl Overlay {
         self.nftables.commit_all(tables).step("write nftables")
     }
 
-    /// Only nodes may send to the overlay's port: it has no authentication, and leads right to the pods. Their pods may not, although
-    /// their packets leave with the node's address: a pod could speak to others as any pod.
+    /// Only nodes may send to the overlay's port, because it has no authentication and leads directly to the pods. Pods may
+    /// not, although their packets leave with the node's address. Otherwise a pod could impersonate any other pod.
     fn table(&self, family: IpFamily) -> Transaction {
         const R0: Register = Register(0);
         let to_overlay = to_udp(self.port);
@@ -218,7 +218,7 @@ impl Overlay {
         let Some(own) = self.own.filter(|_| family == IpFamily::V6) else {
             return table;
         };
-        // Other nodes keep their pods only from the address that they know.
+        // Other nodes block their pods' packets only to this machine's known address, so drop those to any other.
         let elsewhere = [
             payload(Part::Destination(family), R0),
             differs(R0, &own.octets()),
@@ -227,7 +227,7 @@ impl Overlay {
     }
 }
 
-/// Goes on only for packets to this UDP port.
+/// Matches packets to this UDP port.
 pub(crate) fn to_udp(port: u16) -> [Expression; 4] {
     const R0: Register = Register(0);
     [

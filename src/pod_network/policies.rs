@@ -1,10 +1,10 @@
-//! NetworkPolicies: who may open connections to a pod, and to whom it may.
+//! Enforces NetworkPolicies, which limit the connections to and from pods.
 //!
 //! ```nft
 //! table ip kagero_policies {
 //!   map from     { type ipv4_addr : verdict }    # 10.42.1.2 : jump rules-1, for pods whose own connections are limited
 //!   map to       { type ipv4_addr : verdict }    # the same for connections to a pod
-//!   set known    { type ipv4_addr }              # pods of this machine that were judged
+//!   set known    { type ipv4_addr }              # pods of this machine whose rules are loaded
 //!   set itself   { type ipv4_addr . ipv4_addr }  # a pod always reaches itself, through a Service too
 //!   set peers-1  { type ipv4_addr }
 //!   chain rules-1 { ip saddr @peers-1 meta l4proto tcp th dport 5432 return; …; drop }
@@ -16,9 +16,9 @@
 //! }
 //! ```
 //!
-//! Connections are judged after Services have translated them, so a policy speaks of pods. A new pod has no connections
-//! until its rules are loaded, so there is no gap. Without any policy there is no table. The node itself always reaches
-//! its pods, and they it, its DNS server included: that traffic is not forwarded.
+//! Connections are filtered after Service addresses are translated, so rules see pod addresses. A new pod has no
+//! connectivity until its rules are loaded, so it is never unprotected. Without any policy there is no table. Traffic between
+//! a node and its own pods, including DNS, is always allowed, because it does not pass the forward hook.
 //!
 //! IPv6 has the same table in the family `ip6`. Link-local addresses need no rule: no two pods share a link.
 
@@ -47,12 +47,12 @@ const LAST_CHAIN: &str = "forward";
 
 const R0: Register = Register(0);
 
-/// What one pod may do.
+/// The connections that one pod may accept and open.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PodPolicy {
-    /// Who may connect to it: `None` for everybody, an empty list for nobody.
+    /// The allowed incoming connections. `None` allows all, and an empty set allows none.
     pub ingress: Option<BTreeSet<Allowed>>,
-    /// To whom it may connect: `None` for everybody, an empty list for nobody.
+    /// The allowed outgoing connections. `None` allows all, and an empty set allows none.
     pub egress: Option<BTreeSet<Allowed>>,
 }
 
@@ -65,23 +65,23 @@ pub struct Allowed {
     pub ports: BTreeSet<Ports>,
 }
 
-/// Who is allowed.
+/// The peers of a rule.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Peers {
-    /// Everybody.
+    /// Any address.
     All,
     /// These pods.
     Pods(Arc<BTreeSet<IpAddr>>),
     /// A range of addresses without some parts of it.
     Block {
-        /// All of it.
+        /// The range.
         range: Range,
-        /// But not these.
+        /// The parts of the range that are excluded.
         except: BTreeSet<Range>,
     },
 }
 
-/// Ports of one protocol, both ends included; 0 to 65535 are all.
+/// An inclusive range of ports of one protocol. 0 to 65535 means all ports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Ports {
     /// TCP, UDP or SCTP.
@@ -97,7 +97,7 @@ pub struct Ports {
 pub struct Policies {
     family: IpFamily,
     nftables: Nftables,
-    /// What this process has written; `None` if that is no table.
+    /// The rules that this process has written; `None` if it has written no table.
     pods: Option<BTreeMap<IpAddr, PodPolicy>>,
     generation: u32,
 }
@@ -113,8 +113,8 @@ impl Policies {
         })
     }
 
-    /// Makes these the rules of this machine's pods, all at once. Every pod of the machine must be there, also one that may do
-    /// everything: all others have no connections. Addresses of the other family are left out.
+    /// Atomically replaces the rules of this machine's pods. Every pod must be listed, even an unrestricted one, because
+    /// unlisted pods have no connectivity. Addresses of the other family are ignored.
     pub fn replace(&mut self, pods: BTreeMap<IpAddr, PodPolicy>) -> Result<(), KernelError> {
         if self.pods.as_ref() == Some(&pods) {
             return Ok(());
@@ -164,7 +164,7 @@ impl Policies {
     }
 }
 
-/// Names what is equal once: pods with the same rules share a chain, and rules with the same peers a set.
+/// Gives equal values the same name, so that pods with the same rules share a chain, and equal peers share a set.
 struct Named<'a, T> {
     kind: &'static str,
     names: BTreeMap<&'a T, String>,
@@ -280,7 +280,7 @@ fn add_forward(table: Transaction) -> Transaction {
         .add_rule(LAST_CHAIN, &new)
 }
 
-/// The rules that let these connections go on: one for each range of addresses and of ports.
+/// The rules that allow these connections: one for each range of addresses and of ports.
 fn rules_of(
     allowed: &Allowed,
     (family, peer): (IpFamily, Part),
@@ -325,7 +325,7 @@ fn rules_of(
     rules
 }
 
-/// The first and the last address of each part that exceptions leave of a range, as numbers.
+/// Subtracts the exceptions from a range. Returns the first and last address of each remaining part, as numbers.
 fn remains(range: Range, except: &BTreeSet<Range>) -> Vec<(u128, u128)> {
     let ends = |range: &Range| {
         let own_bits = bits(Range::one(range.first()).mask()) ^ bits(range.mask());

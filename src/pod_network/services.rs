@@ -13,9 +13,9 @@
 //! }
 //! ```
 //!
-//! There is a chain for each *number* of slots, none for a Service: so one endpoint more among 10,000 Services is one or two
-//! elements, and kube-proxy's minutes (kubernetes#139513) do not come. A Service without endpoints has no elements, and the
-//! chain `nobody` refuses its connections at once.
+//! There is one chain for each *number* of slots, not one for each Service. So adding an endpoint changes one or two
+//! elements even with 10,000 Services, where kube-proxy can take minutes (kubernetes#139513). A Service without endpoints
+//! has no elements, and the chain `nobody` refuses its connections at once.
 //!
 //! IPv6 has the same table in the family `ip6`.
 
@@ -45,21 +45,21 @@ const SERVICES: &str = "services";
 const ENDPOINTS: &str = "endpoints";
 const NODE_PORTS: &str = "node_ports";
 const NODE_ENDPOINTS: &str = "node_endpoints";
-/// Where the route to Services of IPv6 leads, because a route to loopback refuses everything in that family. It is a veth, which
-/// every machine with pods can make. No packet passes it: each one is translated or refused before.
+/// The device for the route to IPv6 Services, because an IPv6 route to loopback rejects all packets. It is a veth, which
+/// every machine with pods supports. No packet passes through it, because each is translated or refused earlier.
 pub const DEVICE: &str = "kgs0";
 const DEVICE_PEER: &str = "kgs1";
 
 /// The endpoints that answer at a Service's address and port.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Backends {
-    /// The pods to choose from; with a traffic policy `Local`, only this node's. None: connections are refused.
+    /// The pods to choose from; with a traffic policy `Local`, only this node's. If empty, connections are refused.
     pub endpoints: BTreeSet<Endpoint>,
     /// `sessionAffinity: ClientIP`. A client stays with its endpoint as long as that exists, there is no time-out.
     pub sticky: bool,
 }
 
-/// What is in the kernel for one Service port.
+/// The kernel's state for one Service port.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Row {
     slots: Vec<Endpoint>,
@@ -73,21 +73,21 @@ struct Row {
 #[derive(Debug)]
 pub struct Services {
     links: Links,
-    /// To `range`, from the gateway.
+    /// The route to `range`, with the gateway as its source.
     route: Route,
     nftables: Nftables,
     conntrack: Conntrack,
     range: Range,
     rows: BTreeMap<Binding, Row>,
-    /// Of nftables, when the table was last seen; `None` until the first [`replace`](Self::replace).
+    /// The nftables generation when the table was last seen; `None` until the first [`replace`](Self::replace).
     generation: Option<u32>,
 }
 
 impl Services {
     /// Opens the calling thread's namespace for Services with addresses of `range` (`--service-cidr`).
     ///
-    /// What an earlier process wrote goes on until the first [`replace`](Self::replace). The host's own programs ask Services
-    /// with the address `gateway`, a node's own among its pods', which pods of all nodes can answer.
+    /// An earlier process's rules stay until the first [`replace`](Self::replace). Programs on the host connect to Services
+    /// from `gateway`, the node's address in its pod range, because pods on all nodes can reply to that address.
     pub fn open(range: Range, gateway: IpAddr) -> Result<Self, OpenError> {
         let mut links = Links::open().step("open netlink")?;
         refuse_overlap(&mut links, range)?;
@@ -111,13 +111,13 @@ impl Services {
         })
     }
 
-    /// Serves these and no others. All change at once: no connection meets half of it.
+    /// Atomically replaces all Services.
     pub fn replace(&mut self, wanted: &BTreeMap<Binding, Backends>) -> Result<(), KernelError> {
-        let gone = self
+        let removed = self
             .rows
             .keys()
             .filter(|binding| !wanted.contains_key(binding));
-        let mut changes: BTreeMap<_, _> = gone
+        let mut changes: BTreeMap<_, _> = removed
             .map(|binding| (*binding, Backends::default()))
             .collect();
         changes.extend(
@@ -183,9 +183,9 @@ impl Services {
         }
     }
 
-    /// Looks whether another program has flushed the table, and loads it again. True if so. Cheap if nobody changed any
-    /// rule: call it every other second. It also adds the route to Services, which the kernel removes together with the
-    /// gateway's address.
+    /// Reloads the table if another program has flushed it, and returns true in that case. Also restores the route to
+    /// Services, which the kernel removes together with the gateway's address. This is cheap if no rule has changed, so
+    /// call it every two seconds.
     pub fn repair(&mut self) -> Result<bool, KernelError> {
         self.links
             .add_route(&self.route)
@@ -222,7 +222,7 @@ impl Services {
             .step("write nftables")
     }
 
-    /// What the kernel shall have for a Service port; `None` if it has no endpoints in this family.
+    /// The desired state of a Service port; `None` if it has no endpoints in this family.
     fn row(&self, binding: Binding, backends: &Backends) -> Option<Row> {
         let family = self.range.family();
         if binding.address.is_some_and(|address| !family.has(address)) {
@@ -254,8 +254,8 @@ impl Services {
         Ok(())
     }
 
-    /// Deletes UDP flows to endpoints that no longer serve. A flow stays with its endpoint as long as packets come, whatever
-    /// the rules say (kubernetes#139628).
+    /// Deletes UDP flows to removed endpoints. Otherwise a flow keeps its endpoint as long as packets arrive, regardless of
+    /// the rules (kubernetes#139628).
     fn forget_flows(&mut self, changed: impl Fn(&Binding) -> bool) -> Result<(), KernelError> {
         let flows = self
             .conntrack

@@ -1,7 +1,6 @@
-//! Chooses the endpoint of a connection to a Service: the kernel draws a random number, and the slot with this number
-//! names an endpoint. Pure.
+//! Assigns the endpoints of a Service to slots. For each connection the kernel picks a random slot and uses its endpoint.
 //!
-//! Deliberately unknown here: health. Whoever lists the endpoints leaves out those that are not ready.
+//! This module does no I/O and does not check health: the caller passes only ready endpoints.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -13,16 +12,16 @@ pub type Endpoint = (IpAddr, u16);
 
 /// Up to this number of endpoints, each endpoint has one slot. With more, or for sticky clients, each has several.
 pub const EXACT_MAX: usize = 8;
-/// The most slots of a Service, hence the most endpoints that are served; the rest gets no connections.
+/// The maximum number of slots of a Service. Endpoints beyond this number get no connections.
 pub const SLOTS_MAX: usize = 1024;
-/// The fewest slots for sticky clients: with 3 endpoints, one of them gets 21 ± 4 of 64.
+/// The minimum number of slots with session affinity. With 3 endpoints, each gets 21 ± 4 of the 64.
 pub const STICKY_MIN: usize = 64;
 /// The number of slots per endpoint, unless [`SLOTS_MAX`] limits it.
-const SLOTS_AN_ENDPOINT: usize = 4;
+const SLOTS_PER_ENDPOINT: usize = 4;
 
-/// How many slots so many endpoints have.
+/// The number of slots for this number of endpoints.
 pub fn slots_for(endpoints: usize, sticky: bool) -> usize {
-    let several = (endpoints * SLOTS_AN_ENDPOINT)
+    let several = (endpoints * SLOTS_PER_ENDPOINT)
         .next_power_of_two()
         .min(SLOTS_MAX);
     match (endpoints, sticky) {
@@ -72,7 +71,7 @@ pub fn fill_evenly(earlier: &[Endpoint], endpoints: &BTreeSet<Endpoint>) -> Vec<
         .collect()
 }
 
-/// Fills slots by rendezvous hashing: the same on every node, and an endpoint that goes moves only its own clients.
+/// Fills slots by rendezvous hashing. All nodes get the same result, and removing an endpoint moves only its clients.
 pub fn fill_sticky(endpoints: &BTreeSet<Endpoint>) -> Vec<Endpoint> {
     let endpoints: Vec<_> = endpoints.iter().take(SLOTS_MAX).copied().collect();
     let best = |slot: usize| {
@@ -120,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn slots_are_shared_out_evenly_whatever_was_before() {
+    fn slots_are_distributed_evenly_from_any_previous_state() {
         let mut slots = Vec::new();
         for wanted in [
             1..2,
@@ -182,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn more_endpoints_than_slots_are_no_harm() {
+    fn there_may_be_more_endpoints_than_slots() {
         let many: BTreeSet<_> = (0..3000)
             .map(|port| (IpAddr::from([127, 0, 0, 1]), port))
             .collect();

@@ -1,4 +1,4 @@
-//! The encrypted way to pods on other machines: the kernel's WireGuard, configured by generic netlink (linux/wireguard.h).
+//! The encrypted tunnel to pods on other machines: the kernel's WireGuard, set up by generic netlink (linux/wireguard.h).
 //!
 //! A machine has one device and one key. The private key is only in the kernel and in the memory of the machine's nodes, so a
 //! machine that starts again has a new one.
@@ -17,7 +17,7 @@ use crate::links::{Links, ROUTE_LOCALNET};
 use crate::netlink::{Attributes, Family, Message, Socket, body_and_attributes, flags};
 use crate::wiring::index;
 
-/// How many bytes more WireGuard's headers can take than the overlay's: 80 over IPv6, against 36 over IPv4.
+/// WireGuard's maximum extra overhead compared with the overlay: 80 bytes over IPv6, against 36 over IPv4.
 const EXTRA_BYTES: u32 = 44;
 /// The kernel switches IPv6 off on a device with a smaller MTU.
 const MTU_MIN: u32 = 1280;
@@ -57,7 +57,7 @@ pub type KeyedPeers = BTreeMap<PublicKey, (IpAddr, Vec<Range>)>;
 #[derive(Clone)]
 pub struct WireGuardKey {
     private: [u8; 32],
-    /// What other machines must know.
+    /// The public key, which the other machines need.
     pub public: PublicKey,
 }
 
@@ -115,7 +115,7 @@ pub struct WireGuard {
 }
 
 impl WireGuard {
-    /// Switches the device on; makes it if it is gone. Connections of an earlier process go on. All machines use one UDP port.
+    /// Brings the device up, and creates it if needed. Existing connections continue. All machines use the same UDP port.
     pub fn open(
         links: &mut Links,
         key: &WireGuardKey,
@@ -146,10 +146,10 @@ impl WireGuard {
         })
     }
 
-    /// Makes these the only peers. Only differences are written.
+    /// Replaces all peers. Only differences are written.
     pub fn set_peers(&mut self, wanted: KeyedPeers) -> Result<(), KernelError> {
-        let gone = self.peers.keys().filter(|key| !wanted.contains_key(*key));
-        let gone = gone.map(|key| named(key, peer::REMOVE));
+        let removed = self.peers.keys().filter(|key| !wanted.contains_key(*key));
+        let removed = removed.map(|key| named(key, peer::REMOVE));
         let changed = wanted
             .iter()
             .filter(|(key, now)| self.peers.get(*key).and_then(Option::as_ref) != Some(*now));
@@ -161,7 +161,7 @@ impl WireGuard {
                 .bytes(peer::ENDPOINT, &socket_address(*address, self.port))
                 .nested(peer::RANGES, &ranges)
         });
-        for peer in gone.chain(changed) {
+        for peer in removed.chain(changed) {
             let peers = Attributes::new().nested(0, &peer);
             let set = self
                 .settings
@@ -176,7 +176,7 @@ impl WireGuard {
     }
 }
 
-/// The device's longest packet in bytes, if that of the pods has so many.
+/// The device's MTU in bytes, given the pods' MTU.
 pub fn mtu(pods_mtu: u32) -> u32 {
     pods_mtu.saturating_sub(EXTRA_BYTES).max(MTU_MIN)
 }
@@ -208,7 +208,7 @@ fn socket_address(address: IpAddr, port: u16) -> Vec<u8> {
 #[derive(Debug)]
 struct Settings {
     socket: Socket,
-    /// The kind of WireGuard's messages: the kernel chooses it when it loads the module.
+    /// WireGuard's generic netlink family id, which the kernel assigns when it loads the module.
     kind: u16,
 }
 

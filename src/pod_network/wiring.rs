@@ -1,9 +1,9 @@
-//! One pod's wire: a veth between its namespace and the host, with addresses and routes at both ends.
+//! Connects one pod to the host with a veth, and sets addresses and routes at both ends.
 //!
-//! There is no bridge: each pod has a route to each of its addresses, so a connection between two pods of a node passes the
-//! same rules as any other. The host's end tells whose it is: the address is in its name, node and pod are in its alias.
+//! There is no bridge. The host has a route to each pod address, so a connection between two pods of a node passes the
+//! same rules as any other. The host's end identifies the pod: its name contains the address, and its alias the node and pod.
 //!
-//! Here a pod is known by its first address, see [`Ranges`].
+//! A pod is identified by its first address here, see [`Ranges`].
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -24,23 +24,23 @@ use crate::namespace::Namespace;
 const INSIDE: &str = "eth0";
 /// Longer packets on a node's own network do not get through every cloud's gateways.
 const UNDERLAY_MTU_MAX: u32 = 1500;
-/// Every IPv4 network carries as much (RFC 791).
+/// The packet size that every IPv4 host must accept (RFC 791).
 const IPV4_MTU_MIN: u32 = 576;
-/// A device with less has no IPv6 (RFC 8200).
+/// The minimum MTU of IPv6 (RFC 8200).
 const IPV6_MTU_MIN: u32 = 1280;
-/// The Ethernet address of each pod's gateway. One for all: no two of them share a wire.
+/// The gateway's Ethernet address. It can be the same for all pods, because no two pods share a link.
 const GATEWAY_LINK_ADDRESS: LinkAddress = [0x0a, 0x58, 0, 0, 0, 1];
 
-/// What all pods of a node have in common.
+/// The settings that all pods of a node share.
 #[derive(Debug)]
 pub struct Wiring {
-    /// The node's name, to be left on each device.
+    /// The node's name, which is written into each device's alias.
     pub node: String,
     /// The addresses of its pods.
     pub ranges: Ranges,
     /// The node's own network namespace.
     pub host: Namespace,
-    /// The longest packet that pods send, in bytes.
+    /// The pods' MTU in bytes.
     pub mtu: u32,
 }
 
@@ -91,8 +91,8 @@ impl Wiring {
     ) -> Result<(), KernelError> {
         let device = index(host, name)?;
         let alias = format!("kagero {} {pod}", self.node);
-        // Strict: a pod cannot send in another's name; for IPv6 `firewall` has a rule.
-        // The second lets `localhost:PORT` on the host lead to it.
+        // Strict `rp_filter` keeps a pod from forging its source address. For IPv6, `firewall` has a rule.
+        // `route_localnet` lets `localhost:PORT` on the host reach the pod.
         let settings = [(RP_FILTER, 1), (ROUTE_LOCALNET, 1)];
         host.set_up(device, Some(&alias), &settings)
             .step("switch the pod's device on")?;
@@ -110,7 +110,7 @@ impl Wiring {
     fn add_routes(&self, host: &mut Links, device: u32, pod: IpAddr) -> Result<(), KernelError> {
         for (gateway, address) in self.ends(pod) {
             if address.is_ipv6() {
-                // The host cannot ask for it: that needs a link-local address, and the device has none.
+                // The host cannot use neighbour discovery, because the device has no link-local address.
                 host.add_neighbour(device, address, pod_link_address(pod))
                     .step("tell the host the pod's Ethernet address")?;
             }
@@ -123,7 +123,7 @@ impl Wiring {
         Ok(())
     }
 
-    /// Gives the host the gateways' addresses. False if it had them all.
+    /// Adds the gateway addresses to the host. Returns false if it already had all of them.
     pub fn add_gateways(&self, host: &mut Links) -> Result<bool, KernelError> {
         let mut was_missing = false;
         for range in self.ranges.all() {
@@ -133,8 +133,8 @@ impl Wiring {
         Ok(was_missing)
     }
 
-    /// Gives the host the gateways' addresses again, and the routes to these pods, which the kernel removed or changed together
-    /// with them. False if the addresses were there.
+    /// Restores the gateway addresses, and the routes to these pods, which the kernel removed or changed together with
+    /// the addresses. Returns false if no address was missing.
     pub fn restore_gateways(
         &self,
         host: &mut Links,
@@ -176,13 +176,13 @@ impl Wiring {
     }
 }
 
-/// Refuses a range for a cluster's pods or Services if the machine reaches a part of it elsewhere. Changes nothing, and needs
-/// no rights.
+/// Fails if a range for a cluster's pods or Services overlaps a route of this machine. Changes nothing, and needs no
+/// privileges.
 pub fn check_range(range: Range) -> Result<(), OpenError> {
     refuse_overlap(&mut Links::open().step("open netlink")?, range)
 }
 
-/// Refuses a range that the machine reaches elsewhere.
+/// Fails if the range overlaps a route that Kagero did not create.
 pub fn refuse_overlap(links: &mut Links, range: Range) -> Result<(), OpenError> {
     for (route, device) in routes_with_devices(links, range.family())? {
         // Routes of earlier processes: to Services, to a gateway of IPv6, and plain ones to other machines' pods.
@@ -204,7 +204,7 @@ pub fn refuse_overlap(links: &mut Links, range: Range) -> Result<(), OpenError> 
     Ok(())
 }
 
-/// The longest packet, in bytes, that pods may send: what passes on the way to the internet, less the overlay's headers.
+/// The pods' MTU in bytes: the MTU of the default route minus the overlay's headers.
 pub fn pod_mtu(links: &mut Links, ranges: Ranges, underlay: IpFamily) -> Result<u32, OpenError> {
     // IP, then 8 bytes each for UDP and VXLAN.
     let headers = match underlay {
@@ -245,8 +245,8 @@ fn is_default(destination: Range) -> bool {
     destination.prefix() <= 1
 }
 
-/// The pods of this node by id. A device that has no alias yet was being attached when its process ended: it goes. So does
-/// one that the node made when it had another range: the address may be another node's pod's now.
+/// Finds this node's pods, by id. Removes devices without an alias, which a killed process was still attaching. Also
+/// removes devices from an earlier range of this node, because their addresses may now belong to another node's pods.
 pub fn find_pods(
     links: &mut Links,
     ranges: Ranges,
@@ -276,9 +276,9 @@ pub fn find_pods(
     Ok(pods)
 }
 
-/// The host's end of a pod's veth, e.g. `kgp0a2a0102` for 10.42.1.2. Two pods cannot have one address: the name is taken.
+/// The name of the host's end of a pod's veth, e.g. `kgp0a2a0102` for 10.42.1.2. Unique names keep addresses unique.
 ///
-/// An IPv6 address is too long for a name. A pod that has no other is named by a hash of it (FNV-1a) and its last 16 bits.
+/// An IPv6 address is too long for a name. For an IPv6-only pod, the name has its hash (FNV-1a) and its last 16 bits.
 pub fn device_name(ranges: Ranges, pod: IpAddr) -> String {
     if let Some(four) = ranges.addresses(pod).find(IpAddr::is_ipv4) {
         return format!("{POD_DEVICE_PREFIX}{:08x}", bits(four));
@@ -295,13 +295,13 @@ pub fn address_of_device(ranges: Ranges, name: &str) -> Option<IpAddr> {
     (device_name(ranges, pod) == name).then_some(pod)
 }
 
-/// A locally administered address, as CNI's plugins make them: a pod that is made anew keeps it with its IP.
+/// A locally administered Ethernet address, derived from the IP as in CNI's plugins, so a recreated pod keeps it.
 fn pod_link_address(address: IpAddr) -> LinkAddress {
     let [a, b, c, d] = (bits(address) as u32).to_be_bytes();
     [0x0a, 0x58, a, b, c, d]
 }
 
-/// The number of a device that must exist.
+/// The index of a device that must exist.
 pub fn index(links: &mut Links, name: &str) -> Result<u32, KernelError> {
     let link = links.find(name).and_then(|link| link.ok_or(Errno::NODEV));
     link.map(|link| link.index)

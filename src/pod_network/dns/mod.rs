@@ -1,6 +1,7 @@
-//! A node's DNS server for its pods: Kubernetes' names from memory, all others from the host's own resolver.
+//! A node's DNS server for its pods. It answers Kubernetes names from memory, and forwards all other queries to the
+//! host's resolver.
 //!
-//! Deliberately absent: a cache (the host's resolver has one) and zone transfers.
+//! There is no cache, because the host's resolver has one. Zone transfers are not supported.
 
 mod records;
 mod server;
@@ -14,8 +15,8 @@ use std::net::IpAddr;
 
 /// A pod's `/etc/resolv.conf` for `dnsPolicy: ClusterFirst`, as the kubelet writes it.
 ///
-/// The host's own search domains are left out: musl stops at the first empty answer, which a search through them brings
-/// (k3s#6561).
+/// The host's own search domains are left out. They can produce empty answers, and musl stops searching at the first
+/// empty answer (k3s#6561).
 pub fn resolv_conf(server: IpAddr, namespace: &str, zone: &str) -> String {
     let search = format!("{namespace}.svc.{zone} svc.{zone} {zone}");
     format!("nameserver {server}\nsearch {search}\noptions ndots:5\n")

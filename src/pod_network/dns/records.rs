@@ -1,7 +1,7 @@
-//! The names that Kubernetes gives to Services and pods, and what DNS answers for them. Pure.
+//! The DNS records of Services and pods. Does no I/O.
 //!
-//! As in schema 1.0.1 of <https://github.com/kubernetes/dns/blob/master/docs/specification.md>. Deliberately unknown here:
-//! readiness. Whoever lists a headless Service's endpoints leaves out those that are not ready.
+//! Follows schema 1.0.1 of <https://github.com/kubernetes/dns/blob/master/docs/specification.md>. Readiness is not checked
+//! here: the caller passes only the ready endpoints of a headless Service.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv6Addr};
@@ -16,7 +16,7 @@ use crate::host_port::Protocol;
 /// How many seconds clients may cache an answer. It is short because pods move.
 const TTL: u32 = 5;
 const SCHEMA: &str = "1.0.1";
-/// An `ExternalName` may lead to another one. Longer chains are most likely circles.
+/// The maximum length of a chain of `ExternalName` Services. Longer chains are most likely loops.
 const ALIASES_MAX: usize = 8;
 
 /// Why a text is not a cluster domain.
@@ -24,7 +24,7 @@ const ALIASES_MAX: usize = 8;
 #[error("{0:?} is not a cluster domain; one looks like cluster.local")]
 pub struct ZoneError(String);
 
-/// Which Service.
+/// The namespace and name of a Service.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ServiceName {
     /// Its namespace.
@@ -34,7 +34,7 @@ pub struct ServiceName {
 }
 
 impl ServiceName {
-    /// From both parts.
+    /// Creates a name from a namespace and a Service's name.
     pub fn new(namespace: &str, service: &str) -> Self {
         Self {
             namespace: namespace.to_owned(),
@@ -43,7 +43,7 @@ impl ServiceName {
     }
 }
 
-/// What DNS answers for a Service.
+/// The data from which a Service's records are generated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DnsService {
     /// It has an address of its own.
@@ -55,7 +55,7 @@ pub enum DnsService {
     },
     /// `clusterIP: None`: its ready endpoints. Without any, its name is unknown, as the specification wants.
     Headless(Vec<DnsEndpoint>),
-    /// `type: ExternalName`: another name for this one.
+    /// `type: ExternalName`: the Service is an alias (`CNAME`) for this name.
     ExternalName(String),
 }
 
@@ -70,12 +70,12 @@ pub struct DnsPort {
     pub port: u16,
 }
 
-/// A pod behind a headless Service. One with two addresses is there twice.
+/// A pod behind a headless Service. A pod with two addresses is two endpoints.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DnsEndpoint {
     /// The pod's address.
     pub address: IpAddr,
-    /// The endpoint's `hostname`: `db-0` of a StatefulSet. None: named by its address, `10-42-1-2` or `fd00-42--2`.
+    /// The endpoint's `hostname`, e.g. `db-0` in a StatefulSet. If `None`, the address is used: `10-42-1-2`, `fd00-42--2`.
     pub hostname: Option<String>,
     /// The pod's ports that the Service names. Endpoints share these lists, because a thousand may have a hundred ports
     /// each.
@@ -100,23 +100,23 @@ pub struct DnsRecords {
     reverse: BTreeSet<(IpAddr, String)>,
 }
 
-/// What this node knows of a question.
+/// The result of looking up a query in the cluster's records.
 #[derive(Clone, Debug)]
 pub enum Answer {
     /// The complete answer.
     Complete(Box<Message>),
-    /// The question is about another name, outside the cluster, to which these aliases lead; none if it was asked itself.
+    /// The query is for a name outside the cluster, either directly or through these aliases.
     Outside {
         /// `CNAME`s, in order.
         aliases: Vec<Record>,
-        /// What somebody else has to be asked.
+        /// The name to resolve upstream.
         name: Name,
     },
 }
 
 /// The records of a name.
 enum Found {
-    /// It is none of the cluster's.
+    /// The name is outside the cluster's zone.
     Outside,
     /// There is no such name.
     Nothing,
@@ -125,7 +125,7 @@ enum Found {
 }
 
 impl DnsRecords {
-    /// No Service yet. `zone` is the cluster domain, usually `cluster.local`.
+    /// Creates an empty set of records. `zone` is the cluster domain, usually `cluster.local`.
     pub fn new(zone: &str) -> Result<Self, ZoneError> {
         let mut name = Name::from_ascii(zone).map_err(|_| ZoneError(zone.to_owned()))?;
         if name.num_labels() == 0 {
@@ -164,7 +164,7 @@ impl DnsRecords {
         self.services = services;
     }
 
-    /// Answers a query, or tells what somebody else has to be asked.
+    /// Answers a query, or returns the name that must be resolved upstream.
     pub(super) fn answer(&self, query: &Message) -> Answer {
         let refused = |code| {
             let mut reply = reply_to(query);
@@ -230,7 +230,7 @@ impl DnsRecords {
                 self.start_of_authority(),
             ));
         } else {
-            // Many clients take the first: the query's number, which they draw at random, shares them out.
+            // Many clients use the first record, so rotate the records by the query's random id to spread the load.
             let first = usize::from(query.metadata.id) % wanted.len();
             wanted.rotate_left(first);
         }
@@ -260,7 +260,7 @@ impl DnsRecords {
         }
     }
 
-    /// What stands under a name, which is told without the zone.
+    /// The records of a name in the cluster. `labels` do not include the zone.
     fn find_inside(&self, labels: &[&str]) -> Option<Vec<RData>> {
         match labels {
             [] => Some(vec![self.start_of_authority()]),
@@ -365,7 +365,7 @@ impl DnsRecords {
             .collect()
     }
 
-    /// None if it is longer than DNS allows.
+    /// Appends the zone to a host name. `None` if the result is longer than DNS allows.
     fn full_name(&self, host: &str) -> Option<Name> {
         Name::from_str_relaxed(host)
             .ok()?
@@ -373,10 +373,10 @@ impl DnsRecords {
             .ok()
     }
 
-    /// Its last number says how long clients may keep that there is no answer.
+    /// The zone's `SOA` record. Its last number is how long clients may cache a negative answer.
     fn start_of_authority(&self) -> RData {
         const SERIAL: u32 = 1;
-        let [refresh, retry, expire] = [7200, 1800, 86400]; // nor this
+        let [refresh, retry, expire] = [7200, 1800, 86400]; // only secondary servers would use these
         let name = |host| self.full_name(host).unwrap_or_else(|| self.zone.clone());
         RData::SOA(SOA::new(
             name("ns.dns"),
@@ -395,7 +395,7 @@ pub(super) fn reply_to(query: &Message) -> Message {
     let mut reply = Message::response(query.metadata.id, query.metadata.op_code);
     reply.metadata = Metadata::response_from_request(&query.metadata);
     reply.metadata.recursion_available = true;
-    // A query with more questions is refused, and they may not fit into a reply.
+    // Copy only the first question. A query with several is refused, and they might not fit into a reply.
     reply.add_queries(query.queries.iter().take(1).cloned());
     if query.edns.is_some() {
         reply.set_edns(Edns::new());
@@ -415,7 +415,7 @@ fn label_of(protocol: Protocol) -> &'static str {
     }
 }
 
-/// The addresses that have a name by a Service, each with this name.
+/// The reverse records of a Service: each address with its name.
 fn addresses(name: &ServiceName, service: &DnsService) -> Vec<(IpAddr, String)> {
     let own = host_of(name);
     match service {

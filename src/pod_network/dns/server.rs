@@ -1,4 +1,4 @@
-//! The server's loop: the cluster's names are answered on the spot, others by a task each, of which there is a bound.
+//! The DNS server's loop. It answers cluster names directly, and forwards other queries in a limited number of tasks.
 
 #![expect(
     clippy::disallowed_types,
@@ -20,30 +20,30 @@ use tokio::time::timeout;
 use super::records::{Answer, DnsRecords, reply_to};
 use super::upstream::{HEADER, Transport, Upstream, read_message, write_message};
 
-/// Longer questions do not exist: a name has 255 bytes at most.
+/// The maximum size of a query. A name has at most 255 bytes, so real queries are shorter.
 const QUERY_BYTES_MAX: usize = 4096;
-/// Longer answers are cut, and asked for again over TCP. So much passes every network in one piece (dnsflagday.net/2020).
+/// Longer answers are truncated, and the client retries over TCP. This size avoids fragmentation (dnsflagday.net/2020).
 const UDP_ANSWER_BYTES_MAX: usize = 1232;
-/// The most forwarded questions and TCP connections at once. Each takes one or two file descriptors.
+/// The maximum number of forwarded queries and TCP connections at once. Each takes one or two file descriptors.
 const TASKS_MAX: usize = 256;
-/// The most of them for one pod, so that others can still ask.
-const TASKS_A_CLIENT: usize = 64;
-/// So many a pod has also beyond [`TASKS_MAX`], which four pods can use up.
-const TASKS_A_CLIENT_MIN: usize = 4;
-/// The most with those: enough for all pods of a node.
-const TASKS_OF_ALL_MAX: usize = TASKS_MAX + 256 * TASKS_A_CLIENT_MIN;
-/// A TCP connection is closed after this silence.
+/// The maximum number of tasks for one pod, so that other pods are still served.
+const TASKS_PER_CLIENT_MAX: usize = 64;
+/// The number of tasks that a pod may always have, even beyond [`TASKS_MAX`], which four pods could use up.
+const TASKS_PER_CLIENT_MIN: usize = 4;
+/// The hard limit including those extra tasks. It is enough for all pods of a node.
+const TASKS_HARD_MAX: usize = TASKS_MAX + 256 * TASKS_PER_CLIENT_MIN;
+/// The idle timeout of a TCP connection.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
-/// If the system has no memory or files left, trying at once would only take the processor, too.
+/// The pause after a socket error. If memory or file descriptors are short, retrying at once would only waste CPU.
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// Why a DNS server cannot listen.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot listen for DNS at {address}: {source}{}", hint(.source))]
 pub struct BindError {
-    /// Where it was to listen.
+    /// The address that could not be bound.
     pub address: SocketAddr,
-    /// What the system said.
+    /// The operating system's error.
     pub source: io::Error,
 }
 
@@ -127,7 +127,7 @@ impl DnsServer {
     }
 }
 
-/// What has to be asked elsewhere.
+/// A query that must be forwarded upstream.
 struct Outside {
     query: Message,
     aliases: Vec<Record>,
@@ -175,8 +175,8 @@ impl Resolver {
         }
     }
 
-    /// This node's own answer. `None` for a message that is not a question, because two servers could otherwise send each
-    /// other errors without end.
+    /// Answers a query from the cluster's records. Returns `None` for a message that is not a query, because two servers
+    /// could otherwise send each other errors forever.
     fn answer(&self, bytes: &[u8], over: Transport) -> Option<Result<Vec<u8>, Outside>> {
         const RESPONSE: u8 = 0x80;
         let header = bytes
@@ -241,7 +241,7 @@ fn failure(query: &Message, over: Transport) -> Vec<u8> {
     write(reply, query, over)
 }
 
-/// A message that cannot be written becomes SERVFAIL. Its parts come from pods and from name servers that they choose.
+/// Encodes a message, or SERVFAIL if that fails. It can fail because its parts come from pods and outside servers.
 fn encode(message: &Message) -> Vec<u8> {
     message.to_vec().unwrap_or_else(|_| {
         let bare = Message::error_msg(message.metadata.id, OpCode::Query, ResponseCode::ServFail);
@@ -266,7 +266,7 @@ fn write(mut reply: Message, query: &Message, over: Transport) -> Vec<u8> {
     bytes
 }
 
-/// What goes on beside the loop, and for whom. Invariant: `clients` counts the tasks.
+/// The running tasks, with a count for each client. Invariant: `clients` counts exactly these tasks.
 #[derive(Debug, Default)]
 struct Tasks {
     tasks: JoinSet<IpAddr>,
@@ -274,15 +274,15 @@ struct Tasks {
 }
 
 impl Tasks {
-    /// False if there are too many already.
+    /// Starts a task for a client. Returns false if a limit is reached.
     fn start(&mut self, client: IpAddr, work: impl Future<Output = ()> + Send + 'static) -> bool {
         let its_own = self.clients.get(&client).copied().unwrap_or_default();
-        let most = if its_own < TASKS_A_CLIENT_MIN {
-            TASKS_OF_ALL_MAX
+        let most = if its_own < TASKS_PER_CLIENT_MIN {
+            TASKS_HARD_MAX
         } else {
             TASKS_MAX
         };
-        if self.tasks.len() >= most || its_own >= TASKS_A_CLIENT {
+        if self.tasks.len() >= most || its_own >= TASKS_PER_CLIENT_MAX {
             return false;
         }
         self.clients.insert(client, its_own + 1);
@@ -293,7 +293,7 @@ impl Tasks {
         true
     }
 
-    /// Waits until one has ended; for ever if there is none.
+    /// Waits until a task has ended. Never returns if there are no tasks.
     async fn one_ends(&mut self) {
         let Some(ended) = self.tasks.join_next().await else {
             return std::future::pending().await;
@@ -325,7 +325,7 @@ mod tests {
     }
 
     #[test]
-    fn more_questions_than_fit_into_a_reply_get_a_short_one() {
+    fn a_query_with_too_many_questions_gets_a_short_reply() {
         let mut query = Message::new(7, MessageType::Query, OpCode::Query);
         for number in 0..2_000 {
             let label = format!("{number:060}");

@@ -15,13 +15,13 @@ use tokio::net::{TcpStream, UdpSocket};
 
 /// DNS' own port.
 pub const PORT: u16 = 53;
-/// The first bytes of each message: number, flags, and how many of what follow.
+/// The length of a DNS message's header: id, flags and record counts.
 pub const HEADER: usize = 12;
-/// The C library reads no more of them either.
+/// The maximum number of name servers read from `resolv.conf`, as in the C library.
 const SERVERS_MAX: usize = 3;
 /// The time limit of one server. A pod's C library gives up after 5 s, and a second server must be able to answer
 /// before.
-const SERVER_ANSWERS: Duration = Duration::from_secs(2);
+const SERVER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The name servers for all names but the cluster's.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,12 +39,12 @@ pub enum Upstream {
 pub enum Transport {
     /// In one packet.
     Udp,
-    /// Behind its length, in a connection.
+    /// Over a connection, with a length prefix.
     Tcp,
 }
 
 impl Upstream {
-    /// The servers to ask, best first. `own` is left out: it would ask itself for ever.
+    /// The servers to ask, in order. This server's own address `own` is left out, to avoid a forwarding loop.
     fn servers(&self, own: IpAddr) -> Vec<SocketAddr> {
         let mut servers = match self {
             Self::Servers(servers) => servers.clone(),
@@ -61,7 +61,7 @@ impl Upstream {
         servers
     }
 
-    /// Asks one server after the other. None if nobody answers; a failure that one of them tells is an answer if all fail.
+    /// Tries the servers in order. If none succeeds, returns a server's error response, or `None` if none responded.
     pub async fn ask(&self, own: IpAddr, query: &[u8], transport: Transport) -> Option<Vec<u8>> {
         let mut failure = None;
         for server in self.servers(own) {
@@ -71,7 +71,7 @@ impl Upstream {
                     Transport::Tcp => ask_by_tcp(server, query).await,
                 }
             };
-            match tokio::time::timeout(SERVER_ANSWERS, asked).await {
+            match tokio::time::timeout(SERVER_TIMEOUT, asked).await {
                 Ok(Ok(answer)) if is_failure(&answer) => failure = Some(answer),
                 Ok(Ok(answer)) => return Some(answer),
                 Ok(Err(error)) => tracing::debug!(%server, %error, "a name server cannot be asked"),
@@ -99,7 +99,7 @@ fn name_servers(text: &str) -> Vec<SocketAddr> {
     servers
 }
 
-/// Whether another server may know better: it failed, cannot do this, or does not talk to us.
+/// Whether a response is SERVFAIL, NOTIMP or REFUSED, so that the next server should be tried.
 fn is_failure(answer: &[u8]) -> bool {
     const SERVER_FAILURE: u8 = 2;
     const NOT_IMPLEMENTED: u8 = 4;
@@ -107,7 +107,7 @@ fn is_failure(answer: &[u8]) -> bool {
     [SERVER_FAILURE, NOT_IMPLEMENTED, REFUSED].contains(&(answer[3] & 0xf))
 }
 
-/// Whether this is an answer, to the question with this number.
+/// Whether a message is a response with the same id as the query.
 fn answers(answer: &[u8], query: &[u8]) -> bool {
     const RESPONSE: u8 = 0x80;
     answer.len() >= HEADER && answer[..2] == query[..2] && answer[2] & RESPONSE != 0
@@ -119,7 +119,7 @@ async fn ask_by_udp(server: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
     } else {
         Ipv6Addr::UNSPECIFIED.into()
     };
-    // A port of its own for each question, drawn by the kernel: whoever forges answers has to guess it.
+    // Use a new random port for each query, so that an attacker who forges responses has to guess it.
     let socket = UdpSocket::bind((any, 0)).await?;
     socket.connect(server).await?;
     socket.send(query).await?;
@@ -144,14 +144,14 @@ async fn ask_by_tcp(server: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
     }
 }
 
-/// Reads a message behind its length.
+/// Reads a length-prefixed message.
 pub async fn read_message(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
     let mut message = vec![0; usize::from(stream.read_u16().await?)];
     stream.read_exact(&mut message).await?;
     Ok(message)
 }
 
-/// Writes a message behind its length, in one piece: some clients take what comes first for all.
+/// Writes a length-prefixed message in one write, because some clients expect all of it in their first read.
 pub async fn write_message(stream: &mut TcpStream, message: &[u8]) -> io::Result<()> {
     let length = u16::try_from(message.len()).map_err(|_| io::ErrorKind::InvalidData)?;
     stream

@@ -1,17 +1,17 @@
-//! Netlink's attributes: a length, a kind and a value each, padded to four bytes, nested at will (linux/netlink.h).
+//! Netlink attributes (linux/netlink.h). Each has a length, a kind and a value, is padded to four bytes, and may be nested.
 
 const HEADER: usize = 4;
-/// Says that a value is attributes again.
+/// The flag for a value that consists of nested attributes.
 const NESTED: u16 = 0x8000;
 /// The kind without the flags in its two highest bits.
 const KIND: u16 = 0x3fff;
 
-/// Attributes on their way to the kernel, in order.
+/// A list of attributes to send to the kernel.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Attributes(Vec<u8>);
 
 impl Attributes {
-    /// None yet.
+    /// An empty list.
     pub fn new() -> Self {
         Self::default()
     }
@@ -27,7 +27,7 @@ impl Attributes {
         self
     }
 
-    /// Adds text with the zero byte at its end that the kernel wants.
+    /// Adds a string with the terminating zero byte that the kernel expects.
     pub fn text(self, kind: u16, value: &str) -> Self {
         self.bytes(kind, &[value.as_bytes(), &[0]].concat())
     }
@@ -52,7 +52,7 @@ impl Attributes {
         self.bytes(kind | NESTED, inner)
     }
 
-    /// As they are sent.
+    /// The encoded attributes.
     pub fn as_bytes(&self) -> &[u8] {
         &self.0
     }
@@ -91,7 +91,7 @@ impl<'a> Found<'a> {
         self.number(kind).map(u32::from_be)
     }
 
-    /// All of them, in order. What is cut off at the end is left out.
+    /// Iterates over all attributes in order. A truncated last attribute is skipped.
     pub fn iter(self) -> impl Iterator<Item = (u16, &'a [u8])> {
         let mut rest = self.0;
         std::iter::from_fn(move || {
@@ -104,7 +104,7 @@ impl<'a> Found<'a> {
     }
 }
 
-/// Splits an answer into its fixed part and the attributes behind it.
+/// Splits a response into its fixed-size header and the attributes after it.
 pub fn body_and_attributes(answer: &[u8], body: usize) -> (&[u8], Found<'_>) {
     let (fixed, rest) = answer.split_at(body.min(answer.len()));
     (fixed, Found(rest))

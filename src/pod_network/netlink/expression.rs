@@ -1,4 +1,4 @@
-//! What an nftables rule is made of. Each function is one instruction, named as `nft --debug=netlink` prints it.
+//! The expressions of nftables rules. Each function builds one instruction, named as `nft --debug=netlink` prints it.
 //!
 //! Instructions work on registers of four bytes, 0 to 15. Consecutive fields of a key use consecutive registers.
 //! An IPv6 address takes four registers.
@@ -17,7 +17,7 @@ impl Expression {
         Self(Attributes::new().text(1, name).nested(2, data))
     }
 
-    /// For the rule's list.
+    /// The encoded form, for a rule's list of expressions.
     pub fn attributes(&self) -> &Attributes {
         &self.0
     }
@@ -28,7 +28,7 @@ impl Expression {
 pub struct Register(pub u32);
 
 impl Register {
-    /// The register behind an address that begins in this one.
+    /// The first register after an address that begins in this register.
     pub fn after_address(self, family: IpFamily) -> Self {
         Self(self.0 + u32::from(family.bytes()) / 4)
     }
@@ -39,18 +39,18 @@ impl Register {
     }
 }
 
-/// What becomes of a packet.
+/// The decision of a rule about a packet.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Verdict {
     /// Drops the packet without an answer.
     Drop,
-    /// This chain lets it pass; later ones see it.
+    /// Accepts the packet in this chain. Chains of later hooks and priorities still see it.
     Accept,
-    /// Goes on in the chain that jumped here.
+    /// Returns to the calling chain.
     Return,
-    /// Goes through another chain, then on here.
+    /// Runs another chain, then continues in this one.
     Jump(String),
-    /// Goes on in another chain and does not come back.
+    /// Continues in another chain and does not return.
     Goto(String),
 }
 
@@ -65,10 +65,10 @@ pub enum Part {
     DestinationPort,
 }
 
-/// What is known of a packet beside its bytes (`NFT_META_…`).
+/// Metadata of a packet (`NFT_META_…`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Meta {
-    /// A number that rules leave on it for each other.
+    /// The packet mark, a number that rules can set and read.
     Mark = 3,
     /// The name of the device by which it came.
     InputDevice = 6,
@@ -96,7 +96,7 @@ pub fn payload(part: Part, to: Register) -> Expression {
     Expression::new("payload", &data.big_endian(4, length))
 }
 
-/// Reads the sender's address, and the receiver's behind it.
+/// Loads the source address, followed by the destination address.
 pub fn both_addresses(family: IpFamily, to: Register) -> [Expression; 2] {
     [
         payload(Part::Source(family), to),
@@ -104,8 +104,8 @@ pub fn both_addresses(family: IpFamily, to: Register) -> [Expression; 2] {
     ]
 }
 
-/// Reads the key of a port: the receiver's address if a family is given, the protocol, and the receiver's port. Also returns
-/// the register behind them.
+/// Loads the lookup key of a port: the destination address if a family is given, the protocol, and the destination port.
+/// Also returns the next free register.
 pub fn port_key(address: Option<IpFamily>, to: Register) -> (Vec<Expression>, Register) {
     let protocol = address.map_or(to, |family| to.after_address(family));
     let mut key = Vec::from_iter(address.map(|family| payload(Part::Destination(family), to)));
@@ -114,15 +114,15 @@ pub fn port_key(address: Option<IpFamily>, to: Register) -> (Vec<Expression>, Re
     (key, Register(protocol.0 + 2))
 }
 
-/// Compares the range's part of an address with the range, by [`equal`] or [`differs`].
+/// Compares an address's prefix with a range, using [`equal`] or [`differs`].
 pub fn compare_range(
     address: Part,
-    how: fn(Register, &[u8]) -> Expression,
+    operator: fn(Register, &[u8]) -> Expression,
     range: Range,
     scratch: Register,
 ) -> [Expression; 3] {
     let [load, mask] = masked(address, range.mask(), scratch);
-    [load, mask, how(scratch, &octets(range.first()))]
+    [load, mask, operator(scratch, &octets(range.first()))]
 }
 
 /// Reads an address, and clears the bits that the mask does not have.
@@ -134,12 +134,12 @@ pub fn masked(address: Part, mask: IpAddr, to: Register) -> [Expression; 2] {
     ]
 }
 
-/// Reads what is known of the packet.
-pub fn meta(what: Meta, to: Register) -> Expression {
+/// Loads metadata of the packet.
+pub fn meta(key: Meta, to: Register) -> Expression {
     Expression::new(
         "meta",
         &Attributes::new()
-            .big_endian(2, what as u32)
+            .big_endian(2, key as u32)
             .big_endian(1, to.number()),
     )
 }
@@ -154,31 +154,31 @@ pub fn set_mark(from: Register) -> Expression {
     )
 }
 
-/// Goes on only if a register's first bytes are these.
+/// Matches if a register starts with these bytes.
 pub fn equal(register: Register, bytes: &[u8]) -> Expression {
     compare(register, 0, bytes)
 }
 
-/// Goes on only if a register's first bytes are not these.
+/// Matches if a register does not start with these bytes.
 pub fn differs(register: Register, bytes: &[u8]) -> Expression {
     compare(register, 1, bytes)
 }
 
-/// Goes on only if a register's first bytes, as a number, are no less than these.
+/// Matches if a register's first bytes, as a number, are at least these bytes.
 pub fn at_least(register: Register, bytes: &[u8]) -> Expression {
     compare(register, 5, bytes)
 }
 
-/// Goes on only if a register's first bytes, as a number, are no more than these.
+/// Matches if a register's first bytes, as a number, are at most these bytes.
 pub fn at_most(register: Register, bytes: &[u8]) -> Expression {
     compare(register, 3, bytes)
 }
 
-fn compare(register: Register, how: u32, bytes: &[u8]) -> Expression {
+fn compare(register: Register, operator: u32, bytes: &[u8]) -> Expression {
     let value = Attributes::new().bytes(1, bytes);
     let data = Attributes::new()
         .big_endian(1, register.number())
-        .big_endian(2, how);
+        .big_endian(2, operator);
     Expression::new("cmp", &data.nested(3, &value))
 }
 
@@ -195,7 +195,7 @@ pub fn bitwise(register: Register, mask: &[u8], flipped: &[u8]) -> Expression {
     )
 }
 
-/// Draws a number below a bound, in the machine's byte order.
+/// Loads a random number less than `below`, in the machine's byte order.
 pub fn random(below: u32, to: Register) -> Expression {
     const RANDOM: u32 = 1;
     let data = Attributes::new()
@@ -206,7 +206,7 @@ pub fn random(below: u32, to: Register) -> Expression {
 
 /// A number below a bound, computed from an address. It is the same on every node.
 pub fn hash(family: IpFamily, from: Register, below: u32, to: Register) -> Expression {
-    const SEED: u32 = 0x6b61; // any: without one, each load of the rules would draw another
+    const SEED: u32 = 0x6b61; // arbitrary, but fixed: the kernel would choose a new seed at each load
     let data = Attributes::new()
         .big_endian(1, from.number())
         .big_endian(2, to.number())
@@ -235,7 +235,7 @@ pub fn reset() -> Expression {
     Expression::new("reject", &Attributes::new().big_endian(1, RESET))
 }
 
-/// Goes on only if the set has the key that begins in a register.
+/// Matches if the set contains the key that begins in a register.
 pub fn lookup(set: &str, key: Register) -> Expression {
     Expression::new(
         "lookup",
@@ -243,7 +243,7 @@ pub fn lookup(set: &str, key: Register) -> Expression {
     )
 }
 
-/// Goes on only if the set does not have the key that begins in a register.
+/// Matches if the set does not contain the key that begins in a register.
 pub fn lookup_absent(set: &str, key: Register) -> Expression {
     const INVERTED: u32 = 1;
     Expression::new(
@@ -261,7 +261,7 @@ pub fn map(set: &str, key: Register, to: Register) -> Expression {
     Expression::new("lookup", &data.big_endian(3, to.number()))
 }
 
-/// Does what the map says for the key that begins in a register; goes on if it says nothing.
+/// Applies the map's verdict for the key that begins in a register. Evaluation continues if the key is missing.
 pub fn verdict_map(set: &str, key: Register) -> Expression {
     const VERDICT: u32 = 0;
     Expression::new(
@@ -273,7 +273,7 @@ pub fn verdict_map(set: &str, key: Register) -> Expression {
     )
 }
 
-/// Sends the connection to the address that begins in a register, and the port behind it.
+/// Translates the destination to the address that begins in a register, and the port that follows it.
 pub fn dnat(family: IpFamily, address: Register) -> Expression {
     const DESTINATION: u32 = 1;
     let port = address.after_address(family);
@@ -288,7 +288,7 @@ pub fn dnat(family: IpFamily, address: Register) -> Expression {
     )
 }
 
-/// Lets the connection keep its sender's address: later chains cannot translate it any more.
+/// Translates the source address to itself, so that later chains cannot masquerade the connection.
 pub fn keep_source(family: IpFamily, scratch: Register) -> [Expression; 2] {
     const SOURCE: u32 = 0;
     let data = Attributes::new()
@@ -325,17 +325,17 @@ pub fn limit_segments(family: IpFamily, mtu: u32, scratch: Register) -> [Express
     ]
 }
 
-/// Gives the connection the address of the device by which it leaves.
+/// Translates the source address to the address of the outgoing device.
 ///
-/// The port is drawn at random: if it were the next free one, two connections that begin at once would pick the same, and
-/// the kernel drops the second (kubernetes#56903).
+/// The source port is random. With the next free port, two connections that start at the same time could get the same
+/// one, and the kernel would drop the second (kubernetes#56903).
 pub fn masquerade() -> Expression {
     const FULLY_RANDOM: u32 = 0x10;
     Expression::new("masq", &Attributes::new().big_endian(1, FULLY_RANDOM))
 }
 
-/// Goes on only if the packet's destination is an address of this machine from which it can be sent on to a pod. `::1` is
-/// none, because IPv6 has nothing like `route_localnet`.
+/// Matches if the destination is a local address from which the packet can be forwarded to a pod. That excludes `::1`,
+/// because IPv6 has nothing like `route_localnet`.
 pub fn destination_is_local(family: IpFamily, scratch: Register) -> Vec<Expression> {
     const TYPE: u32 = 3;
     const OF_DESTINATION: u32 = 2;
@@ -355,7 +355,7 @@ pub fn destination_is_local(family: IpFamily, scratch: Register) -> Vec<Expressi
     rule
 }
 
-/// Goes on only if the route to the packet's sender does not lead through the device by which it came.
+/// Matches if the route to the packet's source does not use the device on which the packet arrived.
 pub fn source_is_forged(scratch: Register) -> [Expression; 2] {
     const DEVICE: u32 = 1;
     const OF_SOURCE: u32 = 1;
@@ -366,7 +366,7 @@ pub fn source_is_forged(scratch: Register) -> [Expression; 2] {
     ]
 }
 
-/// Looks an address of the packet up among the routes.
+/// Looks up one of the packet's addresses in the routing table.
 fn fib(result: u32, flags: u32, to: Register) -> Expression {
     let data = Attributes::new()
         .big_endian(1, to.number())
@@ -374,7 +374,7 @@ fn fib(result: u32, flags: u32, to: Register) -> Expression {
     Expression::new("fib", &data.big_endian(2, result))
 }
 
-/// Goes on only if the state of the packet's connection is neither ESTABLISHED nor RELATED.
+/// Matches if the state of the packet's connection is neither ESTABLISHED nor RELATED.
 pub fn is_new(scratch: Register) -> [Expression; 3] {
     const STATE: u32 = 0;
     const ESTABLISHED_OR_RELATED: u32 = 2 | 4;

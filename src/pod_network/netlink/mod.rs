@@ -1,8 +1,8 @@
-//! Netlink: how a program talks to the kernel's network without `ip`, `nft` or `conntrack`.
+//! A netlink client, which configures the kernel's networking without the programs `ip`, `nft` or `conntrack`.
 //!
-//! One small encoder serves routes, nftables and tracked connections alike. The crates for it were looked at: `rtnetlink`
-//! is asynchronous and brings fifteen crates, `netlink-packet-netfilter` 0.4 has no `nat`, `masq`, `fib`, `numgen`.
-//! Deliberately absent: events that the kernel sends unasked.
+//! One small encoder serves routes, nftables and connection tracking. Existing crates did not fit: `rtnetlink` is
+//! asynchronous and adds fifteen crates, and `netlink-packet-netfilter` 0.4 lacks `nat`, `masq`, `fib` and `numgen`.
+//! Subscribing to kernel events is not supported.
 
 mod attributes;
 pub mod expression;

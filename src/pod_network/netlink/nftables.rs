@@ -1,7 +1,8 @@
 //! nftables without `nft`: tables, chains, rules, sets and their elements, changed in transactions
-//! (linux/netfilter/nf_tables.h). All or nothing of a transaction holds, and no packet meets half of it.
+//! (linux/netfilter/nf_tables.h). Transactions are atomic: no packet sees a partly applied one.
 //!
-//! A table is of family `ip` or `ip6`, so no rule asks for a packet's family. What a rule is made of is in [`super::expression`].
+//! Each table has the family `ip` or `ip6`, so no rule needs to check a packet's family. The expressions of rules are in
+//! [`super::expression`].
 
 use rustix::io::Errno;
 
@@ -29,7 +30,7 @@ mod kind {
     pub const GET_GENERATION: u16 = 16;
 }
 
-/// Every object names its table, and most their own name or their parent's, by these.
+/// The attributes for an object's table and, for most objects, its own or its parent's name.
 const TABLE: u16 = 1;
 const NAME: u16 = 2;
 
@@ -65,38 +66,38 @@ mod element {
 /// The type of verdicts in a map.
 const VERDICT_TYPE: u32 = 0xffff_ff00;
 
-/// A list's member.
+/// The attribute for an item of a list.
 const MEMBER: u16 = 1;
-/// An element takes at most 88 bytes and one attribute holds 64 KiB.
-const ELEMENTS_A_MESSAGE: usize = 512;
+/// The number of elements per message. An element takes at most 88 bytes and one attribute holds 64 KiB.
+const ELEMENTS_PER_MESSAGE: usize = 512;
 
 /// Where the kernel calls a chain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Hook {
     /// `filter` or `nat`.
     pub kind: &'static str,
-    /// At which point of a packet's way.
+    /// The netfilter hook point.
     pub point: Point,
     /// Lower ones come first.
     pub priority: i32,
 }
 
-/// A point of a packet's way (`NF_INET_…`).
+/// A netfilter hook point (`NF_INET_…`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Point {
-    /// It came in.
+    /// The packet has just arrived.
     PreRouting = 0,
-    /// It is for this machine.
+    /// The packet is for this machine.
     Input = 1,
-    /// It is for another one.
+    /// The packet is being forwarded.
     Forward = 2,
-    /// It is from this machine.
+    /// The packet is from this machine.
     Output = 3,
-    /// It leaves.
+    /// The packet is about to leave.
     PostRouting = 4,
 }
 
-/// What a field of a key or value is: `nft` shows elements by it. Each takes four bytes, an IPv6 address sixteen.
+/// The type of a field in a key or value, which `nft` uses for display. A field takes 4 bytes, an IPv6 address 16.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Field {
     /// An address of the table's family.
@@ -105,22 +106,22 @@ pub enum Field {
     Protocol,
     /// A port.
     Port,
-    /// A number in the machine's byte order; `nft` knows no other such type that has a length.
+    /// A number in the machine's byte order. `mark` is the only such type with a fixed length that `nft` knows.
     Mark,
 }
 
 /// What a set maps its keys to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Values {
-    /// Nothing: it only knows what is in it.
+    /// No values: a plain set.
     None,
     /// Fields, to be read into registers.
     Fields(&'static [Field]),
-    /// What becomes of the packet.
+    /// Verdicts.
     Verdicts,
 }
 
-/// What an element's key stands for.
+/// The value of an element.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Value {
     /// In a set without values.
@@ -134,7 +135,7 @@ pub enum Value {
 /// An element: its key's fields, each padded to four bytes, and its value.
 pub type Element = (Vec<u8>, Value);
 
-/// Changes to one table that hold together or not at all.
+/// Changes to one table that are applied atomically.
 #[derive(Clone, Debug)]
 pub struct Transaction {
     family: IpFamily,
@@ -151,7 +152,7 @@ fn message(family: IpFamily, kind: u16, flags: u16, attributes: &Attributes) -> 
     )
 }
 
-/// The type of some fields, and their length in bytes. Types are numbers of six bits, one behind the other.
+/// The combined type of some fields, and their length in bytes. Types are concatenated, six bits each.
 fn type_of(family: IpFamily, fields: &[Field]) -> (u32, u32) {
     fields.iter().fold((0, 0), |(all, length), field| {
         let (own, bytes) = match (field, family) {
@@ -166,7 +167,7 @@ fn type_of(family: IpFamily, fields: &[Field]) -> (u32, u32) {
 }
 
 impl Transaction {
-    /// Nothing yet. Each family has its own table of this name.
+    /// Starts an empty transaction. Each family has its own table of this name.
     pub fn new(family: IpFamily, table: &str) -> Self {
         Self {
             family,
@@ -184,7 +185,7 @@ impl Transaction {
         Attributes::new().text(TABLE, &self.table)
     }
 
-    /// Creates the table, empty also if it was there.
+    /// Creates an empty table, replacing an existing one.
     #[must_use]
     pub fn recreate_table(mut self) -> Self {
         self = self.delete_table();
@@ -200,7 +201,7 @@ impl Transaction {
     /// Deletes the table with all in it, if it is there.
     #[must_use]
     pub fn delete_table(mut self) -> Self {
-        // Creating one that exists is no error, deleting one that does not exist is.
+        // Create the table first: creating an existing table succeeds, but deleting a missing one fails.
         self.messages.push(message(
             self.family,
             kind::NEW_TABLE,
@@ -271,7 +272,7 @@ impl Transaction {
         self
     }
 
-    /// Deletes a rule by its number.
+    /// Deletes a rule by its handle.
     #[must_use]
     pub fn delete_rule(mut self, chain: &str, handle: u64) -> Self {
         let which = self
@@ -331,7 +332,7 @@ impl Transaction {
     }
 
     fn write_elements(&mut self, kind: u16, flags: u16, set: &str, elements: &[Element]) {
-        for piece in elements.chunks(ELEMENTS_A_MESSAGE) {
+        for piece in elements.chunks(ELEMENTS_PER_MESSAGE) {
             let list = piece.iter().fold(Attributes::new(), |list, (key, value)| {
                 let key = Attributes::new().bytes(element::VALUE, key);
                 let mut one = Attributes::new().nested(element::KEY, &key);
@@ -402,7 +403,7 @@ impl Nftables {
         self.0.perform(&messages)
     }
 
-    /// A number that changes whenever anybody changed any nftables rule.
+    /// The nftables generation, which changes whenever any process changes any rule.
     pub fn generation(&mut self) -> Result<u32, Errno> {
         let answers = self.0.ask(&message(
             IpFamily::V4, // any: all families have the same number
@@ -433,7 +434,7 @@ impl Nftables {
         Ok(answers.iter().filter_map(name).collect())
     }
 
-    /// Whether a table has a chain. It is no error if the table is not there.
+    /// Whether a table has a chain. False if the table does not exist.
     pub fn has_chain(&mut self, family: IpFamily, table: &str, name: &str) -> Result<bool, Errno> {
         let which = Attributes::new().text(TABLE, table).text(chain::NAME, name);
         match self
@@ -446,7 +447,7 @@ impl Nftables {
         }
     }
 
-    /// The numbers of a chain's rules that have this comment.
+    /// The handles of a chain's rules that have this comment.
     pub fn rules_with_comment(
         &mut self,
         family: IpFamily,

@@ -1,4 +1,4 @@
-//! A netlink socket that asks and waits: the kernel has queued its answers before a request's `send` returns.
+//! A synchronous netlink socket. The kernel has already queued its responses when a request's `send` returns.
 
 use std::os::fd::OwnedFd;
 
@@ -7,21 +7,21 @@ use rustix::net::{AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType, 
 
 use super::Attributes;
 
-/// What a message's header says beside its kind (linux/netlink.h).
+/// The flags in a message's header (linux/netlink.h).
 pub mod flags {
     /// Every request has it.
     pub const REQUEST: u16 = 0x1;
-    /// Answer also if it went well.
+    /// Send an acknowledgement on success too.
     pub const ACK: u16 = 0x4;
-    /// Tell all there are.
+    /// List all objects.
     pub const DUMP: u16 = 0x300;
-    /// Overwrite what is there.
+    /// Replace an existing object.
     pub const REPLACE: u16 = 0x100;
-    /// Refuse if it is there.
+    /// Fail if the object exists.
     pub const EXCLUSIVE: u16 = 0x200;
-    /// Make it if it is not there.
+    /// Create the object if it does not exist.
     pub const CREATE: u16 = 0x400;
-    /// Add it at the list's end.
+    /// Append the object to its list.
     pub const APPEND: u16 = 0x800;
 }
 
@@ -30,14 +30,14 @@ const HEADER: usize = 16;
 /// The kinds of answers that every protocol has.
 const ERROR: u16 = 2;
 const DONE: u16 = 3;
-/// A listing was disturbed by a change and may lack something.
+/// The flag for a dump that was interrupted by a change and may be incomplete.
 const INTERRUPTED: u16 = 0x10;
-/// Disturbed listings are begun anew so many times; each takes well under a millisecond.
+/// The maximum number of attempts at a dump that keeps being interrupted. Each takes well under a millisecond.
 const LISTINGS_MAX: usize = 20;
 /// The kernel fills at most 32 KiB of a listing at once.
 const ANSWER_BYTES: usize = 64 * 1024;
-/// What may be sent in one piece without asking for more; a transaction of nftables is one. Memory is taken only while it
-/// is sent.
+/// The initial size of the send buffer, which grows if needed. An nftables transaction must fit in it. The memory is used
+/// only while sending.
 pub const SENT_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// Which part of the kernel a socket talks to.
@@ -51,7 +51,7 @@ pub enum Family {
     Generic,
 }
 
-/// A request. Its number is given when it is sent.
+/// A request. It gets its sequence number when it is sent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Message {
     kind: u16,
@@ -70,7 +70,7 @@ impl Message {
         }
     }
 
-    /// Asks for an answer also if it goes well.
+    /// Requests an acknowledgement on success too.
     #[must_use]
     pub fn acknowledged(mut self) -> Self {
         self.flags |= flags::ACK;
@@ -96,9 +96,9 @@ impl Message {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{errno}")]
 pub struct Refusal {
-    /// To which message of those sent together.
+    /// The index of the failed message among those sent together.
     pub message: usize,
-    /// Why.
+    /// The error number.
     pub errno: Errno,
 }
 
@@ -112,7 +112,7 @@ impl From<Errno> for Refusal {
 #[derive(Debug)]
 pub struct Socket {
     socket: OwnedFd,
-    /// The last number given to a message.
+    /// The last sequence number used.
     sequence: u32,
 }
 
@@ -130,7 +130,7 @@ impl Socket {
             SocketFlags::CLOEXEC,
             protocol,
         )?;
-        // Without the privilege the default stays, and it is the request that is refused, with a better reason.
+        // Without the privilege, keep the default size. The request itself then fails with a clearer error.
         match sockopt::set_socket_send_buffer_size_force(&socket, SENT_BYTES_MAX) {
             Ok(()) | Err(Errno::PERM) => {}
             Err(other) => return Err(other),
@@ -142,9 +142,9 @@ impl Socket {
         })
     }
 
-    /// Sends messages in one piece and waits until they are done; the first refusal is the result.
+    /// Sends messages as one batch and waits until they are processed. Returns the first error.
     ///
-    /// One of them at least asks for an acknowledgement, by which the end is known.
+    /// At least one message must request an acknowledgement, which marks the end of the responses.
     pub fn perform(&mut self, messages: &[Message]) -> Result<(), Refusal> {
         let awaited = messages
             .iter()
@@ -156,7 +156,7 @@ impl Socket {
             for answer in Answers(&answers) {
                 let message = answer.sequence.wrapping_sub(first) as usize;
                 if answer.kind != ERROR || message >= messages.len() {
-                    continue; // a late answer to what an earlier failure left unread
+                    continue; // a leftover response that an earlier failed call did not read
                 }
                 acknowledged |= Some(message) == awaited;
                 if let Some(errno) = answer.errno() {
@@ -171,19 +171,19 @@ impl Socket {
         }
     }
 
-    /// Sends one question and returns the answers' contents, without headers.
-    pub fn ask(&mut self, question: &Message) -> Result<Vec<Vec<u8>>, Errno> {
+    /// Sends one request and returns the payloads of the responses.
+    pub fn ask(&mut self, request: &Message) -> Result<Vec<Vec<u8>>, Errno> {
         for _ in 0..LISTINGS_MAX {
-            if let Some(answers) = self.ask_once(question)? {
+            if let Some(answers) = self.ask_once(request)? {
                 return Ok(answers);
             }
         }
         Err(Errno::AGAIN)
     }
 
-    /// The answers; `None` if a change disturbed the listing.
-    fn ask_once(&mut self, question: &Message) -> Result<Option<Vec<Vec<u8>>>, Errno> {
-        let number = self.send(std::slice::from_ref(question))?;
+    /// Returns the responses; `None` if a change interrupted the dump.
+    fn ask_once(&mut self, request: &Message) -> Result<Option<Vec<Vec<u8>>>, Errno> {
+        let number = self.send(std::slice::from_ref(request))?;
         let mut contents = Vec::new();
         let mut whole = true;
         loop {
@@ -199,7 +199,7 @@ impl Socket {
         }
     }
 
-    /// The number of the first message.
+    /// Sends messages, and returns the sequence number of the first one.
     fn send(&mut self, messages: &[Message]) -> Result<u32, Errno> {
         let first = self.sequence.wrapping_add(1);
         let mut bytes = Vec::with_capacity(messages.iter().map(Message::length).sum());
@@ -208,7 +208,7 @@ impl Socket {
             message.write(self.sequence, &mut bytes);
         }
         if bytes.len() > SENT_BYTES_MAX {
-            // One namespace's Services may need this much, and without room no Service would be written.
+            // Grow the buffer. One namespace's Services can need this much, and otherwise no Service would be written.
             sockopt::set_socket_send_buffer_size_force(&self.socket, bytes.len())?;
         }
         rustix::io::retry_on_intr(|| rustix::net::send(&self.socket, &bytes, SendFlags::empty()))?;
@@ -230,7 +230,7 @@ impl Socket {
     }
 }
 
-/// Answers that came in one piece.
+/// An iterator over the responses in one datagram.
 struct Answers<'a>(&'a [u8]);
 
 struct Answer<'a> {
@@ -241,7 +241,7 @@ struct Answer<'a> {
 }
 
 impl Answer<'_> {
-    /// What an answer of kind [`ERROR`] says; `None` if it only acknowledges.
+    /// The error in a response of kind [`ERROR`]; `None` if it is only an acknowledgement.
     fn errno(&self) -> Option<Errno> {
         let code = i32::from_ne_bytes(self.content.get(..4)?.try_into().ok()?);
         (self.kind == ERROR && code != 0).then(|| Errno::from_raw_os_error(-code))
@@ -254,7 +254,7 @@ impl<'a> Iterator for Answers<'a> {
     fn next(&mut self) -> Option<Answer<'a>> {
         let header = self.0.get(..HEADER)?;
         let word = |at: usize| [header[at], header[at + 1], header[at + 2], header[at + 3]];
-        // A refusal repeats the request, which may be longer than the buffer: its beginning is enough.
+        // An error response repeats the request, which may be longer than the buffer. Its beginning is enough.
         let length = (u32::from_ne_bytes(word(0)) as usize).clamp(HEADER, self.0.len());
         let answer = Answer {
             kind: u16::from_ne_bytes([header[4], header[5]]),

@@ -16,7 +16,7 @@ use crate::slots::{EXACT_MAX, SLOTS_MAX, STICKY_MIN};
 pub const LAST_CHAIN: &str = "output_nobody";
 /// Marks packets that came by a node port, because their answers must come back through this node. kube-proxy uses the
 /// same bit, so software that works with kube-proxy also works here.
-const THROUGH_US: u32 = 0x4000;
+const MASQUERADE_MARK: u32 = 0x4000;
 
 /// The kind of address at which a Service is reached. It decides the chain of rules.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,15 +29,15 @@ pub enum AddressKind {
     Node,
 }
 
-/// The chain that chooses among so many slots.
+/// The name of the chain that chooses among this number of slots.
 pub fn chain_name(slots: usize, sticky: bool, place: AddressKind) -> String {
     let place = match place {
         AddressKind::Inside => "",
         AddressKind::Outside => "outside-",
         AddressKind::Node => "node-",
     };
-    let how = if sticky { "stick" } else { "pick" };
-    format!("{place}{how}-{slots}")
+    let method = if sticky { "stick" } else { "pick" };
+    format!("{place}{method}-{slots}")
 }
 
 const R0: Register = Register(0);
@@ -73,7 +73,7 @@ fn add_chain(table: Transaction, slots: usize, sticky: bool, place: AddressKind)
     let name = chain_name(slots, sticky, place);
     let mut table = table.add_chain(&name, None);
     if place != AddressKind::Inside {
-        table = table.add_rule(&name, &mark(THROUGH_US));
+        table = table.add_rule(&name, &mark(MASQUERADE_MARK));
     }
     if place == AddressKind::Outside {
         let inside = chain_name(slots, sticky, AddressKind::Inside);
@@ -101,17 +101,17 @@ fn add_chain(table: Transaction, slots: usize, sticky: bool, place: AddressKind)
     )
 }
 
-/// Sets the bit [`THROUGH_US`] of a packet's mark to that of this number.
+/// Sets or clears the bit [`MASQUERADE_MARK`] in a packet's mark, according to `bit`.
 fn mark(bit: u32) -> [Expression; 3] {
-    let changed = bitwise(R0, &(!THROUGH_US).to_ne_bytes(), &bit.to_ne_bytes());
+    let changed = bitwise(R0, &(!MASQUERADE_MARK).to_ne_bytes(), &bit.to_ne_bytes());
     [meta(Meta::Mark, R0), changed, set_mark(R0)]
 }
 
-/// Goes on only for the first packet of a connection that came to a node port or an outside address of a Service.
+/// Matches the first packet of a connection to a node port or an external address of a Service.
 pub fn is_from_outside() -> [Expression; 3] {
     [
         meta(Meta::Mark, R0),
-        bitwise(R0, &THROUGH_US.to_ne_bytes(), &[0; 4]),
+        bitwise(R0, &MASQUERADE_MARK.to_ne_bytes(), &[0; 4]),
         differs(R0, &[0; 4]),
     ]
 }
@@ -132,7 +132,7 @@ fn add_hooks(table: Transaction, range: Range) -> Transaction {
         meta(Meta::OutputDevice, R0),
         differs(R0, POD_DEVICE_PREFIX.as_bytes()),
     ];
-    // The mark is removed, or the overlay's packet around this one would have it, and get another source address too.
+    // Clear the mark. Otherwise the overlay's outer packet would inherit it and be masqueraded too.
     let masqueraded = [
         &is_from_outside()[..],
         &leaves_machine,

@@ -1,4 +1,4 @@
-//! DNS as pods ask it: by the C library with the file that we write for it, and by messages of our own.
+//! Tests of the DNS server, through the C library with a pod's `resolv.conf`, and with raw messages.
 
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
 #![allow(
@@ -24,7 +24,7 @@ use crate::{
 
 const ZONE: &str = "cluster.local";
 
-/// A node with a pod; names outside the cluster are asked of the machine outside.
+/// A node with a pod. Names outside the cluster are forwarded to the outside machine.
 struct Node {
     machine: Machine,
     outside: Machine,
@@ -66,7 +66,7 @@ impl Node {
             .set(&ServiceName::new("default", service), Some(what));
     }
 
-    /// What a program in the pod finds by the C library.
+    /// Resolves a name inside the pod with the C library.
     fn find(&self, name: &str) -> String {
         let text = resolv_conf(self.network.gateway(), "default", ZONE);
         let command = format!(
@@ -74,8 +74,8 @@ impl Node {
              mount --bind /mnt/resolv.conf /etc/resolv.conf; getent ahostsv4 {name} || echo unknown'",
             text.replace('\n', "\\n")
         );
-        let said = self.pod.sh(&command);
-        let addresses: Vec<_> = said
+        let output = self.pod.sh(&command);
+        let addresses: Vec<_> = output
             .lines()
             .filter(|line| !line.contains("DGRAM") && !line.contains("RAW"))
             .collect();
@@ -113,7 +113,7 @@ fn serve(
     listening.recv().unwrap();
 }
 
-/// A name server that knows `example.org` and its like: each name has this address.
+/// Starts an upstream name server for names like `example.org`, which all resolve to `answer`.
 fn serve_outside(machine: &Machine, address: &str, answer: Ipv4Addr) {
     let socket = machine.run(|| UdpSocket::bind(address)).unwrap();
     std::thread::spawn(move || {
@@ -174,7 +174,7 @@ fn cluster_ip(address: [u8; 4]) -> DnsService {
 
 #[test]
 fn a_pod_finds_services_and_the_world_by_the_c_library() {
-    // The first one is dead: nobody listens there.
+    // No server listens at the first address.
     let node = Node::new(&["198.51.100.2:5300", "198.51.100.2:53"]);
     serve_outside(&node.outside, "198.51.100.2:53", [192, 0, 2, 80].into());
     node.set("web", cluster_ip([10, 43, 0, 20]));
@@ -229,7 +229,7 @@ fn long_answers_are_asked_for_again_over_tcp() {
 }
 
 #[test]
-fn without_a_server_outside_the_pod_is_told_so_at_once() {
+fn without_an_upstream_server_queries_fail_at_once() {
     let node = Node::new(&["198.51.100.2:53"]);
     let query = question("example.org.", RecordType::A);
     let answer = by_udp(&node.pod, "10.42.1.1:53", &query);
@@ -238,7 +238,7 @@ fn without_a_server_outside_the_pod_is_told_so_at_once() {
     assert_eq!(answer.metadata.response_code, ResponseCode::ServFail);
 }
 
-/// Charts name `kube-dns` at 10.43.0.10 as nginx's resolver: on each node it is the node's own server.
+/// Helm charts configure `kube-dns` at 10.43.0.10 as nginx's resolver. On each node that must reach the node's own server.
 #[test]
 fn the_service_kube_dns_leads_to_the_nodes_own_server() {
     let node = Node::new(&[]);
@@ -267,7 +267,7 @@ fn the_service_kube_dns_leads_to_the_nodes_own_server() {
     }
 }
 
-/// A laptop that changes its network, a server that boots before it has one.
+/// This happens when a laptop changes its network, or when a server boots before its network is up.
 #[test]
 fn changes_of_the_hosts_resolver_are_followed() {
     let (node, outside) = Machine::node_and_outside();
@@ -298,7 +298,7 @@ fn changes_of_the_hosts_resolver_are_followed() {
 }
 
 #[test]
-fn nonsense_does_not_stop_the_server() {
+fn malformed_messages_do_not_stop_the_server() {
     let node = Node::new(&[]);
     node.set("web", cluster_ip([10, 43, 0, 20]));
     let query = question("web.default.svc.cluster.local.", RecordType::A);

@@ -27,7 +27,7 @@ fn timed(what: &str, count: usize, work: impl FnOnce()) {
     println!("{what}: {:?}", before.elapsed() / count as u32);
 }
 
-/// The middle one of many connections with an answer each.
+/// The median time to connect and read an answer.
 fn median(client: &Machine, server: &str) -> Duration {
     let connect = || {
         let before = Instant::now();
@@ -57,7 +57,7 @@ fn throughput(client: &Machine, server: &Machine, listens: &str, asked: &str) ->
     BYTES as f64 / 1e9 / seconds
 }
 
-/// The best of some: whatever else runs on the machine only takes away.
+/// The best of several measurements, because other load on the machine can only lower the result.
 fn best(mut measure: impl FnMut() -> f64) -> f64 {
     (0..5).map(|_| measure()).fold(0.0, f64::max)
 }

@@ -1,4 +1,4 @@
-//! A firewall of the machine that drops pods' packets is found, by real packets.
+//! Tests with real packets that a host firewall which drops pods' packets is detected.
 
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
 
@@ -31,7 +31,7 @@ fn send_twice(from: &Machine, to: &str) {
 }
 
 #[test]
-fn a_firewall_that_drops_questions_for_names_is_named_until_it_lets_them_pass() {
+fn dropped_dns_queries_are_reported_until_they_pass_again() {
     for [on, off] in FIREWALLS {
         let (node, _outside) = Machine::node_and_outside();
         let (network, pod) = (node.open("10.42.1.0/24", "a"), Machine::new());
@@ -44,8 +44,11 @@ fn a_firewall_that_drops_questions_for_names_is_named_until_it_lets_them_pass() 
         };
         assert_eq!(problem(), None);
         node.sh(on);
-        let said = problem().unwrap();
-        assert!(said.contains("`ufw allow from 10.42.0.0/16`"), "{said}");
+        let message = problem().unwrap();
+        assert!(
+            message.contains("`ufw allow from 10.42.0.0/16`"),
+            "{message}"
+        );
         node.sh(off);
         assert_eq!(problem(), None);
     }
@@ -60,12 +63,12 @@ fn a_closed_tunnel_is_a_problem_only_if_a_node_sends_there() {
     send_twice(&outside, "198.51.100.1:7444");
     assert_eq!(firewall.problem(&nodes).unwrap(), None, "a stranger");
     send_twice(&outside, "198.51.100.1:7444");
-    let said = firewall.problem(&nodes).unwrap().unwrap();
-    assert!(said.contains("`ufw allow 7444/udp`"), "{said}");
+    let message = firewall.problem(&nodes).unwrap().unwrap();
+    assert!(message.contains("`ufw allow 7444/udp`"), "{message}");
 }
 
 #[test]
-fn dropped_connections_to_plain_routes_are_named_with_the_rule_that_lets_them_pass() {
+fn dropped_connections_to_plain_routes_are_reported_with_a_fix() {
     let (node, outside) = Machine::node_and_outside();
     let network = node.open("10.42.1.0/24", "a");
     let range = "10.43.0.0/16".parse().unwrap();
@@ -88,8 +91,8 @@ fn dropped_connections_to_plain_routes_are_named_with_the_rule_that_lets_them_pa
         firewall.problem(&BTreeSet::new()).unwrap()
     };
     node.sh("iptables-nft -P FORWARD DROP");
-    let said = problem().unwrap();
-    let command = said.split('`').nth(1).unwrap();
+    let message = problem().unwrap();
+    let command = message.split('`').nth(1).unwrap();
     node.sh(&command.replace("iptables", "iptables-nft"));
     assert_eq!(problem(), None);
 }

@@ -1,4 +1,4 @@
-//! Ports of the host that lead into pods: who gets through, who does not, and who had the port before.
+//! Tests of host ports: which clients can reach them, and conflicts with other users of a port.
 
 #![allow(
     clippy::unwrap_used,
@@ -245,7 +245,7 @@ fn a_pod_does_not_reach_the_hosts_loopback() {
     pod.sh("ip addr del 127.0.0.1/8 dev lo; ip route flush table local");
     pod.sh("ip route add local 10.42.1.2 dev eth0 table local; ip route add 127.0.0.1 via 10.42.1.1 dev eth0");
     pod.sh("echo 1 > /proc/sys/net/ipv4/conf/eth0/route_localnet");
-    assert!(pod.hears_nothing_from("127.0.0.1:6443"));
+    assert!(pod.times_out("127.0.0.1:6443"));
     node.sh("nft flush chain ip kagero-a input");
     assert_eq!(
         pod.ask("127.0.0.1:6443").unwrap(),
@@ -267,8 +267,8 @@ fn a_pod_does_not_get_the_machines_identity_from_the_cloud() {
     outside.serve("0.0.0.0:53", "names");
     let identity = "identity saw 198.51.100.1";
     assert_eq!(node.ask("169.254.169.254:80").unwrap(), identity);
-    assert!(pod.hears_nothing_from("169.254.169.254:80"));
-    assert!(pod.hears_nothing_from("169.254.169.254:32526"));
+    assert!(pod.times_out("169.254.169.254:80"));
+    assert!(pod.times_out("169.254.169.254:32526"));
     let names = pod.ask("169.254.169.254:53").unwrap();
     assert_eq!(names, "names saw 198.51.100.1");
     node.sh("nft flush chain ip kagero-a forward");

@@ -1,4 +1,4 @@
-//! Pods with IPv6 addresses, alone and beside IPv4.
+//! Tests of IPv6-only and dual-stack pods.
 
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
 
@@ -25,7 +25,7 @@ fn machines() -> (Machine, Machine) {
     let (node, outside) = Machine::node_and_outside();
     node.sh("ip addr add 2001:db8::1/64 dev eth0 nodad; ip route add default via 2001:db8::2");
     outside.sh("ip addr add 2001:db8::2/64 dev eth0 nodad");
-    // A machine that forwards asks for its neighbours from its link-local address, which can be used only after a second.
+    // A forwarding machine uses its link-local address for neighbour discovery. The automatic one takes a second.
     node.sh("ip addr add fe80::1/64 dev eth0 nodad");
     outside.sh("ip addr add fe80::2/64 dev eth0 nodad");
     (node, outside)
@@ -112,7 +112,7 @@ fn a_pod_cannot_forge_its_address_or_ask_the_cloud() {
 
     outside.sh("ip addr add fd00:ec2::254 dev lo");
     outside.serve("[::]:80", "cloud");
-    assert!(other.hears_nothing_from("[fd00:ec2::254]:80"));
+    assert!(other.times_out("[fd00:ec2::254]:80"));
     network.let_ask_cloud("other", true).unwrap();
     assert_eq!(
         other.ask("[fd00:ec2::254]:80").unwrap(),
@@ -173,7 +173,7 @@ fn a_route_from_a_routers_advertisement_stays() {
 }
 
 #[test]
-fn what_does_not_fit_the_machine_is_refused() {
+fn ipv6_is_refused_if_the_machine_cannot_carry_it() {
     let (node, _outside) = machines();
     let refusal = || {
         let opened = node.run(|| PodNetwork::open(BOTH.parse().unwrap(), "a", IpFamily::V6));
@@ -255,8 +255,8 @@ fn services_follow_their_endpoints() {
     };
     let (client, web) = (&pods[0], "[fd43::20]:80");
     let answers = || {
-        let said = (0..40).map(|_| client.ask(web).unwrap());
-        said.collect::<BTreeSet<_>>().len()
+        let received = (0..40).map(|_| client.ask(web).unwrap());
+        received.collect::<BTreeSet<_>>().len()
     };
     lead_to(&[2, 3, 4], false);
     assert_eq!(answers(), 3);
@@ -311,14 +311,14 @@ fn a_policy_holds_in_both_families() {
     let [four, six] = ["10.42.1.2:80", "[fd42:0:0:1::2]:80"];
     allow(Peers::Pods(Arc::new(addresses(3).into_iter().collect())));
     for server in [four, six] {
-        assert!(friend.ask(server).is_ok() && stranger.hears_nothing_from(server));
+        assert!(friend.ask(server).is_ok() && stranger.times_out(server));
     }
     allow(Peers::Block {
         range: "::/0".parse().unwrap(),
         except: ["fd42:0:0:1::4/128".parse().unwrap()].into(),
     });
     assert!(friend.ask(six).is_ok());
-    assert!(friend.hears_nothing_from(four) && stranger.hears_nothing_from(six));
+    assert!(friend.times_out(four) && stranger.times_out(six));
 }
 
 /// One of two machines, by its number, with a pod of both families.
@@ -349,7 +349,7 @@ fn join(machine: &Machine, own: u8, underlay: IpFamily) -> (PodNetwork, Overlay,
 }
 
 #[test]
-fn both_families_travel_in_either() {
+fn the_overlay_carries_both_families_over_either() {
     for (underlay, mtu) in [(IpFamily::V4, 1464), (IpFamily::V6, 1444)] {
         let (one, two) = machines();
         let (network, mut overlay, client) = join(&one, 1, underlay);

@@ -76,7 +76,7 @@ fn nothing_is_lost_with_a_killed_process() {
         found += left.len();
         let devices = node.sh("ip -o link").matches("kgp").count();
         assert_eq!(devices, left.len(), "round {round}: {left:?}");
-        // Whatever was half done is done, or undone.
+        // Any interrupted operation has been completed or undone.
         let address = network.attach(&paths[0], "0", None).unwrap();
         assert_eq!(
             node.ask(&format!("{address}:80")).unwrap(),

@@ -1,4 +1,4 @@
-//! Machines for tests: network namespaces that vanish with the last file that is open on them, and programs that answer.
+//! Simulated machines for tests: network namespaces, which vanish when their last file is closed, and test servers.
 
 #![allow(
     clippy::disallowed_types,
@@ -18,7 +18,7 @@ use crate::{IpFamily, PodNetwork};
 
 /// A server that has not answered by then counts as silent. On an idle machine an answer takes some 0.1 ms.
 const ANSWER: Duration = Duration::from_secs(5);
-/// Silence is known only by waiting.
+/// How long to wait before concluding that no answer will come.
 const SILENCE: Duration = Duration::from_millis(700);
 
 /// A network namespace.
@@ -64,8 +64,8 @@ impl Machine {
         Self(namespace)
     }
 
-    /// A node: loopback is up, and `eth0` with 198.51.100.1 leads to the machine returned with it, 198.51.100.2, which
-    /// knows no way to pods.
+    /// Returns a node and an outside machine. The node's loopback is up, and its `eth0` (198.51.100.1) is connected to the
+    /// outside machine (198.51.100.2), which has no route to pods.
     pub fn node_and_outside() -> (Self, Self) {
         let (node, outside) = (Self::new(), Self::new());
         let path = outside.path();
@@ -89,7 +89,7 @@ impl Machine {
         .into()
     }
 
-    /// Does something inside.
+    /// Runs a closure inside the namespace.
     pub fn run<T: Send>(&self, work: impl FnOnce() -> T + Send) -> T {
         self.0.inside(work).unwrap()
     }
@@ -97,8 +97,8 @@ impl Machine {
     /// Runs a command inside, which must succeed. Returns its output.
     pub fn sh(&self, command: &str) -> String {
         let output = self.run(|| Command::new("sh").args(["-ec", command]).output().unwrap());
-        let said = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "{command}: {said}");
+        let errors = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success(), "{command}: {errors}");
         String::from_utf8(output.stdout).unwrap()
     }
 
@@ -138,23 +138,23 @@ impl Machine {
         self.ask_within(server, ANSWER)
     }
 
-    /// Whether nothing at all comes back: not even a refusal.
-    pub fn hears_nothing_from(&self, server: &str) -> bool {
+    /// Whether a connection attempt times out, without even being refused.
+    pub fn times_out(&self, server: &str) -> bool {
         self.ask_within(server, SILENCE)
             .is_err_and(|error| error.kind() == io::ErrorKind::TimedOut)
     }
 
     /// Like [`Self::ask`], with this time limit.
-    pub fn ask_within(&self, server: &str, patience: Duration) -> io::Result<String> {
+    pub fn ask_within(&self, server: &str, timeout: Duration) -> io::Result<String> {
         let server: SocketAddr = server.parse().unwrap();
-        let mut stream = self.run(|| TcpStream::connect_timeout(&server, patience))?;
-        stream.set_read_timeout(Some(patience))?;
+        let mut stream = self.run(|| TcpStream::connect_timeout(&server, timeout))?;
+        stream.set_read_timeout(Some(timeout))?;
         let mut answer = String::new();
         stream.read_to_string(&mut answer)?;
         Ok(answer)
     }
 
-    /// A UDP socket that hears whatever comes.
+    /// A UDP socket that receives from any sender.
     pub fn listen_udp(&self, address: &str) -> UdpSocket {
         let socket = self.run(|| UdpSocket::bind(address)).unwrap();
         socket.set_read_timeout(Some(ANSWER)).unwrap();

@@ -1,6 +1,6 @@
 //! The crate against a real kernel: each test has network namespaces of its own and leaves the machine's network alone.
 //!
-//! They need root, and the programs `ip`, `nft` and `iptables` to look at the result with other eyes.
+//! They need root, and the programs `ip`, `nft` and `iptables` to check the results independently.
 
 mod dns;
 mod figures;

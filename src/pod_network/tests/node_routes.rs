@@ -1,4 +1,4 @@
-//! The three ways between two machines. The tests of WireGuard need a kernel that has it.
+//! Tests of overlay, plain and WireGuard routes between two machines. The WireGuard tests need kernel support for it.
 
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
 
@@ -126,7 +126,7 @@ fn plain_routes_keep_the_pods_addresses_and_can_replace_the_overlay() {
 }
 
 #[test]
-fn what_cannot_be_encrypted_is_dropped_in_both_directions() {
+fn packets_that_cannot_be_encrypted_are_dropped_in_both_directions() {
     let [mut one, mut two] = Node::pair(false);
     // The first machine's default route leads to the second one, which answers in plain text.
     two.reach(1, "", Way::Direct);
@@ -142,15 +142,15 @@ fn what_cannot_be_encrypted_is_dropped_in_both_directions() {
     let inside = one.pod.listen_udp("0.0.0.0:99");
     inside.send_to(b"secret", "10.42.2.2:99").unwrap();
     socket.send_to(b"forged", "10.42.1.2:99").unwrap();
-    // Packets keep their order, so what arrives first shows that those two were dropped.
-    assert!(one.pod.hears_nothing_from("10.42.2.2:80"));
+    // Packets keep their order, so the first packet to arrive shows that the two earlier ones were dropped.
+    assert!(one.pod.times_out("10.42.2.2:80"));
     one.reach(2, "", Way::Direct);
     inside.send_to(b"second", "10.42.2.2:99").unwrap();
     socket.send_to(b"second", "10.42.1.2:99").unwrap();
     for socket in [socket, inside] {
-        let mut heard = [0; 6];
-        socket.recv(&mut heard).unwrap();
-        assert_eq!(&heard, b"second");
+        let mut buffer = [0; 6];
+        socket.recv(&mut buffer).unwrap();
+        assert_eq!(&buffer, b"second");
     }
 }
 
@@ -163,7 +163,7 @@ mod debian_kernel {
         one.reach(2, addresses[1], way(two));
     }
 
-    /// From now on the machine takes nothing from its network but whole packets of WireGuard, and finds its neighbours.
+    /// Makes the machine accept only unfragmented WireGuard packets and neighbour discovery from its network.
     fn only_wireguard(node: &Node) {
         node.machine.sh("nft add table inet wire; nft add chain inet wire c '{ type filter hook prerouting priority -450; }'");
         node.machine
@@ -211,7 +211,7 @@ mod debian_kernel {
 
     #[test]
     #[ignore = "needs tests/debian-kernel"]
-    fn wireguard_survives_restarts_and_shuts_out_who_is_no_peer() {
+    fn wireguard_survives_restarts_and_blocks_former_peers() {
         let addresses = ["198.51.100.1", "198.51.100.2"];
         let [mut one, mut two] = Node::pair(true);
         assert_eq!(
@@ -247,7 +247,7 @@ mod debian_kernel {
             two.machine.sh("wg show kg1 peers; ip route show dev kg1"),
             ""
         );
-        assert!(one.pod.hears_nothing_from("10.42.2.2:80"));
+        assert!(one.pod.times_out("10.42.2.2:80"));
         // It has no route to the first machine's pods now, and must not use its default route.
         two.machine.sh("ip route add default via 198.51.100.1");
         let sent = two.machine.udp("10.42.1.2:99").send(b"secret");

@@ -1,4 +1,4 @@
-//! Pods of two machines, on a network that drops what no machine of it has sent, as clouds do.
+//! Tests of pods on two machines, on a network that drops packets with foreign source addresses, as clouds do.
 
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
 
@@ -73,7 +73,7 @@ fn pods_of_two_machines_reach_each_other() {
     );
     two.overlay.set_peers(&BTreeMap::new()).unwrap();
     assert!(
-        one.pod.hears_nothing_from("10.42.2.2:80"),
+        one.pod.times_out("10.42.2.2:80"),
         "who is no node is not let in"
     );
     one.overlay.set_peers(&BTreeMap::new()).unwrap();
@@ -93,10 +93,10 @@ fn no_other_machine_asks_the_pods_dns_server() {
     two.machine.serve("10.42.2.1:6443", "api");
     assert!(two.pod.ask("10.42.2.1:53").is_ok());
     assert!(one.pod.ask("10.42.2.1:6443").is_ok());
-    assert!(one.pod.hears_nothing_from("10.42.2.1:53"));
+    assert!(one.pod.times_out("10.42.2.1:53"));
 }
 
-/// A packet to the overlay's port, with one of a pod 10.42.1.9 to 10.42.2.2 in it (VXLAN-GPE, IPv4, UDP to port 99).
+/// An overlay packet that wraps a packet from pod 10.42.1.9 to 10.42.2.2 (VXLAN-GPE, IPv4, UDP to port 99).
 pub fn forged() -> Vec<u8> {
     let mut packet = vec![0x0c, 0, 0, 1, 0, 0, 0, 0];
     let mut head = vec![0x45, 0, 0, 32, 0, 1, 0, 0, 64, 17, 0, 0];
@@ -113,25 +113,25 @@ pub fn forged() -> Vec<u8> {
     packet
 }
 
-/// Whoever can send to the overlay's port can speak as any pod, and so pass every NetworkPolicy. A pod needs no right for that: its
-/// packets leave with its node's address.
+/// A sender that reaches the overlay's port can impersonate any pod, and so bypass every NetworkPolicy. A pod would need
+/// no privilege for that, because its packets leave with its node's address.
 #[test]
 fn a_pod_cannot_use_the_overlay_itself() {
     let (one, two) = Node::pair();
     let socket = two.pod.listen_udp("0.0.0.0:99");
-    let mut heard = [0; 4];
+    let mut buffer = [0; 4];
     one.machine
         .udp("198.51.100.2:7443")
         .send(&forged())
         .unwrap();
-    let (_, from) = socket.recv_from(&mut heard).unwrap();
+    let (_, from) = socket.recv_from(&mut buffer).unwrap();
     assert_eq!(from.ip().to_string(), "10.42.1.9", "a node may");
     two.machine.sh("ip addr add 198.51.100.22/24 dev eth0");
     for node in ["198.51.100.2:7443", "198.51.100.22:7443"] {
         one.pod.udp(node).send(&forged()).unwrap();
     }
-    let heard = socket.recv_from(&mut heard);
-    assert!(heard.is_err(), "{heard:?}");
+    let received = socket.recv_from(&mut buffer);
+    assert!(received.is_err(), "{received:?}");
 }
 
 #[test]
@@ -212,7 +212,7 @@ fn the_longest_packets_fit() {
 }
 
 #[test]
-fn another_port_is_taken_over_a_restart() {
+fn the_port_can_change_across_a_restart() {
     let (mut one, two) = Node::pair();
     two.pod.serve("0.0.0.0:80", "server");
     let mut reopen = |port| {
@@ -226,7 +226,7 @@ fn another_port_is_taken_over_a_restart() {
     };
     reopen(PORT + 1);
     assert!(
-        one.pod.hears_nothing_from("10.42.2.2:80"),
+        one.pod.times_out("10.42.2.2:80"),
         "the other machine listens elsewhere"
     );
     reopen(PORT);
@@ -249,7 +249,7 @@ fn the_gateways_address_comes_back_with_its_routes() {
     one.overlay.repair().unwrap();
     services.repair().unwrap();
     assert_eq!(routes(&one), before);
-    let said = one.machine.ask("10.42.2.2:80").unwrap();
-    assert_eq!(said, "server saw 10.42.1.1");
+    let received = one.machine.ask("10.42.2.2:80").unwrap();
+    assert_eq!(received, "server saw 10.42.1.1");
     assert!(!one.network.repair().unwrap());
 }

@@ -1,4 +1,4 @@
-//! What a pod reaches and who reaches it, and what is left when things end unasked.
+//! Tests of a pod's connectivity, and of the state that remains after a crash.
 
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
 
@@ -63,7 +63,7 @@ fn only_allowed_pods_reach_the_clouds_metadata_service() {
     node.sh("ip route add 169.254.169.254/32 via 198.51.100.2");
     outside.serve("0.0.0.0:80", "cloud");
     network.let_ask_cloud("two", true).unwrap();
-    assert!(one.hears_nothing_from(CLOUD));
+    assert!(one.times_out(CLOUD));
     assert_eq!(two.ask(CLOUD).unwrap(), "cloud saw 198.51.100.1");
     assert_eq!(node.ask(CLOUD).unwrap(), "cloud saw 198.51.100.1");
     drop(network);
@@ -73,7 +73,7 @@ fn only_allowed_pods_reach_the_clouds_metadata_service() {
     let three = Machine::new();
     let again = network.attach(&three.path(), "three", Some([10, 42, 1, 3].into()));
     assert_eq!(again.unwrap(), IpAddr::from([10, 42, 1, 3]));
-    assert!(three.hears_nothing_from(CLOUD), "it is another pod");
+    assert!(three.times_out(CLOUD), "it is another pod");
 }
 
 #[test]
@@ -183,7 +183,7 @@ fn a_pod_keeps_its_address_and_connections_over_a_restart() {
 }
 
 #[test]
-fn a_pod_that_is_made_anew_keeps_its_address() {
+fn a_recreated_pod_keeps_its_address() {
     let (node, _outside) = Machine::node_and_outside();
     let network = node.open("10.42.1.0/24", "a");
     let old = Machine::new();
@@ -271,7 +271,7 @@ fn neighbours_of_the_machine_do_not_reach_the_pods_dns_server() {
     node.serve(&format!("{}:53", network.gateway()), "dns");
     assert_eq!(node.ask("10.42.1.1:53").unwrap(), "dns saw 10.42.1.1");
     outside.sh("ip route add 10.42.1.0/24 via 198.51.100.1");
-    assert!(outside.hears_nothing_from("10.42.1.1:53"));
+    assert!(outside.times_out("10.42.1.1:53"));
 }
 
 #[test]
@@ -303,7 +303,7 @@ fn a_thread_inside_the_pod_may_attach_it() {
 }
 
 #[test]
-fn a_pod_cannot_send_in_anothers_name() {
+fn a_pod_cannot_forge_its_source_address() {
     let (node, _outside) = Machine::node_and_outside();
     let network = node.open("10.42.1.0/24", "a");
     let (liar, other) = (Machine::new(), Machine::new());
@@ -317,17 +317,17 @@ fn a_pod_cannot_send_in_anothers_name() {
     liar.udp_from("10.42.1.2:0", "10.42.1.3:53")
         .send(b"truth")
         .unwrap();
-    let mut heard = [0; 9];
-    let size = listener.recv(&mut heard).unwrap();
+    let mut buffer = [0; 9];
+    let size = listener.recv(&mut buffer).unwrap();
     assert_eq!(
-        &heard[..size],
+        &buffer[..size],
         b"truth",
         "packets on one wire keep their order, so the first was dropped"
     );
 }
 
 #[test]
-fn pods_that_go_together_are_removed_together() {
+fn concurrently_detached_pods_are_all_removed() {
     let (node, _outside) = Machine::node_and_outside();
     let network = node.open("10.42.1.0/24", "a");
     let pods: Vec<_> = (0..20)

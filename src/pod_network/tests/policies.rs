@@ -1,4 +1,4 @@
-//! NetworkPolicies by real connections.
+//! Tests of NetworkPolicies with real connections.
 
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
 
@@ -45,7 +45,7 @@ impl Node {
         }
     }
 
-    /// Limits who may connect to pod 2. The other pods have no limits.
+    /// Limits the incoming connections of pod 2. The other pods have no limits.
     fn limit(&mut self, ingress: Option<Allowed>) {
         let limited = PodPolicy {
             ingress: Some(ingress.into_iter().collect()),
@@ -71,7 +71,8 @@ impl Node {
         ];
         let server = &format!("10.42.1.2:{port}");
         std::thread::scope(|scope| {
-            let asked = clients.map(|(name, client)| (name, scope.spawn(|| hears(client, server))));
+            let asked =
+                clients.map(|(name, client)| (name, scope.spawn(|| can_reach(client, server))));
             let answered = asked.map(|(name, asked)| asked.join().unwrap().then_some(name));
             answered.into_iter().flatten().collect()
         })
@@ -79,7 +80,7 @@ impl Node {
 }
 
 /// Whether a server answers. A refused client gets no error, so it has to wait.
-fn hears(client: &Machine, server: &str) -> bool {
+fn can_reach(client: &Machine, server: &str) -> bool {
     client
         .ask_within(server, Duration::from_millis(1_500))
         .is_ok()
@@ -96,7 +97,7 @@ fn tcp(first: u16, last: u16) -> BTreeSet<Ports> {
 }
 
 #[test]
-fn only_who_is_allowed_reaches_a_pod_and_only_through_the_named_ports() {
+fn ingress_is_limited_to_the_allowed_peers_and_ports() {
     let mut node = Node::new();
     assert_eq!(node.reaching(80), ["3", "4", "outside", "node"]);
     node.limit(None);
@@ -124,7 +125,7 @@ fn only_who_is_allowed_reaches_a_pod_and_only_through_the_named_ports() {
         ports: tcp(80, 80),
     }));
     assert_eq!(node.reaching(80), ["3", "outside", "node"]);
-    // As many as the API takes. One rule with all of them was refused, or too long for netlink.
+    // The most exceptions that the API accepts. One rule with all of them was refused, or too long for netlink.
     let others =
         (0..1_022).map(|number| format!("10.{}.{}.0/25", 100 + number / 250, number % 250));
     let all = others.chain(["10.42.1.3/32", "255.0.0.0/8"].map(str::to_owned));
@@ -140,7 +141,7 @@ fn only_who_is_allowed_reaches_a_pod_and_only_through_the_named_ports() {
 }
 
 #[test]
-fn a_pod_reaches_only_whom_it_may_and_always_itself() {
+fn egress_is_limited_to_the_allowed_peers_and_the_pod_itself() {
     let mut node = Node::new();
     let allowed = Allowed {
         peers: Peers::Pods(Arc::new([pod(3)].into())),
@@ -152,9 +153,9 @@ fn a_pod_reaches_only_whom_it_may_and_always_itself() {
     };
     node.replace([(2, limited)]);
     let client = &node.pods[0];
-    assert!(hears(client, "10.42.1.3:80"));
-    assert!(client.hears_nothing_from("10.42.1.3:81"));
-    assert!(client.hears_nothing_from("10.42.1.4:80"));
+    assert!(can_reach(client, "10.42.1.3:80"));
+    assert!(client.times_out("10.42.1.3:81"));
+    assert!(client.times_out("10.42.1.4:80"));
     assert_eq!(
         node.reaching(80),
         ["3", "4", "outside", "node"],
@@ -168,12 +169,12 @@ fn a_pod_without_rules_has_no_connections_and_without_policies_there_is_no_table
     let known = BTreeMap::from([(pod(3), PodPolicy::default())]);
     node.policies.replace(known).unwrap();
     assert_eq!(node.reaching(80), ["node"]);
-    assert!(node.pods[0].hears_nothing_from("10.42.1.3:80"));
+    assert!(node.pods[0].times_out("10.42.1.3:80"));
 
     node.machine.sh("nft flush ruleset");
     assert!(node.policies.repair().unwrap());
     assert!(!node.policies.repair().unwrap());
-    assert!(node.pods[0].hears_nothing_from("10.42.1.3:80"));
+    assert!(node.pods[0].times_out("10.42.1.3:80"));
 
     node.policies.replace(BTreeMap::new()).unwrap();
     assert_eq!(node.reaching(80), ["node"], "the machine's first pod");
@@ -181,5 +182,5 @@ fn a_pod_without_rules_has_no_connections_and_without_policies_there_is_no_table
     node.policies.clear().unwrap();
     let rules = node.machine.sh("nft list tables");
     assert!(!rules.contains("kagero_policies"), "{rules}");
-    assert!(hears(&node.pods[0], "10.42.1.3:80"));
+    assert!(can_reach(&node.pods[0], "10.42.1.3:80"));
 }

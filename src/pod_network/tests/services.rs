@@ -1,4 +1,4 @@
-//! Services by real connections: who is chosen, who is refused, what stays when endpoints change.
+//! Tests of Services with real connections: load balancing, refusal, and changes of endpoints.
 
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
 
@@ -120,12 +120,12 @@ fn a_service_without_endpoints_refuses_at_once() {
     node.set(at(WEB, Protocol::Tcp), &[2], false);
     node.set(at(WEB, Protocol::Tcp), &[], false);
     for client in [&node.pods[0], &node.machine] {
-        // More often than the kernel would refuse it by ICMP.
-        for nobody in [WEB, "10.43.0.20:81", "10.43.9.9:80"].repeat(10) {
+        // More attempts than the kernel's ICMP rate limit would answer.
+        for unserved in [WEB, "10.43.0.20:81", "10.43.9.9:80"].repeat(10) {
             assert_eq!(
-                client.ask(nobody).unwrap_err().kind(),
+                client.ask(unserved).unwrap_err().kind(),
                 ErrorKind::ConnectionRefused,
-                "{nobody}"
+                "{unserved}"
             );
         }
     }
@@ -212,7 +212,7 @@ fn udp_clients_leave_a_lost_endpoint() {
 }
 
 #[test]
-fn services_go_on_over_a_restart_and_a_flush() {
+fn services_survive_a_restart_and_a_flush() {
     let mut node = Node::new();
     node.set(at(WEB, Protocol::Tcp), &[2], false);
     node.services = open(&node.machine, &node.network);
@@ -294,10 +294,10 @@ mod debian_kernel {
         net::connect(&client, &WEB.parse::<SocketAddr>().unwrap()).unwrap();
         let mut client = std::fs::File::from(client);
         client.write_all(b"hello").unwrap();
-        let mut heard = [0; 5];
+        let mut buffer = [0; 5];
         let mut accepted = std::fs::File::from(net::accept(&server).unwrap());
-        accepted.read_exact(&mut heard).unwrap();
-        assert_eq!(&heard, b"hello");
+        accepted.read_exact(&mut buffer).unwrap();
+        assert_eq!(&buffer, b"hello");
     }
 }
 

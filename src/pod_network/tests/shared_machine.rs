@@ -1,11 +1,11 @@
-//! Other programs that use the machine's network: Docker, firewalls, administrators, and more nodes of Kagero.
+//! Tests of sharing the machine's network with Docker, firewalls, administrators and other Kagero nodes.
 
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
 
 use super::lab::Machine;
 use crate::{OpenError, PodNetwork, Services};
 
-/// What `nft` prints of a node's table. Whoever changes the table sees here what administrators will see.
+/// A node's table as `nft` prints it, which is what administrators will see.
 const TABLE: &str = r#"table ip kagero-a {
 	map ports {
 		type inet_proto . inet_service : ipv4_addr . inet_service
@@ -140,7 +140,7 @@ fn flushed_rules_are_loaded_again() {
     assert!(!network.repair().unwrap(), "our own changes are none");
 
     node.sh("nft flush ruleset; iptables -P FORWARD DROP"); // as `systemctl restart nftables docker` does
-    assert!(pod.hears_nothing_from("198.51.100.2:80"));
+    assert!(pod.times_out("198.51.100.2:80"));
     assert!(network.repair().unwrap());
     assert_eq!(
         pod.ask("198.51.100.2:80").unwrap(),
@@ -239,7 +239,7 @@ fn a_clusters_range_may_have_routes_of_earlier_processes_but_no_others() {
     machine.sh("ip route add 10.42.2.0/24 via 198.51.100.2 src 10.42.1.1");
     check().unwrap();
     machine.sh("ip route add 10.42.200.0/24 via 198.51.100.2");
-    let said = check().unwrap_err().to_string();
+    let message = check().unwrap_err().to_string();
     let both = "10.42.0.0/16 overlaps 10.42.200.0/24";
-    assert!(said.contains(both), "{said}");
+    assert!(message.contains(both), "{message}");
 }

@@ -1,4 +1,4 @@
-//! Questions for the names of a cluster, and their answers.
+//! Tests of the answers to queries for cluster names.
 
 use hickory_proto::op::MessageType;
 
