@@ -15,8 +15,9 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use crate::address::{IpFamily, Ranges};
+use crate::device_names::{DEVICE_PREFIX, POD_DEVICE_PREFIX};
 use crate::error::{KernelError, Step};
-use crate::firewall::{DEVICES, POD_DEVICES, alone, elements};
+use crate::firewall::{alone, elements};
 use crate::kernel;
 use crate::netlink::expression::{
     Expression, Meta, Part, Register, counter, differs, equal, lookup, meta, payload,
@@ -25,12 +26,12 @@ use crate::netlink::nftables::{Field, Hook, Nftables, Point, Transaction, Values
 use crate::overlay::to_udp;
 use crate::services::chains::is_from_outside;
 
-/// One for all nodes of the machine.
+/// All nodes on a machine share this table.
 pub const TABLE: &str = "kagero_counters";
 const NODES: &str = "nodes";
 /// The two places at which packets are counted, with their priorities. Firewalls filter at 0 (iptables) or 10 (firewalld).
 const PLACES: [(&str, i32); 2] = [("before", -5), ("after", 1_000)];
-/// So many packets must be missing. A single one may be just between the two counters when they are read.
+/// The minimum number of missing packets that counts as dropping. One packet may just be between the two counters.
 const MISSING_MIN: u64 = 2;
 const DNS_PORT: u16 = 53;
 const R0: Register = Register(0);
@@ -59,7 +60,7 @@ impl Traffic {
     fn filter(self, family: IpFamily) -> (Point, Vec<Expression>) {
         match self {
             Self::Names => {
-                let device = POD_DEVICES.as_bytes();
+                let device = POD_DEVICE_PREFIX.as_bytes();
                 let from_pod = [meta(Meta::InputDevice, R0), equal(R0, device)];
                 (Point::Input, [&to_udp(DNS_PORT)[..], &from_pod].concat())
             }
@@ -68,7 +69,7 @@ impl Traffic {
                 (Point::Input, [&to_udp(port)[..], &from_node].concat())
             }
             Self::Forwarded => {
-                let device = DEVICES.as_bytes();
+                let device = DEVICE_PREFIX.as_bytes();
                 let plain = [meta(Meta::OutputDevice, R0), differs(R0, device)];
                 (Point::Forward, [&is_from_outside()[..], &plain].concat())
             }
@@ -102,17 +103,17 @@ impl Traffic {
     }
 }
 
-/// One kind of packets in one family.
+/// The counters for one kind of traffic in one family.
 #[derive(Debug)]
 struct Watched {
     family: IpFamily,
     traffic: Traffic,
-    /// Both counters, when a packet last passed.
+    /// The values of both counters when a packet last passed.
     passed: [u64; 2],
     is_dropped: bool,
 }
 
-/// Watches what the machine's firewall does to pods' packets. It changes no packet's way.
+/// Detects whether the machine's firewall drops pods' packets. It only counts packets and does not affect them.
 #[derive(Debug)]
 pub struct HostFirewall {
     nftables: Nftables,
@@ -144,8 +145,8 @@ impl HostFirewall {
         Ok(firewall)
     }
 
-    /// Says what the firewall drops and what to do about it, from the moment when packets were missing until one passes again.
-    /// `nodes` are the other machines. Call it every other second.
+    /// Returns a message that names the dropped traffic and the fix. A problem is reported from when packets go missing
+    /// until one passes again. `nodes` are the other machines. Call it every two seconds.
     pub fn problem(&mut self, nodes: &BTreeSet<IpAddr>) -> Result<Option<String>, KernelError> {
         let is_loaded = self.count()?;
         if !is_loaded || self.nodes != *nodes {

@@ -1,17 +1,18 @@
-//! The way to pods on other machines: each packet goes in a UDP packet between the nodes' own addresses (VXLAN).
+//! The VXLAN overlay: wraps packets for pods on other machines in UDP packets between the nodes' own addresses.
 //!
-//! Clouds drop packets whose sender is no address of the machine, so plain routes do not work there; this needs one open UDP
-//! port. One device, and one route for each other node. Nothing is encrypted, and a sender's address can be forged on
-//! the open internet: between public addresses, `wireguard` is the way.
+//! Clouds drop packets whose source is not an address of the sending machine, so plain routes do not work there. The
+//! overlay needs only one open UDP port, one device, and one route for each other node. It does not encrypt, and source
+//! addresses can be forged on the open internet, so use `wireguard` between public addresses.
 //!
-//! The pods' families do not depend on the nodes': IPv4 and IPv6 both travel in either.
+//! The pods' IP families are independent of the nodes': IPv4 and IPv6 can each be carried over either.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv6Addr};
 
 use crate::address::{IpFamily, Range};
+use crate::device_names::{DEVICE_PREFIX, VXLAN_DEVICE};
 use crate::error::{KernelError, Step};
-use crate::firewall::{DEVICES, alone, elements};
+use crate::firewall::{alone, elements};
 use crate::host_port::Protocol;
 use crate::kernel;
 use crate::links::{Link, Links, ROUTE_LOCALNET, Route};
@@ -22,9 +23,7 @@ use crate::netlink::expression::{
 use crate::netlink::nftables::{Field, Hook, Nftables, Point, Transaction, Values};
 use crate::wiring::index;
 
-/// One for all nodes of the machine, as the table.
-pub const DEVICE: &str = "kg0";
-/// Who may send there.
+/// The nftables table that restricts access to the overlay's port. All nodes on a machine share it.
 pub const TABLE: &str = "kagero_overlay";
 const NODES: &str = "nodes";
 
@@ -37,15 +36,15 @@ pub struct Overlay {
     gateways: Vec<IpAddr>,
     own: Option<Ipv6Addr>,
     port: u16,
-    /// The address of the node that has a range.
+    /// The address of the node that owns each range.
     peers: BTreeMap<Range, IpAddr>,
 }
 
 impl Overlay {
-    /// Makes the device, or takes that of an earlier process with its routes. All nodes use the same UDP port.
+    /// Creates the device, or reuses an earlier process's device and routes. All nodes use the same UDP port.
     ///
     /// `gateways` and `mtu` are those of the machine's [`PodNetwork`](crate::PodNetwork). Until the first
-    /// [`set_peers`](Self::set_peers) nobody new is let in.
+    /// [`set_peers`](Self::set_peers), no new peer is admitted.
     ///
     /// `own` is the IPv6 address by which the other nodes know this machine. A machine often has several, and the others would
     /// drop packets from one that they do not know.
@@ -59,16 +58,16 @@ impl Overlay {
         let of_own = own.map(|own| format!(" of {own}")).unwrap_or_default();
         let alias = format!("kagero overlay at UDP port {port}{of_own}");
         let fits = |link: &Link| link.alias.as_ref() == Some(&alias) && link.mtu == mtu;
-        let earlier = links.find(DEVICE).step("find the overlay's device")?;
+        let earlier = links.find(VXLAN_DEVICE).step("find the overlay's device")?;
         if !earlier.as_ref().is_some_and(fits) {
             links
-                .remove(DEVICE)
+                .remove(VXLAN_DEVICE)
                 .step("remove the old overlay's device")?;
             links
-                .create_vxlan(DEVICE, port, mtu)
+                .create_vxlan(VXLAN_DEVICE, port, mtu)
                 .step("create the overlay's device")?;
         }
-        let device = index(&mut links, DEVICE)?;
+        let device = index(&mut links, VXLAN_DEVICE)?;
         // Lets `localhost:NODEPORT` lead to other machines.
         links
             .set_up(device, Some(&alias), &[(ROUTE_LOCALNET, 1)])
@@ -91,7 +90,7 @@ impl Overlay {
         Ok(overlay)
     }
 
-    /// Makes these the other nodes: the range of each one's pods, and its address. Only differences are written.
+    /// Replaces the peers, given as each node's pod range and address. Only differences are written.
     /// Ranges of a family in which this node has no pods are left out.
     pub fn set_peers(&mut self, wanted: &BTreeMap<Range, IpAddr>) -> Result<(), KernelError> {
         let mut wanted = wanted.clone();
@@ -100,7 +99,7 @@ impl Overlay {
         if earlier == wanted {
             return Ok(());
         }
-        self.load()?; // first: who is no node any more is shut out, who is one now is let in
+        self.load()?; // first block former nodes and admit new ones
         for range in earlier.keys().filter(|range| !wanted.contains_key(range)) {
             self.links
                 .remove_route(&Route::direct(*range, self.device))
@@ -160,7 +159,7 @@ impl Overlay {
     /// Removes device, routes and rules.
     pub fn remove(mut self) -> Result<(), KernelError> {
         self.links
-            .remove(DEVICE)
+            .remove(VXLAN_DEVICE)
             .step("remove the overlay's device")?;
         let deleted = |family| Transaction::new(family, TABLE).delete_table();
         self.nftables
@@ -177,19 +176,22 @@ impl Overlay {
         self.nftables.commit_all(tables).step("write nftables")
     }
 
-    /// Only nodes may send to the overlay's port: it has no authentication, and leads right to the pods. Their pods may not, although
-    /// their packets leave with the node's address: a pod could speak to others as any pod.
+    /// Only nodes may send to the overlay's port, because it has no authentication and leads directly to the pods. Pods may
+    /// not, although their packets leave with the node's address. Otherwise a pod could impersonate any other pod.
     fn table(&self, family: IpFamily) -> Transaction {
         const R0: Register = Register(0);
         let to_overlay = to_udp(self.port);
-        let from_pod = [meta(Meta::InputDevice, R0), equal(R0, DEVICES.as_bytes())];
+        let from_pod = [
+            meta(Meta::InputDevice, R0),
+            equal(R0, DEVICE_PREFIX.as_bytes()),
+        ];
         let drop = [verdict(&Verdict::Drop)];
         let stranger = [payload(Part::Source(family), R0), lookup_absent(NODES, R0)];
         let to_node = [payload(Part::Destination(family), R0), lookup(NODES, R0)];
         // A node may have more addresses than the one that the others know.
         let leaves = [
             meta(Meta::OutputDevice, R0),
-            differs(R0, DEVICES.as_bytes()),
+            differs(R0, DEVICE_PREFIX.as_bytes()),
         ];
         let to_outside = [&to_overlay[..], &from_pod, &leaves, &is_new(R0), &drop].concat();
         let hook = |point| {
@@ -216,7 +218,7 @@ impl Overlay {
         let Some(own) = self.own.filter(|_| family == IpFamily::V6) else {
             return table;
         };
-        // Other nodes keep their pods only from the address that they know.
+        // Other nodes block their pods' packets only to this machine's known address, so drop those to any other.
         let elsewhere = [
             payload(Part::Destination(family), R0),
             differs(R0, &own.octets()),
@@ -225,7 +227,7 @@ impl Overlay {
     }
 }
 
-/// Goes on only for packets to this UDP port.
+/// Matches packets to this UDP port.
 pub(crate) fn to_udp(port: u16) -> [Expression; 4] {
     const R0: Register = Register(0);
     [

@@ -1,12 +1,11 @@
-//! Sparse files in tar archives: the pieces that hold data, in the three ways of writing them that GNU tar, bsdtar and
-//! Go's library still use or read (<https://www.gnu.org/software/tar/manual/html_section/Sparse-Formats.html>).
+//! Parses the list of data segments of a sparse file in a tar archive. Supports the three formats that GNU tar, bsdtar
+//! and Go's library still use (<https://www.gnu.org/software/tar/manual/html_section/Sparse-Formats.html>).
 
 use std::io::{self, Read};
 
-use super::archive::{Archive, BLOCK_BYTES, Kind, broken, number};
-use super::pax::decimal;
+use super::fields::{BLOCK_BYTES, broken, decimal, number};
 
-/// Most pieces of one file. A file that alternates data and holes this often is better packed whole.
+/// The maximum number of segments in one file. A file with more is better packed without holes.
 const SEGMENTS_MAX: usize = 1 << 16;
 /// Digits of the longest number, with its line feed.
 const LINE_BYTES_MAX: usize = 21;
@@ -18,10 +17,10 @@ pub(crate) struct Segment {
     pub length: u64,
 }
 
-/// The file, if its pieces are in order, lie within `size`, and are what the archive holds of it.
-pub(super) fn check(size: u64, segments: Vec<Segment>, content: u64) -> io::Result<Kind> {
+/// Checks that the segments are in order, lie within `size`, and add up to the `content` bytes in the archive.
+pub(super) fn check(size: u64, segments: &[Segment], content: u64) -> io::Result<()> {
     let (mut end, mut held) = (0_u64, 0_u64);
-    for Segment { offset, length } in &segments {
+    for Segment { offset, length } in segments {
         let next = offset
             .checked_add(*length)
             .filter(|next| *offset >= end && *next <= size);
@@ -33,10 +32,10 @@ pub(super) fn check(size: u64, segments: Vec<Segment>, content: u64) -> io::Resu
             "a sparse file's pieces are not as long as its content",
         ));
     }
-    Ok(Kind::Sparse { size, segments })
+    Ok(())
 }
 
-/// GNU's own format: four pieces in the header, 21 in each block that follows.
+/// Reads GNU's own format: four segments in the header, and 21 in each block that follows.
 pub(super) fn gnu(header: &[u8; BLOCK_BYTES], mut from: impl Read) -> io::Result<Vec<Segment>> {
     let mut segments = Vec::new();
     let mut take = |fields: &[u8]| {
@@ -72,8 +71,8 @@ pub(super) fn parse_segments(text: &[u8]) -> io::Result<Vec<Segment>> {
     pairs(&numbers)
 }
 
-/// Reads the list from the beginning of the content: how many, then offsets and lengths, a line each; then padding.
-pub(super) fn ahead<R: Read>(archive: &mut Archive<R>) -> io::Result<Vec<Segment>> {
+/// Reads the list from the start of the content: the count, then offsets and lengths, one per line, then padding.
+pub(super) fn ahead(archive: &mut impl Read) -> io::Result<Vec<Segment>> {
     let mut read = 0;
     let mut line = || {
         let mut digits = Vec::new();
