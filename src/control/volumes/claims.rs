@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::super::kinds::has_finalizer;
 use super::super::patches::{at_this_version, without_finalizers};
 use super::super::{Controller, Level, Outcome, ReconcileError};
-use super::{EventMaker, WRITER, follow, local_path, lost};
+use super::{EventMaker, WRITER, local_path, lost};
 use crate::resource::cache::nodes::{eviction, is_ready};
 use crate::resource::cache::storage::{
     ANEW, CLAIM_PROTECTION, FORMER_NODE, LEAVING, LOCAL_PATH, RESTORE, SAVED, SELECTED_NODE,
@@ -62,7 +62,7 @@ impl Controller for VolumeClaims {
             Pod::PREFIX if change.ends_anew => {
                 let claims = cache.in_namespace::<PersistentVolumeClaim>(&change.key.namespace);
                 let waiting = claims.filter(|(_, claim)| {
-                    claim.metadata.deletion_timestamp.is_some() || follow::may_leave(cache, claim)
+                    claim.metadata.deletion_timestamp.is_some() || may_leave(cache, claim)
                 });
                 waiting.map(|(key, _)| key.clone()).collect()
             }
@@ -98,6 +98,13 @@ impl Controller for VolumeClaims {
         }
         Ok(step.outcome)
     }
+}
+
+/// Whether the claim's node has a termination notice, so that the end of a pod may free its volume.
+fn may_leave(cache: &Cache, claim: &PersistentVolumeClaim) -> bool {
+    let node = annotation(&claim.metadata, SELECTED_NODE);
+    let node = node.and_then(|name| cache.get::<Node>(&ObjectKey::new("", name)));
+    node.is_some_and(|node| eviction(node).is_some())
 }
 
 /// One reconciliation of one claim.

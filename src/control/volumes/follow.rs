@@ -25,23 +25,16 @@ use super::super::patches::at_this_version;
 use super::WRITER;
 use super::claims::Step;
 use super::local_path;
+use crate::resource::ObjectKey;
 use crate::resource::cache::nodes::eviction;
 use crate::resource::cache::pods::is_terminated;
 use crate::resource::cache::storage::{
     FORMER_NODE, LEAVING, RECLAIM, RESTORE, SAVED, SELECTED_NODE, annotation, class_of,
     folder_node, follows, mark, phase, users,
 };
-use crate::resource::{Cache, ObjectKey};
 
 /// Time between two looks whether a pod that was not deleted has ended.
 const USED_RETRY: Duration = Duration::from_secs(1);
-
-/// Whether the claim's node has a termination notice, so that the end of a pod may free its volume.
-pub(super) fn may_leave(cache: &Cache, claim: &PersistentVolumeClaim) -> bool {
-    let node = annotation(&claim.metadata, SELECTED_NODE);
-    let node = node.and_then(|name| cache.get::<Node>(&ObjectKey::new("", name)));
-    node.is_some_and(|node| eviction(node).is_some())
-}
 
 impl Step<'_> {
     /// Moves the claim on if its volume was saved or has just arrived. Returns whether it did.
