@@ -6,6 +6,7 @@
 
 pub mod bounds;
 mod checks;
+mod hash;
 mod links;
 mod maps;
 mod node;
@@ -25,6 +26,6 @@ pub use maps::{ByName, Data, Pair, TOKENS};
 pub use node::{Agent, Leases, NodeCounts};
 pub use operation::*;
 pub use render::NodeInfo;
-pub use resolver::{Resolver, ResolverSource};
+pub use resolver::{CLUSTER_DOMAIN, Resolver, ResolverSource};
 pub use supplies::{MEASURE_EVERY, PodFiles, Resource, Supplies, Supply};
 pub use types::*;

@@ -8,7 +8,8 @@ use std::net::IpAddr;
 use k8s_openapi::api::core::v1::{PodDNSConfig, PodSpec};
 use serde::{Deserialize, Serialize};
 
-use super::types::CLUSTER_DOMAIN;
+/// The DNS suffix of every Service and pod (Kubernetes' default).
+pub const CLUSTER_DOMAIN: &str = "cluster.local";
 
 /// The C library reads no more name servers; the first ones count.
 const SERVERS_MAX: usize = 3;

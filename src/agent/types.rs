@@ -11,14 +11,11 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container, Pod};
 use serde::{Deserialize, Serialize};
 
+use super::hash::spec_hash;
 use super::maps::{ByName, Referred};
-use super::render::spec_hash;
 use super::resolver::Resolver;
 use crate::resource::cache::pods::ephemeral_containers;
 use crate::resource::cache::reads::{Read, reads};
-
-/// Ends the name of every Service and pod (Kubernetes' default).
-pub const CLUSTER_DOMAIN: &str = "cluster.local";
 
 /// A pod's UID. Everything on a node is looked up by it.
 pub type Uid = String;

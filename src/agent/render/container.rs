@@ -6,16 +6,15 @@ use k8s_openapi::api::core::v1::{
     AppArmorProfile, Container, ContainerPort, Pod, PodSpec, ResourceRequirements, SecurityContext,
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as Text;
-use serde::Serialize;
 
 use super::super::types::{
-    Assignment, CLUSTER_DOMAIN, CPU_PERIOD_US, ContainerSpec, GRACE_DEFAULT, Limits, POD_USERS,
-    PodRef, PodUsers, PortMapping, SandboxSpec, SharedLimits,
+    Assignment, CPU_PERIOD_US, ContainerSpec, GRACE_DEFAULT, Limits, POD_USERS, PodRef, PodUsers,
+    PortMapping, SandboxSpec, SharedLimits,
 };
 use super::{ConfigError, Context, env, score, volumes};
-use crate::agent::resolver::Resolver;
+use crate::agent::hash::spec_hash;
+use crate::agent::resolver::{CLUSTER_DOMAIN, Resolver};
 use crate::resource::cache::pods::shared;
-use crate::resource::fnv;
 use crate::resource::schema::quantity::Quantity;
 
 /// The lowest `cpu.shares` that the kernel accepts.
@@ -46,36 +45,6 @@ pub fn main_containers(assignment: &Assignment) -> impl Iterator<Item = &Contain
 /// Whether an init container is a sidecar, which runs beside the others until the pod ends.
 pub fn is_sidecar(init: &Container) -> bool {
     init.restart_policy.as_deref() == Some("Always")
-}
-
-/// A hash of what cannot change in a container's definition while it runs. It must be the same in all releases.
-pub fn spec_hash(container: &Container) -> String {
-    let mut fixed = container.clone();
-    let policies = container.resize_policy.iter().flatten();
-    let restarts = |name: &str| {
-        let mut own = policies
-            .clone()
-            .filter(|policy| policy.resource_name == name);
-        own.any(|policy| policy.restart_policy == "RestartContainer")
-    };
-    if let Some(resources) = &mut fixed.resources {
-        for part in [&mut resources.limits, &mut resources.requests] {
-            if let Some(amounts) = part {
-                amounts.retain(|name, _| {
-                    !["cpu", "memory"].contains(&name.as_str()) || restarts(name)
-                });
-            }
-            part.take_if(|amounts| amounts.is_empty());
-        }
-    }
-    fixed.resize_policy = None;
-    format!("{:016x}", fingerprint(&fixed))
-}
-
-/// A hash of a value's JSON.
-pub fn fingerprint(value: &impl Serialize) -> u64 {
-    let json = serde_json::to_vec(value).expect("plain data serialises into memory");
-    fnv::hash(fnv::OFFSET, &json)
 }
 
 /// Renders the sandbox of a pod.

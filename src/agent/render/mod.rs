@@ -15,11 +15,9 @@ mod volumes;
 #[cfg(test)]
 mod tests;
 
+pub use super::hash::{fingerprint, spec_hash};
 pub use check::{hook, probe};
-pub use container::{
-    container, fingerprint, init_containers, is_sidecar, limits, main_containers, sandbox,
-    spec_hash,
-};
+pub use container::{container, init_containers, is_sidecar, limits, main_containers, sandbox};
 pub use volumes::volumes;
 
 use std::net::IpAddr;
