@@ -21,9 +21,10 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::access::Credentials;
 use super::client::{Client, ClientError};
-use super::leftovers::{self, Directory};
+use super::directory::Directory;
+use super::edges::CLOSE_TIMEOUT;
+use super::leftovers;
 use super::machine::{Capacity, Usage};
-use super::run::CLOSE_TIMEOUT;
 use super::status::{condition, items};
 use super::{RuntimeChoice, edges};
 use crate::actors::protocol::messages::ClusterStatus;
@@ -32,8 +33,6 @@ use crate::env::network::Network;
 use crate::env::node_network::has_rights;
 use crate::env::runtime::{ContainerRuntime, RuntimeOptions};
 
-/// The most nodes on one machine. It protects against typing errors: each node takes a process and up to four ports.
-pub const NODES_MAX: usize = 100;
 /// Delay between two checks of the cluster. An election takes about ten times as long.
 pub const POLL: Duration = Duration::from_millis(20);
 /// How long a node may take to end before it is killed: the time for its container engine, and 3 s for everything else.

@@ -5,7 +5,7 @@
 use anyhow::{Context, bail};
 
 use super::client::Client;
-use super::status::{Output, table};
+use super::output::{Output, table};
 use crate::control::machines::{Ledger, NAME, NAMESPACE};
 
 /// Gets the ledger, and prints it.

@@ -10,7 +10,8 @@ use anyhow::{Context, bail};
 use clap::Args;
 use tokio::time::{Instant, sleep};
 
-use super::cluster::{Cluster, Layout, LocalNode, NODES_MAX, POLL, ingress_ports};
+use super::cluster::{Cluster, Layout, LocalNode, POLL, ingress_ports};
+use super::edges::NODES_MAX;
 use super::helper::{Runner, RuntimeArgs};
 use super::news::News;
 use super::progress::Progress;

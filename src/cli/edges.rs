@@ -13,8 +13,8 @@ use kagero_pod_network::{DnsRecords, Ranges, RouteOptions, Upstream, WireGuardKe
 use serde_json::{Value, json};
 use tracing::info;
 
-use super::cluster::NODES_MAX;
-use super::{RuntimeChoice, leftovers, tell};
+use super::directory::Directory;
+use super::{RuntimeChoice, tell};
 use crate::agent::CLUSTER_DOMAIN;
 use crate::env::Env;
 use crate::env::checkpoint::FileCheckpoint;
@@ -42,6 +42,13 @@ const WEB_TAG: &str = "built-in";
 
 /// Timeout for the Docker engine's first answer. An engine that is starting on a slow machine takes seconds.
 const ENGINE_PATIENCE: Duration = Duration::from_secs(15);
+
+/// How long the container engine may take to finish creations when the node stops. One takes less than a second if
+/// eight run in parallel (Docker 20.10 on two shared cores); this allows for a machine that is ten times as slow.
+pub const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The most nodes on one machine. It protects against typing errors: each node takes a process and up to four ports.
+pub const NODES_MAX: usize = 100;
 
 /// Where nodes have their files in memory, unless `--run-dir` says otherwise: a folder for each node.
 pub const RUN_DIR: &str = "/run/kagero";
@@ -284,7 +291,7 @@ pub async fn resolve(choice: RuntimeChoice) -> RuntimeChoice {
 /// Checks that `--runtime kagero` works on this machine.
 async fn probe_native() -> anyhow::Result<()> {
     let mut entropy = Entropy::from_system();
-    let directory = leftovers::Directory::create(&mut entropy, RuntimeChoice::Kagero)?;
+    let directory = Directory::create(&mut entropy, RuntimeChoice::Kagero)?;
     let directories = RuntimeOptions::below(directory.path());
     native::probe(directories).await?;
     directory.remove()

@@ -11,8 +11,8 @@ use jiff::SignedDuration;
 
 use super::access::Access;
 use super::client::ClientError;
+use super::output::Output;
 use super::secret_source::SecretSource;
-use super::status::Output;
 use crate::actors::protocol::messages::{EVICT_MS_MAX, Evict, Evicted};
 
 pub(super) const EXAMPLES: &str = "Examples:

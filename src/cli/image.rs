@@ -13,8 +13,8 @@ use kagero_images::{Credentials, Image, ImageStore, Options, Progress, RemoveErr
 use serde_json::json;
 use tokio::sync::watch;
 
+use super::output::{Output, table};
 use super::run::containers::{by_registry, mirror};
-use super::status::{Output, table};
 use super::{edges, print, tell};
 use crate::env::native::DOCKER_CONFIG;
 

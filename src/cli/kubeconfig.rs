@@ -13,7 +13,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
-use super::access::{Access, Credentials};
+use super::credentials::Credentials;
 
 const LISTS: [&str; 3] = ["clusters", "contexts", "users"];
 
@@ -24,8 +24,17 @@ pub fn default_path() -> Option<PathBuf> {
     named.or_else(|| std::env::home_dir().map(|home| home.join(".kube/config")))
 }
 
-/// The current context's server, and the credentials for it.
-pub fn access(path: &Path) -> anyhow::Result<Access> {
+/// The server of a kubeconfig's current context, and the credentials for it.
+#[derive(Debug, PartialEq, Eq)]
+pub struct CurrentContext {
+    /// The server's `host:port`.
+    pub address: String,
+    /// `None` for plain HTTP.
+    pub credentials: Option<Credentials>,
+}
+
+/// Reads the current context.
+pub fn current_context(path: &Path) -> anyhow::Result<CurrentContext> {
     let config = read(path)?;
     let shown = path.display();
     let current = config["current-context"].as_str();
@@ -43,7 +52,7 @@ pub fn access(path: &Path) -> anyhow::Result<Access> {
         let url = cluster["server"].as_str().unwrap_or_default();
         let is_secure = url.starts_with("https://");
         let credentials = is_secure.then(|| credentials(path, cluster, user));
-        anyhow::Ok(Access {
+        anyhow::Ok(CurrentContext {
             address: host_and_port(url)?,
             credentials: credentials.transpose()?,
         })
@@ -326,7 +335,7 @@ mod tests {
     }
 
     fn server(path: &Path) -> anyhow::Result<String> {
-        Ok(access(path)?.address)
+        Ok(current_context(path)?.address)
     }
 
     #[test]
@@ -334,11 +343,11 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("config");
         fs::write(&path, text("mine", "[::1]:6443", &user())).unwrap();
-        let expected = Access {
+        let expected = CurrentContext {
             address: "[::1]:6443".into(),
             credentials: Some(user()),
         };
-        assert_eq!(access(&path).unwrap(), expected);
+        assert_eq!(current_context(&path).unwrap(), expected);
         // Others' tools write files beside it.
         fs::write(directory.path().join("ca.pem"), "theirs").unwrap();
         let data = STANDARD.encode("an authority");
@@ -347,7 +356,7 @@ mod tests {
             "certificate-authority: ca.pem",
         );
         fs::write(&path, named).unwrap();
-        let credentials = access(&path).unwrap().credentials.unwrap();
+        let credentials = current_context(&path).unwrap().credentials.unwrap();
         assert_eq!(credentials.authorities, "theirs");
     }
 

@@ -1,38 +1,29 @@
-//! The directory of a local cluster, and the removal of what killed clusters have left.
+//! Removes the pods and directories that killed local clusters have left behind.
 //!
 //! The owner of a directory locks a file in it, and the kernel releases the lock however the owner ends. So a directory
 //! without a lock holder is an orphan: the next start of `dev` or `demo` removes its pods, and then the directory. Pods
 //! without a directory are never touched, because they may belong to a running cluster on the same container engine.
 
 use std::collections::BTreeSet;
-use std::fs::{self, File, TryLockError};
+use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use anyhow::Context;
 use clap::ValueEnum;
-use rand::RngCore;
 use rustix::fs::{Mode, OFlags};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::run::CLOSE_TIMEOUT;
-use super::{RuntimeChoice, edges, flag, tell};
-use crate::env::entropy::Entropy;
+use super::directory::{LOCK, PREFIX, RUNTIME, create_private, parents, try_hold};
+use super::edges::CLOSE_TIMEOUT;
+use super::{RuntimeChoice, edges, tell};
 use crate::env::runtime::{ContainerRuntime, RuntimeOptions};
 
-/// The directory's name is this prefix and eight hexadecimal digits.
-const PREFIX: &str = "kagero-";
-/// The file that the owner locks.
-const LOCK: &str = "lock";
-/// The file with the name of the runtime that runs the pods.
-const RUNTIME: &str = "runtime";
 /// A directory without a lock file counts as an orphan after this time. Before that, its owner may still be creating
 /// it.
 const MADE_WITHIN: Duration = Duration::from_secs(60);
-/// How many names are tried for a directory. Each has 32 random bits, so the first one is nearly always free.
-const NAME_TRIES_MAX: usize = 8;
 /// Timeout for each request to the container engine, on a busy machine.
 const ENGINE_PATIENCE: Duration = Duration::from_secs(30);
 /// How long after a node was killed the container engine may still create what the node had requested. The node no
@@ -40,111 +31,6 @@ const ENGINE_PATIENCE: Duration = Duration::from_secs(30);
 const BIRTHS_AFTER_DEATH: Duration = CLOSE_TIMEOUT;
 /// Delay between two checks for such containers.
 const BIRTHS_POLL: Duration = Duration::from_millis(250);
-
-/// A directory that is removed with its owner.
-#[derive(Debug)]
-pub struct Directory {
-    path: PathBuf,
-    /// Locked while the owner lives.
-    _lock: File,
-    /// Whether the directory stays after its owner ends, so that the next start can remove the rest.
-    kept: bool,
-}
-
-impl Directory {
-    /// Creates a directory, in memory if there is a tmpfs, for nodes whose pods run on `runtime`.
-    pub fn create(entropy: &mut Entropy, runtime: RuntimeChoice) -> anyhow::Result<Self> {
-        // Root's processes may run as other users, which must be able to reach their files in the directory.
-        let is_root = rustix::process::geteuid().is_root();
-        let passable = runtime == RuntimeChoice::Process && is_root;
-        let mode = if passable { 0o711 } else { 0o700 };
-        let mut last = None;
-        for parent in parents() {
-            for _ in 0..NAME_TRIES_MAX {
-                let path = parent.join(format!("{PREFIX}{:08x}", entropy.next_u32()));
-                match Self::make(&path, mode) {
-                    Ok(Some(lock)) => {
-                        let directory = Self {
-                            path,
-                            _lock: lock,
-                            kept: false,
-                        };
-                        fs::write(directory.path.join(RUNTIME), flag(runtime))?;
-                        return Ok(directory);
-                    }
-                    Ok(None) => {} // taken for an orphan in the moment before it was locked
-                    Err(error) => {
-                        last = Some((path, error));
-                        break;
-                    }
-                }
-            }
-        }
-        let (path, error) = last.context("no name for a directory is free")?;
-        Err(error).with_context(|| format!("creating {}", path.display()))
-    }
-
-    fn make(path: &Path, mode: u32) -> io::Result<Option<File>> {
-        fs::DirBuilder::new().mode(0o700).create(path)?;
-        // Set explicitly, whatever the umask is.
-        fs::set_permissions(path, fs::Permissions::from_mode(mode))?;
-        let lock = match create_private(&path.join(LOCK)) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            lock => lock?,
-        };
-        Ok(try_hold(&lock)?.then_some(lock))
-    }
-
-    /// The directory's path.
-    pub fn path(&self) -> &Path {
-        &self.path
-    }
-
-    /// A name that no other cluster on this machine has.
-    pub fn id(&self) -> String {
-        let name = self.path.file_name().unwrap_or_default();
-        name.to_string_lossy().into_owned()
-    }
-
-    /// Keeps the directory when its owner ends, because some of its pods may remain.
-    pub fn keep(&mut self) {
-        self.kept = true;
-    }
-
-    /// Removes the directory.
-    pub fn remove(self) -> anyhow::Result<()> {
-        let removed = fs::remove_dir_all(&self.path);
-        removed.with_context(|| format!("removing {}", self.path.display()))
-    }
-}
-
-impl Drop for Directory {
-    fn drop(&mut self) {
-        if !self.kept {
-            // If this fails, the next start removes the rest.
-            let _ = fs::remove_dir_all(&self.path);
-        }
-    }
-}
-
-/// The directories in which a cluster's directory may be created, the preferred one first.
-fn parents() -> Vec<PathBuf> {
-    let runtime = std::env::var_os("XDG_RUNTIME_DIR").map(PathBuf::from);
-    let shared = PathBuf::from("/dev/shm");
-    runtime
-        .into_iter()
-        .chain([shared, std::env::temp_dir()])
-        .collect()
-}
-
-/// Locks a lock file. Returns false if another process holds the lock, or has removed the file.
-fn try_hold(lock: &File) -> io::Result<bool> {
-    match lock.try_lock() {
-        Ok(()) => Ok(lock.metadata()?.nlink() > 0),
-        Err(TryLockError::WouldBlock) => Ok(false),
-        Err(TryLockError::Error(error)) => Err(error),
-    }
-}
 
 /// Removes what killed clusters have left in directories that belong to this user, and prints a line for each. An error
 /// does not prevent the start.
@@ -208,13 +94,6 @@ fn orphaned(path: &Path) -> Option<File> {
     let meta = lock.metadata().ok()?;
     let plain = meta.is_file() && is_own(&meta);
     (plain && try_hold(&lock).unwrap_or(false)).then_some(lock)
-}
-
-/// Creates a file that only this user can read and write, whatever the umask is.
-fn create_private(path: &Path) -> io::Result<File> {
-    let mut private = File::options();
-    private.read(true).write(true).create_new(true).mode(0o600);
-    private.open(path)
 }
 
 /// Opens a file without following a link, and without blocking on a FIFO.
@@ -321,9 +200,13 @@ async fn in_time<T>(asked: impl Future<Output = T>) -> anyhow::Result<T> {
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
     use rustix::fs::FileType;
 
     use super::*;
+    use crate::cli::directory::Directory;
+    use crate::env::entropy::Entropy;
 
     #[test]
     fn a_directory_is_private_and_goes_with_its_owner() {

@@ -5,11 +5,14 @@
 //! other client; there is no private way into a node. Only `secret`, `kubeconfig`, `token` and `image` ask no node.
 
 pub mod access;
+mod addresses;
 pub mod client;
 mod cluster;
 mod cost;
+mod credentials;
 mod demo;
 mod dev;
+mod directory;
 mod edges;
 mod evict;
 mod helper;
@@ -20,6 +23,7 @@ mod leftovers;
 mod machine;
 mod manifests;
 mod news;
+mod output;
 pub mod pause;
 mod progress;
 mod recover;

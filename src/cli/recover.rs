@@ -16,8 +16,9 @@ use tokio::time::{Instant, sleep};
 use super::USAGE;
 use super::access::Access;
 use super::client::Client;
+use super::output::Output;
 use super::secret_source::SecretSource;
-use super::status::{self, Output};
+use super::status;
 use crate::actors::protocol::messages::{ClusterStatus, Recover, Recovery, RecoveryMember};
 
 pub(super) const EXAMPLES: &str = "Examples:

@@ -20,6 +20,7 @@ use tracing::{info, warn};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::LevelFilter;
 
+use super::addresses::ip;
 use super::{RuntimeChoice, USAGE, edges, machine, manifests, signals};
 use crate::actors::leader::manifests::Manifest;
 use crate::actors::raft::state_quota::{QUOTA_BYTES_MIN, default_quota};
@@ -50,10 +51,6 @@ Containers keep running, and the next process adopts them.
 Every option can also be set in the environment as KAGERO_<OPTION> (KAGERO_NODE_LABELS=zone=a)
 or in the YAML file of --config under its name (node-labels: {zone: a}).
 Flags override the environment, and the environment overrides the file.";
-
-/// How long the container engine may take to finish creations when the node stops. One takes less than a second if
-/// eight run in parallel (Docker 20.10 on two shared cores); this allows for a machine that is ten times as slow.
-pub(super) const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Timeout for a leadership transfer when the node stops: ten times what it takes, and no longer than an election.
 pub(super) const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -354,7 +351,10 @@ impl RunArgs {
         if !node.transfer_leadership(TRANSFER_TIMEOUT).await {
             leave_behind(&node).await;
         }
-        if timeout(CLOSE_TIMEOUT, runtime.close()).await.is_err() {
+        if timeout(edges::CLOSE_TIMEOUT, runtime.close())
+            .await
+            .is_err()
+        {
             warn!("the container engine is still creating a container, which may be left behind");
         }
         match reason {
@@ -472,17 +472,6 @@ fn start_logging(filter: &str) {
         .log_internal_errors(false)
         .with_ansi(super::colourful())
         .init();
-}
-
-pub(super) fn is_loopback(address: &str) -> bool {
-    address.starts_with("localhost:") || ip(address).is_some_and(|ip| ip.is_loopback())
-}
-
-/// The IP address in `host:port`; `None` if the host is a name.
-fn ip(address: &str) -> Option<IpAddr> {
-    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-    let host = host.trim_start_matches('[').trim_end_matches(']');
-    host.parse().ok()
 }
 
 fn voters(text: &str) -> Result<usize, String> {

@@ -10,8 +10,7 @@ use std::path::PathBuf;
 use anyhow::{Context, bail};
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
-use clap::{ArgMatches, Args, CommandFactory, ValueEnum};
-use comfy_table::{Table, presets};
+use clap::{ArgMatches, Args, CommandFactory};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 use serde::Serialize;
@@ -19,6 +18,7 @@ use serde_json::Value;
 
 use super::access::{Access, NO_CREDENTIALS};
 use super::client::{Client, ClientError};
+use super::output::{Output, table};
 use super::secret_source::SecretSource;
 use super::{cost, kubeconfig};
 use crate::actors::protocol::messages::{
@@ -56,15 +56,6 @@ pub struct StatusArgs {
     /// Show what the cloud's machines have cost this month instead
     #[arg(long)]
     pub cost: bool,
-}
-
-/// The output format, `-o`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum Output {
-    /// For people
-    Table,
-    /// For programs
-    Json,
 }
 
 /// Everything that is shown.
@@ -177,10 +168,10 @@ impl StatusArgs {
             return Ok(access);
         }
         if let Some(path) = &self.kubeconfig {
-            return kubeconfig::access(path).context("--kubeconfig");
+            return Access::of_kubeconfig(path).context("--kubeconfig");
         }
         match kubeconfig::default_path().filter(|path| path.exists()) {
-            Some(path) if secret.is_none() => kubeconfig::access(&path),
+            Some(path) if secret.is_none() => Access::of_kubeconfig(&path),
             _ => Access::to(SERVER_DEFAULT, secret).await,
         }
     }
@@ -371,14 +362,6 @@ fn restored(restore: &RestoreRecord) -> String {
         text.extend(["not usable: ", skipped, "\n"]);
     }
     text + "\n"
-}
-
-pub(super) fn table(head: &[&str]) -> Table {
-    let mut table = Table::new();
-    table
-        .load_style(presets::NOTHING)
-        .set_header(head.iter().copied());
-    table
 }
 
 #[cfg(test)]

@@ -12,8 +12,9 @@ use kagero_trust::ClusterSecret;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
-use super::{RunArgs, ip, is_loopback};
+use super::RunArgs;
 use crate::cli::access::read_secret;
+use crate::cli::addresses::{ip, is_loopback};
 use crate::cli::secret_source::{FILE_INTERVAL, SecretSource, SecretStore};
 use crate::env::Env;
 use crate::env::audit::{AuditLevel, AuditLog};

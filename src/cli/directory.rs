@@ -1,0 +1,137 @@
+//! [`Directory`]: the temporary directory of a local cluster.
+//!
+//! The owner locks a file in it, and the kernel releases the lock however the owner ends. `leftovers.rs` removes
+//! directories that are no longer locked.
+
+use std::fs::{self, File, TryLockError};
+use std::io;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt};
+use std::path::{Path, PathBuf};
+
+use anyhow::Context;
+use rand::RngCore;
+
+use super::{RuntimeChoice, flag};
+use crate::env::entropy::Entropy;
+
+/// The directory's name is this prefix and eight hexadecimal digits.
+pub(super) const PREFIX: &str = "kagero-";
+/// The file that the owner locks.
+pub(super) const LOCK: &str = "lock";
+/// The file with the name of the runtime that runs the pods.
+pub(super) const RUNTIME: &str = "runtime";
+/// How many names are tried for a directory. Each has 32 random bits, so the first one is nearly always free.
+const NAME_TRIES_MAX: usize = 8;
+
+/// A directory that is removed with its owner.
+#[derive(Debug)]
+pub struct Directory {
+    path: PathBuf,
+    /// Locked while the owner lives.
+    _lock: File,
+    /// Whether the directory stays after its owner ends, so that the next start can remove the rest.
+    kept: bool,
+}
+
+impl Directory {
+    /// Creates a directory, in memory if there is a tmpfs, for nodes whose pods run on `runtime`.
+    pub fn create(entropy: &mut Entropy, runtime: RuntimeChoice) -> anyhow::Result<Self> {
+        // Root's processes may run as other users, which must be able to reach their files in the directory.
+        let is_root = rustix::process::geteuid().is_root();
+        let passable = runtime == RuntimeChoice::Process && is_root;
+        let mode = if passable { 0o711 } else { 0o700 };
+        let mut last = None;
+        for parent in parents() {
+            for _ in 0..NAME_TRIES_MAX {
+                let path = parent.join(format!("{PREFIX}{:08x}", entropy.next_u32()));
+                match Self::make(&path, mode) {
+                    Ok(Some(lock)) => {
+                        let directory = Self {
+                            path,
+                            _lock: lock,
+                            kept: false,
+                        };
+                        fs::write(directory.path.join(RUNTIME), flag(runtime))?;
+                        return Ok(directory);
+                    }
+                    Ok(None) => {} // taken for an orphan in the moment before it was locked
+                    Err(error) => {
+                        last = Some((path, error));
+                        break;
+                    }
+                }
+            }
+        }
+        let (path, error) = last.context("no name for a directory is free")?;
+        Err(error).with_context(|| format!("creating {}", path.display()))
+    }
+
+    /// Creates the directory and locks it. Returns `None` if another process took it for an orphan first.
+    pub(super) fn make(path: &Path, mode: u32) -> io::Result<Option<File>> {
+        fs::DirBuilder::new().mode(0o700).create(path)?;
+        // Set explicitly, whatever the umask is.
+        fs::set_permissions(path, fs::Permissions::from_mode(mode))?;
+        let lock = match create_private(&path.join(LOCK)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            lock => lock?,
+        };
+        Ok(try_hold(&lock)?.then_some(lock))
+    }
+
+    /// The directory's path.
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// A name that no other cluster on this machine has.
+    pub fn id(&self) -> String {
+        let name = self.path.file_name().unwrap_or_default();
+        name.to_string_lossy().into_owned()
+    }
+
+    /// Keeps the directory when its owner ends, because some of its pods may remain.
+    pub fn keep(&mut self) {
+        self.kept = true;
+    }
+
+    /// Removes the directory.
+    pub fn remove(self) -> anyhow::Result<()> {
+        let removed = fs::remove_dir_all(&self.path);
+        removed.with_context(|| format!("removing {}", self.path.display()))
+    }
+}
+
+impl Drop for Directory {
+    fn drop(&mut self) {
+        if !self.kept {
+            // If this fails, the next start removes the rest.
+            let _ = fs::remove_dir_all(&self.path);
+        }
+    }
+}
+
+/// The directories in which a cluster's directory may be created, the preferred one first.
+pub(super) fn parents() -> Vec<PathBuf> {
+    let runtime = std::env::var_os("XDG_RUNTIME_DIR").map(PathBuf::from);
+    let shared = PathBuf::from("/dev/shm");
+    runtime
+        .into_iter()
+        .chain([shared, std::env::temp_dir()])
+        .collect()
+}
+
+/// Locks a lock file. Returns false if another process holds the lock, or has removed the file.
+pub(super) fn try_hold(lock: &File) -> io::Result<bool> {
+    match lock.try_lock() {
+        Ok(()) => Ok(lock.metadata()?.nlink() > 0),
+        Err(TryLockError::WouldBlock) => Ok(false),
+        Err(TryLockError::Error(error)) => Err(error),
+    }
+}
+
+/// Creates a file that only this user can read and write, whatever the umask is.
+pub(super) fn create_private(path: &Path) -> io::Result<File> {
+    let mut private = File::options();
+    private.read(true).write(true).create_new(true).mode(0o600);
+    private.open(path)
+}

@@ -1,0 +1,22 @@
+//! Output formats that several commands share.
+
+use clap::ValueEnum;
+use comfy_table::{Table, presets};
+
+/// The output format, `-o`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Output {
+    /// For people
+    Table,
+    /// For programs
+    Json,
+}
+
+/// Creates a table without borders, with these column headers.
+pub(super) fn table(head: &[&str]) -> Table {
+    let mut table = Table::new();
+    table
+        .load_style(presets::NOTHING)
+        .set_header(head.iter().copied());
+    table
+}
