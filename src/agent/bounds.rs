@@ -7,55 +7,56 @@
 /// pages of 4 KiB (execve(2), "Limits on size of arguments and environment").
 pub const STRING_BYTES_MAX: usize = 32 * 4_096;
 
-/// The most that a program's arguments and environment may take together, in bytes: a quarter of the usual stack limit
-/// of 8 MiB (execve(2)). The image's own variables come on top; if that is too much, the kernel refuses to start the
-/// program.
+/// The maximum total size of a program's arguments and environment, in bytes: a quarter of the usual stack limit of 8
+/// MiB (execve(2)). The image's own variables are added to this; if the sum is too large, the kernel refuses to start
+/// the program.
 pub const PROGRAM_BYTES_MAX: usize = 2 << 20;
 
-/// What the kernel counts for each string in addition to its bytes: a pointer.
+/// The bytes that the kernel counts for each string in addition to its content: one pointer.
 pub const POINTER_BYTES: usize = 8;
 
 /// The longest path that Linux accepts, in bytes with the final zero (`PATH_MAX`).
 pub const PATH_BYTES_MAX: usize = 4_096;
 
-/// The most components of a path in a volume or a container: each directory on the way is looked up or created
-/// separately.
+/// The maximum number of components of a path in a volume or a container. Each directory on the path is looked up or
+/// created separately.
 pub const PATH_PARTS_MAX: usize = 64;
 
-/// The most that a pod's rendered files may take together, in bytes: sixteen of the largest ConfigMaps. They are held
-/// in the node's memory, and any number of volumes may name the same ConfigMap.
+/// The maximum total size of a pod's rendered files, in bytes: sixteen of the largest ConfigMaps. The files are held in
+/// the node's memory, and any number of volumes may name the same ConfigMap.
 pub const FILES_BYTES_MAX: usize = 16 << 20;
 
-/// The least that a file takes in the node's memory, in bytes: a page.
+/// The minimum memory that a file uses on the node, in bytes: one page.
 pub const FILE_BYTES_MIN: usize = 4_096;
 
-/// The most that is rendered for all pods and not yet taken by the runtime, in bytes. Above it, further rendering
-/// waits. A hundred replicas of the largest possible pod would take gigabytes; ordinary pods take some KB each.
+/// The maximum number of bytes that are rendered for all pods but not yet consumed by the runtime. Above it, further
+/// rendering waits. A hundred replicas of the largest possible pod would take gigabytes; ordinary pods take a few KB
+/// each.
 pub const RENDERED_BYTES_MAX: usize = 64 << 20;
 
 /// One pod's part of [`RENDERED_BYTES_MAX`]. Above it, this pod's further rendering waits, so that a pod whose
 /// operations hang does not block the others.
 pub const POD_RENDERED_BYTES_MAX: usize = 8 << 20;
 
-/// The most that is rendered between two ticks of the agent, in bytes: about ten milliseconds of the node's thread,
-/// which also runs Raft. The rest follows after the next tick, which the agent requests at once.
+/// The maximum number of bytes rendered between two ticks of the agent: about ten milliseconds of work for the node's
+/// thread, which also runs Raft. The rest follows after the next tick, which the agent requests at once.
 pub const STEP_BYTES_MAX: usize = 2 << 20;
 
-/// What each variable or argument adds to [`STEP_BYTES_MAX`]'s count beside its length: allocating and inserting it
-/// takes as long as copying this many bytes.
+/// The bytes that each variable or argument counts towards [`STEP_BYTES_MAX`] in addition to its length. Allocating and
+/// inserting it takes as long as copying this many bytes.
 pub const STRING_WORK_BYTES: usize = 64;
 
 /// The longest message of a container in a pod's status, in bytes; the kubelet's limit for a termination message
 /// (`MaxContainerTerminationMessageLength`). A runtime's error may repeat a whole command line.
 pub const MESSAGE_BYTES_MAX: usize = 4_096;
 
-/// The most that the messages of all containers take together, in bytes; the kubelet's
-/// `MaxPodTerminationMessageLogLength`. A status with all of them must fit into the stored pod.
+/// The maximum total size of all containers' messages, in bytes (the kubelet's `MaxPodTerminationMessageLogLength`). A
+/// status with all of them must fit into the stored pod.
 pub const MESSAGES_BYTES_MAX: usize = 12 << 10;
 
 /// The longest image name in a status, in bytes. The longest valid reference has 255 bytes of repository, 128 of tag,
 /// and a digest; a longer name cannot be pulled, and would appear in the status three times.
 pub const IMAGE_BYTES_MAX: usize = 600;
 
-/// The least that each container's message may take, in bytes, however many containers share [`MESSAGES_BYTES_MAX`].
+/// The bytes that each container's message may always use, even if many containers share [`MESSAGES_BYTES_MAX`].
 pub const MESSAGE_BYTES_MIN: usize = 256;

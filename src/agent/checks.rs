@@ -8,19 +8,19 @@ use super::types::{PodRef, Uid};
 /// The probes that a container may have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ProbeKind {
-    /// Whether it has started. Until then the others wait.
+    /// Checks whether the container has started. The other probes wait until it has.
     Startup,
-    /// Whether it still works. If not, the container is restarted.
+    /// Checks whether the container still works. If not, the container is restarted.
     Liveness,
-    /// Whether it can serve requests.
+    /// Checks whether the container can serve requests.
     Readiness,
 }
 
 impl ProbeKind {
-    /// All of them.
+    /// All kinds of probes.
     pub const ALL: [Self; 3] = [Self::Startup, Self::Liveness, Self::Readiness];
 
-    /// As Events name it.
+    /// The probe's name in Events.
     pub fn name(self) -> &'static str {
         match self {
             Self::Startup => "Startup",
@@ -50,7 +50,7 @@ pub enum Check {
         host: String,
         /// Its port.
         port: u16,
-        /// The service that is meant; "" for the whole server.
+        /// The service to check; "" for the whole server.
         service: String,
     },
     /// Only wait.
@@ -77,7 +77,7 @@ impl Check {
 pub struct HttpCheck {
     /// With the scheme `http` or `https`. A certificate is not verified.
     pub url: String,
-    /// In addition to `User-Agent` and `Accept`, or instead of them.
+    /// Headers that are sent in addition to the default `User-Agent` and `Accept`, or that replace them.
     pub headers: Vec<(String, String)>,
     /// `User-Agent`, unless `headers` has one.
     pub user_agent: &'static str,
@@ -86,13 +86,13 @@ pub struct HttpCheck {
 /// The result of a [`Check`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// All is well.
+    /// The check succeeded.
     Succeeded,
-    /// Success, but with a warning for people.
+    /// The check succeeded, but with a warning for the user.
     Warned(String),
     /// It failed, with the reason.
     Failed(String),
-    /// It could not be tried, so the result says nothing about the container.
+    /// The check could not be run, so the container's health is unknown.
     Errored(String),
 }
 
@@ -109,19 +109,19 @@ pub struct Probing {
     pub kind: ProbeKind,
     /// When to begin, on the clock that is passed to [`super::Agent::step`]. At most a second ahead.
     pub at: Duration,
-    /// After this time it has failed.
+    /// The probe fails if it takes longer than this.
     pub timeout: Duration,
     /// What to do.
     pub check: Check,
 }
 
-/// Something that people should know about a pod, for an Event. Only what the pod's status does not show: the leader
-/// makes the other Events from that.
+/// The content of an Event about a pod. Notes cover only what the pod's status does not show; the leader derives the
+/// other Events from the status.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Note {
     /// The pod.
     pub pod: PodRef,
-    /// Whether somebody may have to act.
+    /// Whether the Event is a warning, on which a user may have to act.
     pub is_warning: bool,
     /// The Event's reason, as in the kubelet.
     pub reason: &'static str,

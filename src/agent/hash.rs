@@ -5,7 +5,8 @@ use serde::Serialize;
 
 use crate::resource::fnv;
 
-/// A hash of what cannot change in a container's definition while it runs. It must be the same in all releases.
+/// Hashes the fields of a container's definition that cannot change while it runs. The hash must be the same in all
+/// releases.
 pub fn spec_hash(container: &Container) -> String {
     let mut fixed = container.clone();
     let policies = container.resize_policy.iter().flatten();

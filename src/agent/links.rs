@@ -1,7 +1,7 @@
 //! [`ServiceLinks`]: the variables by which a pod's programs find Services, `WEB_SERVICE_HOST` and so on.
 //!
-//! Names and values are the kubelet's (`pkg/kubelet/envvars`), Docker's links among them. A pod sees the Services that exist when
-//! its container starts.
+//! Names and values are the same as the kubelet's (`pkg/kubelet/envvars`), including the Docker link variables. A pod
+//! sees the Services that exist when its container starts.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ const API: (&str, &str) = ("default", "kubernetes");
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ServiceLinks(OrdMap<ObjectKey, Arc<ServiceLink>>);
 
-/// What a pod's variables say about a Service.
+/// The data of a Service that appears in a pod's variables.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ServiceLink {
     /// `clusterIP`.
@@ -28,7 +28,7 @@ pub struct ServiceLink {
 /// A port of a Service.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LinkedPort {
-    /// "" if it has none.
+    /// The port's name; "" if it has none.
     pub name: String,
     /// `TCP`, `UDP` or `SCTP`.
     pub protocol: String,
@@ -37,7 +37,7 @@ pub struct LinkedPort {
 }
 
 impl ServiceLinks {
-    /// Sets a Service; none if it is gone or has no address. Returns whether that changes anything.
+    /// Stores a Service; pass `None` if it was deleted or has no address. Returns whether anything changed.
     pub fn set(&mut self, key: &ObjectKey, link: Option<ServiceLink>) -> bool {
         if self.0.get(key).map(|link| &**link) == link.as_ref() {
             return false;
@@ -49,8 +49,9 @@ impl ServiceLinks {
         true
     }
 
-    /// The variables for a pod of this namespace. Without `all` (`enableServiceLinks`) it gets only those of the API. They are
-    /// made lazily, one Service at a time: all together may take more memory than the node has.
+    /// The variables for a pod of this namespace. Without `all` (`enableServiceLinks`) the pod gets only the variables
+    /// of the API's Service. They are built lazily, one Service at a time, because all of them together may need more
+    /// memory than the node has.
     pub(super) fn variables(
         &self,
         namespace: &str,
@@ -132,7 +133,7 @@ mod tests {
         links
     }
 
-    /// A pod knows the Services of its namespace, and the API.
+    /// A pod gets the variables of the Services in its namespace, and of the API's Service.
     #[test]
     fn pod_service_env() {
         let shown = |namespace, all| {

@@ -120,26 +120,26 @@ impl From<PersistentVolume> for Data {
 }
 
 impl Data {
-    /// The spec of the volume that it was made from.
+    /// Decodes the spec of the PersistentVolume from which this data was created.
     pub fn volume_spec(&self) -> Option<PersistentVolumeSpec> {
         serde_json::from_slice(self.get(VOLUME_SPEC)?.value).ok()
     }
 }
 
-/// The name of a pod's tokens among its Secrets. No Secret can have it.
+/// The name under which a pod's tokens are stored among its Secrets. It is not a valid Secret name.
 pub const TOKENS: &str = "/tokens";
 
 /// Data by the name of its ConfigMap, Secret or claim.
 pub type ByName = BTreeMap<String, Arc<Data>>;
 
-/// The objects that a pod refers to. Those that do not exist are absent.
+/// The objects that a pod refers to. Objects that do not exist are absent from the maps.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Referred {
     /// ConfigMaps.
     pub config_maps: ByName,
     /// Secrets.
     pub secrets: ByName,
-    /// The volumes of claims, by the claim's name. A claim that has none yet is absent.
+    /// The volumes of claims, by the claim's name. A claim without a volume is absent.
     pub claims: ByName,
 }
 
@@ -148,12 +148,13 @@ pub struct Referred {
 pub(super) struct Maps(BTreeMap<Read, Arc<Data>>);
 
 impl Maps {
-    /// Stores the ConfigMaps and Secrets that the leader sent; none means deleted. If the message is `full`, all others
-    /// are dropped. Returns those whose data changed: a new annotation changes an object, but no pod that reads it.
+    /// Stores the ConfigMaps and Secrets that the leader sent; `None` means deleted. If the message is `full`, all
+    /// others are dropped. Returns only the objects whose data changed, because a new annotation, for example, does not
+    /// affect a pod.
     pub(super) fn take(
         &mut self,
         full: bool,
-        told: Vec<(Read, Option<Arc<Data>>)>,
+        received: Vec<(Read, Option<Arc<Data>>)>,
     ) -> BTreeSet<Read> {
         let before = if full {
             std::mem::take(&mut self.0)
@@ -161,7 +162,7 @@ impl Maps {
             BTreeMap::new()
         };
         let mut changed = BTreeSet::new();
-        for (read, data) in told {
+        for (read, data) in received {
             let known = self.0.get(&read).or_else(|| before.get(&read)).cloned();
             if known != data {
                 changed.insert(read.clone());
@@ -174,7 +175,7 @@ impl Maps {
         changed
     }
 
-    /// Those of the given ConfigMaps, Secrets and volumes of claims that exist, by name.
+    /// Looks up the given ConfigMaps, Secrets and volumes of claims. Missing ones are left out.
     pub(super) fn of(&self, reads: &BTreeSet<Read>) -> Referred {
         let mut referred = Referred::default();
         for read in reads {
@@ -208,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn packed_data_is_what_was_packed() {
+    fn packing_preserves_the_data() {
         let packed = data(json!({"data": {"c": "3", "a": ""}, "binaryData": {"b": "AAE="}}));
         let pairs = packed.pairs();
         let pairs: Vec<_> = pairs.map(|p| (p.key, p.value, p.for_variables)).collect();
@@ -225,25 +226,25 @@ mod tests {
     #[test]
     fn equal_maps_are_unchanged_and_kept_once() {
         let read = Read::ConfigMap(ObjectKey::new("n", "m"));
-        let told = |text: &str| {
+        let received = |text: &str| {
             let data = Arc::new(data(json!({"data": {"k": text}})));
             vec![(read.clone(), Some(data))]
         };
         let mut maps = Maps::default();
         let changed = BTreeSet::from([read.clone()]);
-        assert_eq!(maps.take(true, told("1")), changed);
+        assert_eq!(maps.take(true, received("1")), changed);
         let first = maps.of(&changed).config_maps;
         for full in [false, true] {
-            assert_eq!(maps.take(full, told("1")), BTreeSet::new());
+            assert_eq!(maps.take(full, received("1")), BTreeSet::new());
             assert!(Arc::ptr_eq(
                 &maps.of(&changed).config_maps["m"],
                 &first["m"]
             ));
         }
-        assert_eq!(maps.take(false, told("2")), changed);
+        assert_eq!(maps.take(false, received("2")), changed);
         assert_eq!(maps.take(false, vec![(read.clone(), None)]), changed);
         assert!(maps.of(&changed).config_maps.is_empty());
-        maps.take(false, told("2"));
+        maps.take(false, received("2"));
         maps.take(true, Vec::new());
         assert!(maps.0.is_empty(), "what a full set does not name");
     }

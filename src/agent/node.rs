@@ -1,4 +1,4 @@
-//! [`Agent`]: all pods of one node. It checks which leader's messages count, passes inputs to each [`PodMachine`], and
+//! [`Agent`]: all pods of one node. It rejects messages from old leaders, passes inputs to each [`PodMachine`], and
 //! stops pods that the leader no longer wants.
 
 mod pressure;
@@ -26,7 +26,7 @@ use crate::resource::cache::pods::{Requests, has_left_nothing, is_unique};
 /// - A pod is not started before an inventory has shown whether it already runs.
 /// - A pod that was reported gone stays known until the leader stops wanting it, so that it never starts again in that
 ///   epoch.
-/// - A lease counts only after its leader's full set, and only for the pods that this leader wants.
+/// - A lease is valid only after its leader has sent the full set, and only for the pods that this leader wants.
 #[derive(Debug)]
 pub struct Agent {
     node: NodeInfo,
@@ -42,8 +42,8 @@ pub struct Agent {
     /// The newest lease for unique pods.
     lease: Option<Leased>,
     /// Leases of this node's previous process, by pod, until the first inventory shows which of these pods still run.
-    kept: Leases,
-    /// Until when the node counts as short of something.
+    inherited_leases: Leases,
+    /// For each resource: until when the node counts as under pressure.
     short_until: BTreeMap<Resource, Duration>,
     /// The size of the disk on which containers write; 0 until it was measured.
     disk_bytes: u64,
@@ -57,7 +57,7 @@ pub type Leases = BTreeMap<Uid, Duration>;
 pub struct NodeCounts {
     /// Pods that the leader wants here and that have not ended.
     pub active: usize,
-    /// Those of them that run.
+    /// The active pods that are running.
     pub running: usize,
     /// Pods found on this node that no leader has asked for (yet).
     pub unclaimed: usize,
@@ -77,18 +77,18 @@ impl Agent {
             maps: Maps::default(),
             pods: BTreeMap::new(),
             lease: None,
-            kept: Leases::new(),
+            inherited_leases: Leases::new(),
             short_until: BTreeMap::new(),
             disk_bytes: 0,
         }
     }
 
-    /// Takes over the leases of an earlier process on this boot of the machine. Call it before the first inventory.
-    pub fn remember(&mut self, kept: Leases) {
-        self.kept = kept;
+    /// Takes over the leases of an earlier process since the machine last booted. Call it before the first inventory.
+    pub fn remember(&mut self, inherited_leases: Leases) {
+        self.inherited_leases = inherited_leases;
     }
 
-    /// The leases that a later process on this boot of the machine may take over.
+    /// The leases that a later process may take over, unless the machine reboots.
     pub fn leases(&self) -> Leases {
         let leased = self
             .pods
@@ -106,14 +106,14 @@ impl Agent {
         self.pods.values().any(lapsed)
     }
 
-    /// Whether an operation that was queued may still begin: once a unique pod's lease has ended, nothing of it may
+    /// Whether a queued operation may still begin. After a unique pod's lease has ended, none of its processes may
     /// start. `now` is on the clock that is passed to [`Self::step`].
     pub fn may_begin(&self, uid: &str, operation: &Operation, now: Duration) -> bool {
         let pod = self.pods.get(uid);
         !operation.starts() || pod.is_some_and(|pod| pod.is_trusted_with_start(now))
     }
 
-    /// The number of outcomes taken so far. Copy it into [`Input::Listed`] when the listing begins.
+    /// The number of outcomes received so far. Copy it into [`Input::Listed`] when the listing begins.
     pub fn performed(&self) -> u64 {
         self.performed
     }
@@ -245,7 +245,7 @@ impl Agent {
                 }
             }
         }
-        if self.rendered.has_put_off() {
+        if self.rendered.has_deferred() {
             actions.push(Action::StepAgain);
         }
         actions
@@ -310,14 +310,14 @@ impl Agent {
         self.refuse_excess(&new);
     }
 
-    /// Refuses the newest pods if there are more than the node takes. The scheduler respects that limit, but a user may
+    /// Rejects the newest pods if the node has more than its limit. The scheduler respects that limit, but a user may
     /// write `nodeName` into a pod directly.
     fn refuse_excess(&mut self, new: &[Uid]) {
         let pods_max = self.node.pods_max;
-        let places = self.pods.values().filter(|pod| pod.takes_place()).count() as u64;
+        let places = self.pods.values().filter(|pod| pod.is_active()).count() as u64;
         let mut excess = places.saturating_sub(pods_max);
         for uid in new.iter().rev() {
-            let pod = self.pods.get_mut(uid).filter(|pod| pod.takes_place());
+            let pod = self.pods.get_mut(uid).filter(|pod| pod.is_active());
             if let Some(pod) = pod.filter(|_| excess > 0) {
                 pod.refuse(pods_max);
                 excess -= 1;
@@ -379,10 +379,10 @@ impl Agent {
             let machine = self.pods.entry(uid.clone());
             machine.or_insert_with(|| PodMachine::new(pod.clone(), wall));
         }
-        for (uid, until) in std::mem::take(&mut self.kept) {
+        for (uid, until) in std::mem::take(&mut self.inherited_leases) {
             let found = found.contains_key(&uid);
             if let (true, Some(machine)) = (found, self.pods.get_mut(&uid)) {
-                // Its containers' labels are as old as the containers; a StatefulSet may have adopted the pod since.
+                // The containers' labels date from their creation; a StatefulSet may have adopted the pod since.
                 machine.pod.unique = true;
                 if now < until {
                     machine.extend_lease(until);
@@ -400,12 +400,12 @@ impl Agent {
         stale
     }
 
-    /// What the node has set aside for all other pods. Only computed if this pod asks for more than it has.
-    fn given_beside(&self, uid: &str) -> Option<Requests> {
+    /// The resources allocated to all other pods. Only computed if this pod requests more than it has.
+    fn allocated_to_others(&self, uid: &str) -> Option<Requests> {
         self.pods.get(uid)?.wants_more()?;
         let mut sum = Requests::default();
         for (other, pod) in &self.pods {
-            if other != uid && pod.takes_place() {
+            if other != uid && pod.is_active() {
                 let given = pod.given();
                 sum.cpu_millis = sum.cpu_millis.saturating_add(given.cpu_millis);
                 sum.memory_bytes = sum.memory_bytes.saturating_add(given.memory_bytes);
@@ -419,7 +419,7 @@ impl Agent {
         let lease = self
             .lease
             .filter(|lease| Some(lease.leader_term) == self.leader_term);
-        let beside = self.given_beside(uid);
+        let beside = self.allocated_to_others(uid);
         let Some(machine) = self.pods.get_mut(uid) else {
             return;
         };
@@ -436,7 +436,7 @@ impl Agent {
             rendered: &mut self.rendered,
         };
         machine.plan(may_kill, &mut step);
-        machine.tell(actions);
+        machine.emit_notes(actions);
         report(machine, &self.node, wall, actions);
         if machine.is_forgettable() {
             self.pods.remove(uid);

@@ -45,7 +45,7 @@ pub struct Desired {
     pub unreadable: Vec<Uid>,
 }
 
-/// A lease for unique pods: none of them starts on another node before it has ended.
+/// A lease for unique pods. None of these pods starts on another node before the lease has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Leased {
     /// The leader that granted it. The lease is ignored before that leader's full set.
@@ -101,7 +101,7 @@ pub enum Input {
         /// Its result.
         verdict: Verdict,
     },
-    /// What the machine has left. Send it every [`super::MEASURE_EVERY`].
+    /// The machine's available resources. Send it every [`super::MEASURE_EVERY`].
     Measured(Box<Supplies>),
     /// Time has passed. Send it at least once a second: back-offs and deadlines are only checked then.
     Tick,
@@ -164,7 +164,7 @@ pub enum Operation {
         image: String,
         /// When to pull.
         policy: PullPolicy,
-        /// The pod's pull secrets, as far as they exist.
+        /// The pod's image pull secrets, without those that do not exist.
         secrets: Vec<Arc<Data>>,
     },
     /// Create and start a container. Ends with [`Outcome::ContainerStarted`].
@@ -178,11 +178,11 @@ pub enum Operation {
         /// Its preStop hook, which runs before SIGTERM and within the grace period.
         hook: Option<Box<Check>>,
     },
-    /// Change what a running container may use.
+    /// Change the limits of a running container.
     ResizeContainer {
         /// Its id.
         id: String,
-        /// From now on.
+        /// The new limits.
         limits: Limits,
     },
     /// Run a container's postStart hook.
@@ -274,7 +274,7 @@ pub enum Outcome {
         /// When it started.
         started_at: Timestamp,
     },
-    /// It was not tried: [`super::Agent::may_begin`] was false when it could have begun.
+    /// The operation was skipped, because [`super::Agent::may_begin`] was false when its turn came.
     Withheld,
     /// It failed.
     Failed {
@@ -309,8 +309,8 @@ pub struct Report {
     pub pod: PodRef,
     /// Its status as this node sees it.
     pub status: PodStatus,
-    /// What the whole pod has now, if it asked for that and all its containers have what they asked for. These fields of its
-    /// status are newer than the type above.
+    /// The pod-level resources in effect, if the pod requests any and no resize is pending or in progress. They are a
+    /// separate field because `PodStatus` in `k8s_openapi` does not have them yet.
     pub resources: Option<ResourceRequirements>,
     /// The pod was deleted, has ended and its containers are removed: the leader may remove the object.
     pub gone: bool,

@@ -1,7 +1,7 @@
 //! [`Resolver`]: a pod's `/etc/resolv.conf`, from its `dnsPolicy` and `dnsConfig`.
 //!
-//! As the kubelet does it, except that the host's search domains are left out of the cluster's: musl stops at the first empty
-//! answer, which a search through them brings (k3s#6561).
+//! It works as in the kubelet, except that the host's search domains are not appended to the cluster's. A search
+//! through them returns an empty answer, at which musl stops searching (k3s#6561).
 
 use std::net::IpAddr;
 
@@ -11,13 +11,13 @@ use serde::{Deserialize, Serialize};
 /// The DNS suffix of every Service and pod (Kubernetes' default).
 pub const CLUSTER_DOMAIN: &str = "cluster.local";
 
-/// The C library reads no more name servers; the first ones count.
+/// The C library uses only this many name servers, the first ones in the file.
 const SERVERS_MAX: usize = 3;
 
 /// How a pod looks up names.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Resolver {
-    /// Who answers, before `servers` of the pod's own.
+    /// The name servers that come before the pod's own `servers`.
     pub source: ResolverSource,
     /// `dnsConfig.nameservers`.
     pub servers: Vec<String>,
@@ -27,7 +27,7 @@ pub struct Resolver {
     pub options: Vec<String>,
 }
 
-/// Who answers a pod's questions for names.
+/// The DNS servers that a `dnsPolicy` selects.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ResolverSource {
     /// The name servers of the host (`Default`).
@@ -35,7 +35,7 @@ pub enum ResolverSource {
     Host,
     /// The node, for a pod of this namespace (`ClusterFirst`).
     Cluster(String),
-    /// Nobody but the pod's own name servers (`None`).
+    /// Only the pod's own name servers (`None`).
     Nobody,
 }
 
@@ -69,8 +69,8 @@ impl Resolver {
         }
     }
 
-    /// The file. `node` answers for the cluster's names; where there is none, the host's name servers are asked. `host` is the
-    /// host's own file, with name servers that a pod can reach.
+    /// Renders the file. `node` is the DNS server for the cluster's names; without one, the host's name servers are
+    /// used. `host` is the host's own file, with name servers that a pod can reach.
     pub fn text(&self, node: Option<IpAddr>, host: &str) -> String {
         let mut file = match (&self.source, node) {
             (ResolverSource::Nobody, _) => File::default(),

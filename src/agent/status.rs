@@ -15,7 +15,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use super::bounds::{IMAGE_BYTES_MAX, MESSAGE_BYTES_MAX, MESSAGE_BYTES_MIN, MESSAGES_BYTES_MAX};
 use super::pod::{IN_PROGRESS, Instance, PENDING, PodMachine, Slot, restarts};
-use super::render::{self, NodeInfo, begin_of};
+use super::render::{self, NodeInfo, truncated};
 use super::types::{Assignment, ContainerState, Exit};
 use crate::resource::cache::pods::gates_hold;
 use crate::resource::request::time::whole_second;
@@ -70,7 +70,7 @@ pub(super) fn status(
     }
 }
 
-/// What the whole pod has; none as long as that changes, or if it does not ask for anything as a whole.
+/// The pod-level resources in effect; `None` during a resize, or if the pod has no pod-level resources.
 pub(super) fn resources(machine: &PodMachine, status: &PodStatus) -> Option<ResourceRequirements> {
     let conditions = status.conditions.iter().flatten();
     let mut names = conditions.map(|condition| condition.type_.as_str());
@@ -82,14 +82,14 @@ fn time(timestamp: Timestamp) -> Time {
     Time(whole_second(timestamp))
 }
 
-/// The inputs of one status. What needs a look at every container is computed once, because a pod may have hundreds.
+/// The inputs of one status. Values that depend on all containers are computed once, because a pod may have hundreds.
 struct View<'a> {
     machine: &'a PodMachine,
     assignment: &'a Assignment,
     node: &'a NodeInfo,
     /// Names of the init containers that have not finished.
     incomplete: Vec<&'a str>,
-    /// The most that one container's message may take, bytes.
+    /// The maximum size of one container's message, in bytes.
     message_bytes_max: usize,
     /// The status that was last reported.
     before: Option<&'a PodStatus>,
@@ -143,8 +143,8 @@ impl<'a> View<'a> {
         self.incomplete.is_empty()
     }
 
-    /// The four conditions that the kubelet always sets, and those of a pod that asks for other resources than it has. Conditions
-    /// of other types stay in the store unchanged. A new type also belongs into `CONDITIONS` in `actors/leader/session/guard.rs`.
+    /// The four conditions that the kubelet always sets, and the conditions of a resize. Conditions of other types stay
+    /// in the store unchanged. A new type must also be added to `CONDITIONS` in `actors/leader/session/guard.rs`.
     fn conditions(&self, phase: &str, wall: Timestamp) -> Vec<PodCondition> {
         let old = self.before.and_then(|status| status.conditions.as_deref());
         let old = old.unwrap_or_default();
@@ -201,7 +201,7 @@ impl<'a> View<'a> {
         made
     }
 
-    /// Tells controllers that the pod did not end by itself.
+    /// The condition that shows controllers that the pod was evicted.
     fn evicted(&self) -> Option<PodCondition> {
         let ending = self.machine.ending.as_ref()?;
         self.machine.is_evicted().then(|| PodCondition {
@@ -213,7 +213,7 @@ impl<'a> View<'a> {
         })
     }
 
-    /// Tells that containers do not have yet what the pod asks for.
+    /// The condition that shows that a resize is not yet applied to the containers.
     fn resizing(&self) -> Option<PodCondition> {
         let condition = |name: &str, reason: Option<&str>, message: Option<&String>| PodCondition {
             type_: name.to_owned(),
@@ -247,7 +247,7 @@ impl<'a> View<'a> {
         sidecars.chain(render::main_containers(self.assignment))
     }
 
-    /// What a running container has: what it asks for, once the node has given it that.
+    /// The resources of a running container: its requested ones, once the node has applied them.
     fn resources(&self, container: &Container) -> Option<ResourceRequirements> {
         let current = self.slot(container)?.current.as_ref()?;
         let waits = self.machine.postponed.is_some();
@@ -333,11 +333,11 @@ impl<'a> View<'a> {
             allocated_resources: resources.as_ref().and_then(|all| all.requests.clone()),
             resources,
             container_id: current.and_then(|instance| self.container_id(instance)),
-            image: begin_of(
+            image: truncated(
                 container.image.as_deref().unwrap_or_default(),
                 IMAGE_BYTES_MAX,
             ),
-            image_id: current.map_or_else(String::new, |c| begin_of(&c.image_id, IMAGE_BYTES_MAX)),
+            image_id: current.map_or_else(String::new, |c| truncated(&c.image_id, IMAGE_BYTES_MAX)),
             last_state: Some(last.unwrap_or_default()),
             name: container.name.clone(),
             ready,
@@ -381,9 +381,9 @@ impl<'a> View<'a> {
         }
     }
 
-    /// Cuts a message to the length that the status has room for.
+    /// Truncates a message to the length that fits into the status.
     fn shorten(&self, message: &str) -> String {
-        begin_of(message, self.message_bytes_max)
+        truncated(message, self.message_bytes_max)
     }
 
     fn terminated(&self, instance: &Instance, exit: &Exit) -> ContainerStateTerminated {

@@ -1,5 +1,5 @@
-//! The resources that all pods of a machine share, and when they are short. Resources and thresholds are the kubelet's,
-//! except that a large disk is not short when a tenth of it is left.
+//! The resources that all pods of a machine share, and the thresholds for a shortage. Resources and thresholds are the
+//! kubelet's, except that a large disk with only a tenth free does not count as short.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,20 +17,19 @@ pub(super) const SHORTAGE_LASTS: Duration = Duration::from_secs(300);
 const MEMORY_MIN: u64 = 100 << 20;
 /// Less free disk than this is a shortage, in bytes.
 const DISK_MIN: u64 = 2 << 30;
-/// On small machines, less than a tenth of the capacity is a shortage, even if it is more than the amounts above. This
-/// is the divisor.
+/// On small machines the threshold is the capacity divided by this number, if that is less than the amounts above.
 const THRESHOLD_SHARE: u64 = 10;
 
-/// How much there is of something, and how much is left.
+/// The capacity of a resource, and the available amount.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Supply {
-    /// What is left.
+    /// The available amount.
     pub available: u64,
-    /// All.
+    /// The total amount.
     pub capacity: u64,
 }
 
-/// Something that all pods of a machine share.
+/// A resource that all pods of a machine share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Resource {
     /// Bytes of memory.
@@ -42,7 +41,7 @@ pub enum Resource {
 }
 
 impl Resource {
-    /// All of them, the most urgent one first.
+    /// All resources, the most urgent one first.
     pub const ALL: [Self; 3] = [Self::Memory, Self::Disk, Self::Pids];
 
     /// The type of the Node's condition.
@@ -54,7 +53,7 @@ impl Resource {
         }
     }
 
-    /// What the kubelet calls it in messages.
+    /// The resource's name in the kubelet's messages.
     pub(super) fn name(self) -> &'static str {
         match self {
             Self::Memory => "memory",
@@ -68,7 +67,7 @@ impl Resource {
         supply.available < self.threshold(supply)
     }
 
-    /// How much must be left.
+    /// The minimum amount that must be available.
     pub(super) fn threshold(self, supply: Supply) -> u64 {
         let part = supply.capacity / THRESHOLD_SHARE;
         match self {
@@ -79,7 +78,7 @@ impl Resource {
     }
 }
 
-/// What a pod has written to the node's disk, bytes.
+/// A pod's usage of the node's disk, in bytes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PodFiles {
     /// By emptyDir volume.
@@ -89,20 +88,20 @@ pub struct PodFiles {
 }
 
 impl PodFiles {
-    /// All of it.
+    /// The sum over all volumes and containers.
     pub fn total(&self) -> u64 {
         self.volumes.values().chain(self.containers.values()).sum()
     }
 }
 
-/// What a machine has left, and who uses it. What is unknown is absent.
+/// A measurement of a machine's available resources and of the pods' usage. Unknown values are absent.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Supplies {
     /// By resource.
     pub left: BTreeMap<Resource, Supply>,
-    /// What the pods' containers use; only needed if memory is short.
+    /// The usage of the pods' containers; only needed if memory is short.
     pub usage: Vec<PodUsage>,
-    /// What pods have written, if they were asked for ([`super::Agent::writers`]).
+    /// The disk usage of the pods that [`super::Agent::writers`] lists.
     pub files: BTreeMap<Uid, PodFiles>,
 }
 

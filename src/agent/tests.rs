@@ -427,7 +427,7 @@ impl World {
                 let uid = words.word()?;
                 self.end_hanging(uid);
             }
-            // finish UID: operations that hang end well.
+            // finish UID: operations that hang succeed.
             "finish" => {
                 self.hangs = None;
                 let uid = words.word()?;
@@ -486,7 +486,7 @@ impl World {
                     }
                 }
             }
-            // probe KIND RESULT: what these probes come to from now on.
+            // probe KIND RESULT: the result of these probes from now on.
             "probe" => {
                 let word = words.word()?;
                 let mut kinds = ProbeKind::ALL.into_iter().map(ProbeKind::name);

@@ -106,7 +106,7 @@ pub struct SandboxSpec {
     pub hostname: String,
     /// Uses the host's network.
     pub host_network: bool,
-    /// Its containers have the host name followed by `domain` as theirs.
+    /// The containers' host name is the full name: `hostname` followed by `domain`.
     #[serde(default)]
     pub full_hostname: bool,
     /// Uses the host's process ids.
@@ -127,33 +127,33 @@ pub struct SandboxSpec {
     /// Follows the host name in the pod's full name, e.g. `db.shop.svc.cluster.local`; "" if the pod has no `subdomain`.
     #[serde(default)]
     pub domain: String,
-    /// Whom it asks for names.
+    /// Its DNS configuration.
     #[serde(default)]
     pub resolver: Resolver,
-    /// Kernel settings of its own network and IPC.
+    /// Sysctls for its own network and IPC namespaces.
     #[serde(default)]
     pub sysctls: BTreeMap<String, String>,
-    /// It may ask the cloud's metadata service, which takes it for the machine.
+    /// The pod may access the cloud's metadata service, which treats it as the machine itself.
     #[serde(default)]
     pub asks_cloud: bool,
     /// Seconds that its containers get to stop if the agent no longer has the pod's definition.
     pub grace_seconds: u64,
 }
 
-/// Whose users and groups a pod has.
+/// The user namespace of a pod.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PodUsers {
-    /// The host's.
+    /// The host's namespace.
     Host,
-    /// Its own if the node has user namespaces, otherwise the host's.
+    /// Its own namespace if the node supports user namespaces, otherwise the host's.
     #[default]
     OwnIfPossible,
-    /// Its own, or it does not start (`hostUsers: false`).
+    /// Its own namespace; otherwise the pod does not start (`hostUsers: false`).
     Own,
 }
 
 impl PodUsers {
-    /// Fails if the pod must not have the host's users. `reason` says why this node has no others.
+    /// Fails if the pod requires its own user namespace. `reason` explains why this node cannot provide one.
     pub fn allow_host(self, reason: &str) -> Result<(), String> {
         if self != Self::Own {
             return Ok(());
@@ -168,7 +168,7 @@ impl PodUsers {
 const KERNEL_HOSTNAME_BYTES_MAX: usize = 64;
 
 impl SandboxSpec {
-    /// The host name that its containers have, or why Linux would not take it.
+    /// The host name of its containers, or why Linux would reject it.
     pub fn kernel_hostname(&self) -> Result<String, String> {
         if !self.full_hostname || self.domain.is_empty() {
             return Ok(self.hostname.clone());
@@ -226,12 +226,12 @@ pub struct ContainerSpec {
     pub mounts: Vec<Mount>,
     /// CPU and memory limits.
     pub limits: Limits,
-    /// The higher, the earlier the kernel ends its processes when the machine has no memory left (`oom_score_adj`).
+    /// Its `oom_score_adj`. When memory runs out, the kernel kills processes with a higher score first.
     #[serde(default)]
     pub oom_score: i32,
     /// User to run as, `uid[:gid]`, or `:gid` for the image's user in this group; the image's if absent.
     pub user: Option<String>,
-    /// It may not run as root, also if the image says so.
+    /// It may not run as root, even if the image's user is root.
     #[serde(default)]
     pub non_root: bool,
     /// Supplementary groups.
@@ -264,7 +264,7 @@ pub struct ContainerSpec {
     pub beside: Option<String>,
     /// Standard input stays open.
     pub stdin: bool,
-    /// It ends with the first client that was attached to it.
+    /// Standard input is closed when the first attached client disconnects.
     #[serde(default)]
     pub stdin_once: bool,
     /// A terminal is allocated.
@@ -286,7 +286,7 @@ pub struct Limits {
     pub cpu_quota_us: Option<u64>,
     /// Bytes of memory; unlimited if absent.
     pub memory_bytes: Option<u64>,
-    /// What all containers of its pod may use together, if the pod asks for resources as a whole.
+    /// The limits for all containers of its pod together, if the pod has pod-level resources.
     #[serde(default)]
     pub shared: Option<SharedLimits>,
 }
@@ -305,7 +305,7 @@ pub struct SharedLimits {
 /// The period of [`Limits::cpu_quota_us`] in microseconds (the default of the kernel and of Kubernetes).
 pub const CPU_PERIOD_US: u64 = 100_000;
 
-/// How many users and groups a pod has if they are its own, as in Kubernetes.
+/// The number of user and group ids in a pod's own user namespace, as in Kubernetes.
 pub const POD_USERS: u32 = 65_536;
 
 /// One mount of a container.
@@ -328,7 +328,7 @@ impl Mount {
     }
 }
 
-/// What a mount shows.
+/// The source of a mount.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MountSource {
     /// A [`Volume`] of the pod, by name.
@@ -367,7 +367,7 @@ pub enum VolumeContent {
         /// In memory (`medium: Memory`) instead of on the node's disk.
         memory: bool,
     },
-    /// An empty directory in memory that has room for this much.
+    /// An empty directory in memory with a size limit.
     Memory {
         /// Its size.
         bytes: u64,
@@ -385,7 +385,7 @@ pub enum VolumeContent {
         source: String,
         /// Options of mount(8).
         options: Vec<String>,
-        /// Who asks for it; a guest if absent.
+        /// The account to log in with; a guest if absent.
         login: Option<Login>,
     },
     /// The folder of a PersistentVolume. It must exist, and stays when the pod ends.
@@ -402,7 +402,7 @@ pub enum VolumeContent {
     },
 }
 
-/// Who a file server takes this node for.
+/// The account with which this node logs in to a file server.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Login {
     /// The name.
@@ -499,7 +499,7 @@ pub struct ContainerRecord {
     pub sandbox_id: String,
     /// From [`ContainerSpec::spec_hash`].
     pub spec_hash: String,
-    /// What it may use now; none if the runtime does not know.
+    /// Its current limits; `None` if the runtime does not know them.
     pub limits: Option<Limits>,
     /// Image as the pod named it.
     pub image: String,
@@ -541,7 +541,7 @@ pub struct Exit {
 /// The exit code of a container whose real exit code is unknown (Kubernetes' `ContainerStatusUnknown`).
 pub const EXIT_CODE_UNKNOWN: i32 = 137;
 
-/// What a pod's containers use.
+/// The resource usage of a pod's containers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PodUsage {
     /// The pod's UID.
@@ -550,7 +550,7 @@ pub struct PodUsage {
     pub containers: BTreeMap<String, Usage>,
 }
 
-/// What one container uses, or a whole machine.
+/// The resource usage of one container, or of a whole machine.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Usage {
     /// CPU time used so far, nanoseconds.
@@ -559,5 +559,5 @@ pub struct Usage {
     pub memory_bytes: u64,
 }
 
-/// How long a container gets to stop if its pod does not say (default of `terminationGracePeriodSeconds`).
+/// How long a container gets to stop if its pod sets no `terminationGracePeriodSeconds`.
 pub const GRACE_DEFAULT: Duration = Duration::from_secs(30);

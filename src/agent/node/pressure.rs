@@ -1,5 +1,5 @@
-//! Pods leave the node when it runs short of something, or when they have written more than they may: the kubelet's eviction
-//! manager, with its order and its messages.
+//! Evicts pods when the node runs short of a resource, or when they exceed their storage limits. The order and the
+//! messages are those of the kubelet's eviction manager.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,37 +14,34 @@ use super::Agent;
 use crate::resource::cache::pods::{Part, totals};
 use crate::resource::schema::quantity::Quantity;
 
-/// Pods with this priority or a higher one never leave (Kubernetes' `SystemCriticalPriority`).
+/// Pods with this priority or a higher one are never evicted for a shortage (Kubernetes' `SystemCriticalPriority`).
 const CRITICAL: i32 = 2_000_000_000;
 const STORAGE: &str = "ephemeral-storage";
 
 impl Agent {
-    /// What the node is short of, or was a short time ago.
+    /// The resources that the node is short of, or was short of recently.
     pub fn shortages(&self, now: Duration) -> BTreeSet<Resource> {
         let lasting = self.short_until.iter().filter(|(_, until)| **until > now);
         lasting.map(|(resource, _)| *resource).collect()
     }
 
-    /// The pods of which it must be known how much they have written: those with limits, or all if the disk is nearly full.
+    /// The pods whose disk usage must be measured: pods with storage limits, or all pods if the disk is nearly full.
     pub fn writers(&self, now: Duration) -> Vec<Uid> {
         let is_short = self.shortages(now).contains(&Resource::Disk);
         let asked = |(uid, machine): (&Uid, &PodMachine)| {
             let spec = machine.desired.as_ref()?.pod.spec.as_ref()?;
-            (machine.takes_place() && (is_short || is_limited(spec))).then(|| uid.clone())
+            (machine.is_active() && (is_short || is_limited(spec))).then(|| uid.clone())
         };
         self.pods.iter().filter_map(asked).collect()
     }
 
-    /// Ends pods that wrote too much, and one more if the node is short of something.
+    /// Evicts pods that exceed their storage limits, and one more pod if the node is short of a resource.
     pub(super) fn on_measured(&mut self, supplies: &Supplies, now: Duration) {
         if let Some(disk) = supplies.left.get(&Resource::Disk) {
             self.disk_bytes = disk.capacity;
         }
         for (uid, files) in &supplies.files {
-            let machine = self
-                .pods
-                .get_mut(uid)
-                .filter(|machine| machine.takes_place());
+            let machine = self.pods.get_mut(uid).filter(|machine| machine.is_active());
             let Some(machine) = machine else { continue };
             let spec = machine
                 .desired
@@ -61,7 +58,7 @@ impl Agent {
                 short = short.or(Some((*resource, *supply)));
             }
         }
-        // The room that one pod leaves may be enough for all others.
+        // Evict one pod at a time: the resources that it frees may be enough for all others.
         let leaves = self.pods.values().any(PodMachine::is_leaving);
         let (Some((resource, supply)), false) = (short, leaves) else {
             return;
@@ -70,9 +67,9 @@ impl Agent {
         let may_leave = |machine: &PodMachine| {
             let pod = machine.desired.as_ref().map(|all| &all.pod);
             let spec = pod.and_then(|pod| pod.spec.as_ref());
-            machine.takes_place() && spec.is_some_and(|spec| spec.priority.unwrap_or(0) < CRITICAL)
+            machine.is_active() && spec.is_some_and(|spec| spec.priority.unwrap_or(0) < CRITICAL)
         };
-        // First those that use more than they asked for, then the least important, then whoever uses most beyond that.
+        // Order: pods that use more than they request, then by lowest priority, then by usage above the request.
         let rank = |uid: &Uid, machine: &PodMachine| {
             let pod = &machine.desired.as_ref()?.pod;
             let priority = pod.spec.as_ref()?.priority.unwrap_or(0);
@@ -106,14 +103,14 @@ fn is_limited(spec: &PodSpec) -> bool {
         })
 }
 
-/// How much a container may write, bytes.
+/// A container's storage limit, in bytes.
 fn limit(container: &Container) -> Option<u64> {
     let limits = container.resources.as_ref()?.limits.as_ref()?;
     let bytes = Quantity::parse(&limits.get(STORAGE)?.0).ok()?.value();
     (bytes > 0).then_some(bytes)
 }
 
-/// Why a pod has written more than it may; none if it has not.
+/// The eviction message if a pod exceeds a storage limit; `None` if it does not.
 fn excess(spec: &PodSpec, files: &PodFiles) -> Option<String> {
     for volume in spec.volumes.iter().flatten() {
         let size = volume
@@ -133,7 +130,7 @@ fn excess(spec: &PodSpec, files: &PodFiles) -> Option<String> {
             ));
         }
     }
-    // A container without a limit may write as much as it likes, and with it the pod.
+    // If one container has no limit, the pod has none either.
     let limits = spec.containers.iter().map(limit);
     let all: Option<u64> = limits.sum();
     if let Some(all) = all.filter(|all| files.total() > *all) {
@@ -177,12 +174,12 @@ fn used(resource: Resource, supplies: &Supplies) -> BTreeMap<&Uid, u64> {
             .iter()
             .map(|(uid, files)| (uid, files.total()))
             .collect(),
-        // Nobody counts them by pod.
+        // Process ids are not counted per pod.
         Resource::Pids => BTreeMap::new(),
     }
 }
 
-/// What a pod asks for, and so keeps longest.
+/// The amount of a resource that a pod requests. Pods within their request are evicted last.
 fn requested(pod: &Pod, resource: Resource) -> u64 {
     let name = resource.name();
     let spec = pod.spec.as_ref();

@@ -4,7 +4,7 @@ use super::super::types::Assignment;
 use super::{PodMachine, Slot, StepContext};
 
 impl PodMachine {
-    /// Starts those that have not run yet, whatever the pod's restart policy is.
+    /// Starts the ephemeral containers that have not run yet, regardless of the pod's restart policy.
     pub(super) fn run_ephemeral(&mut self, assignment: &Assignment, step: &mut StepContext<'_>) {
         for container in &assignment.ephemeral {
             let has_ended = |slot: &Slot| slot.exit().is_some();
@@ -14,7 +14,8 @@ impl PodMachine {
         }
     }
 
-    /// The id of the running container whose processes this one shall see. An error if it does not run now.
+    /// The id of the target container, whose processes this ephemeral container sees. Fails if the target is not
+    /// running.
     pub(super) fn beside(&self, assignment: &Assignment, name: &str) -> Result<Option<String>, ()> {
         let spec = assignment.pod.spec.as_ref();
         let mut all = spec

@@ -1,28 +1,29 @@
-//! Pods that had to leave, because the node is short of something or because they took too much. The pod itself stays, as failed,
-//! until somebody deletes it.
+//! Pods that were evicted, because the node is short of a resource or because they exceeded a limit. The pod object
+//! stays in the phase `Failed` until it is deleted.
 
 use super::{PodMachine, Slot, TerminalPhase};
 
-/// Why such a pod ended.
+/// The reason in an evicted pod's status.
 const EVICTED: &str = "Evicted";
 
 /// The files of a pod on the node's disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Files {
-    /// They stay as long as the pod.
+    /// The files stay as long as the pod exists.
     #[default]
     Stay,
-    /// They go as soon as its containers have ended, because others need the room.
+    /// The files are removed as soon as the containers have ended, because other pods need the disk space.
     MustGo,
-    /// They went.
+    /// The files have been removed.
     Gone,
 }
 
 impl PodMachine {
-    /// Ends the pod at once. `makes_room`: its files go, too. Otherwise the disk would stay full, and all other pods had to leave.
-    pub(crate) fn evict(&mut self, why: String, makes_room: bool) {
+    /// Ends the pod at once. With `frees_disk` its files are removed too; otherwise a full disk would stay full, and
+    /// all other pods would be evicted.
+    pub(crate) fn evict(&mut self, why: String, frees_disk: bool) {
         self.notes.push((true, EVICTED, why.clone()));
-        if makes_room {
+        if frees_disk {
             self.files = Files::MustGo;
         }
         self.ending = Some(TerminalPhase {
@@ -32,20 +33,20 @@ impl PodMachine {
         });
     }
 
-    /// Whether that has happened.
+    /// Whether the pod was evicted.
     pub(crate) fn is_evicted(&self) -> bool {
         let ending = self.ending.as_ref();
         ending.and_then(|ending| ending.reason.as_deref()) == Some(EVICTED)
     }
 
-    /// Whether it still has what others need.
+    /// Whether the pod was evicted but has not yet freed its resources.
     pub(crate) fn is_leaving(&self) -> bool {
         let runs = self.slots.values().any(Slot::is_running);
         self.is_evicted() && (runs || self.files == Files::MustGo)
     }
 
-    /// Whether the removal that has ended only made room, so that the pod itself stays.
-    pub(super) fn has_made_room(&mut self) -> bool {
+    /// Called when a removal has ended. Returns whether it only freed disk space, in which case the pod itself stays.
+    pub(super) fn has_freed_disk(&mut self) -> bool {
         let made = self.files == Files::MustGo;
         if made {
             self.files = Files::Gone;

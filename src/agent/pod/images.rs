@@ -87,9 +87,9 @@ fn pull_secrets(assignment: &Assignment) -> Vec<Arc<Data>> {
     found.cloned().collect()
 }
 
-/// When to pull an image. If the pod does not say, what the API fills in.
-fn pull_policy(said: Option<&str>, image: &str) -> PullPolicy {
-    match said.unwrap_or_else(|| defaults::pod::pull_policy(image)) {
+/// When to pull an image. If the pod sets no policy, the API's default applies.
+fn pull_policy(configured: Option<&str>, image: &str) -> PullPolicy {
+    match configured.unwrap_or_else(|| defaults::pod::pull_policy(image)) {
         "Always" => PullPolicy::Always,
         "Never" => PullPolicy::Never,
         _ => PullPolicy::IfNotPresent,

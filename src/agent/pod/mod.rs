@@ -39,7 +39,7 @@ use crate::resource::cache::pods::{Requests, ephemeral_containers};
 use crate::resource::cache::reads::Read;
 use slot::Backoff;
 
-/// What the methods of [`PodMachine`] share during one step of the agent.
+/// The state that the methods of [`PodMachine`] share during one step of the agent.
 pub(super) struct StepContext<'a> {
     pub(super) now: Duration,
     pub(super) wall: Timestamp,
@@ -67,12 +67,12 @@ enum InFlight {
     RemovePod,
     /// The container's name and id.
     Hook(String, String),
-    /// The container's name and id, and what it gets.
+    /// The container's name and id, and its new limits.
     Resize(String, String, Limits),
 }
 
-/// Whether it is a warning, the reason and the message of a [`Note`](super::checks::Note).
-type Told = (bool, &'static str, String);
+/// The fields of a [`Note`](super::checks::Note): whether it is a warning, the reason and the message.
+type PendingNote = (bool, &'static str, String);
 
 /// The final phase of a pod that will not run again.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -113,15 +113,15 @@ pub(super) struct PodMachine {
     pub(super) ending: Option<TerminalPhase>,
     pub(super) started_at: Timestamp,
     pub(super) gone: bool,
-    /// What was last reported to the leader.
+    /// The last report to the leader.
     pub(super) reported: Option<Report>,
-    /// The CPU and memory that the node has set aside for it.
+    /// The CPU and memory that the node has allocated to the pod.
     given: Option<Requests>,
-    /// What its present definition asks for.
+    /// The resources that the pod's current definition requests.
     asked: Option<Requests>,
-    /// What it asks for as a whole, beside its containers.
+    /// The pod-level resources (`spec.resources`).
     pub(super) shared: Option<ResourceRequirements>,
-    /// Why it does not get that.
+    /// Why the node has not allocated the requested resources.
     pub(super) postponed: Option<Postponed>,
     files: Files,
     sandbox_attempt: u32,
@@ -143,8 +143,8 @@ pub(super) struct PodMachine {
     /// For a unique pod: its leases have followed each other without a gap since it was started here, so it cannot have
     /// run on another node.
     pub(super) trusted: bool,
-    /// What to tell people with the next step.
-    notes: Vec<Told>,
+    /// Events to write in the next step.
+    notes: Vec<PendingNote>,
     /// When a unique pod without a lease may be killed again.
     kill_again: Duration,
 }
@@ -222,7 +222,7 @@ impl PodMachine {
         }
         // Most updates only repeat the status that this node reported.
         let before = self.desired.as_ref();
-        let is_news = before.is_none_or(|before| !render::is_alike(before, &assignment));
+        let is_news = before.is_none_or(|before| !render::renders_the_same(before, &assignment));
         if is_news {
             self.ask(&assignment);
         }
@@ -261,11 +261,11 @@ impl PodMachine {
     }
 
     /// Whether it counts towards the node's limit of pods.
-    pub(super) fn takes_place(&self) -> bool {
+    pub(super) fn is_active(&self) -> bool {
         self.desired.is_some() && self.ending.is_none() && !self.gone
     }
 
-    /// Whether the runtime has nothing of this pod, and no operation is in flight.
+    /// Whether the runtime has no sandbox or container of this pod, and no operation is in flight.
     pub(super) fn has_nothing(&self) -> bool {
         let is_empty = |slot: &Slot| slot.current.is_none() && slot.last.is_none();
         self.resolved
@@ -287,7 +287,7 @@ impl PodMachine {
         self.resolved
     }
 
-    /// Whether nothing is left of it and the leader no longer wants it.
+    /// Whether the pod is completely removed and the leader no longer wants it.
     pub(super) fn is_forgettable(&self) -> bool {
         self.gone && self.desired.is_none()
     }
@@ -317,7 +317,7 @@ impl PodMachine {
             return slot.is_started() || self.ending.is_some();
         }
         let well = slot.exit().is_some_and(|exit| exit.code == 0);
-        well && (self.sandbox.is_none() || self.ended_well(&init.name))
+        well && (self.sandbox.is_none() || self.has_succeeded(&init.name))
     }
 
     /// Takes the runtime's sandboxes and containers of this pod. `performed` is the agent's count of outcomes when the
@@ -420,7 +420,7 @@ impl PodMachine {
             let status = known.iter().find(|status| status.name == container.name);
             if let (None, Some(status)) = (&slot.current, status) {
                 let hash = self.hashes.get(&container.name).cloned();
-                slot.recall(status, hash.unwrap_or_default(), now, wall);
+                slot.restore_from_status(status, hash.unwrap_or_default(), now, wall);
             }
         }
     }
@@ -489,7 +489,7 @@ impl PodMachine {
                 relist = true;
             }
             (InFlight::Remove(id), _) => self.on_removed(&id),
-            (InFlight::RemovePod, _) => self.gone = !self.has_made_room(),
+            (InFlight::RemovePod, _) => self.gone = !self.has_freed_disk(),
             (InFlight::Hook(name, id), _) => self.on_hooked(&name, &id, None),
             (InFlight::Resize(name, id, limits), _) => self.on_resized(&name, &id, limits),
             (flight, outcome) => panic!("{flight:?} cannot end as {outcome:?}"),

@@ -17,14 +17,15 @@ use super::{Files, InFlight, PodMachine, StepContext, TerminalPhase};
 
 /// The most stops with a grace period in flight for one container.
 const STOPS_MAX: usize = 2;
-/// How long a pod has that must leave (the kubelet's `immediateEvictionGracePeriodSeconds`).
+/// The grace period of an evicted pod (the kubelet's `immediateEvictionGracePeriodSeconds`).
 const GRACE_EVICTED: Duration = Duration::from_secs(1);
 
 impl PodMachine {
     /// Starts all operations that are due. `may_kill`: a leader's full set has arrived, so a pod that it does not
     /// contain may be stopped.
     pub(crate) fn plan(&mut self, may_kill: bool, step: &mut StepContext<'_>) {
-        if self.is_flying(&InFlight::RemovePod) || self.gone && !self.begins_anew(step) {
+        if self.is_in_flight(&InFlight::RemovePod) || self.gone && !self.restart_if_undeleted(step)
+        {
             return;
         }
         self.watch(step);
@@ -58,9 +59,9 @@ impl PodMachine {
         self.desired = Some(assignment);
     }
 
-    /// Starts a deleted pod again if the leader wants it without a deletion. Within an epoch a deletion is never
-    /// undone, so a later epoch has begun from an older state. It treats the pod's containers as lost.
-    fn begins_anew(&mut self, step: &StepContext<'_>) -> bool {
+    /// Starts a deleted pod again if the leader sends it without a deletion timestamp. Within an epoch a deletion is
+    /// never undone, so a later epoch must have begun from an older state. The pod's containers are treated as lost.
+    fn restart_if_undeleted(&mut self, step: &StepContext<'_>) -> bool {
         let deleted = self.is_deleted();
         let Some(assignment) = self.desired.take_if(|_| !deleted) else {
             return false;
@@ -77,7 +78,7 @@ impl PodMachine {
         true
     }
 
-    /// Sets `ending` if the pod has ended for good.
+    /// Sets `ending` if the pod will never run again.
     fn settle(&mut self, assignment: &Assignment, wall: Timestamp) {
         if self.ending.is_some() {
             return;
@@ -149,19 +150,19 @@ impl PodMachine {
 
     pub(super) fn remove_sandbox(&mut self, id: String, step: &mut StepContext<'_>) {
         let flight = InFlight::RemoveSandbox(id.clone());
-        if !self.is_flying(&flight) {
+        if !self.is_in_flight(&flight) {
             self.perform(flight, Operation::RemoveSandbox { id }, step);
         }
     }
 
     fn remove_container(&mut self, id: String, step: &mut StepContext<'_>) {
         let flight = InFlight::Remove(id.clone());
-        if !self.is_flying(&flight) {
+        if !self.is_in_flight(&flight) {
             self.perform(flight, Operation::RemoveContainer { id }, step);
         }
     }
 
-    pub(super) fn is_flying(&self, flight: &InFlight) -> bool {
+    pub(super) fn is_in_flight(&self, flight: &InFlight) -> bool {
         self.flights.values().any(|other| other == flight)
     }
 
@@ -240,7 +241,7 @@ impl PodMachine {
         })
     }
 
-    /// Stops a container. A stop in flight is joined by a second one if that sends SIGKILL earlier.
+    /// Stops a container. If a stop is already in flight, a second one is only started if it sends SIGKILL earlier.
     pub(super) fn stop(
         &mut self,
         id: &str,
@@ -254,12 +255,12 @@ impl PodMachine {
             |flight: &InFlight| matches!(flight, InFlight::Stop(_, at) if *at <= kill_at);
         let mut own = self.flights.values().filter(own);
         let is_first = own.clone().next().is_none();
-        // A client may ask for a shorter period again and again. Only a kill joins two others.
+        // A client may shorten the grace period many times. With two stops in flight, only a kill is added.
         let many = !grace.is_zero() && own.clone().count() >= STOPS_MAX;
         if many || own.any(soon_enough) || !self.engine.is_over(step.now) {
             return;
         }
-        // A second stop does not run the hook again, and a kill waits for none.
+        // A second stop does not run the preStop hook again, and a kill skips the hook.
         let assignment = assignment.filter(|_| is_first && !grace.is_zero());
         let operation = Operation::StopContainer {
             id: id.to_owned(),
@@ -281,7 +282,7 @@ impl PodMachine {
         let began = self.mains_began_in(assignment);
         for init in render::init_containers(assignment) {
             let sidecar = render::is_sidecar(init);
-            if !sidecar && (began || self.ended_well(&init.name)) {
+            if !sidecar && (began || self.has_succeeded(&init.name)) {
                 continue;
             }
             self.ensure_container(assignment, init, true, step);
@@ -311,7 +312,7 @@ impl PodMachine {
     }
 
     /// Whether a container ended with exit code 0 in the current sandbox.
-    pub(super) fn ended_well(&self, name: &str) -> bool {
+    pub(super) fn has_succeeded(&self, name: &str) -> bool {
         let slot = self.slots.get(name);
         let current = slot.and_then(|slot| slot.current.as_ref());
         let Some((current, sandbox)) = current.zip(self.sandbox.as_ref()) else {
@@ -324,7 +325,7 @@ impl PodMachine {
     fn ensure_volumes(&mut self, assignment: &Assignment, step: &mut StepContext<'_>) -> bool {
         let writing = |flight: &InFlight| matches!(flight, InFlight::Volumes(_));
         let wanted = self.volumes_wanted && !self.flights.values().any(writing);
-        if wanted && step.rendered.has_room(&self.pod.uid) {
+        if wanted && step.rendered.may_render(&self.pod.uid) {
             let context = self.context(assignment, step.node);
             // Render only once per change: a large pod that is rendered at each step would keep the node busy.
             let (rendered, bytes) = render::volumes(&context);
@@ -333,7 +334,7 @@ impl PodMachine {
             match rendered {
                 Ok(volumes) => {
                     self.last_error = None;
-                    let print = print_of(&volumes);
+                    let print = hash_of(&volumes);
                     if volumes.is_empty() {
                         self.volumes_print = Some(print);
                     } else if self.volumes_print != Some(print) {
@@ -413,7 +414,9 @@ impl PodMachine {
                     self.stop(&id, self.grace(Some(assignment)), Some(assignment), step);
                     return true;
                 }
-                ContainerState::Running { .. } => return self.tend(assignment, container, step),
+                ContainerState::Running { .. } => {
+                    return self.maintain(assignment, container, step);
+                }
                 ContainerState::Created => {
                     let id = current.id.clone();
                     self.remove_container(id, step);
@@ -422,12 +425,12 @@ impl PodMachine {
                 ContainerState::Exited(exit) => {
                     // An init container runs once in each sandbox. A changed definition runs whatever the restart
                     // policy is.
-                    let anew = changed || (init && elsewhere);
+                    let must_run_again = changed || (init && elsewhere);
                     let code = slot.code().unwrap_or(exit.code);
-                    if !anew && !restarts(assignment, code, container, init) {
+                    if !must_run_again && !restarts(assignment, code, container, init) {
                         return true;
                     }
-                    if !anew && !slot.restart.is_over(step.now) {
+                    if !must_run_again && !slot.restart.is_over(step.now) {
                         let message = format!(
                             "back-off {} restarting failed container={} pod={}_{}({})",
                             seconds(slot.restart.delay()),
@@ -464,7 +467,7 @@ impl PodMachine {
             .as_ref()
             .expect("containers start in a sandbox");
         let slot = &self.slots[&container.name];
-        if slot.is_refused || !step.rendered.has_room(&self.pod.uid) {
+        if slot.is_refused || !step.rendered.may_render(&self.pod.uid) {
             return;
         }
         let attempt = slot.next_attempt();
@@ -501,7 +504,7 @@ fn has_post_start(container: &Container) -> bool {
 }
 
 /// A hash that changes when the volumes change. Only comparable within this process.
-fn print_of(volumes: &[Volume]) -> u64 {
+fn hash_of(volumes: &[Volume]) -> u64 {
     let mut hasher = DefaultHasher::new();
     volumes.hash(&mut hasher);
     hasher.finish()

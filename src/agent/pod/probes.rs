@@ -15,22 +15,22 @@ use super::super::render::fingerprint;
 
 /// A probe's period if it has none (Kubernetes' default).
 const PERIOD_DEFAULT: Duration = Duration::from_secs(10);
-/// How far ahead probes are planned: the agent's tick. So they need not begin all at the same moment.
+/// How far ahead probes are planned: one tick of the agent. This lets them begin at different moments.
 const AHEAD: Duration = Duration::from_secs(1);
 
-/// One probe's course.
+/// The state of one probe.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Course {
-    /// When it begins next.
+struct ProbeState {
+    /// When the probe runs next.
     due: Duration,
-    /// It was begun, and its result is not known.
-    asked: bool,
-    /// Its last result, and how often it came in a row.
-    well: bool,
+    /// The probe was started, and its result has not arrived.
+    in_flight: bool,
+    /// Whether its last run succeeded. `run` counts how often that result came in a row.
+    passed: bool,
     run: u32,
 }
 
-/// The probes of a container's present start.
+/// The probes of a container's current run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(
     clippy::struct_excessive_bools,
@@ -39,25 +39,25 @@ struct Course {
 pub(crate) struct Watched {
     /// The runtime's id of the container.
     pub(crate) id: String,
-    courses: [Course; 3],
+    states: [ProbeState; 3],
     /// Its startup probe has succeeded, or it has none.
     pub(crate) started: bool,
     /// The last verdict of its readiness probe.
-    well: bool,
+    passed: bool,
     /// It was ready before.
     was_ready: bool,
-    /// Its postStart hook has ended, or it has none. Before that nothing is asked.
-    pub(crate) hooked: bool,
+    /// Its postStart hook has ended, or it has none. No probe runs before that.
+    pub(crate) post_start_done: bool,
     /// Why the container must be stopped.
     pub(crate) fault: Option<Fault>,
 }
 
-/// What has failed too often.
+/// The probe or hook whose failure stops a container.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
-    /// A startup or liveness probe.
+    /// A startup or liveness probe reached its failure threshold.
     Probe(ProbeKind),
-    /// The hook, once.
+    /// The postStart hook failed.
     PostStart,
 }
 
@@ -90,8 +90,8 @@ fn threshold(number: Option<i32>, default: u32) -> u32 {
 }
 
 impl Watched {
-    /// Begins to watch a container that has started at `started_at`. `known` is its status in the store: if that is
-    /// about the same start, an earlier agent has watched it, and it stays as ready as it was.
+    /// Begins to watch a container that started at `started_at`. `known` is its status in the store. If that status is
+    /// about the same start, an earlier agent has watched the container, and its readiness is kept.
     pub(crate) fn new(
         id: &str,
         container: &Container,
@@ -109,9 +109,9 @@ impl Watched {
         let known = known.filter(is_same);
         let age = wall.duration_since(started_at);
         let age = Duration::try_from(age).unwrap_or_default();
-        let course = |kind| {
+        let probe_state = |kind| {
             let Some(probe) = probe(container, kind) else {
-                return Course::default();
+                return ProbeState::default();
             };
             let delay = seconds(probe.initial_delay_seconds).unwrap_or_default();
             // After a restart of the agent, the probes of all containers would be due at once.
@@ -120,20 +120,20 @@ impl Watched {
             } else {
                 Duration::ZERO
             };
-            Course {
+            ProbeState {
                 due: now + delay.saturating_sub(age) + spread,
-                ..Course::default()
+                ..ProbeState::default()
             }
         };
         let was_ready = known.is_some_and(|status| status.ready);
         Self {
             id: id.to_owned(),
-            courses: ProbeKind::ALL.map(course),
+            states: ProbeKind::ALL.map(probe_state),
             started: container.startup_probe.is_none()
                 || known.is_some_and(|status| status.started == Some(true)),
-            well: was_ready,
+            passed: was_ready,
             was_ready,
-            hooked: known.is_some_and(is_running)
+            post_start_done: known.is_some_and(is_running)
                 || container
                     .lifecycle
                     .as_ref()
@@ -142,9 +142,9 @@ impl Watched {
         }
     }
 
-    /// Whether the container can be given work.
+    /// Whether the container is ready for requests.
     pub(crate) fn is_ready(&self, container: &Container) -> bool {
-        self.started && (container.readiness_probe.is_none() || self.well)
+        self.started && (container.readiness_probe.is_none() || self.passed)
     }
 
     /// The probes that begin within the next second, and when. `ends`: the pod is being deleted, so only readiness
@@ -165,19 +165,22 @@ impl Watched {
                 ProbeKind::Liveness => !self.started || ends,
                 ProbeKind::Readiness => !self.started,
             };
-            let course = &mut self.courses[kind as usize];
-            if waits || course.asked || course.due > now + AHEAD || probe(container, kind).is_none()
+            let probe_state = &mut self.states[kind as usize];
+            if waits
+                || probe_state.in_flight
+                || probe_state.due > now + AHEAD
+                || probe(container, kind).is_none()
             {
                 continue;
             }
-            course.asked = true;
-            course.due = course.due.max(now);
-            begun.push((kind, course.due));
+            probe_state.in_flight = true;
+            probe_state.due = probe_state.due.max(now);
+            begun.push((kind, probe_state.due));
         }
         begun
     }
 
-    /// Takes a probe's result. Returns how often it came in a row; `None` if it says nothing.
+    /// Records a probe's result. Returns how often that result came in a row; `None` if the probe could not be run.
     pub(crate) fn on_probed(
         &mut self,
         container: &Container,
@@ -186,43 +189,43 @@ impl Watched {
         now: Duration,
     ) -> Option<u32> {
         let probe = probe(container, kind)?;
-        let course = &mut self.courses[kind as usize];
-        course.asked = false;
-        course.due = (course.due + period(probe)).max(now);
-        let well = match verdict {
+        let probe_state = &mut self.states[kind as usize];
+        probe_state.in_flight = false;
+        probe_state.due = (probe_state.due + period(probe)).max(now);
+        let passed = match verdict {
             Verdict::Succeeded | Verdict::Warned(_) => true,
             Verdict::Failed(_) => false,
             Verdict::Errored(_) => return None,
         };
-        course.run = if course.well == well {
-            course.run.saturating_add(1)
+        probe_state.run = if probe_state.passed == passed {
+            probe_state.run.saturating_add(1)
         } else {
             1
         };
-        course.well = well;
-        let run = course.run;
-        if kind == ProbeKind::Readiness && !well && !self.was_ready {
+        probe_state.passed = passed;
+        let run = probe_state.run;
+        if kind == ProbeKind::Readiness && !passed && !self.was_ready {
             let soon = Duration::from_secs(1 << (run - 1).min(16));
-            course.due = course.due.min(now + soon);
+            probe_state.due = probe_state.due.min(now + soon);
         }
-        let enough = if well {
+        let enough = if passed {
             threshold(probe.success_threshold, 1)
         } else {
             threshold(probe.failure_threshold, 3)
         };
         if run >= enough {
-            match (kind, well) {
+            match (kind, passed) {
                 (ProbeKind::Startup, true) => {
                     self.started = true;
-                    course.run = 0;
+                    probe_state.run = 0;
                 }
                 (ProbeKind::Startup | ProbeKind::Liveness, false) => {
                     self.fault = Some(Fault::Probe(kind));
                 }
                 (ProbeKind::Liveness, true) => {}
                 (ProbeKind::Readiness, _) => {
-                    self.well = well;
-                    self.was_ready |= well;
+                    self.passed = passed;
+                    self.was_ready |= passed;
                 }
             }
         }
@@ -230,7 +233,7 @@ impl Watched {
     }
 }
 
-/// A number from 0 to 1 that is different for each probe, and always the same for one.
+/// A number from 0 to 1 that differs between probes, and is stable for each probe.
 fn fraction(id: &str, kind: ProbeKind) -> f64 {
     let print = fingerprint(&(id, kind.name()));
     (print >> 11) as f64 / (1_u64 << 53) as f64

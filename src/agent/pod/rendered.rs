@@ -17,36 +17,36 @@ pub(crate) struct Rendered {
     /// Bytes rendered since the last tick. Failed renderings count too: they take as long.
     since_tick: usize,
     /// Something was not rendered in this step because `since_tick` has reached its limit.
-    put_off: bool,
+    deferred: bool,
 }
 
 impl Rendered {
     /// Called when the agent begins a step. Only a tick resets `since_tick`: the outcomes of many operations may arrive
     /// together, and Raft gets no turn between them.
     pub(crate) fn begin_step(&mut self, is_tick: bool) {
-        self.put_off = false;
+        self.deferred = false;
         if is_tick {
             self.since_tick = 0;
         }
     }
 
     /// Whether another tick should follow soon to render the rest.
-    pub(crate) fn has_put_off(&self) -> bool {
-        self.put_off
+    pub(crate) fn has_deferred(&self) -> bool {
+        self.deferred
     }
 
     /// Whether more of this pod may be rendered now. If not, a later step asks again.
-    pub(super) fn has_room(&mut self, uid: &str) -> bool {
+    pub(super) fn may_render(&mut self, uid: &str) -> bool {
         let of_pod = self.by_pod.get(uid).copied().unwrap_or_default();
         if self.kept_bytes >= RENDERED_BYTES_MAX || of_pod >= POD_RENDERED_BYTES_MAX {
             return false;
         }
-        let has_room = self.since_tick < STEP_BYTES_MAX;
-        self.put_off |= !has_room;
-        has_room
+        let may_render = self.since_tick < STEP_BYTES_MAX;
+        self.deferred |= !may_render;
+        may_render
     }
 
-    /// Counts what was rendered, whether it succeeded or failed.
+    /// Counts rendered bytes, whether rendering succeeded or failed.
     pub(super) fn on_rendered(&mut self, bytes: usize) {
         self.since_tick += bytes;
     }

@@ -1,4 +1,4 @@
-//! Gives containers that run the CPU and memory that their pod asks for by now (the subresource `resize`).
+//! In-place resize (the subresource `resize`): applies a pod's new CPU and memory to its running containers.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use super::super::types::{Assignment, Limits};
 use super::{InFlight, Instance, PodMachine, StepContext};
 use crate::resource::cache::pods::{Requests, requests, shared};
 
-/// Why a pod does not get yet, or never, what it asks for.
+/// Why a resize is deferred or infeasible.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Postponed {
     /// `Deferred` or `Infeasible`.
@@ -19,7 +19,7 @@ pub(crate) struct Postponed {
 }
 
 impl PodMachine {
-    /// What the pod asks for, if that is more than it was given.
+    /// The pod's requests, if they exceed its allocation.
     pub(crate) fn wants_more(&self) -> Option<Requests> {
         let given = self.given?;
         let wanted = self.asked?;
@@ -27,27 +27,27 @@ impl PodMachine {
         more.then_some(wanted)
     }
 
-    /// What the node has set aside for the pod.
+    /// The resources that the node has allocated to the pod.
     pub(crate) fn given(&self) -> Requests {
         self.given.unwrap_or_default()
     }
 
-    /// Gives the pod what it asks for, if the node has room for that beside what the others were given.
+    /// Allocates the pod's requests if they fit on the node next to `beside`, the allocation of all other pods.
     pub(crate) fn ask_for_more(&mut self, beside: Requests, node: &NodeInfo) {
         if let Some(wanted) = self.wants_more() {
-            self.judge(refusal(wanted, beside, node));
+            self.set_allocation(refusal(wanted, beside, node));
         }
     }
 
-    fn judge(&mut self, refusal: Option<Postponed>) {
+    fn set_allocation(&mut self, refusal: Option<Postponed>) {
         if refusal.is_none() {
             self.given = self.asked;
         }
         self.postponed = refusal;
     }
 
-    /// Adds up what a new definition asks for. The scheduler has found room for the first one; a pod that waited for more when
-    /// this agent started is judged anew.
+    /// Sums up the requests of a new definition. The first definition needs no check, because the scheduler has checked
+    /// that it fits. A pod whose resize was pending when this agent started is checked again.
     pub(super) fn ask(&mut self, assignment: &Assignment) {
         self.asked = requests(&assignment.pod).ok();
         let spec = assignment.pod.spec.as_ref();
@@ -65,11 +65,11 @@ impl PodMachine {
             };
         }
         if self.wants_more().is_none() {
-            self.judge(None);
+            self.set_allocation(None);
         }
     }
 
-    /// Changes a running container's limits, if its definition has others by now.
+    /// Changes a running container's limits if they differ from its definition.
     pub(super) fn resize(&mut self, container: &Container, step: &mut StepContext<'_>) {
         let slot = self.slots.get(&container.name);
         let current = slot.and_then(|slot| slot.current.as_ref());
@@ -89,7 +89,8 @@ impl PodMachine {
         self.perform(flight, Operation::ResizeContainer { id, limits }, step);
     }
 
-    /// The limits that a running container shall have and does not have; none if all is well, or if the node has no room.
+    /// The new limits for a running container; `None` if its limits are up to date, or if the resize does not fit on
+    /// the node.
     pub(crate) fn outdated(&self, current: &Instance, container: &Container) -> Option<Limits> {
         if self.postponed.is_some() || !current.is_running() {
             return None;
@@ -124,7 +125,7 @@ impl PodMachine {
     }
 }
 
-/// Why the node does not give a pod what it asks for, beside what the others use; none if it does. Worded as in the kubelet.
+/// Why the requests do not fit on the node next to the other pods; `None` if they fit. The messages are the kubelet's.
 fn refusal(wanted: Requests, used: Requests, node: &NodeInfo) -> Option<Postponed> {
     let amounts = [
         ("cpu", wanted.cpu_millis, used.cpu_millis, node.cpu_millis),
@@ -155,7 +156,7 @@ fn refusal(wanted: Requests, used: Requests, node: &NodeInfo) -> Option<Postpone
     })
 }
 
-/// The condition of a pod whose node has no room for what it asks for.
+/// The condition of a pod whose new requests do not fit on its node.
 pub(crate) const PENDING: &str = "PodResizePending";
-/// The condition of a pod whose containers do not have yet what it asks for.
+/// The condition of a pod whose new resources are not yet applied to its containers.
 pub(crate) const IN_PROGRESS: &str = "PodResizeInProgress";

@@ -14,7 +14,7 @@ const BACKOFF_FIRST: Duration = Duration::from_secs(10);
 /// The longest delay between restarts and between pulls, as in the kubelet.
 const BACKOFF_MAX: Duration = Duration::from_secs(300);
 /// A container that ran this long resets its restart delay.
-const WELL_AFTER_SECONDS: i64 = 600;
+const BACKOFF_RESET_SECONDS: i64 = 600;
 /// The first delay after an error of the runtime. Such errors usually pass soon.
 const ENGINE_BACKOFF_FIRST: Duration = Duration::from_secs(1);
 /// The longest delay after errors of the runtime.
@@ -99,7 +99,7 @@ pub(crate) struct Instance {
     pub(crate) attempt: u32,
     pub(crate) sandbox_id: String,
     pub(crate) spec_hash: String,
-    /// What it may use; none if the runtime does not tell.
+    /// Its limits; `None` if the runtime does not report them.
     pub(crate) limits: Option<Limits>,
     pub(crate) image: String,
     pub(crate) image_id: String,
@@ -169,7 +169,7 @@ pub(crate) struct Slot {
     pub(crate) pull: Backoff,
     /// Delays changes of its limits.
     pub(crate) resizing: Backoff,
-    /// Why the last one failed.
+    /// Why the last resize failed.
     pub(crate) resize_error: Option<String>,
 }
 
@@ -246,7 +246,7 @@ impl Slot {
 
     fn on_ended(&mut self, exit: &Exit, now: Duration) {
         let began = exit.started_at.unwrap_or(exit.finished_at);
-        if exit.finished_at.as_second() - began.as_second() >= WELL_AFTER_SECONDS {
+        if exit.finished_at.as_second() - began.as_second() >= BACKOFF_RESET_SECONDS {
             self.restart.reset();
         }
         self.restart.hold(now);
@@ -270,7 +270,7 @@ impl Slot {
 
     /// Restores the state of a container that the runtime does not have from the pod's status, so that a container with
     /// restart policy `Never` does not run again after a reboot.
-    pub(crate) fn recall(
+    pub(crate) fn restore_from_status(
         &mut self,
         status: &ContainerStatus,
         hash: String,

@@ -78,7 +78,7 @@ impl PodMachine {
         let sandboxes = self.sandbox.iter().map(|sandbox| sandbox.id.clone());
         let sandboxes: Vec<String> = sandboxes.chain(self.stale_sandboxes.clone()).collect();
         for id in sandboxes {
-            if !self.is_flying(&InFlight::RemoveSandbox(id.clone())) {
+            if !self.is_in_flight(&InFlight::RemoveSandbox(id.clone())) {
                 self.kill_again = step.now + KILL_AGAIN;
                 self.remove_sandbox(id, step);
             }

@@ -1,4 +1,4 @@
-//! Watches a pod's running containers: asks their probes when they are due, runs their hooks, and stops a container
+//! Watches a pod's running containers: runs their probes when they are due, runs their hooks, and stops a container
 //! whose probe or postStart hook has failed.
 
 use std::time::Duration;
@@ -24,7 +24,11 @@ fn post_start(container: &Container) -> Option<&LifecycleHandler> {
 impl Slot {
     /// Whether the container runs and its postStart hook has ended. Before that it counts as being created.
     pub(crate) fn is_up(&self) -> bool {
-        self.is_running() && self.watched.as_ref().is_none_or(|watched| watched.hooked)
+        self.is_running()
+            && self
+                .watched
+                .as_ref()
+                .is_none_or(|watched| watched.post_start_done)
     }
 
     /// Whether it is up, and its startup probe has succeeded.
@@ -32,7 +36,7 @@ impl Slot {
         self.is_up() && self.watched.as_ref().is_none_or(|watched| watched.started)
     }
 
-    /// Whether it can be given work.
+    /// Whether the container is ready for requests.
     pub(crate) fn is_ready(&self, container: &Container) -> bool {
         let watched = self.watched.as_ref();
         let well = watched.is_some_and(|watched| watched.is_ready(container));
@@ -91,7 +95,11 @@ impl PodMachine {
                 let new = Watched::new(id, container, known, *started_at, step.now, step.wall);
                 slot.watched = Some(new);
             }
-            let Some(watched) = slot.watched.as_mut().filter(|watched| watched.hooked) else {
+            let Some(watched) = slot
+                .watched
+                .as_mut()
+                .filter(|watched| watched.post_start_done)
+            else {
                 continue;
             };
             for (kind, at) in watched.begin(container, ends, step.now) {
@@ -121,7 +129,7 @@ impl PodMachine {
         }
     }
 
-    /// Takes a probe's result. Returns whether the pod has changed by it.
+    /// Records a probe's result. Returns whether the pod's state changed.
     pub(crate) fn on_probed(
         &mut self,
         probing: &Probing,
@@ -163,9 +171,10 @@ impl PodMachine {
         before != after || !self.notes.is_empty()
     }
 
-    /// Does what a running container needs: new limits, its postStart hook, or its end if it has failed. Returns whether the next
-    /// container may start: the kubelet starts them one by one, and some pods rely on a hook that holds the others back.
-    pub(super) fn tend(
+    /// Maintains a running container: applies new limits, runs its postStart hook, or stops it if it has failed.
+    /// Returns whether the next container may start. The kubelet starts containers one by one, and some pods rely on a
+    /// hook that delays the others.
+    pub(super) fn maintain(
         &mut self,
         assignment: &Assignment,
         container: &Container,
@@ -188,11 +197,11 @@ impl PodMachine {
             self.stop(&id, grace, Some(assignment), step);
             return true;
         }
-        let Some(hook) = post_start(container).filter(|_| !watched.hooked) else {
+        let Some(hook) = post_start(container).filter(|_| !watched.post_start_done) else {
             return true;
         };
         let flight = InFlight::Hook(container.name.clone(), id.clone());
-        if !self.is_flying(&flight) {
+        if !self.is_in_flight(&flight) {
             match render::hook(&self.context(assignment, step.node), container, hook) {
                 Ok(check) => {
                     let check = Box::new(check);
@@ -204,7 +213,7 @@ impl PodMachine {
         false
     }
 
-    /// A postStart hook has ended; with the reason, if it has failed.
+    /// Called when a postStart hook has ended, with the reason if it failed.
     pub(super) fn on_hooked(&mut self, container: &str, id: &str, failure: Option<&str>) {
         let slot = self.slots.get_mut(container);
         let watched = slot.and_then(|slot| slot.watched.as_mut());
@@ -212,7 +221,7 @@ impl PodMachine {
             return;
         };
         match failure {
-            None => watched.hooked = true,
+            None => watched.post_start_done = true,
             Some(reason) => {
                 watched.fault = Some(Fault::PostStart);
                 let message = format!("PostStartHook failed: {reason}");
@@ -241,14 +250,14 @@ impl PodMachine {
         check.ok().map(Box::new)
     }
 
-    /// Tells what people should know.
-    pub(crate) fn tell(&mut self, actions: &mut Vec<Action>) {
+    /// Turns the pending notes into actions that write Events.
+    pub(crate) fn emit_notes(&mut self, actions: &mut Vec<Action>) {
         for (is_warning, reason, message) in std::mem::take(&mut self.notes) {
             actions.push(Action::Tell(Box::new(Note {
                 pod: self.pod.clone(),
                 is_warning,
                 reason,
-                message: render::begin_of(&message, NOTE_BYTES_MAX),
+                message: render::truncated(&message, NOTE_BYTES_MAX),
             })));
         }
     }
@@ -260,9 +269,9 @@ fn watched(assignment: &Assignment) -> impl Iterator<Item = &Container> {
     init.chain(render::main_containers(assignment))
 }
 
-/// What to tell about a probe's result. `run` is how often it has come in a row: like Kubernetes, which counts repeated
-/// Events instead of storing each, this tells only the first, second, fourth, eighth … failure.
-fn unhealthy(kind: ProbeKind, verdict: &Verdict, run: u32) -> Option<super::Told> {
+/// The note for a probe's result. `run` is how often the result has come in a row. Only the first, second, fourth,
+/// eighth … failure is reported, much as Kubernetes counts repeated Events instead of storing each.
+fn unhealthy(kind: ProbeKind, verdict: &Verdict, run: u32) -> Option<super::PendingNote> {
     let kind = kind.name();
     let (reason, text) = match verdict {
         Verdict::Succeeded => return None,

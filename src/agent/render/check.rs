@@ -1,4 +1,5 @@
-//! Renders probes and lifecycle hooks: whom to ask for what (the kubelet's `prober.go` and `lifecycle/handlers.go`).
+//! Renders probes and lifecycle hooks into commands and requests (the kubelet's `prober.go` and
+//! `lifecycle/handlers.go`).
 
 use std::net::Ipv6Addr;
 use std::time::Duration;
@@ -15,7 +16,7 @@ use crate::agent::checks::{Check, HttpCheck};
 const PROBE_AGENT: &str = "kube-probe/1.33";
 const HOOK_AGENT: &str = "kube-lifecycle/1.33";
 
-/// What a probe does; the error says why that is unknown.
+/// Renders a probe, or returns why that is impossible.
 pub fn probe(context: &Context<'_>, container: &Container, probe: &Probe) -> Result<Check, String> {
     if let Some(exec) = &probe.exec {
         return Ok(Check::Exec(exec.command.clone().unwrap_or_default()));
@@ -39,7 +40,7 @@ pub fn probe(context: &Context<'_>, container: &Container, probe: &Probe) -> Res
     ))
 }
 
-/// What a lifecycle hook does; the error says why that is unknown.
+/// Renders a lifecycle hook, or returns why that is impossible.
 pub fn hook(
     context: &Context<'_>,
     container: &Container,
@@ -59,7 +60,7 @@ pub fn hook(
     Err("invalid handler: only exec, httpGet and sleep can be run".to_owned())
 }
 
-/// The host that probes of a pod ask if they name none.
+/// The default host of a pod's probes.
 fn pod_ip(context: &Context<'_>) -> String {
     context.pod_ips().into_iter().next().unwrap_or_default()
 }

@@ -93,7 +93,7 @@ pub fn sandbox(context: &Context<'_>, pod: &PodRef, attempt: u32) -> SandboxSpec
     }
 }
 
-/// The pod's kernel settings. In `net/ipv4/a.b` the slashes are dots, and the dots slashes.
+/// The pod's sysctls. In a name like `net/ipv4/a.b`, slashes and dots are swapped.
 fn sysctls(spec: &PodSpec) -> BTreeMap<String, String> {
     let security = spec.security_context.iter();
     let all = security.flat_map(|security| security.sysctls.iter().flatten());
@@ -122,7 +122,8 @@ fn domain(spec: &PodSpec, namespace: &str) -> String {
     subdomain.map(full).unwrap_or_default()
 }
 
-/// `hostUsers` decides. Without it, a pod gets its own users unless it needs the host's; in Kubernetes it never does.
+/// Whether the pod gets a user namespace. `hostUsers` decides. If that is unset, the pod gets one unless it needs the
+/// host's users; in Kubernetes it never gets one.
 fn users(spec: &PodSpec) -> PodUsers {
     match spec.host_users {
         Some(false) => PodUsers::Own,
@@ -131,8 +132,8 @@ fn users(spec: &PodSpec) -> PodUsers {
     }
 }
 
-/// Whether a pod needs the host's users: it uses something else of the host, or has users or groups that a user namespace
-/// lacks.
+/// Whether a pod needs the host's user namespace, because it uses another resource of the host, or has user or group
+/// ids that a user namespace does not map.
 fn needs_host_users(spec: &PodSpec) -> bool {
     let is_outside =
         |id: &Option<i64>| id.is_some_and(|id| !(0..i64::from(POD_USERS)).contains(&id));
@@ -188,22 +189,22 @@ pub fn container(
     container: &Container,
     attempt: u32,
 ) -> (Result<ContainerSpec, ConfigError>, usize) {
-    let mut room = env::Room::default();
-    let made = container_within(&mut room, context, pod, sandbox_id, container, attempt);
-    (made, room.rendered())
+    let mut budget = env::Budget::default();
+    let made = container_within(&mut budget, context, pod, sandbox_id, container, attempt);
+    (made, budget.rendered())
 }
 
 fn container_within(
-    room: &mut env::Room,
+    budget: &mut env::Budget,
     context: &Context<'_>,
     pod: &PodRef,
     sandbox_id: &str,
     container: &Container,
     attempt: u32,
 ) -> Result<ContainerSpec, ConfigError> {
-    let environment = env::environment(context, container, room)?;
-    let command = room.words("command", container.command.as_ref(), &environment.known)?;
-    let args = room.words("args", container.args.as_ref(), &environment.known)?;
+    let environment = env::environment(context, container, budget)?;
+    let command = budget.words("command", container.command.as_ref(), &environment.known)?;
+    let args = budget.words("args", container.args.as_ref(), &environment.known)?;
     let security = container.security_context.clone().unwrap_or_default();
     let capabilities = security.capabilities.clone().unwrap_or_default();
     let pod_security = context.spec().security_context.as_ref();
@@ -217,7 +218,7 @@ fn container_within(
         command,
         args,
         working_dir: container.working_dir.clone().filter(|dir| !dir.is_empty()),
-        mounts: volumes::mounts(context, container, &environment.known, room)?,
+        mounts: volumes::mounts(context, container, &environment.known, budget)?,
         env: environment.into_pairs(),
         limits: limits(container.resources.as_ref(), shared(context.spec()))?,
         oom_score: score::of(context, container),
@@ -279,8 +280,8 @@ fn without_app_armor(pod: &Pod, container: &Container) -> bool {
             .app_armor_profile
             .as_ref()
     };
-    let said = own().map(is_unconfined).or_else(annotated);
-    said.unwrap_or_else(|| of_pod().is_some_and(is_unconfined))
+    let setting = own().map(is_unconfined).or_else(annotated);
+    setting.unwrap_or_else(|| of_pod().is_some_and(is_unconfined))
 }
 
 /// The container's termination message file; `None` if a volume is mounted at its path.
@@ -310,12 +311,12 @@ fn user(context: &Context<'_>, own: &SecurityContext) -> Result<Option<String>, 
 
 fn non_root(context: &Context<'_>, own: &SecurityContext) -> bool {
     let pod = context.spec().security_context.as_ref();
-    let said = own.run_as_non_root.or_else(|| pod?.run_as_non_root);
-    said == Some(true)
+    let setting = own.run_as_non_root.or_else(|| pod?.run_as_non_root);
+    setting == Some(true)
 }
 
-/// What a container may use. Without limits of its own, it may use as much as its whole pod: `of_pod` is what that asks for as
-/// a whole.
+/// A container's limits. Without limits of its own, it may use as much as its whole pod. `of_pod` is the pod-level
+/// resources.
 pub fn limits(
     own: Option<&ResourceRequirements>,
     of_pod: Option<&ResourceRequirements>,

@@ -1,6 +1,6 @@
 //! Renders a container's environment: `envFrom`, then `env` with its references and `$(VAR)`s.
 //!
-//! Each string is counted before it is copied ([`Room`]), because a small definition can expand to gigabytes: it may
+//! Each string is counted before it is copied ([`Budget`]), because a small definition can expand to gigabytes: it may
 //! name one ConfigMap thousands of times, and a variable may contain another one twice.
 
 use std::collections::BTreeMap;
@@ -13,24 +13,25 @@ use super::super::maps::Pair;
 use super::expand::expand;
 use super::{ConfigError, Context, field};
 
-/// The environment: Services', then in the order of its definition, which may replace those. Each name appears once.
+/// Renders the environment: first the Services' variables, then the container's own in the order of their definition. A
+/// later variable replaces an earlier one of the same name.
 pub(super) fn environment(
     context: &Context<'_>,
     container: &Container,
-    room: &mut Room,
+    budget: &mut Budget,
 ) -> Result<Environment, ConfigError> {
     let mut environment = Environment::default();
     let links = context.spec().enable_service_links != Some(false);
     let services = &context.node.services;
     for (name, value) in services.variables(context.namespace(), links) {
-        environment.set(name, value, room)?;
+        environment.set(name, value, budget)?;
     }
     for source in container.env_from.iter().flatten() {
-        environment.add_source(context, source, room)?;
+        environment.add_source(context, source, budget)?;
     }
     for variable in container.env.iter().flatten() {
         if let Some(value) = value(context, container, variable, &environment.known)? {
-            environment.set(variable.name.clone(), value, room)?;
+            environment.set(variable.name.clone(), value, budget)?;
         }
     }
     Ok(environment)
@@ -39,13 +40,13 @@ pub(super) fn environment(
 /// Counts how many more bytes a program's arguments and environment may take. A variable that a later one overrides
 /// counts too, because the node has rendered it.
 #[derive(Debug)]
-pub(super) struct Room {
+pub(super) struct Budget {
     bytes: usize,
     /// Bytes rendered so far.
     rendered: usize,
 }
 
-impl Default for Room {
+impl Default for Budget {
     fn default() -> Self {
         Self {
             bytes: PROGRAM_BYTES_MAX,
@@ -54,7 +55,7 @@ impl Default for Room {
     }
 }
 
-impl Room {
+impl Budget {
     /// The number of bytes rendered so far, including those that did not fit.
     pub(super) fn rendered(&self) -> usize {
         self.rendered
@@ -76,7 +77,7 @@ impl Room {
 
     /// Counts a key whose value no variable can hold. A ConfigMap may have tens of thousands of them, and may be named
     /// as often.
-    fn pass_over(&mut self, key: &str) -> Result<(), ConfigError> {
+    fn count_skipped(&mut self, key: &str) -> Result<(), ConfigError> {
         self.rendered += POINTER_BYTES;
         self.reduce(POINTER_BYTES, format_args!("binary key {key:?}"))
     }
@@ -115,10 +116,10 @@ pub(super) struct Environment {
 }
 
 impl Environment {
-    fn set(&mut self, name: String, value: String, room: &mut Room) -> Result<(), ConfigError> {
+    fn set(&mut self, name: String, value: String, budget: &mut Budget) -> Result<(), ConfigError> {
         // The program gets it as `NAME=value`.
         let bytes = name.len() + 1 + value.len();
-        room.take(bytes, format_args!("environment variable {name:?}"))?;
+        budget.take(bytes, format_args!("environment variable {name:?}"))?;
         if self.known.insert(name.clone(), value).is_none() {
             self.order.push(name);
         }
@@ -130,19 +131,23 @@ impl Environment {
         &mut self,
         context: &Context<'_>,
         source: &EnvFromSource,
-        room: &mut Room,
+        budget: &mut Budget,
     ) -> Result<(), ConfigError> {
         let prefix = source.prefix.as_deref().unwrap_or_default();
         let mut add = |pair: Pair<'_>| {
             if !pair.for_variables {
-                return room.pass_over(pair.key);
+                return budget.count_skipped(pair.key);
             }
             let name = format!("{prefix}{}", pair.key);
             // Kubernetes skips keys that are not valid as a variable's name.
             if name.is_empty() || name.contains(['=', '\0']) {
                 return Ok(());
             }
-            self.set(name, String::from_utf8_lossy(pair.value).into_owned(), room)
+            self.set(
+                name,
+                String::from_utf8_lossy(pair.value).into_owned(),
+                budget,
+            )
         };
         if let Some(reference) = &source.config_map_ref {
             match context.config_map(&reference.name) {

@@ -44,11 +44,11 @@ pub struct NodeInfo {
     pub cpu_millis: u64,
     /// Memory that pods may use, bytes.
     pub memory_bytes: u64,
-    /// The most pods that it takes.
+    /// The maximum number of pods on it.
     pub pods_max: u64,
     /// The runtime's name, which begins each container id in a pod's status.
     pub runtime: &'static str,
-    /// The Services that it knows.
+    /// The Services whose variables its containers get.
     pub services: ServiceLinks,
 }
 
@@ -92,7 +92,7 @@ pub enum ConfigError {
     /// The volume is not in the pod, or of a type that is not supported.
     #[error("volume {0:?} is not defined or its type is not supported")]
     Volume(String),
-    /// A PersistentVolume does not say where its data is.
+    /// A PersistentVolume lacks an attribute that locates its data.
     #[error("the PersistentVolume needs csi.volumeAttributes.{0}")]
     Attribute(String),
     /// A path leads out of its volume.
@@ -125,18 +125,18 @@ pub enum ConfigError {
         "the files of the pod's volumes are more than {FILES_BYTES_MAX} bytes from volume {0:?} on"
     )]
     Files(String),
-    /// This node has made no token yet.
+    /// This node has not created the pod's tokens yet.
     #[error("waiting for the ServiceAccount's token")]
     Tokens,
     /// A `podCertificate` source has no certificate.
     #[error("no certificate of signer {signer:?}: {why}")]
     Certificate {
-        /// Who shall sign.
+        /// The signer's name.
         signer: String,
-        /// What became of the request.
+        /// The state of the certificate request.
         why: String,
     },
-    /// The pod's RuntimeClass asks for something that no node of Kagero has.
+    /// The pod's RuntimeClass names a handler that Kagero's nodes do not have.
     #[error(
         "RuntimeClass {class:?} has handler {handler:?}, which this node does not have; it has {HANDLER_OWN:?}"
     )]
@@ -151,10 +151,10 @@ pub enum ConfigError {
     Root,
 }
 
-/// What container runtimes call their ordinary containers.
+/// The usual handler name for ordinary containers.
 const HANDLER_OWN: &str = "runc";
 
-/// Whether this node can isolate a pod as its RuntimeClass says.
+/// Checks that this node has the handler of the pod's RuntimeClass.
 pub fn has_handler(context: &Context<'_>) -> Result<(), ConfigError> {
     let Some(class) = &context.spec().runtime_class_name else {
         return Ok(());
@@ -176,7 +176,7 @@ pub fn has_handler(context: &Context<'_>) -> Result<(), ConfigError> {
 }
 
 /// The beginning of a text: at most `bytes_max` bytes, cut between characters.
-pub(super) fn begin_of(text: &str, bytes_max: usize) -> String {
+pub(super) fn truncated(text: &str, bytes_max: usize) -> String {
     let mut end = bytes_max.min(text.len());
     while !text.is_char_boundary(end) {
         end -= 1;
@@ -185,7 +185,7 @@ pub(super) fn begin_of(text: &str, bytes_max: usize) -> String {
 }
 
 /// Whether two versions of a pod render to the same result. Its status, for example, is not used ([`field`]).
-pub fn is_alike(one: &Assignment, other: &Assignment) -> bool {
+pub fn renders_the_same(one: &Assignment, other: &Assignment) -> bool {
     let (a, b) = (&one.pod.metadata, &other.pod.metadata);
     one.pod.spec == other.pod.spec
         && (&a.labels, &a.annotations) == (&b.labels, &b.annotations)
@@ -201,11 +201,11 @@ impl<'a> Context<'a> {
         self.assignment.pod.spec.as_ref().unwrap_or(&EMPTY_SPEC)
     }
 
-    /// Whether the pod may ask the cloud's metadata service.
+    /// Whether the pod may access the cloud's metadata service.
     fn asks_cloud(&self) -> bool {
         let annotations = self.assignment.pod.metadata.annotations.as_ref();
-        let said = annotations.and_then(|all| all.get(METADATA_SERVICE));
-        said.is_some_and(|said| said == "allow")
+        let setting = annotations.and_then(|all| all.get(METADATA_SERVICE));
+        setting.is_some_and(|setting| setting == "allow")
     }
 
     fn namespace(&self) -> &'a str {

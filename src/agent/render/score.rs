@@ -1,5 +1,5 @@
-//! Which containers the kernel ends first when a machine has no memory left: those that asked for none, then those that asked
-//! for little of it.
+//! OOM scores. When a machine runs out of memory, the kernel first kills containers without a memory request, then
+//! containers with a small one.
 
 use k8s_openapi::api::core::v1::{Container, ResourceRequirements};
 
@@ -14,8 +14,8 @@ const BEST_EFFORT: i32 = 1_000;
 /// Pods of this priority class are treated like guaranteed ones, as in Kubernetes.
 const CRITICAL: &str = "system-node-critical";
 
-/// The `oom_score_adj` of a container. A burstable one that uses as much memory as it asked for gets about the same score as
-/// any other such container, because the kernel adds what it uses.
+/// The `oom_score_adj` of a container. All burstable containers that use exactly their requested memory get about the
+/// same final score, because the kernel adds the usage.
 pub(super) fn of(context: &Context<'_>, container: &Container) -> i32 {
     let spec = context.spec();
     let status = context.assignment.pod.status.as_ref();
@@ -31,7 +31,7 @@ pub(super) fn of(context: &Context<'_>, container: &Container) -> i32 {
     let all = spec.containers.iter();
     let all = all.map(|one| requested(one.resources.as_ref()));
     let all = all.fold(0, u64::saturating_add);
-    // What only the pod as a whole asks for is divided among its containers.
+    // The part of the pod-level request that no container requests is divided among the containers.
     let rest = requested(spec.resources.as_ref()).saturating_sub(all);
     let share = rest / spec.containers.len().max(1) as u64;
     let asked = u128::from(own) + u128::from(share);
@@ -40,7 +40,7 @@ pub(super) fn of(context: &Context<'_>, container: &Container) -> i32 {
     score.clamp(1_000 + GUARANTEED, BEST_EFFORT - 1)
 }
 
-/// Bytes of memory. What cannot be read, validation has refused.
+/// The memory request, in bytes. Validation has already rejected malformed quantities.
 fn requested(resources: Option<&ResourceRequirements>) -> u64 {
     let requests = resources.and_then(|resources| resources.requests.as_ref());
     let memory = requests.and_then(|requests| Quantity::parse(&requests.get("memory")?.0).ok());

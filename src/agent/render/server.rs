@@ -1,5 +1,5 @@
 //! Volumes on file servers, which the kernel mounts: NFS, and PersistentVolumes for the drivers csi-driver-nfs and
-//! csi-driver-smb, whose fields mean here what they mean there. No driver is needed.
+//! csi-driver-smb. Their fields have the same meaning as in those drivers, but no driver is needed.
 
 use std::collections::BTreeMap;
 
@@ -24,14 +24,14 @@ fn with_access(mut options: Vec<String>, read_only: Option<bool>) -> Vec<String>
     options
 }
 
-/// The volume of a driver; `None` if it is another driver's. `group` is the pod's `fsGroup`.
+/// Renders a CSI volume; `None` if its driver is not one of the two. `group` is the pod's `fsGroup`.
 pub(super) fn csi(
     source: &CSIPersistentVolumeSource,
     options: Vec<String>,
     group: Option<u32>,
 ) -> Result<Option<VolumeContent>, ConfigError> {
     let given = source.volume_attributes.iter().flatten();
-    // The drivers take these names in any case.
+    // The drivers treat these names as case-insensitive.
     let given: BTreeMap<String, &String> = given
         .map(|(name, value)| (name.to_lowercase(), value))
         .collect();
@@ -67,7 +67,7 @@ pub(super) fn csi(
     }))
 }
 
-/// Gives all files to the pod's group: an SMB server does not tell whose they are.
+/// Assigns all files to the pod's group, because an SMB server does not report file owners.
 fn with_group(mut options: Vec<String>, group: Option<u32>) -> Vec<String> {
     let Some(group) = group else { return options };
     for (name, value) in [
@@ -83,7 +83,7 @@ fn with_group(mut options: Vec<String>, group: Option<u32>) -> Vec<String> {
     options
 }
 
-/// What the Secret of `nodeStageSecretRef` says; the leader sends it with the volume.
+/// The login from the Secret in `nodeStageSecretRef`. The leader sends it with the volume.
 fn login(source: &CSIPersistentVolumeSource) -> Result<Option<Login>, ConfigError> {
     let Some(secret) = &source.node_stage_secret_ref else {
         return Ok(None);

@@ -104,7 +104,7 @@ fn environment_from_everywhere() {
 }
 
 #[test]
-fn missing_references_have_the_kubelets_words() {
+fn missing_references_have_the_kubelets_messages() {
     let error = |env| env_of(env).unwrap_err().to_string();
     assert_eq!(
         error(json!([{"name": "A", "valueFrom": {"configMapKeyRef": {"name": "no", "key": "k"}}}])),
@@ -207,7 +207,7 @@ fn resources_become_cgroup_limits() {
 }
 
 #[test]
-fn a_container_may_use_what_its_whole_pod_may() {
+fn a_container_without_limits_gets_the_pod_level_limits() {
     let own = json!({"requests": {"cpu": "250m"}, "limits": {"memory": "16Mi"}});
     let variable = |name: &str, resource: &str| json!({"name": name, "valueFrom": {"resourceFieldRef": {"resource": resource}}});
     let env = json!([
@@ -236,7 +236,7 @@ fn a_container_may_use_what_its_whole_pod_may() {
 }
 
 #[test]
-fn who_asked_for_little_memory_is_ended_first() {
+fn containers_with_small_memory_requests_are_killed_first() {
     let score = |class: &str, own: &str, of_pod: &str| {
         let mut assignment = assignment(json!({
             "containers": [{"name": "c", "image": "i", "resources": {"requests": {"memory": own}}}, {"name": "d", "image": "i"}],
@@ -380,7 +380,7 @@ fn variables_that_double_are_refused_by_name() {
 }
 
 #[test]
-fn a_program_gets_no_more_than_linux_gives_it() {
+fn arguments_and_environment_are_limited_as_in_linux() {
     let of = |text: String, times: usize| {
         let args = vec![text; times];
         let rendered = render(json!({"containers": [{"name": "c", "image": "i", "args": args}]}));
@@ -397,7 +397,7 @@ fn a_program_gets_no_more_than_linux_gives_it() {
         of("x".repeat(longest + 1), 1),
         Err(ConfigError::TooLong(args(0)))
     );
-    // Short strings cost most by their pointers.
+    // For short strings, the pointers are most of the size.
     assert_eq!(
         of(String::new(), 1 << 20),
         Err(ConfigError::TooMuch(args(PROGRAM_BYTES_MAX / 9)))
@@ -438,7 +438,7 @@ fn one_config_map_named_often_is_counted_each_time() {
     assert_eq!(render(spec).0, Err(too_long));
 }
 
-/// These keys become no variables, but reading them takes time as well: 300 keys, named 10,000 times.
+/// These keys do not become variables, but reading them takes time as well: 300 keys, named 10,000 times.
 #[test]
 fn keys_that_no_variable_can_hold_are_counted_too() {
     let mut assignment = assignment(json!({}));

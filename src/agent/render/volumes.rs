@@ -1,7 +1,7 @@
 //! Renders a pod's volumes with their files, and the mounts of its containers.
 //!
-//! A claim is rendered as the volume that is bound to it. An image's files are no volume for the runtime: containers mount
-//! them themselves. Other types are not supported.
+//! A claim is rendered as the volume that is bound to it. An image volume is not a volume for the runtime: each
+//! container mounts the image directly. Other types are not supported.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity as Text;
 use super::super::bounds::{FILE_BYTES_MIN, FILES_BYTES_MAX, PATH_BYTES_MAX, PATH_PARTS_MAX};
 use super::super::maps::Data;
 use super::super::types::{File, HostPathType, Mount, MountSource, Volume, VolumeContent};
-use super::env::Room;
+use super::env::Budget;
 use super::expand::expand;
 use super::{ConfigError, Context, field, server};
 use crate::resource::account_token::token_key;
@@ -32,12 +32,12 @@ const MODE_DEFAULT: i32 = 0o644;
 /// Renders the volumes that the runtime must create for a pod, or says why that is impossible now. Also returns how
 /// many bytes were rendered.
 pub fn volumes(context: &Context<'_>) -> (Result<Vec<Volume>, ConfigError>, usize) {
-    let mut room = FILES_BYTES_MAX;
-    let made = render_all(context, &mut room);
-    (made, FILES_BYTES_MAX - room)
+    let mut budget = FILES_BYTES_MAX;
+    let made = render_all(context, &mut budget);
+    (made, FILES_BYTES_MAX - budget)
 }
 
-fn render_all(context: &Context<'_>, room: &mut usize) -> Result<Vec<Volume>, ConfigError> {
+fn render_all(context: &Context<'_>, budget: &mut usize) -> Result<Vec<Volume>, ConfigError> {
     let security = context.spec().security_context.as_ref();
     let group = security.and_then(|security| security.fs_group);
     let group = group.map(|group| u32::try_from(group).map_err(|_| ConfigError::Group(group)));
@@ -48,7 +48,7 @@ fn render_all(context: &Context<'_>, room: &mut usize) -> Result<Vec<Volume>, Co
         Ok(Volume {
             name: volume.name.clone(),
             group,
-            content: content(context, volume, group, room)?,
+            content: content(context, volume, group, budget)?,
         })
     });
     made.collect()
@@ -59,7 +59,7 @@ fn content(
     context: &Context<'_>,
     volume: &PodVolume,
     group: Option<u32>,
-    room: &mut usize,
+    budget: &mut usize,
 ) -> Result<VolumeContent, ConfigError> {
     if let Some(source) = &volume.host_path {
         return Ok(VolumeContent::HostPath {
@@ -97,7 +97,7 @@ fn content(
     }
     let mut files = Files {
         volume: &volume.name,
-        room,
+        budget,
         made: Vec::new(),
     };
     if let Some(source) = &volume.config_map {
@@ -169,7 +169,7 @@ impl<'a> Wanted<'a> {
 struct Files<'a> {
     volume: &'a str,
     /// How many more bytes the files of this pod may take.
-    room: &'a mut usize,
+    budget: &'a mut usize,
     made: Vec<File>,
 }
 
@@ -181,8 +181,8 @@ impl Files<'_> {
         }
         not_deep(path)?;
         let bytes = content.len().max(1).next_multiple_of(FILE_BYTES_MIN);
-        let left = self.room.checked_sub(bytes);
-        *self.room = left.ok_or_else(|| ConfigError::Files(self.volume.to_owned()))?;
+        let left = self.budget.checked_sub(bytes);
+        *self.budget = left.ok_or_else(|| ConfigError::Files(self.volume.to_owned()))?;
         self.made.push(File {
             path: path.to_owned(),
             mode: u32::try_from(mode).unwrap_or_default() & 0o777,
@@ -304,7 +304,7 @@ impl Files<'_> {
         } else if let Some(source) = &projection.service_account_token {
             let audience = source.audience.as_deref().filter(|text| !text.is_empty());
             let key = token_key(audience, source.expiration_seconds);
-            // A cluster without a secret makes none. Its volume has no such file.
+            // A cluster without a secret issues no tokens, so the volume does not have this file.
             match context.tokens()?.get(&key) {
                 Some(token) => self.add(&source.path, mode, token.value),
                 None => Ok(()),
@@ -343,7 +343,7 @@ pub(super) fn mounts(
     context: &Context<'_>,
     container: &Container,
     known: &BTreeMap<String, String>,
-    room: &mut Room,
+    budget: &mut Budget,
 ) -> Result<Vec<Mount>, ConfigError> {
     let mut mounts = Vec::new();
     for mount in container.volume_mounts.iter().flatten() {
@@ -383,7 +383,7 @@ pub(super) fn mounts(
             sub_path,
             read_only: rendered || of_claim || mount.read_only == Some(true),
         };
-        room.count_work(mount.bytes());
+        budget.count_work(mount.bytes());
         mounts.push(mount);
     }
     Ok(mounts)

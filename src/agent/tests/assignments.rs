@@ -25,7 +25,7 @@ impl World {
 }
 
 #[test]
-fn a_pod_that_the_node_has_no_place_for_has_failed_and_the_others_stay() {
+fn a_pod_over_the_nodes_limit_fails_and_the_others_stay() {
     let mut world = World::new();
     world.agent = Agent::new(NodeInfo {
         pods_max: 2,
@@ -58,7 +58,7 @@ fn a_pod_that_the_node_has_no_place_for_has_failed_and_the_others_stay() {
 }
 
 #[test]
-fn a_pod_that_waits_for_a_config_map_starts_when_only_that_is_told() {
+fn a_waiting_pod_starts_when_only_its_config_map_is_sent() {
     let mut world = World::new();
     let from = r#"[{"configMapRef":{"name":"settings"}}]"#;
     let spec = format!(r#"{{"containers":[{{"name":"c","image":"i:1","envFrom":{from}}}]}}"#);
@@ -128,7 +128,7 @@ fn ticks_for(world: &mut World, mut input: Input) -> usize {
 }
 
 /// A delta with these pods and nothing else.
-fn word(world: &World, uids: &[&str]) -> Input {
+fn delta(world: &World, uids: &[&str]) -> Input {
     Input::Desired(Desired {
         leader_term: world.leader_term,
         upsert: uids.iter().map(|uid| world.wanted(uid)).collect(),
@@ -160,14 +160,14 @@ fn long_rendering_that_fails_is_spread_over_steps() {
     let waiting = "/status/containerStatuses/9/state/waiting/reason";
     let reason = world.objects["p"].pointer(waiting);
     assert_eq!(reason, Some(&json!("CreateContainerConfigError")));
-    let echo = word(&world, &["p"]);
+    let echo = delta(&world, &["p"]);
     assert_eq!(
         ticks_for(&mut world, echo),
         0,
         "only its status has changed"
     );
     world.objects.get_mut("p").unwrap()["metadata"]["annotations"] = json!({"n": "1"});
-    let annotated = word(&world, &["p"]);
+    let annotated = delta(&world, &["p"]);
     let ticks = ticks_for(&mut world, annotated);
     assert!((CONTAINERS / 2 - 1..CONTAINERS).contains(&ticks), "{ticks}");
 }
@@ -192,13 +192,13 @@ fn files_that_turn_out_to_be_the_same_are_spread_as_well() {
         assert_eq!(world.objects[uid]["status"]["phase"], "Running");
         world.objects.get_mut(uid).unwrap()["metadata"]["annotations"] = json!({"n": "1"});
     }
-    let annotated = word(&world, &uids);
+    let annotated = delta(&world, &uids);
     assert_eq!(ticks_for(&mut world, annotated), 2);
 }
 
 /// The outcomes arrive one after the other, without a tick between them.
 #[test]
-fn the_outcomes_of_many_operations_make_no_room_for_more() {
+fn outcomes_without_a_tick_do_not_reset_the_rendering_limit() {
     const CONTAINERS: usize = 10;
     let mut world = World::new();
     let args = vec!["x".repeat(bounds::STRING_BYTES_MAX / 2); 16];
@@ -228,7 +228,7 @@ fn the_outcomes_of_many_operations_make_no_room_for_more() {
     assert_eq!(started, 2);
 }
 
-/// A pod's status says on which machine it is, and which state of its spec the node has seen.
+/// A pod's status has the host's address, and the generation of the spec that the node has seen.
 #[test]
 fn pod_host_ip_and_generation_updates() {
     let mut world = World::new();

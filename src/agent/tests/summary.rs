@@ -43,7 +43,7 @@ pub(super) fn summary(report: &Report) -> String {
     line
 }
 
-/// Formats limits: weight, CPU time and bytes, then what the whole pod has.
+/// Formats limits: CPU weight, CPU time and memory, then the pod-level limits.
 pub(super) fn amounts(limits: &Limits) -> String {
     let (cpu, memory) = (limits.cpu_quota_us, limits.memory_bytes);
     let both = |cpu: Option<u64>, memory: Option<u64>| {

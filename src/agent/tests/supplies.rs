@@ -1,4 +1,4 @@
-//! The command `short`: what the machine has left, and what the pods use.
+//! The script command `short`, which sets the machine's available resources and the pods' usage.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;

@@ -1,4 +1,4 @@
-//! What the scripts do not show: how probes are spread over time.
+//! Tests how probes are spread over time, which the test scripts do not cover.
 
 use serde_json::json;
 
