@@ -1,6 +1,6 @@
-//! [`Access`]: where a cluster's API is, and as whom a command speaks to it.
+//! [`Access`]: the address of a cluster's API, and the credentials that a command uses for it.
 //!
-//! Who has the cluster's secret is an administrator. Others need a kubeconfig.
+//! A user who has the cluster's secret is an administrator. Other users need a kubeconfig.
 
 use std::fs;
 use std::path::Path;
@@ -23,13 +23,13 @@ pub(super) const NO_CREDENTIALS: &str =
 pub struct Access {
     /// Its `host:port`.
     pub address: String,
-    /// `None` for plain HTTP, which only nodes without a secret speak, on loopback.
+    /// `None` for plain HTTP, which only nodes without a secret serve, and only on loopback.
     pub credentials: Option<Credentials>,
 }
 
 impl Access {
-    /// Finds the credentials for the API at `host:port`: by the secret, if one is given; otherwise those of the current
-    /// context, if that is this API or if the address is not of this machine.
+    /// Finds the credentials for the API at `host:port`. If a secret is given, they are derived from it. Otherwise the
+    /// kubeconfig's current context is used, if it names this API or if the address is not a loopback address.
     pub async fn to(address: &str, secret: Option<&SecretSource>) -> anyhow::Result<Self> {
         let address = address.to_owned();
         if let Some(source) = secret {
@@ -39,16 +39,16 @@ impl Access {
                 credentials,
             });
         }
-        let is_near = is_loopback(&address);
+        let is_local = is_loopback(&address);
         let configured = kubeconfig::default_path().filter(|path| path.exists());
         let current = configured.map(|path| Self::of_kubeconfig(&path));
         match current {
-            // A kubeconfig that cannot be used is no reason to refuse a node of this machine.
-            Some(Ok(current)) if current.address == address || !is_near => {
+            // An unusable kubeconfig must not prevent access to a node on this machine.
+            Some(Ok(current)) if current.address == address || !is_local => {
                 Ok(Self { address, ..current })
             }
-            Some(Err(error)) if !is_near => Err(error),
-            None if !is_near => bail!("no credentials for {address}: {NO_CREDENTIALS}"),
+            Some(Err(error)) if !is_local => Err(error),
+            None if !is_local => bail!("no credentials for {address}: {NO_CREDENTIALS}"),
             _ => Ok(Self {
                 address,
                 credentials: None,

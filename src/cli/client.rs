@@ -2,7 +2,7 @@
 //! watches.
 //!
 //! It opens a connection for each request, so that a dead node is noticed when connecting. It never retries, and
-//! supports neither redirects nor compression. TLS and the user's certificate are the network's (`access.rs`).
+//! supports neither redirects nor compression. The network provides TLS and the user's certificate (`credentials.rs`).
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -22,10 +22,10 @@ use crate::env::network::Network;
 /// Default timeout of a request: longer than an election, but short enough for a person who waits.
 pub const DEADLINE_DEFAULT: Duration = Duration::from_secs(10);
 
-/// The most bytes of an answer. This is too little for a list of 150,000 pods.
+/// The maximum size of a response, in bytes. This is too little for a list of 150,000 pods.
 pub const RESPONSE_BYTES_MAX: usize = 64 << 20;
 
-/// The most bytes in one line of a watch. An object has at most 1.5 MB.
+/// The maximum size of one line of a watch, in bytes. An object has at most 1.5 MB.
 pub const WATCH_LINE_BYTES_MAX: usize = 4 << 20;
 
 /// Why a request failed.
@@ -144,7 +144,7 @@ impl Client {
 
     /// GET as text (`/readyz`, `/metrics`, logs).
     pub async fn text(&self, path: &str) -> Result<String, ClientError> {
-        let body = self.whole(Method::GET, path, None).await?;
+        let body = self.read_response(Method::GET, path, None).await?;
         Ok(String::from_utf8_lossy(&body).into_owned())
     }
 
@@ -200,11 +200,11 @@ impl Client {
         path: &str,
         body: Option<(&'static str, &Value)>,
     ) -> Result<Value, ClientError> {
-        let bytes = self.whole(method, path, body).await?;
+        let bytes = self.read_response(method, path, body).await?;
         Ok(serde_json::from_slice(&bytes)?)
     }
 
-    async fn whole(
+    async fn read_response(
         &self,
         method: Method,
         path: &str,
@@ -250,7 +250,7 @@ impl Client {
         let (mut sender, connection) = http1::handshake(TokioIo::new(stream))
             .await
             .map_err(broken)?;
-        // The task ends when the answer was read or dropped. The reader of the answer gets its error.
+        // The task ends when the response was read or dropped. Its errors reach the code that reads the response.
         tokio::task::spawn_local(connection);
         sender.send_request(request).await.map_err(broken)
     }
@@ -295,9 +295,9 @@ pub struct Lines {
 
 impl Lines {
     /// The next event (`{"type", "object"}`); `None` when the server has ended the watch. If none arrives within
-    /// `patience`, returns [`ClientError::Deadline`], and the watch can still be used.
-    pub async fn next(&mut self, patience: Duration) -> Result<Option<Value>, ClientError> {
-        let until = Instant::now() + patience;
+    /// `wait_max`, returns [`ClientError::Deadline`], and the watch can still be used.
+    pub async fn next(&mut self, wait_max: Duration) -> Result<Option<Value>, ClientError> {
+        let until = Instant::now() + wait_max;
         loop {
             if let Some(line) = take_line(&mut self.read) {
                 return Ok(Some(serde_json::from_slice(&line)?));
@@ -308,7 +308,7 @@ impl Lines {
             let frame = timeout_at(until, self.body.frame()).await;
             let frame = frame.map_err(|_| ClientError::Deadline {
                 address: self.address.clone(),
-                deadline: patience,
+                deadline: wait_max,
             })?;
             match frame {
                 None => return Ok(None),

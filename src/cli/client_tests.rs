@@ -82,7 +82,7 @@ async fn a_patch_carries_its_type_and_returns_the_object() {
 }
 
 #[tokio::test]
-async fn a_refusal_tells_the_status() {
+async fn an_error_response_carries_the_status() {
     let work = async {
         let (client, mut server) = pair();
         let serve = async {
@@ -94,8 +94,8 @@ async fn a_refusal_tells_the_status() {
         let ((), refused) = tokio::join!(serve, client.get("/api/v1/namespaces/x/pods/a"));
         let refused = refused.unwrap_err();
         assert_eq!(refused.code(), Some(404));
-        let said = refused.to_string();
-        assert_eq!(said, "pods \"a\" not found (NotFound, HTTP 404)");
+        let message = refused.to_string();
+        assert_eq!(message, "pods \"a\" not found (NotFound, HTTP 404)");
     };
     LocalSet::new().run_until(work).await;
 }
@@ -112,7 +112,7 @@ async fn failed_connection_names_the_address() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn silence_ends_at_the_deadline() {
+async fn a_request_without_a_response_times_out() {
     let work = async {
         let (client, _server) = pair();
         let client = client.with_deadline(Duration::from_secs(3));

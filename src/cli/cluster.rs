@@ -36,9 +36,9 @@ use crate::env::runtime::{ContainerRuntime, RuntimeOptions};
 /// Delay between two checks of the cluster. An election takes about ten times as long.
 pub const POLL: Duration = Duration::from_millis(20);
 /// How long a node may take to end before it is killed: the time for its container engine, and 3 s for everything else.
-const STOP_PATIENCE: Duration = CLOSE_TIMEOUT.saturating_add(Duration::from_secs(3));
+const STOP_TIMEOUT: Duration = CLOSE_TIMEOUT.saturating_add(Duration::from_secs(3));
 /// Timeout for a simple request to a node.
-const QUESTION_PATIENCE: Duration = Duration::from_millis(500);
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
 /// The range of ports for nodes: above the well-known ones and below the ephemeral ones (Linux: from 32,768), so that
 /// no outgoing connection takes a dead node's port before its node is back.
 const PORTS: std::ops::Range<u16> = 10_000..30_000;
@@ -76,11 +76,11 @@ pub struct Cluster {
     layout: Layout,
     program: PathBuf,
     capacity: Capacity,
-    /// Where its pods and its Services get their addresses from.
+    /// The address ranges of its pods and of its Services.
     ranges: [String; 2],
-    /// Of an administrator.
+    /// An administrator's credentials.
     credentials: Credentials,
-    /// For clients of its APIs.
+    /// The network for clients of its APIs.
     network: Rc<dyn Network>,
     directory: Directory,
 }
@@ -108,7 +108,7 @@ impl LocalNode {
         self.child.as_ref().and_then(Child::id)
     }
 
-    /// What its process uses; `None` if it does not run.
+    /// The resource usage of its process; `None` if that does not run.
     pub fn usage(&self) -> Option<Usage> {
         self.pid().and_then(Usage::of)
     }
@@ -137,7 +137,7 @@ impl LocalNode {
         if let (Some(pid), Some(child)) = (pid, &mut self.child) {
             // An error means that the process has just ended, which `wait` shows.
             let _ = kill_process(pid, Signal::TERM);
-            if let Ok(Ok(status)) = timeout(STOP_PATIENCE, child.wait()).await
+            if let Ok(Ok(status)) = timeout(STOP_TIMEOUT, child.wait()).await
                 && status.success()
             {
                 self.child = None;
@@ -185,7 +185,7 @@ impl Cluster {
             directory,
         };
         for index in 0..cluster.nodes.len() {
-            // The cluster is new, so the first node need not find out whether it lives on elsewhere.
+            // The cluster is new, so the first node need not check whether it already runs elsewhere.
             let options = if index == 0 { &["--init"][..] } else { &[] };
             cluster.start_process_with(index, options)?;
         }
@@ -218,7 +218,7 @@ impl Cluster {
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(log)
-            .process_group(0) // the terminal's Ctrl-C is for the parent alone, who stops nodes in order
+            .process_group(0) // only the parent gets Ctrl-C, and it stops the nodes in order
             .kill_on_drop(true);
         let child = command.spawn();
         let child = child.with_context(|| format!("starting {}", self.program.display()))?;
@@ -245,7 +245,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// The runtime of a node whose process does not run. It is opened for each use, because the node changes what it has.
+    /// The runtime of a node whose process does not run. It is opened for each use, because the node changes the
+    /// runtime's state.
     async fn runtime(&self, node: &LocalNode) -> anyhow::Result<Rc<dyn ContainerRuntime>> {
         edges::runtime(self.layout.runtime, &node.directories).await
     }
@@ -316,7 +317,7 @@ impl Cluster {
 
     /// The cluster's status according to a node.
     pub async fn status(&self, index: usize) -> Result<ClusterStatus, ClientError> {
-        let client = self.client(index).with_deadline(QUESTION_PATIENCE);
+        let client = self.client(index).with_deadline(REQUEST_TIMEOUT);
         let status = client.get(super::status::PATH).await?;
         Ok(serde_json::from_value(status)?)
     }
@@ -353,7 +354,7 @@ impl Cluster {
     /// Whether every node is ready and there are enough voters. The error says what is missing.
     pub async fn whole(&self) -> Result<ClusterStatus, String> {
         for (index, node) in self.nodes.iter().enumerate() {
-            let client = self.client(index).with_deadline(QUESTION_PATIENCE);
+            let client = self.client(index).with_deadline(REQUEST_TIMEOUT);
             let ready = client.text("/readyz").await;
             ready.map_err(|error| format!("{} is not ready: {error}", node.name))?;
         }
@@ -418,7 +419,8 @@ impl Cluster {
     }
 }
 
-/// Where the nodes serve Ingresses: only on this machine, and at the usual ports if this user may have them.
+/// The addresses at which the nodes serve Ingresses: only on this machine, and at the usual ports if this user may bind
+/// them.
 pub fn ingress_ports() -> [&'static str; 2] {
     if has_rights() {
         ["127.0.0.1:80", "127.0.0.1:443"]
@@ -537,7 +539,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_is_complete_with_all_voters_alive_and_no_ghost() {
+    fn a_cluster_is_complete_with_all_voters_alive_and_no_node_twice() {
         let (leader, second) = (("n1", "leader", 0), ("n2", "voter", 100));
         let whole = status(&[leader, second, ("n3", "voter", 90), ("n4", "learner", 80)]);
         assert_eq!(complete(&whole), Ok(()));

@@ -16,15 +16,15 @@ use crate::env::tls::User;
 
 /// How far a new certificate's beginning lies in the past, because a node's clock may be a day behind.
 const LEEWAY: Duration = Duration::from_secs(2 * 24 * 3_600);
-/// For how long a command's own certificate is valid: a node's clock may be a day ahead. Nobody ever sees it.
+/// How long a command's own certificate is valid; a node's clock may be a day ahead. It is never shown to the user.
 const OWN_VALIDITY: Duration = Duration::from_secs(2 * 24 * 3_600);
 
-/// What a user shows to the API, and what the API must show, all in PEM.
+/// A user's client certificate, and the data to verify the API's certificate, all in PEM.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Credentials {
-    /// The authorities that may vouch for the API.
+    /// The certificate authorities that may sign the API's certificate.
     pub authorities: String,
-    /// The name that its certificate must have; its address if none is given.
+    /// The name that the API's certificate must have; the API's address if absent.
     pub server_name: Option<String>,
     /// The user's certificate and private key, if there are any.
     pub user: Option<(String, String)>,
@@ -64,7 +64,7 @@ impl Credentials {
         })
     }
 
-    /// An administrator's, for a command or a cluster of this machine.
+    /// Creates an administrator's credentials, for a command or a local cluster.
     pub fn administrator(secret: &ClusterSecret) -> anyhow::Result<Self> {
         Self::issue(secret, "admin", &[ADMINS.to_owned()], OWN_VALIDITY)
     }

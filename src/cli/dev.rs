@@ -32,14 +32,14 @@ Then, in another terminal:
 pub const READY_WITHIN: Duration = Duration::from_secs(60);
 /// Delay before a node's process is started again, as in the systemd unit in deploy/.
 const RESTART_AFTER: Duration = Duration::from_secs(1);
-/// `dev` gives up after this many starts of a node in a row that ended within [`LIVED_WELL`].
-const SHORT_LIVES_MAX: u32 = 5;
+/// `dev` gives up after this many starts of a node in a row that ended within [`STABLE_AFTER`].
+const QUICK_EXITS_MAX: u32 = 5;
 /// A process that ran this long counts as stable.
-const LIVED_WELL: Duration = Duration::from_secs(10);
+const STABLE_AFTER: Duration = Duration::from_secs(10);
 
-/// How often the nodes are asked who leads.
+/// How often the nodes are polled for the current leader.
 const NEWS_POLL: Duration = Duration::from_secs(1);
-/// The most clusters whose contexts one kubeconfig may have; the next one replaces the last.
+/// The maximum number of development clusters in one kubeconfig. A further one replaces the last.
 const DEVS_MAX: usize = 10;
 
 /// Arguments of `kagero dev`.
@@ -124,7 +124,7 @@ async fn serve(
     )?);
     announce(cluster, kubeconfig);
     tell(format_args!("{} leads", status.leader));
-    watch_over(cluster, news).await
+    supervise(cluster, news).await
 }
 
 /// The contexts to add, with their servers: `kagero-dev` and `kagero-dev-n1` for the first node, `kagero-dev-n2` and so
@@ -150,7 +150,7 @@ async fn contexts(cluster: &Cluster, kubeconfig: &Path) -> anyhow::Result<Vec<(S
         .collect())
 }
 
-/// Prints for people and programs: a line `name key=value …` for each node, then the kubeconfig.
+/// Prints a line `name key=value …` for each node, then the kubeconfig. Programs can parse this output.
 fn announce(cluster: &Cluster, kubeconfig: &Path) {
     for index in 0..cluster.nodes.len() {
         announce_node(cluster, index);
@@ -172,7 +172,7 @@ fn announce_node(cluster: &Cluster, index: usize) {
     ));
 }
 
-async fn watch_over(cluster: &mut Cluster, mut news: News) -> anyhow::Result<()> {
+async fn supervise(cluster: &mut Cluster, mut news: News) -> anyhow::Result<()> {
     let mut lives = vec![(Instant::now(), 0); cluster.nodes.len()];
     let addresses = cluster.nodes.iter();
     let addresses: Vec<_> = addresses
@@ -194,12 +194,12 @@ async fn watch_over(cluster: &mut Cluster, mut news: News) -> anyhow::Result<()>
         }
         for index in ended {
             let (born, short_lives) = &mut lives[index];
-            *short_lives = if born.elapsed() < LIVED_WELL {
+            *short_lives = if born.elapsed() < STABLE_AFTER {
                 *short_lives + 1
             } else {
                 0
             };
-            if *short_lives >= SHORT_LIVES_MAX {
+            if *short_lives >= QUICK_EXITS_MAX {
                 let name = &addresses[index].0;
                 bail!("{name} keeps ending:\n{}", cluster.log_tail(name));
             }
@@ -210,7 +210,7 @@ async fn watch_over(cluster: &mut Cluster, mut news: News) -> anyhow::Result<()>
         if looked.elapsed() >= NEWS_POLL {
             let seen = cluster.statuses().await;
             looked = Instant::now();
-            if let Some(line) = news.on_look(&addresses, &seen, looked) {
+            if let Some(line) = news.on_poll(&addresses, &seen, looked) {
                 tell(line);
             }
         }

@@ -54,7 +54,7 @@ impl Directory {
                         fs::write(directory.path.join(RUNTIME), flag(runtime))?;
                         return Ok(directory);
                     }
-                    Ok(None) => {} // taken for an orphan in the moment before it was locked
+                    Ok(None) => {} // another process removed it as an orphan just before it was locked
                     Err(error) => {
                         last = Some((path, error));
                         break;

@@ -41,28 +41,29 @@ use crate::node::StartError;
 const WEB_TAG: &str = "built-in";
 
 /// Timeout for the Docker engine's first answer. An engine that is starting on a slow machine takes seconds.
-const ENGINE_PATIENCE: Duration = Duration::from_secs(15);
+const ENGINE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// How long the container engine may take to finish creations when the node stops. One takes less than a second if
 /// eight run in parallel (Docker 20.10 on two shared cores); this allows for a machine that is ten times as slow.
 pub const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The most nodes on one machine. It protects against typing errors: each node takes a process and up to four ports.
+/// The maximum number of nodes on one machine. It protects against typing errors: each node takes a process and up to
+/// four ports.
 pub const NODES_MAX: usize = 100;
 
-/// Where nodes have their files in memory, unless `--run-dir` says otherwise: a folder for each node.
+/// The default parent of `--run-dir`. Each node has a folder in it for its files in memory.
 pub const RUN_DIR: &str = "/run/kagero";
 
-/// The same on disk, for `--data-dir`.
+/// The default parent of `--data-dir`. Each node has a folder in it for its files on disk.
 pub const DATA_DIR: &str = "/var/lib/kagero";
 
 /// The default of `--image-dir`.
 pub const IMAGE_DIR: &str = "/var/lib/kagero/images";
 
-/// Names the host's own name servers.
+/// The file that lists the host's name servers.
 const RESOLV_CONF: &str = "/etc/resolv.conf";
 
-/// How a node's pods find others.
+/// The settings of a node's pod network.
 #[derive(Clone, Debug)]
 pub struct NetworkOptions {
     /// The addresses of all pods of the cluster.
@@ -73,7 +74,7 @@ pub struct NetworkOptions {
     pub ipv6: Option<Ipv6Addr>,
     /// `--pod-network`; `None` if other machines cannot reach this node.
     pub mode: Option<PodNetworkMode>,
-    /// The ranges of all pods, if the way to every other machine is encrypted.
+    /// The ranges of all pods, if the traffic to every other machine is encrypted.
     pub always_encrypted: Option<Ranges>,
     /// Name servers for names outside the cluster; the host's own if empty.
     pub dns_upstream: Vec<SocketAddr>,
@@ -134,11 +135,11 @@ pub async fn answers(address: &str) -> bool {
     matches!(connected, Ok(Ok(_)))
 }
 
-/// The ranges for the pods and for the Services of a cluster on this machine. The default ones, unless another cluster here has them,
-/// or the machine has routes into them, as a VPN may.
+/// The ranges for the pods and for the Services of a local cluster. These are the default ranges, unless another local
+/// cluster uses them, or the machine has routes into them (from a VPN, for example).
 pub fn free_ranges() -> [String; 2] {
     let has_no_node = |[first, second]: &[u8; 2]| {
-        // Of a killed node, the gateway stays until the next start removes what is left.
+        // The gateway address of a killed node stays until the next start cleans up.
         let gateway = |node| Ipv4Addr::new(*first, *second, node, 1);
         !(0..NODES_MAX as u8).map(gateway).any(is_of_machine)
     };
@@ -147,7 +148,7 @@ pub fn free_ranges() -> [String; 2] {
     let pods = iter::once(42).chain(44..64).map(|second| [10, second]);
     let mut pods = pods.chain([[172, 28]]).filter(has_no_node).map(text);
     let mut services = [[10, 43], [172, 29]].into_iter().map(text);
-    // If none is free, the nodes say which route is in the way.
+    // If no range is free, the nodes report the conflicting route.
     [
         pods.find(is_unused).unwrap_or_else(|| text([10, 42])),
         services.find(is_unused).unwrap_or_else(|| text([10, 43])),
@@ -163,8 +164,8 @@ pub fn has_pod_network(runtime: RuntimeChoice) -> bool {
     }
 }
 
-/// Fails if this machine has a route into the range of pods or of Services. A node that has pods already goes on, so that a new
-/// route cannot keep a voter from coming back.
+/// Fails if this machine has a route into the range of pods or of Services. A node that already had a pod range skips
+/// the check, so that a new route cannot keep a voter from restarting.
 pub fn check_ranges(
     runtime: RuntimeChoice,
     network: &NetworkOptions,
@@ -182,8 +183,8 @@ pub fn check_ranges(
     Ok(())
 }
 
-/// Fails if another program has one of these ports of a node. To be asked before [`env()`], which begins to make things on
-/// this machine that a node which cannot start would leave behind.
+/// Fails if another program uses one of a node's ports. Call it before [`env()`], which creates resources on this
+/// machine that a node would leave behind if it could not start.
 pub async fn check_ports(addresses: [(&'static str, &String); 2]) -> Result<(), StartError> {
     for (flag, address) in addresses {
         let free = Tcp.listen(address).await.map(drop);
@@ -218,7 +219,7 @@ pub async fn env(
     })
 }
 
-/// Carries the pods' traffic, if they have addresses of their own.
+/// Creates the data plane, which carries the pods' traffic if they have addresses of their own.
 fn data_plane(
     runtime: &dyn ContainerRuntime,
     options: &NetworkOptions,
@@ -239,7 +240,7 @@ fn data_plane(
             wireguard_port: WIREGUARD_PORT,
             key: wireguard_key(mode)?,
             always_encrypted: options.always_encrypted,
-            // With address translation it is not the machine's own.
+            // Behind address translation, the address does not belong to this machine.
             own_ipv6: options.ipv6.filter(|address| is_of_machine(*address)),
         },
         mode,
@@ -250,7 +251,7 @@ fn data_plane(
     Ok(Rc::new(started.context("starting the pods' network")?))
 }
 
-/// The machine's key, if this mode may need one. `auto` does without as long as all addresses are private.
+/// The machine's WireGuard key, if this mode may need one. `auto` works without a key while all addresses are private.
 fn wireguard_key(mode: PodNetworkMode) -> anyhow::Result<Option<WireGuardKey>> {
     let key = || {
         let key = WireGuardKey::of_machine().context("cannot make WireGuard's device and key")?;
@@ -268,8 +269,8 @@ fn wireguard_key(mode: PodNetworkMode) -> anyhow::Result<Option<WireGuardKey>> {
     }
 }
 
-/// Resolves `auto` for `dev` and `demo`: Kagero's own containers, where they do not work Docker's, and where no engine
-/// answers plain processes. Tells the user what was chosen, and why.
+/// Resolves `auto` for `dev` and `demo`. It tries Kagero's own containers, then Docker, then plain processes, and
+/// prints what it chose and why.
 pub async fn resolve(choice: RuntimeChoice) -> RuntimeChoice {
     if choice != RuntimeChoice::Auto {
         return choice;
@@ -297,8 +298,8 @@ async fn probe_native() -> anyhow::Result<()> {
     directory.remove()
 }
 
-/// Resolves `auto` for a node: Kagero's own containers, or Docker's where they do not work or where this node already
-/// has containers. Pods only run as plain processes if an operator chooses that.
+/// Resolves `auto` for a node. It chooses Kagero's own containers, unless they do not work or this node already has
+/// containers in Docker; then it chooses Docker. Pods only run as plain processes if an operator chooses that.
 async fn automatic(directories: &RuntimeOptions) -> anyhow::Result<Rc<dyn ContainerRuntime>> {
     let docker = match docker(directories).await {
         Err(error) => Err(error),
@@ -366,8 +367,8 @@ async fn docker(directories: &RuntimeOptions) -> anyhow::Result<DockerRuntime> {
         version.context("asking the Docker engine for its version")?;
         Ok(runtime)
     };
-    let seconds = ENGINE_PATIENCE.as_secs();
-    let answered = tokio::time::timeout(ENGINE_PATIENCE, answered).await;
+    let seconds = ENGINE_TIMEOUT.as_secs();
+    let answered = tokio::time::timeout(ENGINE_TIMEOUT, answered).await;
     answered.with_context(|| format!("the Docker engine does not answer within {seconds} s"))?
 }
 
@@ -444,7 +445,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_run_directory_is_one_living_processs() {
+    fn only_one_process_can_hold_a_run_directory() {
         let directory = tempfile::tempdir().unwrap();
         let directories = RuntimeOptions::below(directory.path());
         let first = directories.hold().unwrap();

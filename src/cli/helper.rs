@@ -1,9 +1,9 @@
 //! Gives `dev` and `demo` the rights for the pods' network, if their user is not root but may use Docker.
 //!
-//! Such a user may start a container with any rights, so this gives none that the user did not have. The command starts this program
-//! in a helper container, and sends it its own arguments, files and terminal over a socket. The helper ([`inside`]) runs the same command
-//! again: as the same user, but with the capabilities [`RIGHTS`](crate::env::node_network::RIGHTS). The first process only passes on
-//! signals and the exit code.
+//! Such a user may start a container with any rights, so the user gains no new rights here. The command starts this
+//! program in a helper container, and sends it its own arguments, files and terminal over a socket. The helper
+//! ([`inside`]) runs the same command again, as the same user but with the capabilities
+//! [`RIGHTS`](crate::env::node_network::RIGHTS). The first process only forwards signals and the exit code.
 
 pub(super) mod inside;
 
@@ -35,10 +35,11 @@ use crate::env::node_network::has_rights;
 
 /// The files that the helper gets: standard input, output and error, the working directory, and the mount namespace.
 const FILES: usize = 5;
-/// The helper's first line if the command runs. Any other line says why it does not. The second line is the exit code.
+/// The helper's first line if the command has started. Any other first line is an error message. The second line is the
+/// exit code.
 const STARTED: &str = "started";
 
-/// The helper sends its password at once. This is for a busy machine.
+/// Timeout for the helper's password. The helper sends it at once; the timeout allows for a busy machine.
 const PASSWORD_WITHIN: Duration = Duration::from_secs(5);
 
 /// What the helper runs, as one line of JSON.
@@ -63,7 +64,7 @@ pub struct RuntimeArgs {
     pub no_helper: bool,
 }
 
-/// Who runs the cluster.
+/// The process that runs the cluster.
 pub(super) enum Runner {
     /// This process, with this runtime.
     Itself(RuntimeChoice),
@@ -72,7 +73,8 @@ pub(super) enum Runner {
 }
 
 impl RuntimeArgs {
-    /// Chooses the runtime, and starts a helper if that needs one. Tells the user what was chosen, and what will not work.
+    /// Chooses the runtime, and starts a helper if the runtime needs one. Prints what was chosen, and what will not
+    /// work.
     pub(super) async fn choose(self) -> Runner {
         let runtime = edges::resolve(self.runtime).await;
         if runtime == RuntimeChoice::Docker && !has_rights() && !self.no_helper {
@@ -128,14 +130,14 @@ impl Helper {
         Ok(Self(lines))
     }
 
-    /// Passes on signals until the command ends, and ends as it did.
+    /// Forwards signals until the command ends, then returns the command's result.
     pub(super) async fn follow(mut self, mut stop: Stop) -> anyhow::Result<()> {
         let line = loop {
             match stop.or(self.0.next_line()).await {
                 Ok(line) => break line?,
                 Err(signal) => {
                     let line = format!("{signal}\n");
-                    // If the helper has just ended, the next read says so.
+                    // If the helper has just ended, the next read shows that.
                     let _ = self.0.get_mut().write_all(line.as_bytes()).await;
                 }
             }
@@ -151,7 +153,7 @@ impl Helper {
 }
 
 impl Request {
-    /// The command of this process. Its runtime is chosen, and it starts no further helper.
+    /// This process's command, with the runtime already chosen, so that it starts no further helper.
     fn own() -> io::Result<Self> {
         let chosen = [("KAGERO_RUNTIME", "docker"), ("KAGERO_NO_HELPER", "true")];
         let chosen = chosen.map(|(name, value)| (name.into(), value.into()));
@@ -165,17 +167,17 @@ impl Request {
     }
 }
 
-/// Waits for the helper's connection. Anybody in the machine's network can connect, also root of another container, but only the
-/// machine's own processes can see the helper's password.
+/// Waits for the helper's connection. Any process in the machine's network can connect, even root in another container,
+/// but only the machine's own processes can see the helper's password.
 async fn accept(listener: &UnixListener, password: &str) -> io::Result<UnixStream> {
     loop {
         let (mut stream, _) = listener.accept().await?;
         if stream.peer_cred()?.uid() != 0 {
             continue;
         }
-        let mut said = vec![0; password.len()];
-        let read = timeout(PASSWORD_WITHIN, stream.read_exact(&mut said)).await;
-        if matches!(read, Ok(Ok(_))) && said == password.as_bytes() {
+        let mut offered = vec![0; password.len()];
+        let read = timeout(PASSWORD_WITHIN, stream.read_exact(&mut offered)).await;
+        if matches!(read, Ok(Ok(_))) && offered == password.as_bytes() {
             return Ok(stream);
         }
     }
@@ -209,15 +211,15 @@ fn send_files(stream: &UnixStream) -> io::Result<()> {
 mod tests {
     use super::*;
 
-    /// Needs root, as the helper is.
+    /// Needs root, because the helper runs as root.
     #[tokio::test]
     async fn only_a_process_with_the_password_is_taken_for_the_helper() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("socket");
         let listener = UnixListener::bind(&path).unwrap();
-        for said in ["", "wrong1", "right2"] {
+        for offered in ["", "wrong1", "right2"] {
             let mut client = UnixStream::connect(&path).await.unwrap();
-            client.write_all(said.as_bytes()).await.unwrap();
+            client.write_all(offered.as_bytes()).await.unwrap();
         }
         let mut taken = accept(&listener, "right").await.unwrap();
         assert_eq!(taken.read_u8().await.unwrap(), b'2');

@@ -96,13 +96,13 @@ impl ImageArgs {
                     Box::new(opened.with_context(|| archive.display().to_string())?)
                 };
                 let imported = store.import(content, name.as_deref())?;
-                imported.iter().for_each(tell_name);
+                imported.iter().for_each(print_name);
                 Ok(())
             }
             ImageCommand::Pull { image, .. } => {
                 let credentials = Credentials::of_docker(Path::new(DOCKER_CONFIG))?;
                 let progress = watch::Sender::new(Progress::default());
-                tell_name(&store.pull(&image, &credentials, &progress).await?);
+                print_name(&store.pull(&image, &credentials, &progress).await?);
                 Ok(())
             }
             ImageCommand::Ls { output } => {
@@ -126,7 +126,7 @@ fn open(directory: &Path, mirrors: BTreeMap<String, Vec<String>>) -> anyhow::Res
     Ok(ImageStore::open(directory, options)?)
 }
 
-fn tell_name(image: &Image) {
+fn print_name(image: &Image) {
     print(format_args!("{}\n", image.names.join("\n")));
 }
 
@@ -162,7 +162,7 @@ fn render_list(images: &[Image], output: Output) -> anyhow::Result<String> {
     Ok(format!("{rows}\n"))
 }
 
-/// Removes all that can be removed; fails if one could not.
+/// Removes as many of the images as possible. Fails if any could not be removed.
 fn remove(store: &ImageStore, images: &[String]) -> anyhow::Result<()> {
     let mut kept = 0;
     for image in images {

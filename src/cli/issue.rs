@@ -1,5 +1,5 @@
-//! `kagero secret`, `kagero kubeconfig` and `kagero token`: what an operator makes of random numbers and of the secret alone, on
-//! any machine, while no node runs.
+//! `kagero secret`, `kagero kubeconfig` and `kagero token`: create credentials. These commands need only random numbers
+//! or the cluster's secret, so they work on any machine and without a running node.
 
 use std::time::{Duration, SystemTime};
 
@@ -104,7 +104,7 @@ fn allowed_label(text: &str) -> Result<(String, String), String> {
     }
 }
 
-/// The longest life of a kubeconfig. A later version may compute the cluster's authorities in another way.
+/// The longest validity of a kubeconfig. A later version may compute the cluster's authorities in another way.
 const DAYS_MAX: u64 = 3_650;
 
 /// Arguments of `kagero kubeconfig`.

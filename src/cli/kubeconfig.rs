@@ -1,7 +1,7 @@
 //! Reads the current server and user from a kubeconfig, and adds or removes the contexts of a development cluster.
 //!
-//! A file is replaced atomically and is only readable by its owner (0600). Its other content is kept. Of a user's
-//! credentials only certificates are understood.
+//! A file is replaced atomically and is only readable by its owner (0600). Its other content is kept. Client
+//! certificates are the only supported user credentials.
 
 use std::fs;
 use std::io::{self, Write};
@@ -60,7 +60,7 @@ pub fn current_context(path: &Path) -> anyhow::Result<CurrentContext> {
     read().with_context(|| format!("{shown}, context {current}"))
 }
 
-/// Reads what a cluster's and a user's entry say about certificates.
+/// Reads the certificates from a cluster's entry and a user's entry.
 fn credentials(path: &Path, cluster: &Value, user: &Value) -> anyhow::Result<Credentials> {
     let pem = |entry: &Value, key: &str| {
         if let Some(data) = entry[format!("{key}-data")].as_str() {
@@ -210,7 +210,7 @@ pub fn add(
 fn remove_empty(directories: &[PathBuf]) {
     for directory in directories {
         if fs::remove_dir(directory).is_err() {
-            return; // somebody uses it
+            return; // the directory is in use
         }
     }
 }
@@ -348,7 +348,7 @@ mod tests {
             credentials: Some(user()),
         };
         assert_eq!(current_context(&path).unwrap(), expected);
-        // Others' tools write files beside it.
+        // Other tools write certificates as separate files next to the kubeconfig.
         fs::write(directory.path().join("ca.pem"), "theirs").unwrap();
         let data = STANDARD.encode("an authority");
         let named = fs::read_to_string(&path).unwrap().replace(
@@ -456,7 +456,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_without_a_context_says_so() {
+    fn a_file_without_a_context_is_an_error() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("config");
         fs::write(&path, "clusters: []\n").unwrap();

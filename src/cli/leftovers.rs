@@ -25,12 +25,12 @@ use crate::env::runtime::{ContainerRuntime, RuntimeOptions};
 /// it.
 const MADE_WITHIN: Duration = Duration::from_secs(60);
 /// Timeout for each request to the container engine, on a busy machine.
-const ENGINE_PATIENCE: Duration = Duration::from_secs(30);
-/// How long after a node was killed the container engine may still create what the node had requested. The node no
-/// longer waits for the answers, so only time helps. A node that ends by itself waits equally long.
-const BIRTHS_AFTER_DEATH: Duration = CLOSE_TIMEOUT;
+const ENGINE_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long after a node was killed the container engine may still create containers that the node had requested. The
+/// responses are lost with the node, so the only option is to wait. A node that stops normally waits equally long.
+const LATE_CREATIONS_WITHIN: Duration = CLOSE_TIMEOUT;
 /// Delay between two checks for such containers.
-const BIRTHS_POLL: Duration = Duration::from_millis(250);
+const LATE_CREATIONS_POLL: Duration = Duration::from_millis(250);
 
 /// Removes what killed clusters have left in directories that belong to this user, and prints a line for each. An error
 /// does not prevent the start.
@@ -65,7 +65,7 @@ fn orphans(parent: &Path) -> Vec<(PathBuf, File)> {
     found
 }
 
-/// Whether a directory has a name of this program's form and belongs to this user. Anybody may create such a name in a
+/// Whether a directory has a name of this program's form and belongs to this user. Any user may create such a name in a
 /// shared directory, and an orphan's content decides which pods are removed.
 fn is_ours(path: &Path) -> bool {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
@@ -75,12 +75,12 @@ fn is_ours(path: &Path) -> bool {
     }) && fs::symlink_metadata(path).is_ok_and(|meta| meta.is_dir() && is_own(&meta))
 }
 
-/// Whether a file belongs to this user, and nobody else may write to it.
+/// Whether a file belongs to this user, and no other user may write to it.
 fn is_own(meta: &fs::Metadata) -> bool {
     meta.uid() == rustix::process::geteuid().as_raw() && meta.mode() & 0o022 == 0
 }
 
-/// Locks a directory that nobody holds. In case of doubt it counts as held.
+/// Locks a directory that no process holds. In case of doubt it counts as held.
 fn orphaned(path: &Path) -> Option<File> {
     let lock = match open_plain(&path.join(LOCK)) {
         // The owner has not created the lock file yet, or was killed before it could.
@@ -115,11 +115,11 @@ async fn remove_orphan(path: &Path) -> anyhow::Result<usize> {
     let entries = fs::read_dir(path)?.collect::<Result<Vec<_>, _>>()?;
     let is_dir = |entry: &&fs::DirEntry| entry.file_type().is_ok_and(|kind| kind.is_dir());
     let nodes = entries.iter().filter(is_dir).map(fs::DirEntry::path);
-    // Its nodes died with it, at the earliest when one of them last wrote a file.
+    // The nodes died with the directory's owner, no earlier than their last write to a file.
     let newest = newest(path).and_then(age_of).unwrap_or_default();
     let died = Instant::now().checked_sub(newest);
     let mut containers = 0;
-    if let Some(choice) = ran(path)? {
+    if let Some(choice) = runtime_of(path)? {
         for node in nodes {
             let runtime = edges::runtime(choice, &RuntimeOptions::below(&node)).await?;
             let died = died.filter(|_| choice == RuntimeChoice::Docker);
@@ -132,7 +132,7 @@ async fn remove_orphan(path: &Path) -> anyhow::Result<usize> {
 }
 
 /// The runtime of an orphan's pods; `None` if the file was not written yet.
-fn ran(path: &Path) -> anyhow::Result<Option<RuntimeChoice>> {
+fn runtime_of(path: &Path) -> anyhow::Result<Option<RuntimeChoice>> {
     match fs::read_to_string(path.join(RUNTIME)) {
         Ok(name) => RuntimeChoice::from_str(&name, false)
             .map(Some)
@@ -159,7 +159,7 @@ fn newest(path: &Path) -> Option<SystemTime> {
 /// Removes all pods of a node that does not run. If the node was killed at `died`, also waits for containers that the
 /// engine may still create. Returns how many containers there were.
 pub async fn clear(runtime: &dyn ContainerRuntime, died: Option<Instant>) -> anyhow::Result<usize> {
-    let until = died.map(|died| died + BIRTHS_AFTER_DEATH);
+    let until = died.map(|died| died + LATE_CREATIONS_WITHIN);
     let mut all = 0;
     loop {
         let found = wipe(runtime).await?;
@@ -167,7 +167,7 @@ pub async fn clear(runtime: &dyn ContainerRuntime, died: Option<Instant>) -> any
         if found == 0 && until.is_none_or(|until| Instant::now() >= until) {
             return Ok(all);
         }
-        sleep(BIRTHS_POLL).await;
+        sleep(LATE_CREATIONS_POLL).await;
     }
 }
 
@@ -191,9 +191,9 @@ pub async fn wipe(runtime: &dyn ContainerRuntime) -> anyhow::Result<usize> {
 
 /// Waits for the container engine's answer, with a timeout.
 async fn in_time<T>(asked: impl Future<Output = T>) -> anyhow::Result<T> {
-    let answered = timeout(ENGINE_PATIENCE, asked).await;
+    let answered = timeout(ENGINE_TIMEOUT, asked).await;
     answered.with_context(|| {
-        let seconds = ENGINE_PATIENCE.as_secs();
+        let seconds = ENGINE_TIMEOUT.as_secs();
         format!("the container engine does not answer in {seconds} s")
     })
 }
@@ -209,20 +209,20 @@ mod tests {
     use crate::env::entropy::Entropy;
 
     #[test]
-    fn a_directory_is_private_and_goes_with_its_owner() {
+    fn a_directory_is_private_and_is_removed_on_drop() {
         let directory =
             Directory::create(&mut Entropy::from_seed(7), RuntimeChoice::Docker).unwrap();
         let path = directory.path().to_owned();
         let mode = fs::metadata(&path).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o700);
         assert!(is_ours(&path), "{}", path.display());
-        assert_eq!(ran(&path).unwrap(), Some(RuntimeChoice::Docker));
+        assert_eq!(runtime_of(&path).unwrap(), Some(RuntimeChoice::Docker));
         drop(directory);
         assert!(!path.exists());
     }
 
     #[test]
-    fn only_what_nobody_holds_is_an_orphan() {
+    fn only_an_unlocked_directory_is_an_orphan() {
         let parent = tempfile::tempdir().unwrap();
         let at = |name: &str| parent.path().join(name);
         let living = Directory::make(&at("kagero-00000001"), 0o700)
@@ -254,7 +254,7 @@ mod tests {
             at(name).join(LOCK)
         };
         killed("kagero-00000001");
-        // A link to another lock; a FIFO, which would block; a directory to which anybody may write.
+        // A link to another lock; a FIFO, which would block; a directory to which all users may write.
         let elsewhere = at("kagero-00000001").join(LOCK);
         std::os::unix::fs::symlink(elsewhere, no_lock("kagero-00000002")).unwrap();
         let pipe = no_lock("kagero-00000003");
@@ -270,7 +270,7 @@ mod tests {
     #[test]
     fn directory_of_another_user_is_not_an_orphan() {
         if !rustix::process::geteuid().is_root() {
-            return; // only root can give things away
+            return; // only root can change a file's owner
         }
         let parent = tempfile::tempdir().unwrap();
         let at = |name: &str| parent.path().join(name);
@@ -286,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lock_of_a_removed_directory_is_none() {
+    fn the_lock_of_a_removed_directory_cannot_be_held() {
         let parent = tempfile::tempdir().unwrap();
         let path = parent.path().join("kagero-00000001");
         let lock = Directory::make(&path, 0o700).unwrap().unwrap();

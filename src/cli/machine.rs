@@ -1,4 +1,4 @@
-//! What this machine offers and what a process uses, read from /proc and from cgroups.
+//! Reads this machine's capacity and a process's resource usage from /proc and from cgroups.
 //!
 //! Limits of cgroup v1 are not read; with v1 only, the machine's own capacity counts.
 
@@ -124,7 +124,7 @@ pub fn boot_id() -> String {
     id.trim().to_owned()
 }
 
-/// What a process uses.
+/// The resource usage of a process.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Usage {
     /// Resident memory, bytes.
@@ -195,7 +195,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn this_machine_has_something() {
+    fn this_machine_has_a_capacity() {
         let capacity = Capacity::read().unwrap();
         assert!(capacity.cpu_millis > 0);
         assert!(capacity.memory_bytes > 1 << 20);
@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn a_host_s_name_is_the_node_s_or_refused_with_the_flag_that_mends_it() {
+    fn the_host_name_becomes_the_node_name_or_the_error_names_the_flag() {
         assert_eq!(node_name("pi.lan").unwrap(), "pi.lan");
         for host in ["my_server", "", "-a", &"a".repeat(64)] {
             let error = node_name(host).unwrap_err().to_string();

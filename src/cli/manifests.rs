@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use crate::actors::leader::manifests::Manifest;
 
-/// The most bytes in all files together. Each object becomes an entry of the Raft log, so this is not for large data.
+/// The maximum total size of all files. Each object becomes an entry of the Raft log, so this is not for large data.
 const BYTES_MAX: u64 = 16 << 20;
 
 /// The objects of all files, in the order of the files' names.
@@ -32,14 +32,14 @@ pub fn read(directory: &Path) -> anyhow::Result<Vec<Manifest>> {
     files.sort();
     let (mut manifests, mut bytes) = (Vec::new(), 0);
     for path in files {
-        let said = || format!("--manifests {}", path.display());
-        bytes += path.metadata().with_context(said)?.len();
+        let flag_and_path = || format!("--manifests {}", path.display());
+        bytes += path.metadata().with_context(flag_and_path)?.len();
         if bytes > BYTES_MAX {
             bail!("--manifests {shown}: more than {BYTES_MAX} bytes in all");
         }
-        let text = fs::read_to_string(&path).with_context(said)?;
+        let text = fs::read_to_string(&path).with_context(flag_and_path)?;
         let name = path.file_name().unwrap_or_default().to_string_lossy();
-        manifests.extend(parse(&name, &text).with_context(said)?);
+        manifests.extend(parse(&name, &text).with_context(flag_and_path)?);
     }
     Ok(manifests)
 }
@@ -69,7 +69,7 @@ fn parse(file: &str, text: &str) -> anyhow::Result<Vec<Manifest>> {
 mod tests {
     use super::*;
 
-    fn said(files: &[(&str, &str)]) -> Result<Vec<String>, String> {
+    fn read_files(files: &[(&str, &str)]) -> Result<Vec<String>, String> {
         let folder = tempfile::tempdir().unwrap();
         for (name, text) in files {
             fs::write(folder.path().join(name), text).unwrap();
@@ -92,7 +92,7 @@ mod tests {
             ("c.txt", "{"),
             ("d.yml", ""),
         ];
-        let places = said(&files).unwrap();
+        let places = read_files(&files).unwrap();
         let expected = [
             "a.json, document 1",
             "a.json, document 1",
@@ -115,7 +115,7 @@ mod tests {
                 "Gadget of example.com/v1 is not served",
             ),
         ] {
-            let refused = said(&[("web.yaml", &second(text))]).unwrap_err();
+            let refused = read_files(&[("web.yaml", &second(text))]).unwrap_err();
             for part in ["--manifests", "web.yaml", "document 2", reason] {
                 assert!(refused.contains(part), "{part} is missing in: {refused}");
             }

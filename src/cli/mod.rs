@@ -2,7 +2,7 @@
 //! commands.
 //!
 //! `run` starts a node in this process. The other commands start `run` as processes, or send it HTTP requests like any
-//! other client; there is no private way into a node. Only `secret`, `kubeconfig`, `token` and `image` ask no node.
+//! other client; a node has no private interface. `secret`, `kubeconfig`, `token` and `image` contact no node.
 
 pub mod access;
 mod addresses;

@@ -53,7 +53,7 @@ impl News {
 
     /// Takes the nodes' names and API addresses, and the statuses from those that know a leader. Returns a line to
     /// print if something has changed.
-    pub fn on_look(
+    pub fn on_poll(
         &mut self,
         nodes: &[(String, String)],
         seen: &[ClusterStatus],
@@ -91,7 +91,8 @@ impl News {
         line
     }
 
-    /// The status with the highest term. Those of the known cluster go first, because another one may form beside it.
+    /// The status with the highest term. Statuses of the known cluster are preferred, because a second cluster may
+    /// form.
     fn newest<'a>(&self, seen: &'a [ClusterStatus]) -> Option<&'a ClusterStatus> {
         let known = |status: &&ClusterStatus| status.cluster_id == self.cluster;
         seen.iter()
@@ -157,33 +158,33 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn another_leader_is_told_once() {
+    async fn a_new_leader_is_reported_once() {
         let now = Instant::now();
         let mut news = News::new(&status("c", "n1", 1), now);
-        assert_eq!(news.on_look(&nodes(), &[status("c", "n1", 1)], now), None);
+        assert_eq!(news.on_poll(&nodes(), &[status("c", "n1", 1)], now), None);
         let old_and_new = [status("c", "n2", 2), status("c", "n1", 1)];
-        let told = news.on_look(&nodes(), &old_and_new, now);
-        assert_eq!(told.as_deref(), Some("n2 leads (term 2)"));
-        assert_eq!(news.on_look(&nodes(), &old_and_new, now), None);
+        let reported = news.on_poll(&nodes(), &old_and_new, now);
+        assert_eq!(reported.as_deref(), Some("n2 leads (term 2)"));
+        assert_eq!(news.on_poll(&nodes(), &old_and_new, now), None);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_lost_quorum_is_told_once_with_what_can_be_done() {
+    async fn a_lost_quorum_is_reported_once_with_advice() {
         let begun = Instant::now();
         let mut news = News::new(&status("c", "n1", 1), begun);
         news.on_end("n2");
         let dead_is_member = [status("c", "n1", 1)];
-        assert_eq!(news.on_look(&nodes(), &dead_is_member, begun), None);
+        assert_eq!(news.on_poll(&nodes(), &dead_is_member, begun), None);
         news.on_end("n3");
-        assert_eq!(news.on_look(&nodes(), &[], begun), None, "an election");
-        let told = news.on_look(&nodes(), &[], begun + NO_LEADER).unwrap();
+        assert_eq!(news.on_poll(&nodes(), &[], begun), None, "an election");
+        let reported = news.on_poll(&nodes(), &[], begun + NO_LEADER).unwrap();
         let command = "kagero recover --api 127.0.0.1:1 --dead n2,n3";
         assert!(
-            told.contains("no quorum") && told.ends_with(command),
-            "{told}"
+            reported.contains("no quorum") && reported.ends_with(command),
+            "{reported}"
         );
-        assert_eq!(news.on_look(&nodes(), &[], begun + 2 * NO_LEADER), None);
-        let back = news.on_look(&nodes(), &[status("c", "n1", 3)], begun + 2 * NO_LEADER);
+        assert_eq!(news.on_poll(&nodes(), &[], begun + 2 * NO_LEADER), None);
+        let back = news.on_poll(&nodes(), &[status("c", "n1", 3)], begun + 2 * NO_LEADER);
         assert_eq!(
             back.as_deref(),
             Some("the quorum is back: n1 leads (term 3)")
@@ -197,23 +198,23 @@ mod tests {
         news.on_end("n2");
         let mut again = status("c", "n1", 1);
         again.members[1].incarnation = "i4".into();
-        assert_eq!(news.on_look(&nodes(), &[again], begun), None);
+        assert_eq!(news.on_poll(&nodes(), &[again], begun), None);
         news.on_end("n3");
-        let told = news.on_look(&nodes(), &[], begun + NO_LEADER).unwrap();
-        assert!(told.ends_with("--dead n3"), "{told}");
+        let reported = news.on_poll(&nodes(), &[], begun + NO_LEADER).unwrap();
+        assert!(reported.ends_with("--dead n3"), "{reported}");
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_cluster_formed_anew_is_told() {
+    async fn a_new_cluster_is_reported() {
         let now = Instant::now();
         let mut news = News::new(&status("c", "n1", 7), now);
-        let told = news
-            .on_look(&nodes(), &[status("d", "n3", 1)], now)
+        let reported = news
+            .on_poll(&nodes(), &[status("d", "n3", 1)], now)
             .unwrap();
         assert!(
-            told.contains("a new cluster has formed, d, and it is empty"),
-            "{told}"
+            reported.contains("a new cluster has formed, d, and it is empty"),
+            "{reported}"
         );
-        assert!(told.ends_with("n3 leads (term 1)"), "{told}");
+        assert!(reported.ends_with("n3 leads (term 1)"), "{reported}");
     }
 }

@@ -1,8 +1,8 @@
 //! `kagero pause`: holds a pod's namespaces open, with as little memory as possible.
 //!
 //! There is one such process for each pod of a node, so it runs before the allocator or any other part of the program
-//! is set up. If the pod's containers see each other's processes, it is the first of them, and the parent of those whose
-//! own parents have ended.
+//! is set up. If the pod's containers share a process namespace, this is their process 1, and it reaps orphaned
+//! processes.
 
 use rustix::process::{WaitOptions, wait};
 use tokio::signal::unix::{SignalKind, signal};

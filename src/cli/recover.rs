@@ -41,7 +41,7 @@ const DEADLINE: Duration = Duration::from_secs(60);
 /// must learn of it.
 const SERVES_WITHIN: Duration = Duration::from_secs(30);
 /// Delay between two checks.
-const LOOK: Duration = Duration::from_millis(200);
+const POLL: Duration = Duration::from_millis(200);
 
 /// Arguments of `kagero recover`.
 #[derive(Args, Debug)]
@@ -166,7 +166,7 @@ async fn serves(client: &Client, epoch: u64) -> anyhow::Result<ClusterStatus> {
                 client.address()
             );
         }
-        sleep(LOOK).await;
+        sleep(POLL).await;
     }
 }
 
@@ -222,7 +222,7 @@ mod tests {
     use crate::actors::protocol::messages::RecoveryRecord;
 
     #[test]
-    fn the_plan_tells_who_is_dead_by_what_and_what_may_be_lost() {
+    fn the_plan_shows_dead_members_with_evidence_and_possible_losses() {
         let member = |name: &str, dead: &str| RecoveryMember {
             name: name.into(),
             incarnation: "00000000000000aa".into(),

@@ -1,7 +1,8 @@
-//! `kagero revoke`: takes credentials back before their time is over.
+//! `kagero revoke`: revokes credentials before they expire.
 //!
-//! It writes the name into the ConfigMap that every node looks at. The leader then deletes the Nodes that are cut off, so that their
-//! pods are replaced elsewhere (`control/revoked_nodes.rs`). What the machines have seen they still know, so this names the Secrets.
+//! It writes the name into a ConfigMap that every node watches. The leader then deletes the revoked Nodes, so that
+//! their pods are replaced elsewhere (`control/revoked_nodes.rs`). The revoked machines may still have the Secrets of
+//! their pods, so the command lists these Secrets.
 
 use std::collections::BTreeSet;
 use std::str::FromStr;
@@ -30,18 +31,18 @@ Exit codes: 0 done, 1 failed, 2 bad usage.";
 
 const MAPS: &str = "/api/v1/namespaces/kube-system/configmaps";
 const NAME: &str = "kagero-revoked";
-/// Attempts, if others write the ConfigMap at the same time.
+/// The maximum number of attempts, if other clients write the ConfigMap at the same time.
 const ATTEMPTS_MAX: usize = 5;
 
-/// Whose credentials are taken back.
+/// The user, token or node whose credentials are revoked.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Whose {
+pub struct Subject {
     /// The entry in the ConfigMap.
     entry: &'static str,
     name: String,
 }
 
-impl FromStr for Whose {
+impl FromStr for Subject {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
@@ -64,7 +65,7 @@ impl FromStr for Whose {
 pub struct RevokeArgs {
     /// user/NAME, token/NAME or node/NAME
     #[arg(value_name = "WHOSE")]
-    pub whose: Whose,
+    pub whose: Subject,
     /// API of any node, HOST:PORT
     #[arg(long, env = "KAGERO_API", value_name = "HOST:PORT", default_value = "127.0.0.1:6443", value_parser = super::address)]
     pub api: String,
@@ -79,7 +80,7 @@ impl RevokeArgs {
         let client = Access::to(&self.api, self.secret.as_ref())
             .await?
             .client()?;
-        let Whose { entry, name } = &self.whose;
+        let Subject { entry, name } = &self.whose;
         let nodes = client.get("/api/v1/nodes").await;
         let nodes = nodes.with_context(|| format!("asking {}", self.api))?;
         let cut_off = cut_off(items(&nodes), &self.whose)?;
@@ -112,7 +113,7 @@ impl RevokeArgs {
 }
 
 /// The nodes that lose their rights, with the tokens by which they joined.
-fn cut_off(nodes: &[Value], whose: &Whose) -> anyhow::Result<Vec<(String, String)>> {
+fn cut_off(nodes: &[Value], whose: &Subject) -> anyhow::Result<Vec<(String, String)>> {
     let mut names = Vec::new();
     for node in nodes {
         let node = serde_json::from_value(node.clone()).context("reading the Nodes")?;
@@ -174,7 +175,7 @@ async fn write(client: &Client, entry: &str, name: &str) -> anyhow::Result<()> {
         };
         match written {
             Ok(_) => return Ok(()),
-            // Somebody else has written it since.
+            // Another client has written the ConfigMap in the meantime.
             Err(ClientError::Refused { code: 409, .. }) => {}
             Err(error) => return Err(error).context("writing the ConfigMap kagero-revoked"),
         }
@@ -200,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_takes_its_nodes_along_and_members_stay() {
+    fn revoking_a_token_cuts_off_its_workers_but_no_members() {
         let nodes = [
             node(1, None),
             node(4, Some("spot")),
@@ -222,7 +223,7 @@ mod tests {
                 .contains("another secret")
         );
         for wrong in ["alice", "user/", "pod/a", "user/a\nb"] {
-            assert!(wrong.parse::<Whose>().is_err(), "{wrong}");
+            assert!(wrong.parse::<Subject>().is_err(), "{wrong}");
         }
     }
 

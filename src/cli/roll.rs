@@ -1,6 +1,7 @@
-//! `kagero roll`: runs a command for one node after the other, such as an upgrade or a reboot, and never takes the quorum.
+//! `kagero roll`: runs a command for one node after the other, such as an upgrade or a reboot, without losing the
+//! quorum.
 //!
-//! It only uses the public API, and can be repeated: what it waits for is visible in the cluster.
+//! It only uses the public API. It can be run again, because it only waits for states that are visible in the cluster.
 
 use std::time::Duration;
 
@@ -29,21 +30,21 @@ command has not ended the old one after two minutes. Nothing is begun while the 
 
 Exit codes: 0 all nodes are done, 1 refused or failed (the other nodes are untouched), 2 bad usage.";
 
-/// A voter that was heard within this time lives. Raft's heartbeats come ten times a second.
+/// A voter counts as alive if it answered within this time. Raft's heartbeats come ten times a second.
 const ALIVE_MS: u64 = 2_000;
 /// How long a node's pods may take to leave.
 const LEAVES_WITHIN: Duration = Duration::from_secs(60);
 /// How long a node may take to come back: a reboot of a physical machine takes some minutes.
 const RETURNS_WITHIN: Duration = Duration::from_secs(900);
-/// If the command succeeded and the node still has the same process after this time, there was nothing to do, for example because an
-/// earlier roll has upgraded it. A machine that shuts down has stopped its services by then.
+/// If the command succeeded and the node still has the same process after this time, there was nothing to do, for
+/// example because an earlier roll has upgraded it. A machine that shuts down has stopped its services by then.
 const UNCHANGED_AFTER: Duration = Duration::from_secs(120);
-/// If the command failed and the node is still there after this time, nothing happened to it. A machine that reboots is silent
-/// by then.
+/// If the command failed and the node is still ready after this time, the command had no effect. A machine that reboots
+/// has stopped answering by then.
 const FAILED_AFTER: Duration = Duration::from_secs(30);
-/// How long the cluster may take to have a margin again after that: a new voter must receive the whole state.
+/// How long to wait until the cluster can lose a voter again. A new voter must first receive the whole state.
 const HEALS_WITHIN: Duration = Duration::from_secs(300);
-const LOOK: Duration = Duration::from_secs(1);
+const POLL: Duration = Duration::from_secs(1);
 
 /// Arguments of `kagero roll`.
 #[derive(Args, Debug)]
@@ -64,7 +65,7 @@ pub struct RollArgs {
 
 /// A node, as the cluster shows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Seen {
+struct NodeState {
     name: String,
     address: String,
     incarnation: String,
@@ -72,7 +73,7 @@ struct Seen {
 }
 
 impl RollArgs {
-    /// Does it for one node after the other.
+    /// Runs the command for one node after the other.
     pub(super) async fn execute(self) -> anyhow::Result<()> {
         let access = Access::to(&self.api, self.secret.as_ref()).await?;
         let mut apis = vec![access.client()?];
@@ -98,16 +99,16 @@ impl RollArgs {
             .filter(|node| self.nodes.is_empty() || self.nodes.contains(&node.name));
         let mut begun = false;
         for node in chosen {
-            let patience = if begun { HEALS_WITHIN } else { Duration::ZERO };
-            has_margin(&apis, patience).await?;
+            let wait_max = if begun { HEALS_WITHIN } else { Duration::ZERO };
+            has_margin(&apis, wait_max).await?;
             begun = true;
             self.roll(&apis, &node).await?;
         }
         Ok(())
     }
 
-    async fn roll(&self, apis: &[Client], node: &Seen) -> anyhow::Result<()> {
-        let Seen { name, address, .. } = node;
+    async fn roll(&self, apis: &[Client], node: &NodeState) -> anyhow::Result<()> {
+        let NodeState { name, address, .. } = node;
         tell(format_args!(
             "{name}: its pods and its leadership move to other nodes"
         ));
@@ -116,11 +117,11 @@ impl RollArgs {
         first(apis, async |api| api.post(evict::PATH, &notice).await).await?;
         let begun = Instant::now();
         while begun.elapsed() < LEAVES_WITHIN && !is_free(apis, name).await? {
-            sleep(LOOK).await;
+            sleep(POLL).await;
         }
         // Another machine may have been lost in this minute.
         if let Err(refused) = has_margin(apis, HEALS_WITHIN).await {
-            return Err(match welcome(apis, name).await {
+            return Err(match withdraw_notice(apis, name).await {
                 Ok(()) => refused,
                 Err(error) => error.context(refused),
             });
@@ -132,15 +133,15 @@ impl RollArgs {
             .env("ADDRESS", address)
             .status()
             .await?;
-        // `ssh … reboot` fails, because the connection ends. Whether the node comes back tells more.
+        // `ssh … reboot` fails because the connection ends, so check whether the node comes back instead.
         let ended = Instant::now();
         loop {
-            sleep(LOOK).await;
+            sleep(POLL).await;
             let seen = nodes(apis).await.unwrap_or_default();
             let now = seen.into_iter().find(|seen| seen.name == *name);
-            let is_new = |now: &Seen| now.ready && now.incarnation != node.incarnation;
+            let is_new = |now: &NodeState| now.ready && now.incarnation != node.incarnation;
             if now.as_ref().is_some_and(is_new) {
-                welcome(apis, name).await?;
+                withdraw_notice(apis, name).await?;
                 tell(format_args!(
                     "{name}: back after {} s",
                     ended.elapsed().as_secs()
@@ -155,7 +156,7 @@ impl RollArgs {
                 );
             }
             if done.success() && is_untouched && ended.elapsed() > UNCHANGED_AFTER {
-                welcome(apis, name).await?;
+                withdraw_notice(apis, name).await?;
                 tell(format_args!("{name}: still has the same process"));
                 return Ok(());
             }
@@ -169,8 +170,9 @@ impl RollArgs {
     }
 }
 
-/// Lets a node take pods and a vote again. If its machine has not restarted, the notice is still valid.
-async fn welcome(apis: &[Client], name: &str) -> anyhow::Result<()> {
+/// Withdraws the termination notice, so that the node may get pods and a vote again. A notice stays valid unless the
+/// machine restarts.
+async fn withdraw_notice(apis: &[Client], name: &str) -> anyhow::Result<()> {
     let path = format!("/api/v1/nodes/{name}");
     let change = json!({ "metadata": { "annotations": { EVICTION: null } } });
     let written = first(apis, async |api| {
@@ -205,7 +207,7 @@ fn api_addresses(status: &ClusterStatus) -> Vec<String> {
 }
 
 /// All nodes with a Kagero process, the leader last, so that leadership moves once.
-async fn nodes(apis: &[Client]) -> anyhow::Result<Vec<Seen>> {
+async fn nodes(apis: &[Client]) -> anyhow::Result<Vec<NodeState>> {
     let leader = status(apis).await?.leader;
     let list = first(apis, async |api| api.get("/api/v1/nodes").await).await?;
     let mut nodes: Vec<_> = items(&list).iter().filter_map(parse_node).collect();
@@ -213,13 +215,13 @@ async fn nodes(apis: &[Client]) -> anyhow::Result<Vec<Seen>> {
     Ok(nodes)
 }
 
-fn parse_node(node: &Value) -> Option<Seen> {
+fn parse_node(node: &Value) -> Option<NodeState> {
     let meta = &node["metadata"];
     let addresses = node["status"]["addresses"].as_array()?;
     let address = addresses
         .iter()
         .find(|address| address["type"] == "InternalIP")?;
-    Some(Seen {
+    Some(NodeState {
         name: meta["name"].as_str()?.to_owned(),
         address: address["address"].as_str()?.to_owned(),
         incarnation: meta["annotations"]["kagero.dev/incarnation"]
@@ -229,7 +231,8 @@ fn parse_node(node: &Value) -> Option<Seen> {
     })
 }
 
-/// Whether a node does not lead, and has no pods except those that every node has. Its vote may have nowhere to go.
+/// Whether a node is not the leader, and has only DaemonSet pods. It may still vote, because there may be no node to
+/// take its vote.
 async fn is_free(apis: &[Client], name: &str) -> anyhow::Result<bool> {
     if status(apis).await?.leader == name {
         return Ok(false);
@@ -244,7 +247,7 @@ async fn is_free(apis: &[Client], name: &str) -> anyhow::Result<bool> {
 }
 
 /// Waits until the cluster can lose a voter.
-async fn has_margin(apis: &[Client], patience: Duration) -> anyhow::Result<()> {
+async fn has_margin(apis: &[Client], wait_max: Duration) -> anyhow::Result<()> {
     let begun = Instant::now();
     loop {
         let seen = async { Ok::<_, anyhow::Error>((status(apis).await?, nodes(apis).await?)) };
@@ -255,18 +258,18 @@ async fn has_margin(apis: &[Client], patience: Duration) -> anyhow::Result<()> {
             },
             Err(error) => error.to_string(),
         };
-        if begun.elapsed() >= patience {
+        if begun.elapsed() >= wait_max {
             bail!("refused: {problem}");
         }
-        sleep(LOOK).await;
+        sleep(POLL).await;
     }
 }
 
 /// Why the cluster cannot lose a voter now, if it cannot.
-fn problem(status: &ClusterStatus, nodes: &[Seen]) -> Option<String> {
+fn problem(status: &ClusterStatus, nodes: &[NodeState]) -> Option<String> {
     let voters = status.members.iter();
     let voters = voters.filter(|member| ["leader", "voter"].contains(&&*member.role));
-    // The vote of a node that has just restarted is still its old process', which will never answer again.
+    // After a restart, a node's vote still belongs to its old process, which will never answer again.
     let is_replaced = |member: &MemberStatus| {
         let mut nodes = nodes.iter();
         nodes.any(|node| node.name == member.name && node.incarnation != member.incarnation)
@@ -315,7 +318,7 @@ mod tests {
             assert!(problem(voters).unwrap().contains("cannot lose one"));
         }
         assert!(problem(&[0, 100, 100, 9_000, 9_000]).is_some());
-        let node = |incarnation: &str| Seen {
+        let node = |incarnation: &str| NodeState {
             name: "n1".to_owned(),
             address: String::new(),
             incarnation: incarnation.to_owned(),

@@ -1,8 +1,9 @@
 //! `kagero secret rotate`: replaces the secret of a cluster that runs.
 //!
-//! Nodes read the secret from files that only their operator can write. So this changes the operator's own file, says where that
-//! belongs, and waits until every node follows. Nodes are not asked which secrets they accept: they are greeted with each secret
-//! alone, so what they do counts. If the secret is in a vault, this writes there, and nothing has to be copied.
+//! Nodes read the secret from files that only their operator can write. So this command changes the operator's own
+//! file, prints where to copy it, and waits until every node has loaded it. It does not ask the nodes which secrets
+//! they accept, but tests that with one handshake for each secret. If the secret is in a vault, the command writes it
+//! there, and nothing has to be copied.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -45,7 +46,7 @@ Exit codes: 0 done, 1 failed, 2 bad usage.";
 const PAUSE: Duration = Duration::from_secs(2);
 /// How long a node may take to answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
-/// Nodes that are asked at once.
+/// How many nodes are checked at the same time.
 const AT_ONCE: usize = 16;
 /// How many names a line shows.
 const SHOWN_MAX: usize = 8;
@@ -70,24 +71,24 @@ enum Accepts {
     Old,
     Both,
     New,
-    /// It did not answer to either.
+    /// The node accepted neither secret, or did not answer.
     Nothing,
 }
 
 /// The old and the new secret.
 struct Secrets {
-    old: Greeting,
-    new: Greeting,
+    old: SecretCheck,
+    new: SecretCheck,
 }
 
-/// Greets nodes with one secret.
-struct Greeting {
+/// Tests whether nodes accept one secret.
+struct SecretCheck {
     secret: ClusterSecret,
     network: Rc<dyn Network>,
 }
 
 impl RotateArgs {
-    /// Begins a rotation or goes on with it, or ends it.
+    /// Begins, continues or finishes a rotation.
     pub(super) async fn execute(self) -> anyhow::Result<()> {
         let store = self.secret.open()?;
         let (secret, text) = store.read_with_text().await?;
@@ -121,7 +122,7 @@ impl RotateArgs {
                     list(&waiting)
                 );
             }
-            // All nodes have the new secret. After this time no write is on a connection from before that.
+            // All nodes have the new secret. Wait until no write uses a connection from before that.
             sleep(2 * RENEWED_AFTER).await;
             store.write(&first_line(&text)).await?;
             tell(format_args!("{store} has only the new secret now."));
@@ -131,14 +132,14 @@ impl RotateArgs {
                 "{store} has a new secret now, above the old one."
             ));
         }
-        tell_where(&store, &nodes);
+        print_distribution(&store, &nodes);
         let wanted = if self.finish {
             &[Accepts::New][..]
         } else {
             &[Accepts::Both, Accepts::New]
         };
         self.wait(&secrets, wanted).await?;
-        self.tell_rest(&store);
+        self.print_result(&store);
         Ok(())
     }
 
@@ -146,7 +147,7 @@ impl RotateArgs {
     async fn nodes(&self, secrets: &Secrets) -> anyhow::Result<BTreeMap<String, Contact>> {
         let mut asked = self.nodes_by(&secrets.old.secret).await;
         if asked.is_err() {
-            // This node may have the new secret alone already. If neither helps, the old one's error says more.
+            // The node may already accept only the new secret. If both fail, the old secret's error is more useful.
             asked = self.nodes_by(&secrets.new.secret).await.or(asked);
         }
         asked.with_context(|| format!("asking {}", self.api))
@@ -181,9 +182,9 @@ impl RotateArgs {
             .collect())
     }
 
-    /// Waits until all nodes accept what they shall.
+    /// Waits until all nodes accept the wanted secrets.
     async fn wait(&self, secrets: &Secrets, wanted: &[Accepts]) -> anyhow::Result<()> {
-        let mut told = String::new();
+        let mut last_line = String::new();
         loop {
             let nodes = self.nodes(secrets).await;
             let line = match &nodes {
@@ -202,15 +203,15 @@ impl RotateArgs {
                 // The node that is asked may be restarting.
                 Err(error) => format!("{error:#}"),
             };
-            if line != told {
+            if line != last_line {
                 tell(&line);
-                told = line;
+                last_line = line;
             }
             sleep(PAUSE).await;
         }
     }
 
-    fn tell_rest(&self, store: &SecretStore) {
+    fn print_result(&self, store: &SecretStore) {
         if self.finish {
             super::print("The old secret is not accepted any more, by any node.\n");
             return;
@@ -227,12 +228,12 @@ impl RotateArgs {
 impl Secrets {
     fn new(old: &ClusterSecret, new: &ClusterSecret) -> anyhow::Result<Self> {
         Ok(Self {
-            old: Greeting::new(old)?,
-            new: Greeting::new(new)?,
+            old: SecretCheck::new(old)?,
+            new: SecretCheck::new(new)?,
         })
     }
 
-    /// The nodes that do not accept what is wanted.
+    /// The nodes that do not accept the wanted secrets.
     async fn missing(&self, nodes: &BTreeMap<String, Contact>, wanted: &[Accepts]) -> Vec<String> {
         let asked = stream::iter(nodes.values().cloned()).map(async |contact| {
             let accepts = self.ask(&contact.address).await;
@@ -243,7 +244,8 @@ impl Secrets {
     }
 
     async fn ask(&self, address: &str) -> Accepts {
-        let (old, new) = futures::join!(self.old.fits(address), self.new.fits(address));
+        let (old, new) =
+            futures::join!(self.old.is_accepted(address), self.new.is_accepted(address));
         match (old, new) {
             (true, true) => Accepts::Both,
             (true, false) => Accepts::Old,
@@ -253,7 +255,7 @@ impl Secrets {
     }
 }
 
-impl Greeting {
+impl SecretCheck {
     fn new(secret: &ClusterSecret) -> anyhow::Result<Self> {
         let (clock, entropy) = (Rc::new(SystemClock::new()), Entropy::from_system());
         let names = ServerNames::default();
@@ -264,9 +266,9 @@ impl Greeting {
         })
     }
 
-    /// Whether the node there accepts this secret.
-    async fn fits(&self, address: &str) -> bool {
-        // Each time by a new connection: only a handshake shows what the node accepts now.
+    /// Whether the node at this address accepts this secret.
+    async fn is_accepted(&self, address: &str) -> bool {
+        // Use a new connection each time, because only a handshake shows what the node accepts now.
         let asking = async {
             let dialled = dial_any(&*self.network, address, None).await;
             let ((outbox, mut inbox), _) = dialled.ok()?;
@@ -279,8 +281,8 @@ impl Greeting {
     }
 }
 
-/// Says how the changed secret gets to the nodes.
-fn tell_where(store: &SecretStore, nodes: &BTreeMap<String, Contact>) {
+/// Prints how the changed secret gets to the nodes.
+fn print_distribution(store: &SecretStore, nodes: &BTreeMap<String, Contact>) {
     if matches!(store, SecretStore::Vault(_)) {
         let minutes = store.interval().as_secs() / 60;
         tell(format_args!(
@@ -317,9 +319,9 @@ fn list(names: &[String]) -> String {
 mod tests {
     use super::*;
 
-    /// A node with these secrets, on a port of this machine. It answers every question until it is dropped.
+    /// A node with these secrets, on a port of this machine. It answers every request until it is dropped.
     async fn node(secret: &ClusterSecret) -> (String, tokio::task::JoinHandle<()>) {
-        let greeting = Greeting::new(secret).unwrap();
+        let greeting = SecretCheck::new(secret).unwrap();
         let mut listener = greeting.network.listen("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let answering = tokio::task::spawn_local(async move {
@@ -343,7 +345,7 @@ mod tests {
     }
 
     #[actix::test]
-    async fn nodes_show_by_their_deeds_which_secrets_they_accept() {
+    async fn handshakes_show_which_secrets_a_node_accepts() {
         let [old, new] = ["0123456789abcdef", "fedcba9876543210"].map(|half| half.repeat(2));
         let parse = |text: &str| ClusterSecret::parse(text).unwrap();
         let secrets = Secrets::new(&parse(&old), &parse(&new)).unwrap();

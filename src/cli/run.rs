@@ -21,6 +21,7 @@ use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::LevelFilter;
 
 use super::addresses::ip;
+use super::edges::CLOSE_TIMEOUT;
 use super::{RuntimeChoice, USAGE, edges, machine, manifests, signals};
 use crate::actors::leader::manifests::Manifest;
 use crate::actors::raft::state_quota::{QUOTA_BYTES_MIN, default_quota};
@@ -215,7 +216,8 @@ impl RunArgs {
         self.node_labels.iter().cloned().collect()
     }
 
-    /// The same with the machine's zone, if its cloud tells it. A worker may only have labels that its token names.
+    /// The node's labels, with the machine's zone if the cloud provides it. A worker may only have labels that its
+    /// token names.
     fn labels_at(&self, machine_id: Option<&str>) -> BTreeMap<String, String> {
         let is_worker = self.secret.token_file().is_some();
         let place = machine_id.filter(|_| !is_worker).and_then(cloud::place);
@@ -349,12 +351,9 @@ impl RunArgs {
             cloud::drain_if_machine_ends(&node).await;
         }
         if !node.transfer_leadership(TRANSFER_TIMEOUT).await {
-            leave_behind(&node).await;
+            save_state(&node).await;
         }
-        if timeout(edges::CLOSE_TIMEOUT, runtime.close())
-            .await
-            .is_err()
-        {
+        if timeout(CLOSE_TIMEOUT, runtime.close()).await.is_err() {
             warn!("the container engine is still creating a container, which may be left behind");
         }
         match reason {
@@ -413,7 +412,7 @@ impl RunArgs {
 }
 
 /// Saves the state if leadership could not be transferred.
-async fn leave_behind(node: &Node) {
+async fn save_state(node: &Node) {
     if node.is_last_voter() {
         warn!("this node is the cluster's only voter; without it there is no leader");
     } else {
@@ -468,7 +467,7 @@ fn start_logging(filter: &str) {
     tracing_subscriber::fmt()
         .with_env_filter(EnvFilter::new(filter))
         .with_writer(|| log_lines::Marked(std::io::stderr()))
-        // Otherwise it would report a closed standard error on standard error, and panic.
+        // Otherwise a closed standard error would be reported on standard error, which panics.
         .log_internal_errors(false)
         .with_ansi(super::colourful())
         .init();
@@ -513,7 +512,7 @@ fn name_server(text: &str) -> Result<SocketAddr, String> {
         .map_err(|_| format!("`{text}` is not an IP address, with a port or without"))
 }
 
-/// Parses a quota. It must have room for requests in progress.
+/// Parses a quota. It must be large enough for requests in progress.
 fn state_quota(text: &str) -> Result<u64, String> {
     let bytes = machine::memory_bytes(text)?;
     let least = QUOTA_BYTES_MIN >> 20;
@@ -547,7 +546,7 @@ fn interval(text: &str) -> Result<Duration, String> {
     good.then(|| Duration::from_secs(all)).ok_or_else(wrong)
 }
 
-/// Checks an address that others connect to: unlike one to listen on, it must have a port.
+/// Checks an address that other nodes connect to. Unlike an address to listen on, it must have a port.
 fn dialled(text: &str) -> Result<String, String> {
     let address = super::address(text)?;
     if address.ends_with(":0") {

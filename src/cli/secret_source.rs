@@ -17,7 +17,7 @@ use crate::env::entropy::Entropy;
 
 /// How often a node reads a file again, in case it has a new secret.
 pub(super) const FILE_INTERVAL: Duration = Duration::from_secs(10);
-/// The same for a vault, where each request costs money.
+/// How often a node reads a vault again. Each request to a vault costs money.
 pub(super) const VAULT_INTERVAL: Duration = Duration::from_secs(300);
 
 /// Where the cluster's secret is.
@@ -53,7 +53,7 @@ impl SecretSource {
         self.open()?.read().await
     }
 
-    /// Asks nobody yet.
+    /// Prepares the source without reading it.
     pub(super) fn open(&self) -> anyhow::Result<SecretStore> {
         Ok(match self {
             Self::File(path) => SecretStore::File(path.clone()),

@@ -46,7 +46,7 @@ pub enum SettingsError {
     /// A value that the flag's parser refuses.
     #[error("--config {path}: {error}")]
     Value {
-        /// A value is refused by the flag's parser.
+        /// The file.
         path: String,
         /// The parser's error.
         error: clap::Error,
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn the_file_fills_in_what_no_flag_says() {
+    fn the_file_sets_options_that_no_flag_sets() {
         let file = "name: from-file\nvoters: 5\nseeds: [a:1, b:2]\nnode-labels: {zone: z1, disk: none}\ninit: true\n";
         let run = run(file, &["--name", "from-flag"]).unwrap();
         assert_eq!(run.name.as_deref(), Some("from-flag"));
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn a_switch_wants_a_truth_and_a_value_no_tree() {
+    fn a_switch_must_be_a_boolean_and_a_value_must_not_be_nested() {
         let error = run("init: maybe\n", &[]).unwrap_err().to_string();
         assert!(error.contains("`init`: expected true or false"), "{error}");
         let error = run("name: {a: [b]}\n", &[]).unwrap_err().to_string();

@@ -32,7 +32,7 @@ impl Stop {
         })
     }
 
-    /// The name of the signal that has arrived, or waits for the next one.
+    /// Waits for a signal, unless one has already arrived, and returns its name.
     pub async fn received(&mut self) -> &'static str {
         tokio::select! {
             _ = self.interrupt.recv() => "SIGINT",

@@ -419,7 +419,7 @@ mod tests {
     }
 
     #[test]
-    fn the_table_tells_roles_nodes_and_phases() {
+    fn the_table_shows_roles_nodes_and_phases() {
         let text = render(&example());
         let lines: Vec<Vec<_>> = text
             .lines()
@@ -465,7 +465,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_state_is_seen() {
+    fn a_full_state_quota_is_shown() {
         let mut overview = example();
         let mut line = |used_bytes| {
             overview.cluster.room = Some(Box::new(StateQuotaStatus {
@@ -526,12 +526,18 @@ mod tests {
             let addresses = json!([{"type": "InternalIP", "address": address}]);
             json!({"metadata": {"name": name}, "status": {"addresses": addresses}})
         };
-        let told = |nodes: [Value; 2]| {
+        let names_port = |nodes: [Value; 2]| {
             let text = render(&summarise(example().cluster, &nodes, &[]));
             text.contains("UDP port 7443")
         };
-        assert!(told([node("n1", "192.0.2.1"), node("n2", "192.0.2.2")]));
-        assert!(!told([node("n1", "127.0.0.1"), node("n2", "127.0.0.1")]));
+        assert!(names_port([
+            node("n1", "192.0.2.1"),
+            node("n2", "192.0.2.2")
+        ]));
+        assert!(!names_port([
+            node("n1", "127.0.0.1"),
+            node("n2", "127.0.0.1")
+        ]));
     }
 
     #[test]

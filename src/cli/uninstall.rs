@@ -31,7 +31,7 @@ program or its Debian package. From directories that the configuration names, it
 
 Exit codes: 0 nothing is left, 1 failed or declined, 2 bad usage.";
 
-/// What `deploy/install.sh` and the Debian package make.
+/// The files that `deploy/install.sh` and the Debian package create.
 const FILES: [&str; 3] = [
     "/etc/systemd/system/kagero.service",
     "/etc/kagero",
@@ -91,7 +91,7 @@ impl UninstallArgs {
                 tell(format_args!("removed {path}"));
             }
         }
-        // A unit that is gone may still be loaded. Without systemd there is none.
+        // A removed unit may still be loaded. On a machine without systemd this call fails, which is fine.
         let _ = systemctl(&["daemon-reload"]);
         if is_package {
             let purged = Command::new("dpkg").args(["--purge", "kagero"]).status();
@@ -156,15 +156,15 @@ fn nodes(configured: Option<&RuntimeOptions>) -> Vec<RuntimeOptions> {
     own.into_iter().chain(usual.filter(is_other)).collect()
 }
 
-/// Removes a node's pods, and what they have in the kernel. Returns how many containers there were.
+/// Removes a node's pods and their kernel resources. Returns how many containers there were.
 async fn clear(directories: &RuntimeOptions) -> anyhow::Result<usize> {
     fs::create_dir_all(&directories.run_dir)?;
     let _held = directories.hold()?;
-    // Also if no runtime works any more: what is mounted must not be deleted.
+    // Do this even if no runtime works any more, because the data of mounted volumes must not be deleted.
     let volumes = VolumeStore::new(&directories.run_dir, &directories.data_dir);
     let mut containers = 0;
     for choice in [RuntimeChoice::Kagero, RuntimeChoice::Docker] {
-        // Where a runtime does not work, the node has nothing in it.
+        // If a runtime does not work on this machine, the node has no pods in it.
         let Ok(runtime) = edges::runtime(choice, directories).await else {
             continue;
         };

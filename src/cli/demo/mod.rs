@@ -2,8 +2,8 @@
 //!
 //! Everything that it prints was checked through the public API. No check can be skipped.
 
+mod problems;
 mod report;
-mod trouble;
 mod visitors;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,8 +14,8 @@ use clap::Args;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout_at};
 
+use self::problems::{Problems, newest_warning};
 use self::report::{NodeLine, Report};
-use self::trouble::{Trouble, newest_warning};
 use self::visitors::Visitors;
 use super::cluster::{Cluster, Layout, POLL};
 use super::dev::{self, READY_WITHIN};
@@ -160,7 +160,7 @@ impl DemoArgs {
         };
         let prepared = stop.or(timeout_at(until, prepared)).await;
         let (cluster, container) = prepared.map_err(stopped)?.map_err(late)??;
-        let mut play = Play {
+        let mut play = Demo {
             cluster,
             entropy,
             progress: Progress::new(),
@@ -183,13 +183,13 @@ impl DemoArgs {
 }
 
 /// The state of a running demo.
-struct Play {
+struct Demo {
     cluster: Cluster,
     entropy: Entropy,
     progress: Progress,
     pods: usize,
     until: Instant,
-    /// Why nobody asks the pods for pages, if so.
+    /// Why no requests are sent to the pods; `None` if they are sent.
     no_visitors: Option<&'static str>,
 }
 
@@ -247,7 +247,7 @@ impl Warning {
     }
 }
 
-impl Play {
+impl Demo {
     async fn acts(&mut self, container: Value, runtime: RuntimeChoice) -> anyhow::Result<Report> {
         let mut report = Report {
             runtime,
@@ -256,7 +256,7 @@ impl Play {
         };
         let begun = Instant::now();
         self.progress.step("starting the cluster");
-        let within = (begun + READY_WITHIN).min(self.last_look());
+        let within = (begun + READY_WITHIN).min(self.last_check());
         let status = self.cluster.ready(within).await?;
         report.formed = begun.elapsed();
         self.finished(
@@ -280,7 +280,7 @@ impl Play {
         };
         let killed_at = self.lose_machine(lost, term, &mut report).await?;
         self.heal(lost, &before, killed_at, &mut report).await?;
-        self.come_back(lost, &mut report).await?;
+        self.restart_machine(lost, &mut report).await?;
         report.visits = visitors.map(Visitors::finish);
         report.machines = self.machines(lost).await?;
         Ok(report)
@@ -298,11 +298,11 @@ impl Play {
         Ok(())
     }
 
-    /// Puts a Service and an Ingress before the pods, and begins to ask both for pages.
+    /// Creates a Service and an Ingress for the pods, and starts to send requests through both.
     async fn invite_visitors(&self, leader: usize) -> anyhow::Result<Visitors> {
         self.progress.step("a Service and an Ingress");
         let mut visitors = Visitors::prepare(&self.cluster, leader).await?;
-        for page in visitors.first_pages(self.last_look()).await? {
+        for page in visitors.first_pages(self.last_check()).await? {
             self.progress.done(&page);
         }
         visitors.start();
@@ -383,12 +383,12 @@ impl Play {
     }
 
     /// Starts the lost machine again, and waits until there are enough voters.
-    async fn come_back(&mut self, lost: usize, report: &mut Report) -> anyhow::Result<()> {
+    async fn restart_machine(&mut self, lost: usize, report: &mut Report) -> anyhow::Result<()> {
         let begun = Instant::now();
         self.progress
             .step(&format!("{} comes back, empty", report.lost_node));
         self.cluster.start_machine(lost, &mut self.entropy)?;
-        let status = self.cluster.ready(self.last_look()).await?;
+        let status = self.cluster.ready(self.last_check()).await?;
         report.rejoined = begun.elapsed();
         report.voters = status.voters_wanted;
         self.finished(
@@ -426,7 +426,7 @@ impl Play {
     ) -> anyhow::Result<Vec<Pod>> {
         let mut last_problem = "the API has not answered yet".to_owned();
         let mut broken = None;
-        let mut trouble = Trouble::default();
+        let mut problems = Problems::default();
         let mut warning = Warning::new();
         loop {
             match self.objects(witness, PODS).await {
@@ -438,7 +438,7 @@ impl Play {
                         return Ok(pods);
                     }
                     let now = Instant::now();
-                    let mut why = trouble.of_pods(&objects, now);
+                    let mut why = problems.of_pods(&objects, now);
                     if warning.is_due(counted, now) && why.is_none() {
                         let events = self.objects(witness, EVENTS).await;
                         warning.newest = events.ok().and_then(|events| newest_warning(&events));
@@ -449,7 +449,7 @@ impl Play {
                     if let Some(why) = why {
                         last_problem = format!("{last_problem}; {why}");
                     }
-                    if trouble.is_hopeless(now) {
+                    if problems.should_give_up(now) {
                         bail!("no pod can run: {last_problem}");
                     }
                 }
@@ -474,13 +474,13 @@ impl Play {
     }
 
     /// The last time for a check, so that there is still time to report what is missing.
-    fn last_look(&self) -> Instant {
+    fn last_check(&self) -> Instant {
         self.until - LIST_POLL
     }
 
     /// Waits, or fails with what is missing if the time is up.
     async fn pause(&self, time: Duration, missing: &str) -> anyhow::Result<()> {
-        if Instant::now() + time >= self.last_look() {
+        if Instant::now() + time >= self.last_check() {
             bail!("out of time: {missing}");
         }
         sleep(time).await;

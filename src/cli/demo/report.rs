@@ -161,7 +161,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_report_says_everything() {
+    fn the_report_shows_all_results() {
         let report = Report {
             runtime: RuntimeChoice::Process,
             pods: 30,

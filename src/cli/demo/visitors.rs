@@ -1,4 +1,5 @@
-//! [`Visitors`]: ask the demo's pods for pages, through a Service and through an Ingress, and count the requests that fail.
+//! [`Visitors`]: HTTP clients that request pages from the demo's pods, through a Service and through an Ingress, and
+//! count the failures.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -18,20 +19,20 @@ const INGRESSES: &str = "/apis/networking.k8s.io/v1/namespaces/default/ingresses
 /// Time between two requests of a visitor, and between two tries of one request.
 const PAUSE: Duration = Duration::from_millis(50);
 /// A try without an answer in this time has failed.
-const PATIENCE: Duration = Duration::from_secs(2);
-/// How often a request is tried. Until the cluster notices the loss, the Service sends each third try to a dead pod.
+const TRY_TIMEOUT: Duration = Duration::from_secs(2);
+/// How often a request is tried. Until the cluster notices the loss, the Service sends every third try to a dead pod.
 const TRIES_MAX: usize = 20;
 /// A new Service and a new Ingress must lead to a pod within this time. It takes less than a second.
 const FIRST_PAGE_WITHIN: Duration = Duration::from_secs(30);
 
-/// What became of a visitor's requests.
+/// The counts of a visitor's requests.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Visits {
-    /// All of them.
+    /// All requests.
     pub requests: usize,
-    /// Those whose first try failed.
+    /// Requests whose first try failed.
     pub repeated: usize,
-    /// Those of them that got no page in the end.
+    /// Requests for which all tries failed.
     pub failed: usize,
 }
 
@@ -44,7 +45,7 @@ struct Visitor {
 
 impl Visitor {
     fn new(addresses: impl IntoIterator<Item = String>, first: usize) -> Rc<Self> {
-        let client = |address| Client::new(edges::network(), address).with_deadline(PATIENCE);
+        let client = |address| Client::new(edges::network(), address).with_deadline(TRY_TIMEOUT);
         Rc::new(Self {
             addresses: addresses.into_iter().map(client).collect(),
             turn: Cell::new(first),
@@ -79,7 +80,7 @@ pub struct Visitors {
 }
 
 impl Visitors {
-    /// Creates the Service and the Ingress. The Ingress is asked first at the node with the number `first`.
+    /// Creates the Service and the Ingress. Requests to the Ingress first go to the node with the index `first`.
     pub async fn prepare(cluster: &Cluster, first: usize) -> anyhow::Result<Self> {
         let (api, metadata) = (cluster.client(0), json!({"name": "web"}));
         let spec = json!({"selector": {"app": "web"}, "ports": [{"port": 80, "targetPort": 8080}]});
@@ -127,7 +128,7 @@ impl Visitors {
         Ok(lines)
     }
 
-    /// Lets both visitors ask again and again.
+    /// Starts both visitors' request loops.
     pub fn start(&mut self) {
         for visitor in self.both.clone() {
             self.tasks.push(tokio::task::spawn_local(async move {

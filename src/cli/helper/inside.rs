@@ -1,5 +1,5 @@
-//! `kagero helper`: the process in the helper container. It becomes the user who started the container, keeps only the capabilities
-//! for the pods' network, and runs that user's command among the machine's files.
+//! `kagero helper`: the process in the helper container. It switches to the user who started the container, keeps only
+//! the capabilities for the pods' network, and runs that user's command in the machine's mount namespace.
 
 use std::io::{self, BufRead, BufReader, IoSliceMut, Write};
 use std::mem::MaybeUninit;
@@ -56,16 +56,16 @@ fn run(socket: &str, user: u32, password: &str) -> anyhow::Result<()> {
             "SIGHUP" => Signal::HUP,
             _ => Signal::TERM,
         });
-        // The last one is for a user's process that was killed.
+        // The final SIGTERM stops the command if the user's process was killed.
         for signal in signals.chain([Signal::TERM]) {
             // An error means that the command has just ended.
             let _ = kill_process(pid, signal);
         }
     })?;
-    // Even if nobody listens any more, the command must have the time to remove its pods.
-    let told = writeln!(&stream, "{STARTED}");
+    // Even if the user's process no longer listens, the command needs time to remove its pods.
+    let sent = writeln!(&stream, "{STARTED}");
     let code = child.wait()?.code();
-    told?;
+    sent?;
     Ok(code.map_or(Ok(()), |code| writeln!(&stream, "{code}"))?)
 }
 

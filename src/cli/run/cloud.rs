@@ -19,8 +19,8 @@ use crate::resource::request::names;
 /// minute or more, and the unit's `TimeoutStopSec` is longer too.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// How long a machine beyond the wished number may have nothing to do. Most clouds charge by the second, but a start takes a
-/// minute or two, for which the next pods would wait.
+/// How long a surplus machine may be idle before it is stopped. Most clouds charge by the second, but a start takes a
+/// minute or two, during which new pods would wait.
 const IDLE: Duration = Duration::from_secs(600);
 
 /// Values of `--cloud`.
@@ -57,7 +57,7 @@ pub struct CloudArgs {
 }
 
 impl CloudArgs {
-    /// The wishes for the leader.
+    /// The machine options for the leader.
     pub(super) fn options(&self) -> MachineOptions {
         MachineOptions {
             pools: self.machines.iter().cloned().collect(),
@@ -80,8 +80,8 @@ impl CloudArgs {
         Ok(())
     }
 
-    /// Connects to the cloud. Returns the machine's id: the given one, otherwise the cloud's if there is one. A machine
-    /// whose id is given is none of the cloud's, but for example one of many nodes on it.
+    /// Connects to the cloud. Returns the machine's id: the given one, otherwise the cloud's if there is one. With a
+    /// given id the cloud is not detected automatically, because the node may be one of many on the same machine.
     pub(super) async fn connect(
         &self,
         env: &mut Env,
@@ -123,7 +123,7 @@ fn pool(text: &str) -> Result<(String, Wish), String> {
     let (least, most) = wish.split_once('-').unwrap_or((wish, wish));
     let number = |text: &str| text.trim().parse().map_err(|_| wrong());
     let (least, most) = (number(least)?, number(most)?);
-    // Google's labels allow no more than this.
+    // Google's labels allow only these characters.
     let is_label = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || "-_".contains(c);
     if name.is_empty() || !name.chars().all(is_label) || least > most {
         return Err(wrong());
@@ -144,7 +144,7 @@ fn amount(text: &str) -> Result<f64, String> {
     amount.ok_or_else(|| format!("`{text}` is not an amount, e.g. 5000"))
 }
 
-/// The labels that say where a machine is, as far as its id tells: on AWS (`aws:///ZONE/…`) and Google Cloud
+/// The region and zone labels of a machine, if its id contains the zone: on AWS (`aws:///ZONE/…`) and Google Cloud
 /// (`gce://PROJECT/ZONE/…`).
 pub(super) fn place(machine_id: &str) -> Option<[(&'static str, String); 2]> {
     let (zone, region) = if let Some(rest) = machine_id.strip_prefix("aws:///") {
@@ -181,19 +181,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_machines_id_tells_its_zone() {
-        let told = |id| place(id).map(|labels| labels.map(|(_, value)| value));
+    fn the_zone_is_read_from_the_machine_id() {
+        let region_and_zone = |id| place(id).map(|labels| labels.map(|(_, value)| value));
         let expected = |zone: &str, region: &str| Some([zone.to_owned(), region.to_owned()]);
         assert_eq!(
-            told("aws:///eu-west-1a/i-0123"),
+            region_and_zone("aws:///eu-west-1a/i-0123"),
             expected("eu-west-1a", "eu-west-1")
         );
         assert_eq!(
-            told("aws:///us-west-2-lax-1a/i-0123"),
+            region_and_zone("aws:///us-west-2-lax-1a/i-0123"),
             expected("us-west-2-lax-1a", "us-west-2")
         );
         assert_eq!(
-            told("gce://shop/europe-west3-c/n1"),
+            region_and_zone("gce://shop/europe-west3-c/n1"),
             expected("europe-west3-c", "europe-west3")
         );
         for other in [
@@ -203,7 +203,7 @@ mod tests {
             "4f2a",
             "",
         ] {
-            assert_eq!(told(other), None, "{other}");
+            assert_eq!(region_and_zone(other), None, "{other}");
         }
     }
 

@@ -13,7 +13,7 @@ pub struct IngressArgs {
     /// Where this node serves Ingresses, for HTTP and HTTPS: two ports, or two times ADDRESS:PORT; or `off`. The ports are
     /// taken once there is an Ingress
     #[arg(long, env = "KAGERO_INGRESS", value_name = "HTTP,HTTPS", default_value = "80,443", value_parser = places)]
-    pub ingress: Places,
+    pub ingress: ListenAddresses,
     /// Order certificates for Ingresses whose Secret is missing, and renew them. The address is given to the certificate
     /// authority, and by setting it you agree to its terms
     #[arg(long, env = "KAGERO_ACME_EMAIL", value_name = "ADDRESS", value_parser = email)]
@@ -30,7 +30,7 @@ pub struct IngressArgs {
 
 /// Addresses for HTTP and for HTTPS, in the order in which they are tried; `None` if Ingresses are not served.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Places(Option<[Vec<SocketAddr>; 2]>);
+pub struct ListenAddresses(Option<[Vec<SocketAddr>; 2]>);
 
 impl IngressArgs {
     /// The node's options.
@@ -44,14 +44,14 @@ impl IngressArgs {
     }
 }
 
-fn places(text: &str) -> Result<Places, String> {
+fn places(text: &str) -> Result<ListenAddresses, String> {
     if text == "off" {
-        return Ok(Places(None));
+        return Ok(ListenAddresses(None));
     }
     let wrong = || format!("`{text}` is neither `off` nor two ports or addresses, e.g. 80,443");
     let (http, https) = text.split_once(',').ok_or_else(wrong)?;
     let place = |text: &str| place(text.trim()).ok_or_else(wrong);
-    Ok(Places(Some([place(http)?, place(https)?])))
+    Ok(ListenAddresses(Some([place(http)?, place(https)?])))
 }
 
 /// A port alone means all addresses of the machine. The second address is for machines without IPv6.
@@ -77,7 +77,7 @@ mod tests {
     #[test]
     fn ingresses_are_served_at_two_ports_or_nowhere() {
         let shown = |text: &str| {
-            let Places(places) = places(text).unwrap();
+            let ListenAddresses(places) = places(text).unwrap();
             let texts = |list: Vec<SocketAddr>| list.iter().map(ToString::to_string).collect();
             places.map(|places| places.map(texts))
         };

@@ -1,9 +1,10 @@
-//! [`Marked`]: writes the log so that no text in a message can pose as a line of its own. Messages repeat what others have sent, and
-//! audit lines go to the same place.
+//! [`Marked`]: a log writer that prevents log injection, so that text in a message cannot look like a log line of its
+//! own. Messages repeat text from clients and peers, and audit lines go to the same output.
 
 use std::io::{self, Write};
 
-/// Takes one whole event for each write, as `tracing_subscriber` gives them. Its further lines begin with `| `.
+/// Expects one whole event in each write, as `tracing_subscriber` provides. All lines after the first are prefixed with
+/// `| `.
 pub(super) struct Marked<W>(pub(super) W);
 
 impl<W: Write> Write for Marked<W> {

@@ -62,7 +62,7 @@ impl NetworkArgs {
         Ok(())
     }
 
-    /// What the data plane needs. `others` are the node's addresses beside the dialled one.
+    /// The options for the data plane. `others` are the node's addresses other than the one that peers connect to.
     pub(super) fn options(
         &self,
         dialled: Option<IpAddr>,
@@ -86,7 +86,7 @@ impl NetworkArgs {
         (!is_alone).then_some(self.pod_network)
     }
 
-    /// The ranges of all pods, if this node uses WireGuard whatever the other machine is.
+    /// The ranges of all pods, if this node uses WireGuard to every other machine.
     fn always_encrypted(&self, dialled: Option<IpAddr>) -> Option<Ranges> {
         let is_encrypted = match self.mode(dialled)? {
             PodNetworkMode::WireGuard => true,
@@ -105,7 +105,8 @@ impl NetworkArgs {
         ranges("--service-cidr", &self.service_cidr)
     }
 
-    /// The node's addresses beside the dialled one: those of `--node-ip`, and one in each family that only its pods have so far.
+    /// The node's addresses other than `dialled`: those of `--node-ip`, and one for each IP family in which its pods
+    /// have addresses but the node has none yet.
     pub(super) fn other_addresses(&self, dialled: Option<IpAddr>) -> Vec<IpAddr> {
         let mut others = self.node_ip.clone();
         others.retain(|address| Some(*address) != dialled);
@@ -176,7 +177,7 @@ fn range(text: &str, prefixes: fn(IpFamily) -> (u8, u8), why: &str) -> Result<St
     Ok(range.to_string())
 }
 
-/// Checks a range of addresses that has room for nodes.
+/// Checks a range of pod addresses, which must be large enough to be divided among nodes.
 fn pod_range(text: &str) -> Result<String, String> {
     let prefixes = |family| match family {
         IpFamily::V4 => (8, 24),

@@ -89,7 +89,7 @@ pub struct SecretArgs {
     /// Removed. Still known, so that older configurations get an explanation
     #[arg(long, env = "KAGERO_INSECURE_LISTEN", hide = true)]
     pub insecure_listen: bool,
-    /// Who else says who people are.
+    /// The options for OpenID Connect.
     #[command(flatten)]
     pub login: LoginArgs,
 }
@@ -129,7 +129,7 @@ impl SecretArgs {
         self.token.clone().or_else(credential)
     }
 
-    /// Reads the secret, if it is in a file. A vault is asked later, because its failure is no bad usage.
+    /// Reads the secret if it is in a file. A vault is read later, because its failure is not a usage error.
     pub(super) fn read_file(&self) -> Result<Option<ClusterSecret>, String> {
         let Some(SecretSource::File(file)) = self.source() else {
             return Ok(None);
@@ -140,7 +140,7 @@ impl SecretArgs {
 }
 
 impl RunArgs {
-    /// Puts TLS under all of a node's connections, if it has a secret. `known` is the one that was read already.
+    /// Enables TLS on all of a node's connections, if it has a secret. `known` is the secret if it was already read.
     pub(super) async fn secure(
         &self,
         env: &mut Env,
@@ -181,7 +181,7 @@ impl RunArgs {
         Ok(())
     }
 
-    /// What clients may call this node.
+    /// The names and addresses by which clients may reach this node.
     fn server_names(&self) -> ServerNames {
         let own = [Some(&self.api), Some(&self.listen), self.advertise.as_ref()];
         let own: Vec<_> = own.into_iter().flatten().collect();
@@ -207,7 +207,8 @@ impl RunArgs {
     }
 }
 
-/// Follows the file or the vault, so that a secret is replaced without restarts. If it cannot be read, the last secret stays.
+/// Reads the file or the vault periodically, so that a secret is replaced without restarts. If reading fails, the last
+/// secret stays.
 async fn refresh(secured: Rc<Secured>, store: SecretStore, mut secret: ClusterSecret) {
     let mut is_reported = false;
     let mut read_at = Instant::now();
@@ -224,7 +225,7 @@ async fn refresh(secured: Rc<Secured>, store: SecretStore, mut secret: ClusterSe
                 Err(_) => {}
             }
         }
-        // Also with the same secret: the API's certificate gets old, and the clock may jump.
+        // Refresh even if the secret is unchanged, because the API's certificate ages and the clock may jump.
         match secured.refresh(&secret) {
             Ok(true) => info!(
                 secret = secret.fingerprint(),
@@ -258,7 +259,7 @@ mod tests {
         let (network, names) = (Wires::default().network(), ServerNames::default());
         let secured = Rc::new(Secured::new(network, &first, names, clock, entropy).unwrap());
         tokio::task::spawn_local(refresh(secured.clone(), store, first));
-        // The test looks halfway between two readings.
+        // The test checks halfway between two reads.
         sleep(VAULT_INTERVAL / 2).await;
         for (stored, rights, used) in [
             (&*both, Rights::Read, &both),

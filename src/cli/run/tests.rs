@@ -61,7 +61,7 @@ fn a_node_needs_seeds_or_init() {
 fn another_oci_runtime_is_a_program_of_the_kagero_runtime() {
     let checked = |flags: &str| parsed(&format!("--init {flags}")).unwrap().check();
     assert_eq!(checked("--runtime kagero --oci-runtime /bin/sh"), Ok(()));
-    for (flags, told) in [
+    for (flags, expected) in [
         ("--oci-runtime /bin/sh", "--runtime kagero"),
         (
             "--runtime docker --registry-mirrors docker.io=https://a",
@@ -71,7 +71,7 @@ fn another_oci_runtime_is_a_program_of_the_kagero_runtime() {
         ("--runtime kagero --oci-runtime /bin/none", "/bin/none"),
     ] {
         let problem = checked(flags).unwrap_err();
-        assert!(problem.contains(told), "{problem}");
+        assert!(problem.contains(expected), "{problem}");
     }
 }
 
@@ -82,8 +82,8 @@ fn only_loopback_is_listened_at_without_a_secret() {
         let problem = parsed(&flags).unwrap().check().unwrap_err();
         assert!(problem.contains(open), "{problem}");
         assert!(problem.contains("kagero secret"), "{problem}");
-        let told = format!("{flags} --secret /etc/kagero/secret");
-        assert_eq!(parsed(&told).unwrap().check(), Ok(()));
+        let with_secret = format!("{flags} --secret /etc/kagero/secret");
+        assert_eq!(parsed(&with_secret).unwrap().check(), Ok(()));
         let old = parsed(&format!("{flags} --insecure-listen")).unwrap();
         let problem = old.check().unwrap_err();
         assert!(problem.contains("--secret FILE instead"), "{problem}");
@@ -149,7 +149,7 @@ fn advertised_address_can_be_dialled() {
 }
 
 #[test]
-fn options_take_what_was_said() {
+fn options_follow_the_arguments() {
     let run = parsed("--init --voter never --node-labels zone=a,disk= --max-pods 7 --machine-id m");
     let options = run.unwrap().options("n1".into(), Some("m".into()));
     let options = options.unwrap();
@@ -180,7 +180,7 @@ fn snapshots_and_manifests_must_exist_at_the_start() {
 }
 
 #[test]
-fn a_state_has_a_quota_whether_it_was_said_or_not() {
+fn the_state_quota_is_given_or_has_a_default() {
     let quota = |flags: &str| {
         let run = parsed(&format!("--init {flags}")).unwrap();
         run.options("n1".into(), None).unwrap().state_quota

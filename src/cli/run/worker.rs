@@ -37,7 +37,7 @@ impl RunArgs {
         }
     }
 
-    /// Gets a certificate for the token, and puts TLS under all of the node's connections.
+    /// Gets a certificate for the token, and enables TLS on all of the node's connections.
     pub(super) async fn join(
         &self,
         env: &mut Env,

@@ -11,9 +11,10 @@ use crate::env::data_plane::mode::{PodNetworkMode, is_public, way};
 use crate::env::data_plane::{OVERLAY_PORT, WIREGUARD_PORT};
 use crate::resource::cache::nodes::CONTACT;
 
-/// One line for each way that some two machines use; none if all nodes share a machine.
+/// One line for each transport that any pair of machines uses; no line if all nodes share a machine.
 pub(super) fn describe(nodes: &[Value]) -> String {
-    // Machines with the same mode and the same sort of address choose the same ways, so two of each sort are enough.
+    // Machines with the same mode and the same kind of address choose the same transport, so two of each kind are
+    // enough.
     let mut sorts: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
     for (mode, address) in nodes.iter().filter_map(end) {
         let sort = sorts.entry((mode, is_public(address))).or_default();
@@ -59,7 +60,7 @@ mod tests {
 
     #[test]
     fn each_way_in_use_is_named_once() {
-        let told = |addresses: &[&str]| {
+        let described = |addresses: &[&str]| {
             let mut contact = crate::actors::testing::host::contact(1);
             contact.pod_network.mode = PodNetworkMode::Auto;
             let annotations = json!({CONTACT: String::from_utf8_lossy(&contact.encode())});
@@ -70,10 +71,10 @@ mod tests {
             describe(&addresses.iter().map(node).collect::<Vec<_>>())
         };
         let (plain, encrypted) = (line(Way::Overlay), line(Way::WireGuard(None)));
-        assert_eq!(told(&["10.0.0.1", "10.0.0.2", "10.0.0.3"]), plain);
-        assert_eq!(told(&["10.0.0.1", "2a01::1"]), encrypted);
+        assert_eq!(described(&["10.0.0.1", "10.0.0.2", "10.0.0.3"]), plain);
+        assert_eq!(described(&["10.0.0.1", "2a01::1"]), encrypted);
         assert_eq!(
-            told(&["10.0.0.1", "10.0.0.2", "2a01::1"]),
+            described(&["10.0.0.1", "10.0.0.2", "2a01::1"]),
             plain + encrypted.as_str()
         );
     }

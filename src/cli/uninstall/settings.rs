@@ -1,7 +1,7 @@
-//! The directories that a node's configuration names, and what in them is the node's.
+//! Finds the directories that a node's configuration names, and removes the node's files from them.
 //!
-//! Such a directory may have held other things before the node came. So nothing is removed from it unless everything in it has
-//! the names that nodes give.
+//! Such a directory may contain files from before the node was installed. So it is only removed if every entry in it
+//! has a name that a node would create.
 
 use std::ffi::OsString;
 use std::fs;
@@ -14,16 +14,16 @@ use crate::cli::{Command, machine, settings, tell};
 use crate::env::runtime::RuntimeOptions;
 
 const CONFIG: &str = "/etc/kagero/config.yaml";
-/// The unit reads it, too.
+/// The environment file, which the systemd unit also reads.
 const ENVIRONMENT: &str = "/etc/kagero/environment";
-/// Settings that say where a node has its files, as the environment and the command line call them.
+/// The settings for a node's directories, as environment variables and as flags.
 const SETTINGS: [(&str, &str); 4] = [
     ("KAGERO_NAME=", "--name"),
     ("KAGERO_RUN_DIR=", "--run-dir"),
     ("KAGERO_DATA_DIR=", "--data-dir"),
     ("KAGERO_IMAGE_DIR=", "--image-dir"),
 ];
-/// Folders of a node in which everything has a generated name, others of its files, and what every new disk has.
+/// A node's folders in which every entry has a generated name.
 const COLLECTIONS: [&str; 5] = ["configurations", "layers", "pods", "storage", "users"];
 const FILES: [&str; 5] = ["images.json", "leases", "leases.tmp", "locks", "pod-range"];
 /// The folder of the containers' own files, and what is in it.
@@ -77,7 +77,7 @@ fn directories(config: &Path, environment: &str) -> anyhow::Result<RuntimeOption
 pub(super) fn remove_own(directory: &Path) -> anyhow::Result<Option<String>> {
     let shown = directory.display();
     let removing = || format!("removing {shown}");
-    // Whoever put a link there meant the folder behind it.
+    // If the path is a link, use the folder that it points to.
     let directory = match directory.canonicalize() {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
         found => found.with_context(removing)?,
@@ -102,7 +102,7 @@ pub(super) fn remove_own(directory: &Path) -> anyhow::Result<Option<String>> {
         super::remove(&path)?;
     }
     match fs::remove_dir(&directory) {
-        // A disk of its own stays, empty.
+        // A mount point cannot be removed, so it stays empty.
         Err(error) if is_disk(&error) => tell(format_args!("emptied {shown}")),
         removed => {
             removed.with_context(removing)?;
@@ -119,7 +119,7 @@ fn is_disk(error: &io::Error) -> bool {
     )
 }
 
-/// Whether a node has made this, with all that is in it.
+/// Whether a node has created this entry and everything in it.
 fn is_own(path: &Path, name: &str) -> io::Result<bool> {
     let is_known: fn(&str) -> bool = match name {
         CONTAINERS | "keeper" => |name| OF_CONTAINERS.contains(&name),
@@ -137,7 +137,7 @@ fn is_own(path: &Path, name: &str) -> io::Result<bool> {
     Ok(true)
 }
 
-/// Whether a name begins with an id, as those of pods and volumes' folders (a UUID), layers and images (a hash) do.
+/// Whether a name begins with an id: a UUID (folders of pods and volumes) or a hash (layers and images).
 fn is_generated(name: &str) -> bool {
     let id = name.strip_prefix("pvc-").unwrap_or(name).as_bytes();
     let is_hex = |bytes: &[u8]| bytes.iter().all(u8::is_ascii_hexdigit);

@@ -1,4 +1,4 @@
-//! The flags of `kagero run` about people who log in by a provider of their own (OpenID Connect). They are named as those of
+//! The flags of `kagero run` for login through an OpenID Connect provider. They have the same names as in
 //! kube-apiserver.
 
 use std::fs;
@@ -12,7 +12,7 @@ use crate::env::clock::SystemClock;
 use crate::env::issuer::Issuer;
 use crate::http::{Login, LoginRules};
 
-/// Who else says who people are.
+/// The options for OpenID Connect.
 #[derive(Args, Clone, Debug)]
 #[expect(clippy::struct_field_names, reason = "they are the flags' names")]
 pub struct LoginArgs {
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn names_have_a_prefix_unless_they_are_unique_or_nobody_wants_it() {
+    fn names_have_a_prefix_unless_they_are_unique_or_it_is_disabled() {
         let prefix = |arguments: &[&str]| rules(arguments).unwrap().unwrap().user_prefix;
         assert_eq!(prefix(&[]), "https://a.example/b#");
         assert_eq!(prefix(&["--oidc-username-claim=email"]), "");

@@ -1,7 +1,7 @@
-//! [`Trouble`]: explains in one line why pods do not run: the most frequent reason among them, or the cluster's newest
-//! warning.
+//! [`Problems`]: explains in one line why pods do not run. It reports the most frequent reason among them, or the
+//! cluster's newest warning.
 //!
-//! Pods that are just being created are no problem and are not reported.
+//! A pod that is still being created does not count as a problem.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -9,8 +9,8 @@ use std::time::Duration;
 use serde_json::Value;
 use tokio::time::Instant;
 
-/// How long no pod may get its image before the demo gives up. A pull is repeated after 10 s, and again 20 s later.
-pub const NO_IMAGE_PATIENCE: Duration = Duration::from_secs(30);
+/// The demo gives up if no pod could pull its image for this long. A pull is repeated after 10 s, and again 20 s later.
+pub const NO_IMAGE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Reasons of containers whose image could not be pulled.
 const NO_IMAGE: [&str; 4] = [
     "ErrImagePull",
@@ -19,20 +19,20 @@ const NO_IMAGE: [&str; 4] = [
     "ErrImageNeverPull",
 ];
 /// Reasons of containers that are being created.
-const ON_ITS_WAY: [&str; 2] = ["ContainerCreating", "PodInitializing"];
+const CREATING: [&str; 2] = ["ContainerCreating", "PodInitializing"];
 /// The most characters of a message that are shown. An engine's message may fill a page.
 const MESSAGE_CHARS_MAX: usize = 300;
 
 /// The problems of the pods that should run.
 #[derive(Debug, Default)]
-pub struct Trouble {
+pub struct Problems {
     /// Uids of the pods whose image could not be pulled.
     without_image: BTreeSet<String>,
-    /// Since when this has been so for all pods.
+    /// Since when all pods have been without an image.
     no_image_since: Option<Instant>,
 }
 
-impl Trouble {
+impl Problems {
     /// Takes a list of pods. Returns the most frequent problem as `2 pods: REASON: message`.
     pub fn of_pods(&mut self, pods: &[Value], now: Instant) -> Option<String> {
         let mut reasons: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
@@ -62,9 +62,9 @@ impl Trouble {
     }
 
     /// Whether the demo should give up, because no pod can get its image.
-    pub fn is_hopeless(&self, now: Instant) -> bool {
+    pub fn should_give_up(&self, now: Instant) -> bool {
         let since = self.no_image_since;
-        since.is_some_and(|since| now.duration_since(since) >= NO_IMAGE_PATIENCE)
+        since.is_some_and(|since| now.duration_since(since) >= NO_IMAGE_TIMEOUT)
     }
 }
 
@@ -89,7 +89,7 @@ fn waits_for(pod: &Value) -> Option<(&str, &str)> {
     waiting.find_map(|waiting| {
         let reason = waiting["reason"].as_str()?;
         let message = waiting["message"].as_str().unwrap_or_default();
-        (!ON_ITS_WAY.contains(&reason)).then_some((reason, message))
+        (!CREATING.contains(&reason)).then_some((reason, message))
     })
 }
 
@@ -135,48 +135,51 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn commonest_reason_for_waiting_is_printed() {
         let now = Instant::now();
-        let mut trouble = Trouble::default();
+        let mut problems = Problems::default();
         let making = waiting("a", "ContainerCreating");
-        assert_eq!(trouble.of_pods(std::slice::from_ref(&making), now), None);
+        assert_eq!(problems.of_pods(std::slice::from_ref(&making), now), None);
         let pods = [
             making,
             waiting("b", "ErrImagePull"),
             waiting("c", "CrashLoopBackOff"),
             waiting("d", "ErrImagePull"),
         ];
-        let told = trouble.of_pods(&pods, now);
-        assert_eq!(told.as_deref(), Some("2 pods: ErrImagePull: no such"));
+        let reported = problems.of_pods(&pods, now);
+        assert_eq!(reported.as_deref(), Some("2 pods: ErrImagePull: no such"));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn hope_ends_when_no_pod_got_its_image_for_long() {
+    async fn gives_up_when_no_pod_can_pull_its_image() {
         let begun = Instant::now();
-        let mut trouble = Trouble::default();
+        let mut problems = Problems::default();
         let one = waiting("a", "ErrImagePull");
-        let _ = trouble.of_pods(&[one.clone(), waiting("b", "ContainerCreating")], begun);
-        assert!(!trouble.is_hopeless(begun + NO_IMAGE_PATIENCE), "b may run");
+        let _ = problems.of_pods(&[one.clone(), waiting("b", "ContainerCreating")], begun);
+        assert!(
+            !problems.should_give_up(begun + NO_IMAGE_TIMEOUT),
+            "b may run"
+        );
         let all = [one, waiting("b", "ImagePullBackOff")];
-        let _ = trouble.of_pods(&all, begun);
+        let _ = problems.of_pods(&all, begun);
         // While a pull is repeated, the container counts as being created.
         let again = [waiting("a", "ContainerCreating"), all[1].clone()];
-        let _ = trouble.of_pods(&again, begun + NO_IMAGE_PATIENCE / 2);
-        assert!(!trouble.is_hopeless(begun + NO_IMAGE_PATIENCE / 2));
-        assert!(trouble.is_hopeless(begun + NO_IMAGE_PATIENCE));
+        let _ = problems.of_pods(&again, begun + NO_IMAGE_TIMEOUT / 2);
+        assert!(!problems.should_give_up(begun + NO_IMAGE_TIMEOUT / 2));
+        assert!(problems.should_give_up(begun + NO_IMAGE_TIMEOUT));
         let runs = [pod("a", json!({"running": {}})), all[1].clone()];
-        let _ = trouble.of_pods(&runs, begun + NO_IMAGE_PATIENCE);
-        assert!(!trouble.is_hopeless(begun + NO_IMAGE_PATIENCE * 2));
+        let _ = problems.of_pods(&runs, begun + NO_IMAGE_TIMEOUT);
+        assert!(!problems.should_give_up(begun + NO_IMAGE_TIMEOUT * 2));
     }
 
     #[test]
-    fn the_newest_warning_is_told_and_nothing_normal() {
+    fn the_newest_warning_is_reported_and_normal_events_are_not() {
         let event = |kind: &str, time: &str, reason: &str| json!({"type": kind, "lastTimestamp": time, "reason": reason, "message": "m"});
         let events = [
             event("Warning", "2026-01-01T00:00:02Z", "FailedScheduling"),
             event("Warning", "2026-01-01T00:00:01Z", "Failed"),
             event("Normal", "2026-01-01T00:00:03Z", "Pulling"),
         ];
-        let told = newest_warning(&events);
-        assert_eq!(told.as_deref(), Some("FailedScheduling: m"));
+        let reported = newest_warning(&events);
+        assert_eq!(reported.as_deref(), Some("FailedScheduling: m"));
         assert_eq!(newest_warning(&events[2..]), None);
     }
 }
