@@ -1,4 +1,5 @@
-//! [`ApiService`]: keeps the Service `default/kubernetes`, through which pods reach the API, and its endpoints: the members.
+//! [`ApiService`]: maintains the Service `default/kubernetes`, through which pods reach the API. Its endpoints are the
+//! members.
 
 use std::collections::BTreeMap;
 
@@ -29,7 +30,8 @@ const PORT_NAME: &str = "https";
 /// The port of the API on a node, if nothing else was set.
 const TARGET_PORT: i32 = 6_443;
 
-/// Most nodes among the endpoints, as many as an `Endpoints` object may have. Each client needs only one of them.
+/// The maximum number of nodes among the endpoints: the limit of an `Endpoints` object. Each client needs only one of
+/// them.
 const NODES_MAX: usize = 1_000;
 
 /// The controller of this one Service.
@@ -88,7 +90,8 @@ impl Controller for ApiService {
             return Ok(outcome);
         };
         if service.metadata.deletion_timestamp.is_none() {
-            // An attacker may control a worker, and must not draw other nodes' pods to it. It only passes connections on anyway.
+            // Prefer members. A compromised worker must not receive the API traffic of other nodes' pods, and a worker
+            // only forwards connections anyway.
             let mut nodes = apis(cache, false);
             if nodes.is_empty() {
                 nodes = apis(cache, true);

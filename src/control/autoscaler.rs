@@ -1,4 +1,5 @@
-//! [`Autoscalers`] sets the number of a workload's replicas by what its pods use, as Kubernetes' HorizontalPodAutoscalers.
+//! [`Autoscalers`] sets the number of a workload's replicas from its pods' usage, like Kubernetes'
+//! HorizontalPodAutoscaler controller.
 //!
 //! The nodes measure CPU and memory, of whole pods and of their containers. All other metrics come from other API servers
 //! (`outside.rs`).
@@ -30,20 +31,20 @@ use crate::resource::schema::quantity::Quantity;
 use crate::resource::selector::Labels;
 use crate::resource::{Cache, ObjectKey, Request, Writer};
 pub use outside::metric_queries;
-use pace::{Bounds, HISTORY, History, Told};
+use pace::{Bounds, Explanation, HISTORY, History};
 use replicas::{Goal, Proposal, Sample, propose};
 
 const WRITER: Writer = Writer {
     user: "system:kagero:horizontal-pod-autoscaler",
 };
-/// Time between two looks at a workload; Kubernetes' `--horizontal-pod-autoscaler-sync-period`.
+/// Time between two checks of a workload; Kubernetes' `--horizontal-pod-autoscaler-sync-period`.
 const INTERVAL: Duration = Duration::from_secs(15);
-/// Time until it looks again for a metric that is being read for the first time.
+/// Delay before the next check while a metric is being read for the first time.
 const READ_SOON: Duration = Duration::from_secs(1);
-/// While a pod is younger, its CPU time counts only once it is ready: programs are busy when they start. Kubernetes'
-/// `--horizontal-pod-autoscaler-cpu-initialization-period`.
+/// The CPU time of a pod younger than this counts only once the pod is ready, because programs are busy when they
+/// start. Kubernetes' `--horizontal-pod-autoscaler-cpu-initialization-period`.
 const STARTS_FOR: SignedDuration = SignedDuration::from_mins(5);
-/// A pod whose state last changed so soon after its start has never been ready. Kubernetes'
+/// An unready pod whose readiness last changed within this time after its start has never been ready. Kubernetes'
 /// `--horizontal-pod-autoscaler-initial-readiness-delay`.
 const FIRST_READY_AFTER: SignedDuration = SignedDuration::from_secs(30);
 
@@ -56,7 +57,7 @@ struct Target {
     replicas: i32,
     existing: i32,
     selector: Labels,
-    /// The same as in the workload's object.
+    /// The workload's selector.
     labels: LabelSelector,
     /// Makes the request that sets its size.
     scale: fn(&ObjectKey, i32) -> Request,
@@ -113,7 +114,7 @@ impl Controller for Autoscalers {
             }
             Ok(target) => {
                 let why = "the HPA controller was able to get the target's current scale";
-                tell(
+                set_condition(
                     &mut status,
                     "AbleToScale",
                     true,
@@ -126,7 +127,7 @@ impl Controller for Autoscalers {
                 if wanted != target.replicas {
                     let message = format!("New size: {wanted}; reason: {reason}");
                     let event = rescaled(scaler, &message, now, entropy);
-                    outcome.write_and_tell((target.scale)(&target_key, wanted), event);
+                    outcome.write_with_event((target.scale)(&target_key, wanted), event);
                     status.last_scale_time = Some(Time(whole_second(now)));
                 }
             }
@@ -134,7 +135,7 @@ impl Controller for Autoscalers {
                 let why = format!(
                     "the HPA controller was unable to get the target's current scale: {why}"
                 );
-                tell(
+                set_condition(
                     &mut status,
                     "AbleToScale",
                     false,
@@ -149,7 +150,7 @@ impl Controller for Autoscalers {
     }
 }
 
-/// Writes what an autoscaler remembers and says, if that has changed.
+/// Writes an autoscaler's history and status, if they have changed.
 fn save(
     outcome: &mut Outcome,
     key: &ObjectKey,
@@ -194,7 +195,7 @@ fn rescaled(
     )
 }
 
-/// Finds what an autoscaler scales; the error says why it cannot.
+/// Finds the workload that an autoscaler scales, or returns why that is impossible.
 fn target(cache: &Cache, key: &ObjectKey, kind: &str) -> Result<Target, String> {
     fn with<T: Cached>(
         cache: &Cache,
@@ -252,7 +253,7 @@ fn target(cache: &Cache, key: &ObjectKey, kind: &str) -> Result<Target, String> 
     }
 }
 
-/// Decides the size, and says in the status why. Returns the reason for a change.
+/// Decides the size, and records the reason in the status. Returns the reason for a change.
 fn scale(
     cache: &Cache,
     key: &ObjectKey,
@@ -273,7 +274,7 @@ fn scale(
     status.desired_replicas = current;
     if current == 0 && bounds.least != 0 {
         let why = "scaling is disabled since the replica count of the target is zero";
-        tell(status, "ScalingActive", false, "ScalingDisabled", why, now);
+        set_condition(status, "ScalingActive", false, "ScalingDisabled", why, now);
         return String::new();
     }
     for (is_outside, bound, why) in [
@@ -297,10 +298,10 @@ fn scale(
         return String::new();
     };
     let step = history.step(bounds, current, wanted, now);
-    let (reason, why): Told = step.able;
-    tell(status, "AbleToScale", true, reason, why, now);
+    let (reason, why): Explanation = step.able;
+    set_condition(status, "AbleToScale", true, reason, why, now);
     let (is_limited, (reason, why)) = step.limited;
-    tell(status, "ScalingLimited", is_limited, reason, why, now);
+    set_condition(status, "ScalingLimited", is_limited, reason, why, now);
     status.desired_replicas = step.replicas;
     if step.replicas == current {
         return String::new();
@@ -313,7 +314,7 @@ fn scale(
     }
 }
 
-/// The largest number that any metric asks for, and the metric's name. `None` if too little is known to say.
+/// The largest number of replicas that any metric proposes, and the metric's name. `None` if there is too little data.
 fn measure(
     cache: &Cache,
     key: &ObjectKey,
@@ -335,30 +336,30 @@ fn measure(
             Err(problem) => failed.push(problem),
         }
     }
-    let told = found
+    let statuses = found
         .iter()
         .map(|measured| serde_json::from_value(measured.status.clone()));
     status.current_metrics =
-        Some(told.filter_map(Result::ok).collect()).filter(|all: &Vec<_>| !all.is_empty());
+        Some(statuses.filter_map(Result::ok).collect()).filter(|all: &Vec<_>| !all.is_empty());
     let largest = found
         .iter()
         .max_by_key(|measured| measured.proposal.replicas);
-    // Nobody knows whether a metric that failed would ask for more.
+    // Do not scale down if a metric failed, because it might have proposed more replicas.
     let largest = largest.filter(|it| failed.is_empty() || it.proposal.replicas >= target.replicas);
     let Some(largest) = largest else {
         let unset = ("InvalidMetricSourceType", "no metric is set".to_owned());
         let (reason, why) = failed.into_iter().next().unwrap_or(unset);
         let why = format!("the HPA was unable to compute the replica count: {why}");
-        tell(status, "ScalingActive", false, reason, &why, now);
+        set_condition(status, "ScalingActive", false, reason, &why, now);
         return None;
     };
     let name = largest.name.clone();
     let why = format!("the HPA was able to successfully calculate a replica count from {name}");
-    tell(status, "ScalingActive", true, "ValidMetricFound", &why, now);
+    set_condition(status, "ScalingActive", true, "ValidMetricFound", &why, now);
     Some((largest.proposal.replicas, name))
 }
 
-/// What one metric asks for; the error is the reason and the message of the condition.
+/// The proposal of one metric. The error is the reason and the message of the condition.
 fn one_metric(
     cache: &Cache,
     metric: &MetricSpec,
@@ -442,7 +443,7 @@ fn goal_of(resource: &str, target: &MetricTarget) -> Option<Goal> {
     Some(Goal::Utilization(u64::try_from(percent).ok()?))
 }
 
-/// What a pod, or one container of it, uses and requests.
+/// The usage and the request of a pod, or of one of its containers.
 fn sample(
     cache: &Cache,
     pod: &Pod,
@@ -498,7 +499,7 @@ fn sample(
     })
 }
 
-/// Whether the CPU time of a pod is still that of its start.
+/// Whether a pod's CPU time still reflects its start-up.
 fn is_starting(pod: &Pod, now: Timestamp) -> bool {
     let started = pod
         .status
@@ -520,7 +521,7 @@ fn is_starting(pod: &Pod, now: Timestamp) -> bool {
 }
 
 /// Sets a condition.
-fn tell(
+fn set_condition(
     status: &mut HorizontalPodAutoscalerStatus,
     kind: &str,
     is_true: bool,

@@ -2,7 +2,8 @@
 //! `default` in every namespace, a default StorageClass, two PriorityClasses, and the FlowSchemas and priority levels
 //! that clients expect.
 //!
-//! This is a controller and not a step of the cluster's bootstrap, so that it also restores what somebody deleted.
+//! This is a controller and not a step of the cluster's bootstrap, so that it also restores objects that a user
+//! deleted.
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Namespace, ServiceAccount};
@@ -28,7 +29,7 @@ const WRITER: Writer = Writer {
 /// The namespaces that exist in every Kubernetes cluster.
 const NAMESPACES: [&str; 4] = ["default", "kube-node-lease", "kube-public", "kube-system"];
 const SERVICE_ACCOUNT: &str = "default";
-/// The key with which the cluster-scoped objects are created, too.
+/// The key whose reconciliation also creates the cluster-scoped objects.
 const DEFAULT: &str = "default";
 
 /// The ServiceCIDR that every Kubernetes cluster has.
@@ -37,7 +38,8 @@ const SERVICE_CIDR: &str = "kubernetes";
 /// The controller of these objects. Its keys are namespaces.
 #[derive(Debug)]
 pub struct Bootstrap {
-    /// The ranges of a new cluster's Services. The ServiceCIDR `kubernetes` keeps them, whichever node leads later.
+    /// The ranges of a new cluster's Services. They are stored in the ServiceCIDR `kubernetes`, so later leaders use
+    /// the same.
     pub service_ranges: Vec<String>,
     /// The authority of the API's certificates, if there is one.
     pub root_ca: RootCa,
@@ -92,7 +94,7 @@ impl Controller for Bootstrap {
     ) -> Result<Outcome, ReconcileError> {
         let mut outcome = Outcome::default();
         let object = |kind: &str, meta| json!({"apiVersion": "v1", "kind": kind, "metadata": meta});
-        // It is written before the first namespace, so no Service can be created before it.
+        // The ServiceCIDR is written before the first namespace, so no Service can be created before it.
         let range = ObjectKey::new("", SERVICE_CIDR);
         if key.name == DEFAULT && cache.get::<ServiceCIDR>(&range).is_none() {
             let mut range = json!({
@@ -101,8 +103,8 @@ impl Controller for Bootstrap {
                 "metadata": {"name": SERVICE_CIDR},
                 "spec": {"cidrs": self.service_ranges},
             });
-            // No pod can be created before it either. So each new pod can learn from it whether this cluster makes
-            // tokens.
+            // No pod can be created before the ServiceCIDR either. So it can record, for all new pods, whether this
+            // cluster issues tokens.
             if self.root_ca.exists() {
                 range["metadata"]["annotations"] = json!({MAKES_TOKENS: "true"});
             }

@@ -53,8 +53,8 @@ impl Claims for ReplicationController {
     }
 }
 
-/// How many objects are asked at once whether they want to adopt another one. With the longest selectors this takes
-/// some milliseconds.
+/// How many objects are checked in one batch for whether they want to adopt an object. With the longest selectors a
+/// batch takes some milliseconds.
 const ASKED_MAX: usize = 500;
 
 /// Keys of the `T` objects that manage a changed object, or did so before.
@@ -119,7 +119,7 @@ pub(crate) struct ControllerRefManager<'a> {
 }
 
 impl<'a> ControllerRefManager<'a> {
-    /// Makes it from an object whose adoptions and releases `writer` writes.
+    /// Creates the manager for an object. `writer` writes its adoptions and releases.
     pub(crate) fn of<T: Claims>(
         writer: Writer,
         key: &'a ObjectKey,
@@ -165,7 +165,7 @@ impl<'a> ControllerRefManager<'a> {
         let mut claimed = Vec::new();
         for (key, object) in cache.owned_by::<T>(uid) {
             let meta = object.meta();
-            // Somebody in another namespace may name this owner, too.
+            // An object in another namespace may also name this owner.
             let is_foreign = key.namespace != self.namespace;
             if is_foreign || controller_of(meta).is_none_or(|owner| owner.uid != uid) {
                 continue;

@@ -1,7 +1,7 @@
-//! [`CronJobs`] starts a Job whenever the schedule says so, and deletes old ones.
+//! [`CronJobs`] starts Jobs on a schedule, and deletes old ones.
 //!
-//! The Jobs themselves are its memory: each has the time for which it was due in its name and in an annotation. So a Job
-//! is never started twice for the same time, whichever leader asks.
+//! Its state is in the Jobs themselves: each Job has its scheduled time in its name and in an annotation. So a Job is
+//! never started twice for the same time, even if the leader changes.
 
 #[cfg(test)]
 mod tests;
@@ -31,7 +31,7 @@ const WRITER: Writer = Writer {
 };
 /// The time for which a Job was due.
 const SCHEDULED: &str = "batch.kubernetes.io/cronjob-scheduled-timestamp";
-/// Jobs kept if the spec does not say, successful and failed ones. Kubernetes' defaults.
+/// How many successful and failed Jobs are kept by default, as in Kubernetes.
 const HISTORY: [i32; 2] = [3, 1];
 
 /// The controller of CronJobs.
@@ -78,7 +78,7 @@ impl Controller for CronJobs {
             let owner = controller_of(&job.metadata);
             job.metadata.deletion_timestamp.is_none() && owner.is_some_and(|owner| owner.uid == uid)
         });
-        let mut turn = Turn {
+        let mut turn = Reconciliation {
             key,
             cron,
             spec,
@@ -98,7 +98,7 @@ impl Controller for CronJobs {
 }
 
 /// One reconciliation of a CronJob.
-struct Turn<'a> {
+struct Reconciliation<'a> {
     key: &'a ObjectKey,
     cron: &'a CronJob,
     spec: &'a CronJobSpec,
@@ -116,13 +116,13 @@ fn result(job: &Job) -> Option<&str> {
     Some(&end.type_)
 }
 
-/// The time for which the CronJob started a Job; `None` for one that a user made of its template.
+/// The time for which the CronJob started a Job; `None` for a Job that a user created from the template.
 fn scheduled(job: &Job) -> Option<Timestamp> {
     let time = job.metadata.annotations.as_ref()?.get(SCHEDULED)?;
     time.parse().ok()
 }
 
-impl<'a> Turn<'a> {
+impl<'a> Reconciliation<'a> {
     /// Jobs that the CronJob has started and that have not finished.
     fn active(&self) -> Vec<(&'a ObjectKey, &'a Arc<Job>)> {
         let jobs = self.jobs.iter().copied();
@@ -170,7 +170,7 @@ impl<'a> Turn<'a> {
         let delete = WRITER.delete_as::<Job>(key, &job.metadata, deletion);
         let message = format!("Deleted job {}", key.name);
         let event = self.event(Level::Normal, "SuccessfulDelete", &message);
-        self.outcome.write_and_tell(delete, event);
+        self.outcome.write_with_event(delete, event);
     }
 
     fn event(&mut self, level: Level, reason: &str, message: &str) -> Request {
@@ -183,7 +183,7 @@ impl<'a> Turn<'a> {
         event(source, level, reason, message, self.now, self.entropy)
     }
 
-    /// Writes the status if it changed, and says which Jobs have finished.
+    /// Writes the status if it changed, with Events about the Jobs that have finished.
     fn update_status(&mut self) {
         let before = self.cron.status.clone().unwrap_or_default();
         let active: Vec<Value> = self
@@ -240,7 +240,7 @@ impl<'a> Turn<'a> {
         match ended {
             Some(message) => {
                 let event = self.event(Level::Normal, "SawCompletedJob", &message);
-                self.outcome.write_and_tell(write, event);
+                self.outcome.write_with_event(write, event);
             }
             None => self.outcome.write(write),
         }
@@ -250,7 +250,7 @@ impl<'a> Turn<'a> {
     fn start_due(&mut self) {
         let zone = self.spec.time_zone.as_deref();
         let zone = zone.map_or(Some(TimeZone::UTC), time_zone);
-        // Validation refuses what cannot be read.
+        // Validation rejects schedules and time zones that cannot be parsed.
         let Some((schedule, zone)) = Schedule::parse(&self.spec.schedule).ok().zip(zone) else {
             return;
         };
@@ -263,7 +263,7 @@ impl<'a> Turn<'a> {
         let created = created.map_or(self.now, |time| time.0);
         let mut since = self.last_scheduled().unwrap_or(created);
         if let Some(deadline) = self.spec.starting_deadline_seconds {
-            // What is older is too late. A missed start is not made up for after that.
+            // Starts that were due before this time are skipped.
             let oldest = self.now.checked_sub(SignedDuration::from_secs(deadline));
             since = since.max(oldest.unwrap_or(since));
         }
@@ -297,7 +297,7 @@ impl<'a> Turn<'a> {
         let create = WRITER.create(ResourceName::of::<Job>(), &self.key.namespace, job);
         let message = format!("Created job {name}");
         let event = self.event(Level::Normal, "SuccessfulCreate", &message);
-        self.outcome.write_and_tell(create, event);
+        self.outcome.write_with_event(create, event);
     }
 }
 

@@ -1,8 +1,8 @@
-//! Deletes all objects of a custom resource whose definition is being deleted, then lets the definition go. From the moment
-//! of its deletion the write path refuses new objects, so their number only falls.
+//! Deletes all objects of a custom resource whose definition is being deleted, then lets the deletion of the definition
+//! finish. The write path rejects new objects during that time, so their number only falls.
 //!
-//! When a definition is deleted, other definitions may get the names that it had. This controller has them checked
-//! again.
+//! When a definition is deleted, its names become free for other definitions. This controller triggers a new check of
+//! their names.
 
 use jiff::Timestamp;
 use rand::RngCore;
@@ -66,7 +66,7 @@ impl Controller for CustomResources {
         let meta = &definition.metadata;
         if meta.deletion_timestamp.is_none() {
             if !definition.is_established() && !definition.has_rival(cache) {
-                // The write path looks at the names again.
+                // An empty patch makes the write path check the names again.
                 outcome.write(WRITER.patch::<CustomDefinition>(key, json!({})));
             }
             return Ok(outcome);

@@ -1,7 +1,7 @@
 //! [`DisruptionBudgets`] computes how many pods of each PodDisruptionBudget may be evicted now.
 //!
-//! The eviction itself checks and lowers that number (`resource/plan/eviction.rs`). No budget can prevent that a
-//! machine fails.
+//! The eviction itself checks and lowers that number (`resource/plan/eviction.rs`). A budget does not protect against
+//! the failure of a machine.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -42,7 +42,8 @@ impl Controller for DisruptionBudgets {
         "disruption-controller"
     }
 
-    /// The budget itself; for a pod or its owner, all budgets of the namespace: the pod may have had other labels.
+    /// A changed budget itself. For a pod or its owner, all budgets of the namespace, because the pod's labels may have
+    /// changed.
     fn keys_for(&self, change: &Change, cache: &Cache) -> Vec<ObjectKey> {
         match change.prefix.as_str() {
             PodDisruptionBudget::PREFIX => vec![change.key.clone()],
@@ -97,7 +98,7 @@ impl Controller for DisruptionBudgets {
             observed_generation: budget.metadata.generation,
             conditions: before.conditions.clone(),
         };
-        judge(&mut status, now);
+        sync_condition(&mut status, now);
         if budget.status.as_ref() != Some(&status) {
             let mut patch = json!(status);
             // A merge patch removes only what it names.
@@ -107,7 +108,7 @@ impl Controller for DisruptionBudgets {
                     patch["disruptedPods"][&name] = Value::Null;
                 }
             }
-            // An eviction may have lowered the number since: then this count is outdated.
+            // Patch only this version. If an eviction has lowered the number in the meantime, this count is outdated.
             let patch = json!({ "metadata": at_this_version(&budget.metadata), "status": patch });
             outcome.write(WRITER.patch::<PodDisruptionBudget>(key, patch).on("status"));
         }
@@ -190,7 +191,7 @@ fn scale(cache: &Cache, pods: &[Owned<'_>]) -> i32 {
     sizes.into_values().fold(0, i32::saturating_add)
 }
 
-/// The size that a controller wants, with the UID of the object that says so.
+/// The size that a controller wants, and the UID of the object that defines that size.
 fn size<'a>(cache: &'a Cache, key: &ObjectKey, kind: &str) -> Option<(Option<&'a str>, i32)> {
     let (meta, replicas) = match kind {
         "ReplicaSet" => {
@@ -217,8 +218,8 @@ fn size<'a>(cache: &'a Cache, key: &ObjectKey, kind: &str) -> Option<(Option<&'a
     Some((meta.uid.as_deref(), replicas.unwrap_or(1)))
 }
 
-/// Keeps the condition `DisruptionAllowed`.
-fn judge(status: &mut PodDisruptionBudgetStatus, now: Timestamp) {
+/// Updates the condition `DisruptionAllowed`.
+fn sync_condition(status: &mut PodDisruptionBudgetStatus, now: Timestamp) {
     const KIND: &str = "DisruptionAllowed";
     let (value, reason) = if status.disruptions_allowed > 0 {
         ("True", "SufficientPods")

@@ -3,7 +3,7 @@
 //! A source may write 25 Events about an object, and then one every five minutes (client-go,
 //! `record.EventSourceObjectSpamFilter`); and some fifty a second about all objects together (`--kube-api-qps` of
 //! kube-scheduler and kube-controller-manager). Without this, a Deployment of a million pods would write two Events per
-//! pod, which nobody reads and every replica stores. Unlike Kubernetes, it does not merge similar Events into one with
+//! pod, which no user reads but every replica stores. Unlike Kubernetes, it does not merge similar Events into one with
 //! a count.
 
 use std::collections::BTreeMap;
@@ -17,11 +17,11 @@ use crate::resource::{Request, Verb};
 const OBJECT_BURST: f64 = 25.0;
 /// Further Events per second (client-go, `defaultSpamQPS`).
 const OBJECT_PER_SECOND: f64 = 1.0 / 300.0;
-/// The same for all objects together: some thousand pods may be created at once, and each gets its Events.
+/// The burst for all objects together: a few thousand pods may be created at once, and each gets its Events.
 const ALL_BURST: f64 = 2_000.0;
 /// Kubernetes' scheduler writes no more than this.
 const ALL_PER_SECOND: f64 = 50.0;
-/// Most objects in `young`, and in `old`. An object that was forgotten may have 25 Events again.
+/// The maximum number of objects in each of `young` and `old`. An object that was dropped may have 25 Events again.
 const OBJECTS_MAX: usize = 2_048;
 
 /// A token bucket: how many Events may still pass.
@@ -48,9 +48,9 @@ impl Bucket {
 #[derive(Debug)]
 pub struct EventFilter {
     all: Bucket,
-    /// Buckets by source and object, those used recently.
+    /// The recently used buckets, by source and object.
     young: BTreeMap<String, Bucket>,
-    /// Those used before; dropped when `young` is full again.
+    /// The buckets that were used earlier. They are dropped when `young` is full again.
     old: BTreeMap<String, Bucket>,
 }
 
@@ -68,7 +68,7 @@ impl Default for EventFilter {
 }
 
 impl EventFilter {
-    /// Removes Events that are too many from these create requests.
+    /// Removes the Events that exceed the limits from these create requests.
     pub fn pass(&mut self, mut events: Vec<Request>, now: Duration) -> Vec<Request> {
         events.retain(|event| self.allows(event, now));
         events

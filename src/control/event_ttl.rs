@@ -15,18 +15,18 @@ use crate::store;
 
 /// How long an event is kept after it was last seen (kube-apiserver's `--event-ttl` default).
 const EVENT_AGE_MAX: Duration = Duration::from_secs(3_600);
-/// Events kept whatever their age: about 10 MB of memory on every voter.
+/// The maximum number of events: about 10 MB of memory on every voter.
 const EVENTS_MAX: usize = 10_000;
 /// How far in the future an Event's time may be. Clocks do not differ by more, so a later time is wrong.
 const CLOCKS_DIFFER_MAX: SignedDuration = SignedDuration::from_secs(60);
-/// Most events deleted in one sweep. The next sweep follows at once and deletes more.
+/// The maximum number of events deleted in one sweep. The next sweep follows at once and deletes more.
 const SWEEP_EVENTS_MAX: usize = 1_000;
 const PREFIX: &str = "events/";
 const WRITER: Writer = Writer {
     user: "system:kagero:event-ttl",
 };
 
-/// Knows when each event was last seen.
+/// Tracks when each event was last seen.
 ///
 /// Invariant: `by_age` and `seen` hold the same pairs.
 #[derive(Debug, Default)]
@@ -87,7 +87,7 @@ impl EventTtl {
         }
         let Some(record) = record else { return };
         let times = serde_json::from_slice::<Times>(&record.value).ok();
-        // Something else keeps an event that is being deleted. To delete it again would only delay the others.
+        // An event that is already being deleted waits for a finalizer. Deleting it again would only delay the others.
         let ends = |times: &Times| times.metadata.deletion_timestamp.is_some();
         if times.as_ref().is_some_and(ends) {
             return;
@@ -107,9 +107,9 @@ fn is_old(seen: Timestamp, now: Timestamp) -> bool {
 /// When an event was last seen, according to the event, if that is plausible. A client may write any time, and an event
 /// of the far future would outlive all others.
 fn last_seen(times: &Times, now: Timestamp) -> Option<Timestamp> {
-    let said = times.last_timestamp.or(times.event_time);
-    let said = said.filter(|time| time.duration_since(now) <= CLOCKS_DIFFER_MAX);
-    let seen = said.or(times.metadata.creation_timestamp)?;
+    let reported = times.last_timestamp.or(times.event_time);
+    let reported = reported.filter(|time| time.duration_since(now) <= CLOCKS_DIFFER_MAX);
+    let seen = reported.or(times.metadata.creation_timestamp)?;
     Some(seen.min(now))
 }
 

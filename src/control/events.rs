@@ -14,7 +14,7 @@ use crate::resource::{Request, ResourceName, Writer};
 pub enum Level {
     /// Normal operation.
     Normal,
-    /// Somebody may have to act.
+    /// A user may have to act.
     Warning,
 }
 

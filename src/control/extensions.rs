@@ -1,6 +1,6 @@
-//! [`Extensions`]: tells of each APIService whether something is ready behind it.
+//! [`Extensions`]: reports in each APIService's status whether a ready server is behind it.
 //!
-//! Unlike Kubernetes' controller it asks the server nothing: it would have to wait for the answer.
+//! Unlike Kubernetes' controller it sends no request to the server, because a reconciler cannot wait for a response.
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Service;
@@ -58,7 +58,7 @@ impl Controller for Extensions {
         let Some(api) = cache.get::<APIService>(key) else {
             return Ok(outcome);
         };
-        let judged = judge(cache, api);
+        let judged = availability(cache, api);
         let (status, reason, message) = match &judged {
             Ok((reason, message)) => ("True", reason, message),
             Err((reason, message)) => ("False", reason, message),
@@ -85,10 +85,10 @@ fn server(api: &APIService) -> Option<&ServiceReference> {
 }
 
 /// A reason as in Kubernetes, and a message.
-type Why = (&'static str, String);
+type Explanation = (&'static str, String);
 
 /// Whether requests can reach the server.
-fn judge(cache: &Cache, api: &APIService) -> Result<Why, Why> {
+fn availability(cache: &Cache, api: &APIService) -> Result<Explanation, Explanation> {
     let group = api.spec.as_ref().and_then(|spec| spec.group.as_deref());
     let Some(server) = server(api) else {
         return Ok(("Local", "Kagero serves it itself".to_owned()));

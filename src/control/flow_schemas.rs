@@ -1,5 +1,5 @@
-//! [`FlowSchemas`]: tells of each FlowSchema whether its priority level is missing. Nodes do not wait for that: they follow
-//! the objects themselves.
+//! [`FlowSchemas`]: reports in each FlowSchema's status whether its priority level is missing. Nodes do not depend on
+//! this status; they read the objects directly.
 
 use jiff::Timestamp;
 use k8s_openapi::api::flowcontrol::v1::FlowSchema;
@@ -14,7 +14,7 @@ use crate::resource::{Cache, ObjectKey, Writer};
 const WRITER: Writer = Writer {
     user: "system:kagero:flowschema-controller",
 };
-/// Starts the names of priority levels in the cache.
+/// The prefix of priority levels' names in the cache.
 const LEVELS: &str = "prioritylevelconfigurations.flowcontrol.apiserver.k8s.io/";
 
 /// The controller of FlowSchemas.
@@ -99,7 +99,7 @@ mod tests {
     use crate::control::world::World;
 
     #[test]
-    fn a_schema_says_whether_its_level_is_missing() {
+    fn a_schema_reports_whether_its_level_is_missing() {
         let mut world = World::new();
         let dangles = |world: &World| {
             let schema = world.get(&format!("{}//global-default", FlowSchema::PREFIX));

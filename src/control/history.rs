@@ -20,16 +20,16 @@ use crate::resource::cache::Cached;
 use crate::resource::request::names;
 use crate::resource::{Cache, ObjectKey, ResourceName};
 
-/// The label of a pod, and of a ControllerRevision, that says of which template it is.
+/// The label that identifies the template of a pod or of a ControllerRevision.
 pub(crate) const REVISION_LABEL: &str = "controller-revision-hash";
-/// Old revisions kept if the spec does not say; Kubernetes' default.
+/// How many old revisions are kept by default, as in Kubernetes.
 const HISTORY_DEFAULT: i32 = 10;
 
 /// The revisions of one object.
 pub(crate) struct History<'a> {
     /// All of them, the latest last.
     revisions: Vec<(&'a ObjectKey, &'a Arc<ControllerRevision>)>,
-    /// The one of the present template.
+    /// The revision of the present template.
     current: &'a ControllerRevision,
 }
 
@@ -109,7 +109,7 @@ fn new_revision(
         .and_then(|meta| meta.labels.as_ref());
     let mut labels = json!(labels.cloned().unwrap_or_default());
     labels[REVISION_LABEL] = json!(hash);
-    // The annotation with which `kubectl rollout history` explains a revision is among them.
+    // They include the annotation that `kubectl rollout history` shows as the cause of a revision.
     let annotations = owner.annotations.clone().unwrap_or_default();
     let annotations = annotations.into_iter();
     let annotations: serde_json::Map<_, _> = annotations

@@ -1,6 +1,6 @@
 //! Creates the IngressClass `kagero`, and writes to each Ingress the addresses of the nodes that serve it.
 //!
-//! The nodes themselves lead requests to Services (`actors/ingress`).
+//! The nodes themselves route requests to Services (`actors/ingress`).
 
 use std::collections::BTreeSet;
 
@@ -78,7 +78,10 @@ impl Controller for Ingresses {
                 class.map(AsRef::as_ref)
             };
             let is_ending = ingress.metadata.deletion_timestamp.is_some();
-            if is_ending || !is_ours(ingress, find) || told(ingress).eq(addresses.iter().copied()) {
+            if is_ending
+                || !is_ours(ingress, find)
+                || status_addresses(ingress).eq(addresses.iter().copied())
+            {
                 continue;
             }
             let points: Vec<_> = addresses.iter().map(|ip| json!({ "ip": ip })).collect();
@@ -90,7 +93,7 @@ impl Controller for Ingresses {
 }
 
 /// The addresses in an Ingress' status.
-fn told(ingress: &Ingress) -> impl Iterator<Item = &str> {
+fn status_addresses(ingress: &Ingress) -> impl Iterator<Item = &str> {
     let balancer = ingress
         .status
         .as_ref()
@@ -115,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn an_ingress_tells_where_it_is_served() {
+    fn an_ingress_status_has_the_addresses_that_serve_it() {
         let mut world = World::new();
         world.settle(&[&Ingresses]);
         let class = world.get("ingressclasses.networking.k8s.io//kagero");

@@ -1,4 +1,4 @@
-//! Questions of garbage collection and namespace deletion that concern all cached kinds at once.
+//! Queries over all cached kinds, for garbage collection and namespace deletion.
 //!
 //! Objects of other kinds (Events, IPAddresses) are neither owners nor dependents.
 
@@ -74,7 +74,7 @@ pub(crate) fn is_cluster_scoped(kind: &str) -> bool {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Owner {
     /// It exists, or its kind is not cached.
-    Solid,
+    Present,
     /// It exists, and is deleted only after its dependents.
     Waiting,
     /// It exists, and waits until its dependents are released from it.
@@ -90,26 +90,26 @@ pub fn owner(cache: &Cache, namespace: &str, reference: &OwnerReference) -> Owne
         ""
     } else if namespace.is_empty() {
         // A cluster-scoped object cannot have an owner in a namespace. As in Kubernetes, such a reference deletes nothing.
-        return Owner::Solid;
+        return Owner::Present;
     } else {
         namespace
     };
     if let Some(definition) = custom {
         let key = definition.key(namespace, &reference.name);
-        return judge(cache.get::<CustomObject>(&key), &reference.uid);
+        return state_of(cache.get::<CustomObject>(&key), &reference.uid);
     }
     let key = ObjectKey::new(namespace, &reference.name);
     each_kind!(T => {
         if reference.kind == T::KIND && reference.api_version == T::API_VERSION {
-            return judge(cache.get::<T>(&key), &reference.uid);
+            return state_of(cache.get::<T>(&key), &reference.uid);
         }
     });
     let mut kept = cache::untyped_kinds(&reference.kind);
     if let Some(row) = kept.find(|row| row.api_version() == reference.api_version) {
         let key = CustomObject::key_of(row, namespace, &reference.name);
-        return judge(cache.get::<CustomObject>(&key), &reference.uid);
+        return state_of(cache.get::<CustomObject>(&key), &reference.uid);
     }
-    Owner::Solid
+    Owner::Present
 }
 
 fn is_without_namespace(custom: Option<&Arc<CustomDefinition>>, kind: &str) -> bool {
@@ -119,7 +119,7 @@ fn is_without_namespace(custom: Option<&Arc<CustomDefinition>>, kind: &str) -> b
     )
 }
 
-/// The objects in [`CustomObject`]'s table that these owners may be. An owner does not tell its group.
+/// The objects in [`CustomObject`]'s table that may be these owners. The lookup does not know an owner's API group.
 pub(crate) fn custom_owners(
     cache: &Cache,
     namespace: &str,
@@ -134,7 +134,7 @@ pub(crate) fn custom_owners(
     keys.collect()
 }
 
-fn judge<T: Cached>(object: Option<&Arc<T>>, uid: &str) -> Owner {
+fn state_of<T: Cached>(object: Option<&Arc<T>>, uid: &str) -> Owner {
     let meta = object.map(|object| object.meta());
     match meta.filter(|meta| meta.uid.as_deref() == Some(uid)) {
         None => Owner::Gone,
@@ -142,7 +142,7 @@ fn judge<T: Cached>(object: Option<&Arc<T>>, uid: &str) -> Owner {
         Some(meta) if meta.deletion_timestamp.is_some() && has_finalizer(meta, ORPHAN) => {
             Owner::Orphaning
         }
-        Some(_) => Owner::Solid,
+        Some(_) => Owner::Present,
     }
 }
 
@@ -158,8 +158,8 @@ pub(crate) fn has_finalizer(meta: &ObjectMeta, name: &str) -> bool {
 
 /// Whether any object of any kind has an owner reference to this UID that passes the test.
 ///
-/// The test is not a type parameter: garbage collectors of all kinds call this for all kinds, and a copy for each pair of them
-/// was a seventh of the whole program.
+/// The test is not a type parameter, to keep the binary small. The garbage collector of each kind calls this for all
+/// kinds, and one copy for each pair of kinds took a seventh of the whole program.
 pub(crate) fn any_dependent(
     cache: &Cache,
     uid: &str,

@@ -1,6 +1,7 @@
-//! [`LoadBalancers`]: gives Services of type LoadBalancer the addresses of nodes, where every node takes their ports.
+//! [`LoadBalancers`]: assigns node addresses to Services of type LoadBalancer. Every node accepts traffic on their
+//! ports.
 //!
-//! A Service with a `loadBalancerClass` belongs to somebody else's controller. Clouds' load balancers are not made here.
+//! A Service with a `loadBalancerClass` belongs to another controller. This controller creates no cloud load balancers.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -24,7 +25,8 @@ const WRITER: Writer = Writer {
 const EXCLUDED: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
 /// Label of a Service that takes only the addresses of nodes with the same label.
 const POOL: &str = "kagero.dev/load-balancer-pool";
-/// Most addresses of a Service. Clients try a few, and the status is sent to all who watch Services.
+/// The maximum number of addresses of a Service. Clients try only a few, and the status is sent to every watcher of
+/// Services.
 const ADDRESSES_MAX: usize = 100;
 
 /// The controller of these Services' status. Its keys are Services.
@@ -92,7 +94,7 @@ fn is_ours(service: &Service) -> bool {
 fn addresses(cache: &Cache, service: &Service) -> Vec<String> {
     let spec = service.spec.as_ref();
     let is_local = spec.and_then(|s| s.external_traffic_policy.as_deref()) == Some("Local");
-    // A node would drop what comes for a pod elsewhere.
+    // With the policy `Local`, a node without an endpoint would drop the traffic.
     let hosts = is_local.then(|| nodes_with_endpoints(cache, service));
     let pool = service.metadata.labels.as_ref().and_then(|l| l.get(POOL));
     let families = spec.and_then(|spec| spec.ip_families.as_deref());

@@ -1,8 +1,8 @@
-//! [`Fleet`] decides which of the cloud's machines shall run: it wakes evicted ones, starts more while pods wait for room,
-//! and stops those that have been idle.
+//! [`Fleet`] decides which of the cloud's machines should run. It restarts evicted machines, starts more while pods
+//! wait for capacity, and stops idle ones.
 //!
-//! Pure: `actors/leader/machines.rs` asks the cloud, carries out the orders and reports what became of them. A new leader
-//! begins with an empty memory, so that it may repeat a start that the last one tried.
+//! It is pure: `actors/leader/machines.rs` queries the cloud, carries out the orders and reports their results. A new
+//! leader begins with an empty state, so it may repeat a start that the previous leader tried.
 
 mod awaited;
 mod ledger;
@@ -36,36 +36,36 @@ const COMPONENT: &str = "machine-controller";
 const WRITER: Writer = Writer {
     user: "system:kagero:machine-controller",
 };
-/// The pause after a machine could not be started; doubled each time, up to [`PAUSE_MAX`]. A cloud that has no room now
-/// has none for some minutes.
+/// The back-off after a machine could not be started; doubled each time, up to [`PAUSE_MAX`]. A cloud that is out of
+/// capacity usually stays so for some minutes.
 const PAUSE_MIN: Duration = Duration::from_secs(60);
-/// The same after the cloud did not answer, or with an error. Most such errors are gone in a moment.
+/// The first back-off after a timeout or an error of the cloud. Most such errors pass quickly.
 const ERROR_PAUSE_MIN: Duration = Duration::from_secs(10);
-/// A cluster of three has no voter to spare while it waits, and asking costs nothing.
+/// The longest back-off. A cluster of three has no spare voter while it waits, and a request costs nothing.
 const PAUSE_MAX: Duration = Duration::from_secs(600);
-/// The pause after the cloud has said that it starts the machine by itself.
+/// The back-off after the cloud has answered that it starts the machine by itself.
 const BY_CLOUD_PAUSE: Duration = Duration::from_secs(3_600);
-/// Until then a started machine is expected to join, and no further ones are started for the same pods.
+/// A started machine is expected to join within this time. Until then no others are started for the same pods.
 const JOINS_WITHIN: SignedDuration = SignedDuration::from_mins(5);
-/// So long a start counts although the cloud still shows the machine as stopped. Otherwise another one would be started for it.
+/// A started machine counts as running for this long, even if the cloud still shows it as stopped.
 const SHOWN_WITHIN: SignedDuration = SignedDuration::from_mins(2);
-/// A machine that is stopped because it is idle gives up its vote first, in this time.
-const FAREWELL: SignedDuration = SignedDuration::from_secs(30);
+/// The length of the termination notice for an idle machine. Its node gives up its vote in this time.
+const IDLE_NOTICE: SignedDuration = SignedDuration::from_secs(30);
 /// The Node of a machine that no longer exists stays for this long.
-const MOURNED: SignedDuration = SignedDuration::from_mins(2);
+const NODE_KEPT_FOR: SignedDuration = SignedDuration::from_mins(2);
 
 /// Whether a machine runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Power {
     /// It runs, or is starting.
     On,
-    /// It is stopping, or sleeps with its memory: its processes may still go on.
+    /// It is stopping or hibernating, so its processes may still continue.
     Between,
     /// It is stopped, and costs nothing but its disk.
     Off,
-    /// Its scale set shall have one more machine, and makes it as soon as the cloud has room.
+    /// Its scale set was told to add a machine, and creates it as soon as the cloud has capacity.
     Awaited,
-    /// It does not exist: its scale set can get one more.
+    /// It does not exist, but its scale set can grow by one machine.
     Place,
 }
 
@@ -82,7 +82,7 @@ pub struct Machine {
     pub size: String,
     /// Whether it runs.
     pub power: Power,
-    /// The scale set that makes and deletes it, by the cloud's own name.
+    /// The cloud's name of the scale set that creates and deletes it.
     pub set: Option<String>,
 }
 
@@ -98,14 +98,14 @@ impl Machine {
     }
 }
 
-/// What became of the wish to start a machine.
+/// The result of an order to start a machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Started {
     /// The cloud starts it.
     Yes,
-    /// The cloud has no room for it now. Its own words.
+    /// The cloud has no capacity for it now; with the cloud's message.
     NoCapacity(String),
-    /// The cloud will start it by itself. Its own words.
+    /// The cloud will start it by itself; with the cloud's message.
     ByCloud(String),
     /// The cloud refused, or did not answer.
     Failed(String),
@@ -114,13 +114,13 @@ pub enum Started {
 /// How many machines of a pool shall run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Wish {
-    /// Always.
+    /// The number that always runs.
     pub least: usize,
-    /// While pods wait for room.
+    /// The maximum while pods wait for capacity.
     pub most: usize,
 }
 
-/// The operator's wishes.
+/// The operator's settings for machines.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct MachineOptions {
     /// The pools, by name.
@@ -172,8 +172,8 @@ impl<'a> Sight<'a> {
     }
 }
 
-/// The Node of a machine, of those that claim it. A worker may lie about its machine, so that another one would be stopped: if two
-/// that are ready claim one, it has none.
+/// The Node of a machine, among the Nodes that claim it. A worker may lie about its machine to get another machine
+/// stopped. So if two ready Nodes claim the same machine, it has no Node.
 fn node_of<'a>(machine: &Machine, nodes: &BTreeMap<&str, Vec<Joined<'a>>>) -> Option<Joined<'a>> {
     let claims = nodes.get(machine.id.as_str())?;
     let mut ready = claims.iter().filter(|(_, node)| is_ready(node));
@@ -187,7 +187,7 @@ fn node_of<'a>(machine: &Machine, nodes: &BTreeMap<&str, Vec<Joined<'a>>>) -> Op
 /// A machine of a pool, and its Node if it has ever joined.
 type Member<'a> = (&'a Machine, Option<Joined<'a>>);
 
-/// What the cloud shall do.
+/// An order for the cloud.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Order {
     /// Start a machine.
@@ -196,12 +196,12 @@ pub enum Order {
     Stop(Machine),
 }
 
-/// What to do after a look.
+/// The result of [`Fleet::look`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Orders {
-    /// For the cloud.
+    /// Orders for the cloud.
     pub machines: Vec<Order>,
-    /// For the cluster.
+    /// Writes to the cluster's state.
     pub writes: Vec<Request>,
 }
 
@@ -213,21 +213,21 @@ struct Attempts {
     failures: u32,
     /// The cloud has not refused the last one.
     may_succeed: bool,
-    /// The cloud has refused it because it has no room.
-    no_room: bool,
+    /// The cloud refused the last attempt for lack of capacity.
+    no_capacity: bool,
 }
 
-/// What the leader remembers of its machines.
+/// The leader's state about its machines.
 #[derive(Debug, Default)]
 pub struct Fleet {
-    /// By machine, until its node is ready.
+    /// The start attempts of each machine, until its node is ready.
     attempts: BTreeMap<String, Attempts>,
     /// Since when a machine of a scale set, which gets its id late, has run without being ready.
     made: BTreeMap<String, Timestamp>,
     /// Since when a machine has had nothing to do.
     idle: BTreeMap<String, Timestamp>,
-    /// What was last said about each pool, so that it is said once.
-    said: BTreeMap<String, String>,
+    /// The last message reported for each pool, so that it is not repeated.
+    last_message: BTreeMap<String, String>,
 }
 
 impl Fleet {
@@ -269,18 +269,18 @@ impl Fleet {
             let wanted = wish.least.max(on + needed).min(wish.most);
             if wanted > on {
                 let why = self.start(&pool, wanted - on, full, sight.now, &mut orders);
-                self.say(name, why, sight.now, entropy, &mut orders);
+                self.report_pool(name, why, sight.now, entropy, &mut orders);
             } else {
-                self.said.remove(name);
+                self.last_message.remove(name);
             }
-            // A machine that nobody needs any more costs money, too.
+            // Do not retry for a machine that is no longer needed, because it would cost money.
             if full.is_none() && (has_work || on < wish.least) {
-                self.hurry(&pool, sight.now, &mut orders);
+                self.retry_awaited(&pool, sight.now, &mut orders);
             }
-            // Who was told to go goes, even if there is work again: its node takes none.
+            // A machine with a termination notice stops even if there is work again: its node takes no pods.
             let idle = (needed == 0).then_some(options.idle);
             let spare = on.saturating_sub(wish.least);
-            self.dismiss(idle, &pool, spare, sight, &mut orders);
+            self.stop_idle(idle, &pool, spare, sight, &mut orders);
         }
         orders
     }
@@ -292,7 +292,7 @@ impl Fleet {
         };
         match machine.power {
             Power::On => true,
-            // While the cloud has no room for it, another scale set of the pool may make one.
+            // While the cloud has no capacity for it, another scale set of the pool may create a machine.
             Power::Awaited => {
                 let attempts = self.attempts.get(&machine.id);
                 attempts.is_none_or(|attempts| attempts.may_succeed)
@@ -344,7 +344,8 @@ impl Fleet {
                 .set_to_grow()
                 .is_none_or(|set| !refused.contains(set)),
         };
-        let (due, resting): (Vec<_>, Vec<_>) = off.map(|(machine, _)| *machine).partition(is_due);
+        let (due, backing_off): (Vec<_>, Vec<_>) =
+            off.map(|(machine, _)| *machine).partition(is_due);
         for machine in due.iter().take(count) {
             let failures = self.attempts.get(&machine.id).map_or(0, |one| one.failures);
             let attempts = Attempts {
@@ -352,16 +353,16 @@ impl Fleet {
                 next: now + PAUSE_MIN,
                 failures,
                 may_succeed: true,
-                no_room: false,
+                no_capacity: false,
             };
             self.attempts.insert(machine.id.clone(), attempts);
             orders.machines.push(Order::Start((*machine).clone()));
         }
-        // Those that rest have an Event with the reason, and those that are stopping can soon be started.
+        // Machines in back-off already have an Event with the reason, and stopping machines can soon be started.
         let will_come =
             |machine: &Machine| matches!(machine.power, Power::Between | Power::Awaited);
         let will_come = pool.iter().any(|(machine, _)| will_come(machine));
-        if due.len() >= count || !resting.is_empty() || will_come {
+        if due.len() >= count || !backing_off.is_empty() || will_come {
             return None;
         }
         Some(
@@ -370,8 +371,8 @@ impl Fleet {
         )
     }
 
-    /// Writes an Event about a pool, if it says something new.
-    fn say(
+    /// Writes an Event about a pool, unless it repeats the last one.
+    fn report_pool(
         &mut self,
         pool: &str,
         why: Option<String>,
@@ -380,21 +381,21 @@ impl Fleet {
         orders: &mut Orders,
     ) {
         let Some(why) = why else {
-            self.said.remove(pool);
+            self.last_message.remove(pool);
             return;
         };
-        if self.said.get(pool) == Some(&why) {
+        if self.last_message.get(pool) == Some(&why) {
             return;
         }
         let message = format!("Pool {pool} should have more machines, but {why}");
-        let written = tell(None, Level::Warning, "PoolWaits", &message, now, entropy);
+        let written = machine_event(None, Level::Warning, "PoolWaits", &message, now, entropy);
         orders.writes.push(written);
-        self.said.insert(pool.to_owned(), why);
+        self.last_message.insert(pool.to_owned(), why);
     }
 
-    /// Stops machines that have been idle for this long, at most `spare`. Each first gets a termination notice, so that it leads no
-    /// more and its vote moves; one whose vote cannot move goes on.
-    fn dismiss(
+    /// Stops at most `spare` machines that have been idle for `idle`. Each first gets a termination notice, so that its
+    /// node gives up leadership and its vote. A machine whose vote cannot move keeps running.
+    fn stop_idle(
         &mut self,
         idle: Option<Duration>,
         pool: &[Member<'_>],
@@ -424,7 +425,7 @@ impl Fleet {
                 None if idle
                     .is_some_and(|idle| now.duration_since(since).unsigned_abs() >= idle) =>
                 {
-                    orders.writes.extend(farewell(key, node, now));
+                    orders.writes.extend(termination_notice(key, node, now));
                     dismissed += 1;
                 }
                 None => {}
@@ -432,7 +433,7 @@ impl Fleet {
         }
     }
 
-    /// Notes what became of an order to start a machine. Returns the Event that tells it, if there is something new.
+    /// Records the result of an order to start a machine. Returns an Event about it, if there is anything new.
     pub fn on_started(
         &mut self,
         machine: &Machine,
@@ -446,10 +447,10 @@ impl Fleet {
             next: now,
             failures: 0,
             may_succeed: true,
-            no_room: false,
+            no_capacity: false,
         });
         attempts.may_succeed = *started == Started::Yes;
-        attempts.no_room = matches!(started, Started::NoCapacity(_));
+        attempts.no_capacity = matches!(started, Started::NoCapacity(_));
         let doublings = 2_u32.pow(attempts.failures.min(9));
         let pause = match started {
             Started::ByCloud(_) => BY_CLOUD_PAUSE,
@@ -489,7 +490,7 @@ impl Fleet {
             ),
         };
         let node = node_of(machine, &sight.nodes()).map(|(_, node)| &node.metadata);
-        Some(tell(node, level, reason, &message, now, entropy))
+        Some(machine_event(node, level, reason, &message, now, entropy))
     }
 }
 
@@ -506,7 +507,7 @@ pub fn silent_nodes(cache: &Cache, now: Timestamp) -> Vec<(ObjectKey, String, St
     let silent = nodes.filter(|(_, node)| {
         let ready = condition(node, "Ready");
         let since = ready.and_then(|ready| ready.last_transition_time.as_ref());
-        !is_ready(node) && since.is_some_and(|since| now.duration_since(since.0) >= MOURNED)
+        !is_ready(node) && since.is_some_and(|since| now.duration_since(since.0) >= NODE_KEPT_FOR)
     });
     let ids = silent.filter_map(|(key, node)| {
         let info = node.status.as_ref()?.node_info.as_ref()?;
@@ -515,7 +516,7 @@ pub fn silent_nodes(cache: &Cache, now: Timestamp) -> Vec<(ObjectKey, String, St
     ids.collect()
 }
 
-/// Deletes the Node of a machine that no longer exists, and tells it.
+/// Deletes the Node of a machine that no longer exists, and writes an Event about that.
 pub fn bury(
     cache: &Cache,
     key: &ObjectKey,
@@ -530,7 +531,7 @@ pub fn bury(
         key.name
     );
     let reason = "DeletingNode";
-    let told = tell(
+    let deleted_event = machine_event(
         Some(&node.metadata),
         Level::Normal,
         reason,
@@ -538,7 +539,7 @@ pub fn bury(
         now,
         entropy,
     );
-    vec![WRITER.delete::<Node>(key, &node.metadata), told]
+    vec![WRITER.delete::<Node>(key, &node.metadata), deleted_event]
 }
 
 /// Whether an operator cordoned the node: then its machine stays off.
@@ -549,7 +550,7 @@ fn is_cordoned_by_hand(node: &Node) -> bool {
     is_cordoned && by.map(String::as_str) != Some("true")
 }
 
-/// Whether a node has no pods but those that every node has.
+/// Whether a node has only DaemonSet pods and pods that have ended.
 fn has_nothing_to_do(cache: &Cache, node: &ObjectKey) -> bool {
     let mut pods = cache.pods_on(&node.name);
     pods.all(|(_, pod)| {
@@ -559,19 +560,19 @@ fn has_nothing_to_do(cache: &Cache, node: &ObjectKey) -> bool {
 }
 
 /// Announces to an idle node that its machine will be stopped.
-fn farewell(key: &ObjectKey, node: &Node, now: Timestamp) -> Option<Request> {
+fn termination_notice(key: &ObjectKey, node: &Node, now: Timestamp) -> Option<Request> {
     let incarnation = node.metadata.annotations.as_ref()?.get(INCARNATION)?;
     let notice = TerminationNotice {
         incarnation: incarnation.clone(),
         since: now,
-        deadline: now + FAREWELL,
+        deadline: now + IDLE_NOTICE,
     };
     let patch = json!({ "metadata": { "annotations": { EVICTION: notice.encode() } } });
     Some(WRITER.patch::<Node>(key, patch))
 }
 
 /// An Event about a node, or about all machines if there is none.
-fn tell(
+fn machine_event(
     node: Option<&ObjectMeta>,
     level: Level,
     reason: &str,

@@ -85,7 +85,7 @@ use crate::resource::cache::templates::HASH_LABEL;
 use crate::resource::selector::SelectorError;
 use crate::resource::{Cache, ObjectKey, Request};
 
-/// All controllers of a cluster. The first one knows what a new cluster begins with.
+/// All controllers of a cluster. The first one creates the objects that a new cluster begins with.
 pub fn controllers(bootstrap: Bootstrap) -> Vec<Box<dyn Controller>> {
     let root_ca = bootstrap.root_ca.clone();
     let mut controllers: Vec<Box<dyn Controller>> = vec![
@@ -123,15 +123,15 @@ pub fn controllers(bootstrap: Bootstrap) -> Vec<Box<dyn Controller>> {
     controllers
 }
 
-/// Brings one kind of object closer to what its spec says.
+/// Brings objects of one kind closer to their spec.
 pub trait Controller: Send + Sync {
     /// Its name in logs and metrics, e.g. `replicaset-controller`.
     fn name(&self) -> &'static str;
     /// The keys to reconcile after a change. It may return too many, but never too few, except those that
     /// [`adopters`](Self::adopters) and [`dependents`](Self::dependents) find.
     fn keys_for(&self, change: &Change, cache: &Cache) -> Vec<ObjectKey>;
-    /// If any number of objects must be reconciled after a change, because they belong to the changed one: by what
-    /// [`dependents`](Self::dependents) finds them.
+    /// For a change that affects any number of dependent objects: the owner by which [`dependents`](Self::dependents)
+    /// finds them.
     fn owner(&self, _change: &Change, _cache: &Cache) -> Option<String> {
         None
     }
@@ -148,7 +148,7 @@ pub trait Controller: Send + Sync {
     fn may_adopt(&self, _change: &Change, _cache: &Cache) -> bool {
         false
     }
-    /// Asks some objects of this controller, those after `last`, whether they want to adopt this one.
+    /// Checks the next batch of this controller's objects, after `last`, for those that want to adopt the given object.
     fn adopters(&self, _object: &ObjectKey, _cache: &Cache, _last: Option<&ObjectKey>) -> Adopters {
         Adopters::default()
     }
@@ -159,7 +159,7 @@ pub trait Controller: Send + Sync {
         Vec::new()
     }
     /// Returns what to write now so that the object comes closer to its spec. Idempotent: once the cache shows the
-    /// writes, it does not return them again. A key whose object is gone is no error.
+    /// writes, it does not return them again. A key whose object is gone is not an error.
     fn reconcile(
         &self,
         cache: &Cache,
@@ -177,12 +177,12 @@ fn next_keys<'a>(keys: impl Iterator<Item = &'a ObjectKey>) -> Vec<ObjectKey> {
     keys.take(DEPENDENTS_MAX).cloned().collect()
 }
 
-/// The objects that want to adopt an object, among those that were asked.
+/// The objects of one batch that want to adopt an object.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Adopters {
     /// Their keys.
     pub keys: Vec<ObjectKey>,
-    /// The last object that was asked, if there are more.
+    /// The last object of the batch, if more follow.
     pub last: Option<ObjectKey>,
 }
 
@@ -195,7 +195,7 @@ pub struct Outcome {
     pub requeue_after: Option<Duration>,
 }
 
-/// Most writes of one outcome, which is as many as one submission carries.
+/// The maximum number of writes in one outcome, which is the limit of one submission.
 pub const OUTCOME_WRITES_MAX: usize = 1_024;
 
 impl Outcome {
@@ -214,7 +214,7 @@ impl Outcome {
     }
 
     /// Adds a write, with an event that is created once the write has succeeded.
-    fn write_and_tell(&mut self, request: Request, event: Request) {
+    fn write_with_event(&mut self, request: Request, event: Request) {
         self.writes.push(Write {
             request,
             event: Some(event),

@@ -1,4 +1,5 @@
-//! Namespace deletion: deletes all objects in a namespace that is being deleted, then lets the namespace go.
+//! Namespace deletion: deletes all objects in a namespace that is being deleted, then removes the namespace's
+//! finalizer.
 //!
 //! Pods go first, so that none runs on without the ConfigMaps, Services or policies that it needs.
 //! From the moment of its deletion the write path refuses new objects in the namespace, so their number only falls.
@@ -22,13 +23,14 @@ use crate::resource::{Cache, Deletion, ObjectKey, ResourceName, Verb, Writer};
 const WRITER: Writer = Writer {
     user: "system:kagero:namespace-controller",
 };
-/// Most deletions in one reconciliation, which is as many as one submission carries. The rest follows in the next.
+/// The maximum number of deletions in one reconciliation, which is the limit of one submission. The rest follows in the
+/// next.
 const DELETES_MAX: usize = 1_000;
-/// How long an object may stay after it should be gone, before the namespace reports it. Objects that go by themselves
-/// are gone by then, and cause no write of the namespace's status.
+/// How long an object may stay after it should be gone, before the namespace reports it. Objects that are deleted
+/// normally are gone by then, and cause no write of the namespace's status.
 const HELD_AFTER: SignedDuration = SignedDuration::from_secs(2);
-/// Most finalizers named in a condition. Clients may invent as many as there are objects.
-const FINALIZERS_TOLD_MAX: usize = 20;
+/// The maximum number of finalizers named in a condition. Clients may invent as many as there are objects.
+const FINALIZERS_NAMED_MAX: usize = 20;
 
 /// The controller of namespaces that are being deleted.
 #[derive(Debug, Default)]
@@ -73,7 +75,7 @@ impl Controller for NamespaceDeletion {
         if left.objects == 0 {
             finalize(key, namespace, &mut outcome);
         } else {
-            tell(key, namespace, &left, now, &mut outcome);
+            report_remaining(key, namespace, &left, now, &mut outcome);
         }
         Ok(outcome)
     }
@@ -146,24 +148,24 @@ fn delete_all<T: Cached>(
 }
 
 /// Reports what is left in the namespace's conditions, with Kubernetes' texts, unless they are there already.
-fn tell(
+fn report_remaining(
     key: &ObjectKey,
     namespace: &Namespace,
     left: &Left,
     now: Timestamp,
     outcome: &mut Outcome,
 ) {
-    let told = namespace
+    let stored = namespace
         .status
         .as_ref()
         .and_then(|s| s.conditions.as_ref());
-    if told.is_none() && left.held.is_empty() {
+    if stored.is_none() && left.held.is_empty() {
         return;
     }
     let resources = left.held.iter();
     let resources = resources.map(|(name, count)| format!("{name} has {count} resource instances"));
-    let more = left.finalizers.len().saturating_sub(FINALIZERS_TOLD_MAX);
-    let finalizers = left.finalizers.iter().take(FINALIZERS_TOLD_MAX);
+    let more = left.finalizers.len().saturating_sub(FINALIZERS_NAMED_MAX);
+    let finalizers = left.finalizers.iter().take(FINALIZERS_NAMED_MAX);
     let finalizers = finalizers
         .map(|(name, count)| format!("{name} in {count} resource instances"))
         .chain((more > 0).then(|| format!("{more} more")));
@@ -182,7 +184,7 @@ fn tell(
         ),
     ];
     let conditions = conditions.map(|(kind, reason, intro, what): (_, _, _, Vec<String>)| {
-        let current = told.into_iter().flatten().find(|c| c.type_ == kind);
+        let current = stored.into_iter().flatten().find(|c| c.type_ == kind);
         let (status, reason, message) = if what.is_empty() {
             (
                 "False",
@@ -202,15 +204,15 @@ fn tell(
             last_transition_time: since.or_else(|| Some(Time(whole_second(now)))),
         }
     });
-    let is_told = |condition| told.is_some_and(|told| told.contains(condition));
-    if !conditions.iter().all(is_told) {
+    let is_stored = |condition| stored.is_some_and(|stored| stored.contains(condition));
+    if !conditions.iter().all(is_stored) {
         let status = json!({ "conditions": conditions });
         outcome.write(WRITER.merge_status::<Namespace>(key, status));
     }
 }
 
-/// Removes the namespace's finalizer. One request deletes the namespace's events before that; if they are too many for
-/// one request, they expire with age, and delay nothing.
+/// Removes the namespace's finalizer. Before that, one request deletes the namespace's events. If there are too many
+/// for one request, the rest expire later and do not delay the deletion.
 fn finalize(key: &ObjectKey, namespace: &Namespace, outcome: &mut Outcome) {
     let events = ResourceName::new("", "v1", "events");
     let all = Verb::DeleteCollection {

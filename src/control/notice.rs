@@ -26,8 +26,8 @@ pub(crate) fn announced(cache: &Cache, pod: &Pod) -> Option<TerminationNotice> {
     eviction(node)
 }
 
-/// Whether a volume of the pod follows it to another node. It can be saved only after the pod has ended, also if the pod came
-/// when the volume was already on the move.
+/// Whether a volume of the pod follows it to another node. Such a volume can be saved only after the pod has ended,
+/// even if the pod was created when the volume was already moving.
 pub(crate) fn brings_volume(cache: &Cache, pod: &Pod) -> bool {
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
     let mut claims = claims_of(pod).filter(|used| !used.ephemeral);
@@ -57,8 +57,8 @@ pub(crate) fn latest(pod: &Pod, eviction: &TerminationNotice, brings_volume: boo
     end - own_grace(pod).min(most)
 }
 
-/// Seconds of grace for a pod that is deleted now: its own grace period, or the time until shortly before the deadline. If it
-/// `brings_volume`, it has a third of that time, and the volume the rest.
+/// The grace period in seconds for a pod that is deleted now: its own, or the time until shortly before the deadline.
+/// With `brings_volume` the pod gets a third of that time, and the rest is left for saving the volume.
 pub(crate) fn grace_seconds(
     pod: &Pod,
     eviction: &TerminationNotice,

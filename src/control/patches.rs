@@ -1,4 +1,4 @@
-//! Parts of the patches that controllers write. `resource::Writer` makes requests of them.
+//! Parts of the patches that controllers write. `resource::Writer` turns them into requests.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use serde_json::{Map, Value, json};

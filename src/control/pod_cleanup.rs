@@ -1,7 +1,8 @@
-//! Deletes pods that are bound to a node whose Node object no longer exists, and removes the finalizer by which a Job
-//! counts its pods from those that belong to no Job any more.
+//! Deletes pods that are bound to a node whose Node object no longer exists. It also removes the Job tracking finalizer
+//! from pods that no longer belong to a Job.
 //!
-//! It does not wait: the cache has the leader's own state in order, so an absent Node is deleted, and not late.
+//! It acts at once. The cache follows the leader's own state in order, so a missing Node was really deleted and is not
+//! just delayed.
 
 use jiff::Timestamp;
 use k8s_openapi::Resource;
@@ -37,7 +38,7 @@ impl Controller for PodCleanup {
         is_pod.then(|| change.key.clone()).into_iter().collect()
     }
 
-    /// A node that is gone, or a Job that ends.
+    /// The owner's key for a deleted node, or for a Job that is being deleted.
     fn owner(&self, change: &Change, cache: &Cache) -> Option<String> {
         match change.prefix.as_str() {
             Node::PREFIX if cache.get::<Node>(&change.key).is_none() => {

@@ -16,14 +16,15 @@ use crate::resource::request::names;
 use crate::resource::schema::json::memory_bytes;
 use crate::resource::{Cache, Deletion, ObjectKey, Request, ResourceName, Writer};
 
-/// Most pods created or deleted in one reconciliation; Kubernetes' `BurstReplicas`. The rest follows in the next.
+/// The maximum number of pods created or deleted in one reconciliation; Kubernetes' `BurstReplicas`. The rest follows
+/// in the next.
 pub(crate) const BURST_PODS_MAX: usize = 500;
 /// Approximate memory limit for the pods created in one reconciliation, as JSON. 500 usual pods take half of it, and a
 /// single one with a template of 50,000 values takes all of it.
 const BURST_BYTES_MAX: usize = 16 << 20;
 /// How many pods created or deleted in one reconciliation get an Event. More Events would be held back
 /// (`event_filter.rs`).
-const TOLD_PODS_MAX: usize = 25;
+const POD_EVENTS_MAX: usize = 25;
 
 /// A kind of workload and its controller.
 #[derive(Clone, Copy, Debug)]
@@ -48,7 +49,7 @@ pub(crate) struct PodControl<'a> {
     created: usize,
     /// Size of the first pod created. The others are much the same.
     pod_bytes: usize,
-    told: usize,
+    events_written: usize,
 }
 
 impl<'a> PodControl<'a> {
@@ -67,7 +68,7 @@ impl<'a> PodControl<'a> {
             entropy,
             created: 0,
             pod_bytes: 0,
-            told: 0,
+            events_written: 0,
         }
     }
 
@@ -117,7 +118,7 @@ impl<'a> PodControl<'a> {
         json!({ "apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec })
     }
 
-    /// Creates a pod, and says so.
+    /// Creates a pod, with an Event.
     pub(crate) fn create(&mut self, pod: Value, outcome: &mut Outcome) {
         let name = pod["metadata"]["name"].as_str().unwrap_or_default();
         let message = format!("Created pod: {name}");
@@ -133,7 +134,7 @@ impl<'a> PodControl<'a> {
         self.write(create, "SuccessfulCreate", &message, outcome);
     }
 
-    /// Deletes a pod, and says so.
+    /// Deletes a pod, with an Event.
     pub(crate) fn delete(
         &mut self,
         key: &ObjectKey,
@@ -150,12 +151,12 @@ impl<'a> PodControl<'a> {
     }
 
     fn write(&mut self, request: Request, reason: &str, message: &str, outcome: &mut Outcome) {
-        self.told += 1;
-        if self.told > TOLD_PODS_MAX {
+        self.events_written += 1;
+        if self.events_written > POD_EVENTS_MAX {
             return outcome.write(request);
         }
         let event = self.event(Level::Normal, reason, message);
-        outcome.write_and_tell(request, event);
+        outcome.write_with_event(request, event);
     }
 
     /// An Event about the workload.

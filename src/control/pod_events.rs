@@ -53,7 +53,7 @@ impl Pod {
 }
 
 /// Level, reason and message of an Event.
-type Said = (Level, &'static str, String);
+type EventContent = (Level, &'static str, String);
 
 /// The requests that create Events about these changes. Other kinds are ignored.
 pub fn pod_events(changes: &[Event], now: Timestamp, entropy: &mut dyn RngCore) -> Vec<Request> {
@@ -69,15 +69,15 @@ pub fn pod_events(changes: &[Event], now: Timestamp, entropy: &mut dyn RngCore) 
             kind: "Pod",
             meta: &pod.metadata,
         };
-        for (level, reason, message) in news(before.as_ref(), &pod) {
+        for (level, reason, message) in transitions(before.as_ref(), &pod) {
             requests.push(event(source, level, reason, &message, now, entropy));
         }
     }
     requests
 }
 
-fn news(before: Option<&Pod>, pod: &Pod) -> Vec<Said> {
-    let mut said = Vec::new();
+fn transitions(before: Option<&Pod>, pod: &Pod) -> Vec<EventContent> {
+    let mut contents = Vec::new();
     let goes = |pod: &Pod| pod.metadata.deletion_timestamp.is_some();
     let goes_now = goes(pod) && !before.is_some_and(goes);
     let earlier = before.into_iter().flat_map(Pod::containers);
@@ -85,15 +85,15 @@ fn news(before: Option<&Pod>, pod: &Pod) -> Vec<Said> {
     let earlier: BTreeMap<&str, _> = earlier.map(|c| (c.name.as_str(), c)).collect();
     for container in pod.containers() {
         let earlier = earlier.get(container.name.as_str()).copied();
-        said.extend(start(earlier, container));
-        said.extend(failed_start(earlier, container));
-        said.extend(wait(earlier, container, &pod.metadata));
+        contents.extend(start(earlier, container));
+        contents.extend(failed_start(earlier, container));
+        contents.extend(wait(earlier, container, &pod.metadata));
         if goes_now && is_running(container) {
             let message = format!("Stopping container {}", container.name);
-            said.push((Level::Normal, "Killing", message));
+            contents.push((Level::Normal, "Killing", message));
         }
     }
-    said
+    contents
 }
 
 fn state(container: &ContainerStatus) -> Option<&ContainerState> {
@@ -104,7 +104,7 @@ fn is_running(container: &ContainerStatus) -> bool {
     state(container).is_some_and(|state| state.running.is_some())
 }
 
-fn start(earlier: Option<&ContainerStatus>, container: &ContainerStatus) -> Option<Said> {
+fn start(earlier: Option<&ContainerStatus>, container: &ContainerStatus) -> Option<EventContent> {
     // A container that ended between two reports was started too.
     let instance = |c: &ContainerStatus| c.container_id.clone();
     let id = instance(container)?;
@@ -121,7 +121,10 @@ fn start_error(container: &ContainerStatus) -> Option<&ContainerStateTerminated>
     (end.reason.as_deref() == Some("StartError")).then_some(end)
 }
 
-fn failed_start(earlier: Option<&ContainerStatus>, container: &ContainerStatus) -> Option<Said> {
+fn failed_start(
+    earlier: Option<&ContainerStatus>,
+    container: &ContainerStatus,
+) -> Option<EventContent> {
     let end = start_error(container)?;
     if earlier.and_then(start_error) == Some(end) {
         return None;
@@ -135,7 +138,7 @@ fn wait(
     earlier: Option<&ContainerStatus>,
     container: &ContainerStatus,
     pod: &ObjectMeta,
-) -> Option<Said> {
+) -> Option<EventContent> {
     let waiting = |c| state(c).and_then(|state: &ContainerState| state.waiting.as_ref());
     let now = waiting(container)?;
     if earlier.and_then(waiting) == Some(now) {
@@ -153,10 +156,10 @@ fn wait(
         }
         // It may be the image of a volume. Then the message names it.
         "ImagePullBackOff" => {
-            let said = now.message.as_deref().unwrap_or_default();
-            let said = said.split(": ").next().unwrap_or_default();
-            let message = if said.starts_with("Back-off pulling image") {
-                said.to_owned()
+            let reported = now.message.as_deref().unwrap_or_default();
+            let reported = reported.split(": ").next().unwrap_or_default();
+            let message = if reported.starts_with("Back-off pulling image") {
+                reported.to_owned()
             } else {
                 format!("Back-off pulling image {:?}", container.image)
             };
@@ -249,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn a_start_is_told_once_an_instance() {
+    fn a_start_is_reported_once_per_instance() {
         let (first, second) = (pod(running("r://a")), pod(running("r://b")));
         let started = ["Normal Started: Started container c"];
         assert_eq!(events_between(Some(&pod(json!({}))), &first), started);
@@ -265,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stop_is_told_when_the_pod_is_deleted() {
+    fn a_stop_is_reported_when_the_pod_is_deleted() {
         let stays = pod(running("r://a"));
         let mut goes = stays.clone();
         goes["metadata"]["deletionTimestamp"] = json!("2026-01-01T00:00:30Z");
@@ -277,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn container_trouble_becomes_an_event_when_it_changes() {
+    fn a_container_error_becomes_an_event_when_it_changes() {
         let begins = pod(waiting("ContainerCreating", None));
         assert!(events_between(None, &begins).is_empty());
         let cases = [
@@ -326,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn a_command_that_cannot_be_run_is_told_at_every_attempt() {
+    fn a_command_that_cannot_be_run_is_reported_at_every_attempt() {
         let end = |at: &str| json!({"exitCode": 128, "reason": "StartError", "message": "no such file", "finishedAt": at});
         let failed = |at: &str| pod(json!({"lastState": {"terminated": end(at)}}));
         let (first, second) = (
@@ -340,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn as_many_containers_as_fit_a_status_are_told_apart_in_no_time() {
+    fn a_status_with_very_many_containers_is_compared_quickly() {
         // Comparing each with each would take minutes here.
         let mut many = pod(running("r://a"));
         let one = many["status"]["containerStatuses"][0].take();

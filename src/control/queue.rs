@@ -124,7 +124,7 @@ impl<K: Ord + Clone> WorkQueue<K> {
         self.len() == 0
     }
 
-    /// Moves what is due to the ready keys.
+    /// Moves the keys whose delay has passed to `ready`.
     fn promote(&mut self, now: Duration) {
         while let Some((at, key)) = self.due.first().cloned() {
             if at > now {

@@ -1,5 +1,5 @@
-//! [`ResourceQuotas`] counts what the objects of a namespace use. Whatever comes is counted by its own write
-//! (`resource/plan/admission.rs`); this controller takes off what is gone, and counts all of it for a new quota.
+//! [`ResourceQuotas`] counts what the objects of a namespace use. A new object is counted when it is written
+//! (`resource/plan/admission.rs`). This controller subtracts deleted objects, and counts all objects for a new quota.
 
 use std::collections::BTreeMap;
 
@@ -191,7 +191,7 @@ mod tests {
         assert_eq!(used(&world)["pods"], "0");
     }
 
-    /// What each kind uses comes with the object's own write, and goes soon after the object.
+    /// An object's usage is added by its own write, and subtracted soon after its deletion.
     #[test]
     fn quota_counts_configmap_and_quota_counts_secret_and_quota_counts_service_and_quota_counts_replicaset_and_quota_counts_rc()
      {
@@ -242,7 +242,7 @@ mod tests {
         world.create("resourcequotas", quota(&json!({"requests.cpu": "1"})));
         world.create("pods", pod("a", "700m"));
         assert_eq!(used(&world), json!({"requests.cpu": "700m"}));
-        // That a larger one is refused, and that a pod cannot ask for more later, `plan/tests/admission.rs` checks.
+        // `plan/tests/admission.rs` checks that a larger pod is rejected, and that a pod cannot request more later.
         world.remove("pods/default/a");
         world.settle(&[&ResourceQuotas]);
         world.create("pods", pod("b", "1"));

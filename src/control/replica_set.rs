@@ -1,6 +1,6 @@
 //! [`ReplicaSets`] keeps the wanted number of pods of one template, adopts pods that match and releases those that no
 //! longer do. A pod whose machine has a termination notice serves until another pod is ready in its place.
-//! [`ReplicationControllers`], which came before them, do the same.
+//! [`ReplicationControllers`] does the same for the older kind ReplicationController.
 //!
 //! Unlike Kubernetes, it does not remember which pods it just created: a key is reconciled again only after the cache
 //! shows its writes.
@@ -42,10 +42,10 @@ const MAKER: Maker = Maker {
 /// How many failed pods of a ReplicaSet are kept for inspection, the newest ones. Without a limit, every pod that a
 /// node refuses would stay for ever.
 const FAILED_KEPT_MAX: usize = 20;
-/// How many deleted pods that a finalizer keeps a ReplicaSet may have in addition to the pods that it wants.
+/// How many deleted pods that a finalizer holds a ReplicaSet may have, in addition to its wanted pods.
 const HELD_SPARE: usize = 100;
-/// If more than this many pods have failed that were created within [`FAILURES_COUNT_FOR`], the next ones are created
-/// slowly: the cause may refuse any number of pods, and each costs the cluster some writes.
+/// If more than this many pods that were created within [`FAILURES_COUNT_FOR`] have failed, the next ones are created
+/// slowly. The same cause may make any number of pods fail, and each pod costs the cluster some writes.
 const FAILURES_FREE: usize = 5;
 const FAILURES_COUNT_FOR: Duration = Duration::from_secs(600);
 /// How many pods are then created at once.
@@ -63,7 +63,7 @@ pub struct ReplicaSets;
 #[derive(Debug, Default)]
 pub struct ReplicationControllers;
 
-/// What a kind says about its pods.
+/// The fields of a spec that describe the wanted pods.
 struct Wanted<'a> {
     replicas: i32,
     min_ready: Duration,
@@ -216,7 +216,7 @@ fn reconcile<T: Replicated>(
             outcome.write(delete);
         }
         let mut pause = Pause::after(&failed, now);
-        // A finalizer may keep pods for ever. They are replaced, but not again and again.
+        // A finalizer may hold pods forever. They are replaced, but only up to a limit.
         let most = usize::try_from(wanted.replicas).unwrap_or_default() + HELD_SPARE;
         if held > most {
             pause.burst = 0;
@@ -407,8 +407,8 @@ fn update_status<T: Replicated>(
     }
 }
 
-/// Records in a set's status that one of its pods was refused, unless the status says it already. `event` is the Event
-/// that was planned for the pod's creation.
+/// Records in a set's status that one of its pods was refused, unless the status already shows that. `event` is the
+/// Event that was planned for the pod's creation.
 pub fn refused(
     cache: &Cache,
     event: &Request,

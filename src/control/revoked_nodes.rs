@@ -20,7 +20,7 @@ const WRITER: Writer = Writer {
 #[derive(Debug, Default)]
 pub struct RevokedNodes;
 
-/// The ConfigMap that names them.
+/// The ConfigMap that lists revoked names and tokens.
 fn list() -> ObjectKey {
     let (_, key) = split_key(REVOKED).expect("it has a prefix, a namespace and a name");
     key

@@ -1,8 +1,8 @@
-//! [`Roles`]: keeps the roles and bindings that every Kubernetes cluster has, and fills the ClusterRoles that gather
-//! the rules of others.
+//! [`Roles`]: maintains the roles and bindings that every Kubernetes cluster has, and fills in the rules of aggregated
+//! ClusterRoles.
 //!
-//! `common` lists them. What a user adds to them stays; what he takes away comes back, unless he sets the annotation
-//! `rbac.authorization.kubernetes.io/autoupdate` to `false`.
+//! `common` lists the default objects. Additions by users stay. Anything that a user removes is restored, unless the
+//! annotation `rbac.authorization.kubernetes.io/autoupdate` is `false`.
 
 mod common;
 
@@ -90,7 +90,7 @@ impl Controller for Roles {
                     if is_whole {
                         outcome.write(patch);
                     } else {
-                        outcome.write_and_tell(patch, too_many_rules(role, now, entropy));
+                        outcome.write_with_event(patch, too_many_rules(role, now, entropy));
                     }
                 }
             }
@@ -108,11 +108,11 @@ impl Controller for Roles {
 }
 
 fn is_kept(meta: &ObjectMeta) -> bool {
-    let said = meta
+    let setting = meta
         .annotations
         .as_ref()
         .and_then(|all| all.get(AUTO_UPDATE));
-    said.is_none_or(|said| said != "false")
+    setting.is_none_or(|setting| setting != "false")
 }
 
 /// The rules of a role, as `resource/rbac.rs` reads them.
@@ -157,8 +157,8 @@ fn too_many_rules(role: &ClusterRole, now: Timestamp, entropy: &mut dyn RngCore)
     )
 }
 
-/// The rules of all ClusterRoles that the role's selectors choose, in the order of their names. No more than one above
-/// [`ITEMS_MAX`]: thousands of roles that gather each other would fill the memory.
+/// The rules of all ClusterRoles that the role's selectors match, in the order of their names. The result is cut at
+/// [`ITEMS_MAX`] plus one, because thousands of roles that aggregate each other would fill the memory.
 fn gathered(cache: &Cache, key: &ObjectKey, role: &ClusterRole) -> Vec<Rule> {
     let selectors = role.aggregation_rule.as_ref();
     let selectors = selectors.and_then(|rule| rule.cluster_role_selectors.as_ref());
@@ -184,7 +184,7 @@ fn gathered(cache: &Cache, key: &ObjectKey, role: &ClusterRole) -> Vec<Rule> {
     all
 }
 
-/// An object of RBAC with the labels and annotations of those that every cluster has.
+/// An RBAC object with the labels and annotations of the default objects.
 fn object(kind: &str, name: &str, labels: &[&str]) -> Value {
     let mut object = json!({
         "apiVersion": "rbac.authorization.k8s.io/v1",
@@ -201,7 +201,7 @@ fn object(kind: &str, name: &str, labels: &[&str]) -> Value {
     object
 }
 
-/// The label of ClusterRoles whose rules one of `admin`, `edit` and `view` has, too.
+/// The label that aggregates a ClusterRole into `admin`, `edit` or `view`.
 fn aggregate_to(role: &str) -> String {
     format!("rbac.authorization.k8s.io/aggregate-to-{role}")
 }
@@ -212,7 +212,7 @@ mod tests {
     use crate::control::world::World;
     use crate::resource::rbac::{Access, Policy, User};
 
-    /// Whether a member of a group may do it, by the stored roles.
+    /// Whether the stored roles allow this request for a member of a group.
     fn may(world: &World, group: &str, access: &Access<'_>) -> bool {
         let user = User::new("u", &[group]);
         Policy::of(&world.view()).allows(&user, access)
@@ -314,8 +314,8 @@ mod tests {
         world.settle(&[&Roles]);
         let all = world.get(&format!("{kind}//all")).unwrap();
         assert_eq!(all["rules"].as_array().map(Vec::len), Some(ITEMS_MAX));
-        let told = world.told.iter();
-        let told = told.filter(|event| event.starts_with("TooManyRules "));
-        assert_eq!(told.count(), 1, "{:?}", world.told);
+        let matching = world.events.iter();
+        let matching = matching.filter(|event| event.starts_with("TooManyRules "));
+        assert_eq!(matching.count(), 1, "{:?}", world.events);
     }
 }

@@ -1,5 +1,6 @@
-//! [`RootCa`]: keeps a ConfigMap `kube-root-ca.crt` in each namespace, by which clients in pods recognise the API. Only
-//! clusters with a secret have one. Another in `kube-system` tells other API servers how they recognise this one.
+//! [`RootCa`]: maintains a ConfigMap `kube-root-ca.crt` in each namespace, with which clients in pods verify the API's
+//! certificate. Only clusters with a secret have it. Another ConfigMap in `kube-system` lets extension API servers
+//! authenticate this API.
 
 use std::fmt;
 use std::sync::Arc;
@@ -26,8 +27,8 @@ const FIRST: &str = "kube-system";
 /// The ConfigMap from which API servers behind APIServices learn how to recognise this API. Kubernetes' library for such
 /// servers reads it.
 const FOR_EXTENSIONS: &str = "extension-apiserver-authentication";
-/// How often it is compared with the secret.
-const LOOK: Duration = Duration::from_secs(30);
+/// How often the stored authority is compared with the secret.
+const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The controller of these ConfigMaps. Its keys are namespaces.
 #[derive(Clone)]
@@ -39,7 +40,7 @@ impl RootCa {
         Self(Arc::new(authorities))
     }
 
-    /// Whether there is an authority, and so are tokens for pods.
+    /// Whether the cluster has an authority, and therefore issues tokens for pods.
     pub(super) fn exists(&self) -> bool {
         (self.0)().is_some()
     }
@@ -99,9 +100,9 @@ impl Controller for RootCa {
             return Ok(outcome);
         }
         if key.name == FIRST {
-            tell_plans(cache, &mut outcome);
-            tell_extensions(cache, &authorities, &mut outcome);
-            outcome.requeue_within(LOOK);
+            enable_tokens(cache, &mut outcome);
+            sync_extension_authentication(cache, &authorities, &mut outcome);
+            outcome.requeue_within(CHECK_INTERVAL);
         }
         let about = "The authority of the API's certificates";
         let place = ObjectKey::new(&*key.name, ROOT_CA);
@@ -148,9 +149,9 @@ fn keep(cache: &Cache, place: &ObjectKey, about: &str, data: Value, outcome: &mu
     }
 }
 
-/// Tells servers behind APIServices by which certificate they recognise this API, and in which headers it names users. The
-/// role lets their accounts read it.
-fn tell_extensions(cache: &Cache, authorities: &str, outcome: &mut Outcome) {
+/// Writes the ConfigMap for servers behind APIServices: the certificate by which they authenticate this API, and the
+/// headers that carry the user's name. Also creates a role that lets their accounts read it.
+fn sync_extension_authentication(cache: &Cache, authorities: &str, outcome: &mut Outcome) {
     let place = ObjectKey::new(FIRST, FOR_EXTENSIONS);
     let about = "How API servers behind APIServices recognise users";
     let data = json!({
@@ -176,7 +177,7 @@ fn tell_extensions(cache: &Cache, authorities: &str, outcome: &mut Outcome) {
 }
 
 /// Marks a cluster that had no secret before, so that its new pods get tokens.
-fn tell_plans(cache: &Cache, outcome: &mut Outcome) {
+fn enable_tokens(cache: &Cache, outcome: &mut Outcome) {
     let key = ObjectKey::new("", "kubernetes");
     let Some(range) = cache.get::<ServiceCIDR>(&key) else {
         return;

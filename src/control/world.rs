@@ -27,7 +27,7 @@ use crate::resource::{
 };
 use crate::store::{Command, Operation, ProposalId, Store, Transaction, View};
 
-/// Rounds of all controllers over all keys before a test fails because they never come to rest.
+/// A test fails if the controllers still write after this many rounds over all keys.
 const ROUNDS_MAX: usize = 300;
 
 /// The keys that a controller reconciles when a leader starts.
@@ -146,7 +146,7 @@ impl World {
     pub fn submit(&mut self, request: &Request) {
         if let (Verb::Create(event), "events") = (&request.verb, &*request.resource.plural) {
             let text = |name: &str| event[name].as_str().unwrap();
-            self.told
+            self.events
                 .push(format!("{} {}", text("reason"), text("message")));
         }
         let mut stamp = Stamp {
@@ -191,7 +191,7 @@ impl World {
                 return;
             }
         }
-        panic!("the controllers never come to rest; {:?}", self.told);
+        panic!("the controllers never come to rest; {:?}", self.events);
     }
 
     pub fn pass(&mut self, time: Duration) {

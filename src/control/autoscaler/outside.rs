@@ -1,4 +1,4 @@
-//! Metrics of types Pods, Object and External. Other API servers have them, and the leader reads them there
+//! Metrics of the types Pods, Object and External. Other API servers provide them, and the leader reads them from there
 //! (`actors/leader/outside_metrics.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,12 +18,12 @@ use crate::resource::schema::quantity::Quantity;
 use crate::resource::selector::text;
 use crate::resource::{Cache, ObjectKey};
 
-/// A metric that another server has.
+/// A metric that another API server provides.
 struct Source<'a> {
     metric: &'a MetricIdentifier,
     goal: &'a MetricTarget,
     object: Option<&'a CrossVersionObjectReference>,
-    /// The reason of the condition if it is unknown.
+    /// The condition's reason if the metric cannot be read.
     failure: &'static str,
 }
 
@@ -45,7 +45,7 @@ fn source(spec: &MetricSpec) -> Option<Source<'_>> {
     })
 }
 
-/// What an autoscaler must know for a metric; `None` if no other server is needed.
+/// The query for a metric; `None` if no other server is needed.
 fn query(spec: &MetricSpec, namespace: &str, target: &Target) -> Option<MetricQuery> {
     let source = source(spec)?;
     let selector = source.metric.selector.as_ref();
@@ -71,7 +71,7 @@ fn query(spec: &MetricSpec, namespace: &str, target: &Target) -> Option<MetricQu
     })
 }
 
-/// All that autoscalers need from other API servers.
+/// All queries that autoscalers need other API servers to answer.
 pub fn metric_queries(cache: &Cache) -> BTreeSet<MetricQuery> {
     let mut found = BTreeSet::new();
     for (key, scaler) in cache.list::<HorizontalPodAutoscaler>() {
@@ -91,7 +91,7 @@ pub fn metric_queries(cache: &Cache) -> BTreeSet<MetricQuery> {
     found
 }
 
-/// Whether a metric has not been read for the first time yet.
+/// Whether the first read of a metric is still pending.
 pub(super) fn is_awaited(
     cache: &Cache,
     metrics: &[MetricSpec],
@@ -104,7 +104,8 @@ pub(super) fn is_awaited(
     needed.any(|query| !cache.outside_metrics().contains_key(&query))
 }
 
-/// What a metric asks for; the error is the reason and the message of the condition. `None` if no other server has it.
+/// The proposal of a metric; `None` if it does not come from another server. The error is the reason and the message of
+/// the condition.
 pub(super) fn measure(
     cache: &Cache,
     spec: &MetricSpec,
@@ -120,13 +121,13 @@ pub(super) fn measure(
         Some(Ok(readings)) => of_one(spec, &source, target, pods, readings),
     };
     let name = &source.metric.name;
-    let told = |why| {
+    let explain = |why| {
         (
             source.failure,
             format!("unable to get metric {name}: {why}"),
         )
     };
-    Some(measured.map_err(told))
+    Some(measured.map_err(explain))
 }
 
 /// A wanted value in thousandths.

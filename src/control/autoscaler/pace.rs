@@ -1,7 +1,7 @@
 //! Limits how fast a workload grows and shrinks, by `spec.behavior` and the recent recommendations and changes.
 //!
-//! Kubernetes' controller remembers that in its own memory. Here it is an annotation, so that the next leader goes on in the
-//! same way. It changes only when another number is wanted.
+//! Kubernetes' controller keeps this history in memory. Here it is an annotation, so that the next leader continues
+//! with it. The annotation changes only when the recommendation changes.
 
 use std::time::Duration;
 
@@ -13,25 +13,25 @@ use serde::{Deserialize, Serialize};
 
 /// The annotation with a [`History`].
 pub(super) const HISTORY: &str = "kagero.dev/autoscaler-history";
-/// How long a smaller number must have been enough, if the autoscaler does not say; Kubernetes' default.
+/// The default stabilization window for scaling down, as in Kubernetes.
 const SHRINK_AFTER: Duration = Duration::from_secs(300);
-/// Most entries of each list, a protection against numbers that change at each look.
+/// The maximum number of entries in each list, in case the recommendation changes at every check.
 const ENTRIES_MAX: usize = 256;
 
-/// What was wanted and done lately, each with its time in seconds since the Unix epoch.
+/// The recent recommendations and changes, each with its time in seconds since the Unix epoch.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct History {
-    /// The number that the metrics asked for, since when; until the next one.
+    /// The recommendations. Each is valid from its time until the next one.
     wanted: Vec<(i64, i32)>,
     /// By how many replicas the workload was changed.
     changes: Vec<(i64, i32)>,
 }
 
-/// One of Kubernetes' conditions: reason and message.
-pub(super) type Told = (&'static str, &'static str);
+/// The reason and the message of a condition.
+pub(super) type Explanation = (&'static str, &'static str);
 
-const READY: Told = ("ReadyForNewScale", "recommended size matches current size");
-const WITHIN: Told = (
+const READY: Explanation = ("ReadyForNewScale", "recommended size matches current size");
+const WITHIN: Explanation = (
     "DesiredWithinRange",
     "the desired count is within the acceptable range",
 );
@@ -49,9 +49,9 @@ pub(super) struct Bounds<'a> {
 pub(super) struct Step {
     pub(super) replicas: i32,
     /// Whether an earlier recommendation was applied instead of the newest: `AbleToScale`.
-    pub(super) able: Told,
+    pub(super) able: Explanation,
     /// Whether a bound was reached, and which: `ScalingLimited`.
-    pub(super) limited: (bool, Told),
+    pub(super) limited: (bool, Explanation),
 }
 
 /// The rules for one direction.
@@ -122,19 +122,19 @@ impl History {
         self.want(bounds, current, wanted, now);
         let grows = wanted >= current;
         let rules = bounds.rules(grows);
-        let lately = self.lately(rules.stable, now);
+        let recent = self.recent(rules.stable, now);
         let (stable, able) = if grows {
-            let told = (
+            let explanation = (
                 "ScaleUpStabilized",
                 "recent recommendations were lower than current one, applying the lowest recent recommendation",
             );
-            (lately.min().unwrap_or(wanted).min(wanted), told)
+            (recent.min().unwrap_or(wanted).min(wanted), explanation)
         } else {
-            let told = (
+            let explanation = (
                 "ScaleDownStabilized",
                 "recent recommendations were higher than current one, applying the highest recent recommendation",
             );
-            (lately.max().unwrap_or(wanted).max(wanted), told)
+            (recent.max().unwrap_or(wanted).max(wanted), explanation)
         };
         let (replicas, limit) = self.within(bounds, current, stable, now);
         Step {
@@ -144,10 +144,10 @@ impl History {
         }
     }
 
-    /// Notes what the metrics ask for, and forgets what is too old to matter.
+    /// Records a recommendation, and drops entries that are too old to matter.
     fn want(&mut self, bounds: Bounds<'_>, current: i32, wanted: i32, now: Timestamp) {
         if self.wanted.is_empty() {
-            // Whoever created the workload wanted its present size.
+            // The workload's current size counts as the first recommendation.
             self.wanted.push((now.as_second(), current));
         }
         if self.wanted.last().is_some_and(|(_, last)| *last != wanted) {
@@ -167,8 +167,8 @@ impl History {
         self.wanted.drain(..excess);
     }
 
-    /// The numbers that were wanted at any time within `window`.
-    fn lately(
+    /// The recommendations that were valid at any time within `window`.
+    fn recent(
         &self,
         window: Duration,
         now: Timestamp,
@@ -196,8 +196,14 @@ impl History {
         self.changes.drain(..excess);
     }
 
-    /// The number that is allowed now, and what held it back.
-    fn within(&self, bounds: Bounds<'_>, current: i32, wanted: i32, now: Timestamp) -> (i32, Told) {
+    /// The number of replicas that is allowed now, and the limit that applied.
+    fn within(
+        &self,
+        bounds: Bounds<'_>,
+        current: i32,
+        wanted: i32,
+        now: Timestamp,
+    ) -> (i32, Explanation) {
         let grows = wanted > current;
         if wanted == current {
             let most = wanted.min(bounds.most).max(bounds.least);
@@ -207,7 +213,7 @@ impl History {
         let limit = self.limit(&rules, current, grows, now);
         if grows {
             let limit = limit.max(current);
-            let (most, told) = if bounds.most > limit {
+            let (most, explanation) = if bounds.most > limit {
                 let why =
                     "the desired replica count is increasing faster than the maximum scale rate";
                 (limit, ("ScaleUpLimit", why))
@@ -216,13 +222,13 @@ impl History {
                 (bounds.most, ("TooManyReplicas", why))
             };
             return if wanted > most {
-                (most, told)
+                (most, explanation)
             } else {
                 (wanted, WITHIN)
             };
         }
         let limit = limit.min(current);
-        let (least, told) = if bounds.least < limit {
+        let (least, explanation) = if bounds.least < limit {
             let why = "the desired replica count is decreasing faster than the maximum scale rate";
             (limit, ("ScaleDownLimit", why))
         } else {
@@ -230,7 +236,7 @@ impl History {
             (bounds.least, ("TooFewReplicas", why))
         };
         if wanted < least {
-            (least, told)
+            (least, explanation)
         } else {
             (wanted, WITHIN)
         }
@@ -247,7 +253,7 @@ impl History {
                 .changes
                 .iter()
                 .filter(|(at, by)| *at > begins && (*by > 0) == grows);
-            // Whoever may write the autoscaler may also write these notes.
+            // Any user who may write the autoscaler may also write this history, so avoid overflows.
             let difference = changes.fold(0_i32, |sum, (_, by)| sum.saturating_add(*by));
             let before = current.saturating_sub(difference);
             let sign = if grows { 1 } else { -1 };
@@ -279,7 +285,7 @@ mod tests {
 
     use super::*;
 
-    /// Runs the autoscaler every 15 s with these wishes, and returns the sizes.
+    /// Runs the autoscaler every 15 s with these recommendations, and returns the sizes.
     fn sizes(behavior: Value, mut current: i32, wishes: &[i32]) -> Vec<i32> {
         let behavior: HorizontalPodAutoscalerBehavior = serde_json::from_value(behavior).unwrap();
         let bounds = Bounds {
@@ -302,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn a_workload_grows_at_once_and_shrinks_when_it_is_sure() {
+    fn a_workload_grows_at_once_and_shrinks_after_the_window() {
         // Twice as many, or four more, each 15 s.
         assert_eq!(sizes(json!({}), 1, &[30, 30, 30, 30]), [5, 10, 20, 20]);
         let mut wishes = vec![2; 23];
@@ -331,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn autoscaler_says_what_limits_it() {
+    fn autoscaler_reports_its_limit() {
         let bounds = Bounds {
             least: 2,
             most: 6,

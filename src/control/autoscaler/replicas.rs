@@ -1,35 +1,35 @@
 //! How many replicas a metric asks for: the arithmetic of Kubernetes' `replica_calculator.go`.
 
-/// A change is not worth it if it would be smaller than this part; Kubernetes' `--horizontal-pod-autoscaler-tolerance`.
+/// Relative changes smaller than this are ignored; Kubernetes' `--horizontal-pod-autoscaler-tolerance`.
 const TOLERANCE: f64 = 0.1;
 
-/// One pod, by what the metric says about it.
+/// A metric's data for one pod.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Sample {
-    /// What it uses, `None` if that is unknown.
+    /// The pod's usage; `None` if it is unknown.
     pub(super) used: Option<u64>,
-    /// What it requests.
+    /// The pod's request.
     pub(super) requested: u64,
-    /// It is not started yet, or was just started: what it uses says little.
+    /// The pod has not started yet or has just started, so its usage is not representative.
     pub(super) is_new: bool,
 }
 
-/// What pods should use on average.
+/// The target for the pods' average usage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Goal {
-    /// This percentage of what they request.
+    /// This percentage of their requests.
     Utilization(u64),
     /// This amount.
     Average(u64),
 }
 
-/// What a metric asks for, and why.
+/// The number of replicas that a metric proposes, with the measured values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Proposal {
     pub(super) replicas: i32,
-    /// Hundredths of what the pods request.
+    /// The pods' usage in percent of their requests.
     pub(super) utilization: u64,
-    /// What they use on average.
+    /// The pods' average usage.
     pub(super) average: u64,
 }
 
@@ -42,8 +42,7 @@ impl Goal {
         }
     }
 
-    /// The usage that is assumed for a pod without measurements when replicas might be removed: the wanted one, or
-    /// more.
+    /// The usage that is assumed for a pod without measurements when scaling down: the target, or more.
     fn assumed(self, pod: &Sample) -> u64 {
         match self {
             Self::Utilization(wanted) => pod.requested.saturating_mul(wanted.max(100)) / 100,
@@ -52,7 +51,7 @@ impl Goal {
     }
 }
 
-/// What the pods use in percent of what they request. `pods` has both numbers of each pod.
+/// The pods' usage in percent of their requests. `pods` has both numbers of each pod.
 fn utilization(pods: &[(u64, u64)]) -> u64 {
     let (used, requested) = pods
         .iter()
@@ -67,11 +66,11 @@ fn average(pods: &[(u64, u64)]) -> u64 {
     u64::try_from(used / pods.len().max(1) as u128).unwrap_or(u64::MAX)
 }
 
-/// The number of replicas that would reach the goal. Pods without measurements are counted in the way that changes
-/// least.
+/// The number of replicas that would reach the goal. For pods without measurements it assumes the usage that leads to
+/// the smallest change.
 ///
 /// # Errors
-/// If nothing is known about any pod that serves.
+/// If no serving pod has a measurement.
 pub(super) fn propose(pods: &[Sample], current: i32, goal: Goal) -> Result<Proposal, &'static str> {
     let (new, old): (Vec<&Sample>, Vec<&Sample>) = pods.iter().partition(|pod| pod.is_new);
     let known = old
@@ -120,7 +119,8 @@ fn is_small(ratio: f64) -> bool {
     (1.0 - ratio).abs() <= TOLERANCE
 }
 
-/// The number of replicas that would bring a value down or up to the wanted one, if it depends on the `ready` pods.
+/// The number of replicas that would bring a value to its target, assuming that it depends on the number of `ready`
+/// pods.
 pub(super) fn total(value: u64, wanted: u64, current: i32, ready: usize) -> i32 {
     let ratio = value as f64 / wanted.max(1) as f64;
     match current {
@@ -130,11 +130,11 @@ pub(super) fn total(value: u64, wanted: u64, current: i32, ready: usize) -> i32 
     }
 }
 
-/// The number of replicas that each have the wanted part of a value. `existing` share it now.
+/// The number of replicas at which each one's share of a value equals the target. `existing` replicas share it now.
 pub(super) fn each(value: u64, wanted: u64, existing: i32) -> i32 {
     let wanted = wanted.max(1) as f64;
     let replicas = value as f64 / wanted;
-    // Without replicas, the ratio is infinite, or no number if the value is 0, too.
+    // Without replicas, the ratio is infinite, or NaN if the value is 0 too.
     if (1.0 - replicas / f64::from(existing)).abs() > TOLERANCE {
         return replicas.ceil() as i32;
     }
@@ -164,7 +164,7 @@ mod tests {
     };
 
     #[test]
-    fn replicas_follow_what_is_known() {
+    fn replicas_follow_the_available_measurements() {
         use Goal::{Average, Utilization};
         for (pods, goal, expected) in [
             // Three pods at 60, 100 and 140 % where 50 % are wanted: twice as many.
@@ -172,10 +172,10 @@ mod tests {
             (vec![pod(60), pod(100), pod(140)], Average(50), 6),
             (vec![pod(52), pod(54), pod(50)], Utilization(50), 3),
             (vec![pod(10), pod(10), pod(10)], Utilization(50), 1),
-            // A new pod counts as if it used nothing when others would be added, and not at all when some would go.
+            // A new pod counts as idle when scaling up, and is ignored when scaling down.
             (vec![pod(100), pod(100), NEW], Utilization(50), 4),
             (vec![pod(10), pod(10), NEW], Utilization(50), 1),
-            // 60 % of one pod and nothing of another is less than the goal: nothing changes.
+            // One pod at 60 % and one at 0 % are below the goal on average, so nothing changes.
             (vec![pod(60), NEW, NEW], Utilization(50), 3),
             // A pod without measurements counts as if it used all that it requests, so that fewer are removed.
             (vec![pod(10), pod(10), UNKNOWN], Utilization(50), 3),

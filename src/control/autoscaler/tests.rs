@@ -36,12 +36,12 @@ fn world(replicas: i32, metrics: &Value) -> World {
         "horizontalpodautoscalers.autoscaling",
         json!({"metadata": named("web"), "spec": spec}),
     );
-    // The pods have been ready for long.
+    // The pods have been ready for a long time.
     world.pass(Duration::from_secs(600));
     world
 }
 
-/// Says that each pod uses so much CPU, in thousandths.
+/// Sets the CPU usage of each pod, in millicores.
 fn uses(world: &mut World, millis: u64) {
     let used = Used {
         cpu_nanos: millis * 1_000_000,
@@ -76,9 +76,9 @@ fn status(world: &World) -> Value {
 
 fn conditions(world: &World) -> String {
     let status = status(world);
-    let told = status["conditions"].as_array().unwrap().iter();
-    let told = told.map(|it| format!("{}={} {}", it["type"], it["status"], it["reason"]));
-    told.collect::<Vec<_>>().join(", ").replace('"', "")
+    let all = status["conditions"].as_array().unwrap().iter();
+    let all = all.map(|it| format!("{}={} {}", it["type"], it["status"], it["reason"]));
+    all.collect::<Vec<_>>().join(", ").replace('"', "")
 }
 
 #[test]
@@ -92,7 +92,7 @@ fn a_busy_workload_grows_and_an_idle_one_shrinks_later() {
     assert_eq!(replicas(&world), 4);
     let expected =
         "New size: 4; reason: cpu resource utilization (percentage of request) above target";
-    assert_eq!(world.told, [format!("SuccessfulRescale {expected}")]);
+    assert_eq!(world.events, [format!("SuccessfulRescale {expected}")]);
     let shown = &status(&world)["currentMetrics"][0]["resource"]["current"];
     assert_eq!(
         *shown,
@@ -113,7 +113,7 @@ fn a_busy_workload_grows_and_an_idle_one_shrinks_later() {
 }
 
 #[test]
-fn autoscaler_says_why_it_does_nothing() {
+fn autoscaler_reports_why_it_does_nothing() {
     let average = metric(json!({"type": "AverageValue", "averageValue": "100m"}));
     let mut world = world(2, &average);
     world.settle(&[&Autoscalers]);
@@ -180,9 +180,9 @@ fn metrics_of_other_servers_scale_a_workload() {
             };
             (query, readings.clone())
         };
-        let told: BTreeMap<_, _> = queries.map(answer).collect();
-        assert_eq!(told.len(), 2);
-        world.cache.set_outside_metrics(Arc::new(told));
+        let answers: BTreeMap<_, _> = queries.map(answer).collect();
+        assert_eq!(answers.len(), 2);
+        world.cache.set_outside_metrics(Arc::new(answers));
         world.pass(Duration::from_secs(15));
         world.settle(&[&Autoscalers]);
     };

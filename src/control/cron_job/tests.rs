@@ -61,9 +61,9 @@ fn starts_a_job_at_each_due_time_and_remembers_it() {
     assert!(!status["lastSuccessfulTime"].is_null());
     assert!(
         world
-            .told
+            .events
             .iter()
-            .any(|told| told.starts_with("SawCompletedJob"))
+            .any(|event| event.starts_with("SawCompletedJob"))
     );
 }
 

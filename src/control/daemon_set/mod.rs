@@ -41,9 +41,9 @@ const MAKER: Maker = Maker {
     api_version: "apps/v1",
     kind: "DaemonSet",
 };
-/// The pause before a pod that has failed is replaced. Its node may refuse any number of pods.
+/// The pause before a failed pod is replaced. Without it, a node that rejects every pod would cause an endless loop.
 const FAILURE_PAUSE: Duration = Duration::from_secs(10);
-/// What every daemon's pod tolerates: keys and effects, as in Kubernetes.
+/// The keys and effects of the taints that every DaemonSet pod tolerates, as in Kubernetes.
 const TOLERATED: [(&str, &str); 6] = [
     ("node.kubernetes.io/not-ready", "NoExecute"),
     ("node.kubernetes.io/unreachable", "NoExecute"),
@@ -66,7 +66,7 @@ impl Controller for DaemonSets {
         match change.prefix.as_str() {
             DaemonSet::PREFIX => vec![change.key.clone()],
             Pod::PREFIX | ControllerRevision::PREFIX => managers::<DaemonSet>(change),
-            // Labels and taints decide who runs there, and there are few DaemonSets.
+            // A node's labels and taints decide which DaemonSets run on it. There are few DaemonSets, so check all.
             Node::PREFIX => {
                 let all = cache.list::<DaemonSet>();
                 all.map(|(key, _)| key.clone()).collect()
@@ -131,7 +131,7 @@ impl Controller for DaemonSets {
 
 type Owned<'a> = (&'a ObjectKey, &'a Arc<Pod>);
 
-/// A node, and the DaemonSet's pods that are on it or shall be.
+/// A node, and the DaemonSet's pods that run on it or were created for it.
 #[derive(Default)]
 #[expect(
     clippy::struct_excessive_bools,
@@ -199,11 +199,12 @@ impl<'a> DaemonPods<'a> {
             spec: spec.template.spec.clone().map(with_tolerations),
             ..Pod::default()
         };
-        let place =
-            |(key, node): (&'a ObjectKey, &'a Arc<Node>)| (key.name.as_str(), judge(&sample, node));
+        let place = |(key, node): (&'a ObjectKey, &'a Arc<Node>)| {
+            (key.name.as_str(), should_run(&sample, node))
+        };
         let mut nodes: BTreeMap<&str, NodePods<'a>> = cache.list::<Node>().map(place).collect();
         for (key, pod) in pods {
-            // A pod whose node is gone is deleted with it (`pod_cleanup.rs`), or never gets one.
+            // A pod whose node is gone is deleted by `pod_cleanup.rs`, or is never scheduled.
             let place = nodes.entry(target(pod).unwrap_or_default()).or_default();
             if is_terminating(pod) {
                 place.is_ending = true;
@@ -271,7 +272,7 @@ impl<'a> DaemonPods<'a> {
                     control.delete(key, pod, Deletion::default(), outcome);
                 }
             } else if alive.is_empty() {
-                // Its predecessor may still hold host ports, and there must never be two.
+                // The previous pod may still hold host ports, and a node must never have two.
                 if place.wanted
                     && !place.leaves
                     && !place.is_ending
@@ -310,14 +311,14 @@ impl<'a> DaemonPods<'a> {
         let field = json!({"key": "metadata.name", "operator": "In", "values": [node]});
         let terms = json!([{ "matchFields": [field] }]);
         let affinity = member(member(&mut pod["spec"], "affinity"), "nodeAffinity");
-        // This replaces the template's own terms: `judge` has checked them for this node.
+        // This replaces the template's own terms, which `should_run` has checked for this node.
         affinity["requiredDuringSchedulingIgnoredDuringExecution"] =
             json!({ "nodeSelectorTerms": terms });
         pod
     }
 }
 
-/// What a DaemonSet's pods tolerate without being asked.
+/// Adds the tolerations that every DaemonSet pod gets automatically.
 fn with_tolerations(mut spec: PodSpec) -> PodSpec {
     let network = ("node.kubernetes.io/network-unavailable", "NoSchedule");
     let on_host = spec.host_network == Some(true);
@@ -354,7 +355,7 @@ fn selects_node(spec: &PodSpec, node: &Node) -> bool {
 }
 
 /// Whether a node shall get the pod, and whether it may keep it (`NodeShouldRunDaemonPod`).
-fn judge<'a>(sample: &Pod, node: &Node) -> NodePods<'a> {
+fn should_run<'a>(sample: &Pod, node: &Node) -> NodePods<'a> {
     let spec = sample.spec.as_ref();
     let named = spec.and_then(|spec| spec.node_name.as_deref());
     let is_named = named.is_none_or(|name| Some(name) == node.metadata.name.as_deref());

@@ -1,4 +1,4 @@
-//! The status of a DaemonSet: on how many nodes it should run, and how it does.
+//! The status of a DaemonSet: on how many nodes it should run, and on how many it is scheduled, ready and up to date.
 
 use serde_json::json;
 

@@ -275,7 +275,7 @@ fn controllerrevision_lifecycle() {
     set_image(&mut world, "d:3");
     roll(&mut world);
     assert_eq!(revisions(&world), [3, 4], "the oldest is forgotten");
-    // What `kubectl rollout undo` sends.
+    // This is the patch that `kubectl rollout undo` sends.
     let all = world.cache.list::<ControllerRevision>();
     let (_, before) = all.min_by_key(|(_, revision)| revision.revision).unwrap();
     let patch = before.data.clone().unwrap().0;

@@ -84,7 +84,7 @@ impl Controller for Deployments {
             return Ok(outcome);
         }
         if owner.selects_by(HASH_LABEL) {
-            // No ReplicaSet that it creates could match, so it would create one after the other.
+            // No new ReplicaSet could match this selector, so the controller would create ReplicaSets endlessly.
             return Err(ReconcileError::SelectsByHash(key.clone()));
         }
         let view = Rollout::new(cache, key, deployment, spec, sets);
@@ -197,7 +197,7 @@ impl<'a> Rollout<'a> {
         }
     }
 
-    fn tell(&self, step: &mut Step<'_>, message: &str) -> Request {
+    fn add_event(&self, step: &mut Step<'_>, message: &str) -> Request {
         let source = EventSource {
             component: COMPONENT,
             api_version: API_VERSION,

@@ -33,7 +33,7 @@ const NOT_COPIED: [&str; 5] = [
     DESIRED,
     MAX,
 ];
-/// How many old ReplicaSets are kept if the spec does not say (Kubernetes' default), and at least during a roll-out.
+/// How many old ReplicaSets are kept by default (as in Kubernetes). During a roll-out at least this many are kept.
 const HISTORY_DEFAULT: i32 = 10;
 
 /// Whether a ReplicaSet has the Deployment's template, apart from the hash label. There may be hundreds of large
@@ -48,7 +48,7 @@ pub(super) fn has_template(cache: &Cache, set: &ReplicaSet, deployment: &Deploym
 }
 
 /// The template as canonical JSON without its hash label, so that absent and empty maps are equal.
-fn bare(template: &PodTemplateSpec) -> Value {
+fn canonical_template(template: &PodTemplateSpec) -> Value {
     let mut value = json!(template);
     if let Some(meta) = value["metadata"].as_object_mut() {
         if let Some(labels) = meta.get_mut("labels").and_then(Value::as_object_mut) {
@@ -64,7 +64,7 @@ fn bare(template: &PodTemplateSpec) -> Value {
 pub(crate) fn hash(template: &PodTemplateSpec, collisions: i32) -> String {
     const OFFSET: u32 = 0x811c_9dc5;
     const PRIME: u32 = 0x0100_0193;
-    let text = format!("{}{collisions}", bare(template));
+    let text = format!("{}{collisions}", canonical_template(template));
     let hash = text.bytes().fold(OFFSET, |hash, byte| {
         (hash ^ u32::from(byte)).wrapping_mul(PRIME)
     });
@@ -206,8 +206,8 @@ impl Rollout<'_> {
         let create = WRITER.create(ResourceName::of::<ReplicaSet>(), &self.key.namespace, set);
         if replicas > 0 {
             let message = format!("Scaled up replica set {name} from 0 to {replicas}");
-            let event = self.tell(step, &message);
-            step.outcome.write_and_tell(create, event);
+            let event = self.add_event(step, &message);
+            step.outcome.write_with_event(create, event);
         } else {
             step.outcome.write(create);
         }

@@ -46,8 +46,8 @@ impl Rollout<'_> {
             "Scaled {way} replica set {} from {before} to {size}",
             key.name
         );
-        let event = self.tell(step, &message);
-        step.outcome.write_and_tell(patch, event);
+        let event = self.add_event(step, &message);
+        step.outcome.write_with_event(patch, event);
     }
 
     /// Whether `spec.replicas` changed since the ReplicaSets were last sized.
@@ -85,7 +85,7 @@ impl Rollout<'_> {
             && annotation(set, DESIRED) == Some(&self.replicas.to_string())
     }
 
-    /// Grows or shrinks each ReplicaSet by its share, the largest first. What rounding leaves goes to the largest.
+    /// Grows or shrinks each ReplicaSet by its share, the largest first. The rounding remainder goes to the largest.
     fn share_out(&self, mut sets: Vec<(&ObjectKey, &Arc<ReplicaSet>)>, step: &mut Step<'_>) {
         let total = total(sets.iter().map(|(_, set)| wanted(set)));
         let allowed = if self.replicas > 0 {
@@ -121,7 +121,7 @@ impl Rollout<'_> {
         }
     }
 
-    /// One ReplicaSet's share of the change, before the whole change limits it.
+    /// One ReplicaSet's share of the change, before it is limited by the total change.
     fn share_of(&self, set: &ReplicaSet, allowed: i32) -> i32 {
         let size = wanted(set);
         if self.replicas == 0 {

@@ -53,9 +53,9 @@ impl<'a> Rollout<'a> {
         let before = self.deployment.status.clone().unwrap_or_default();
         let counts = self.counts();
         let mut conditions = before.conditions.clone().unwrap_or_default();
-        self.judge_progress(&before, &counts, &mut conditions, step);
-        self.judge_availability(&counts, &mut conditions, step);
-        self.tell_of_failure(&mut conditions);
+        self.sync_progressing(&before, &counts, &mut conditions, step);
+        self.sync_available(&counts, &mut conditions, step);
+        self.sync_failure(&mut conditions);
         let count = |of: Option<i32>| of.unwrap_or_default();
         let unchanged = self.deployment.status.is_some()
             && before.observed_generation == counts.observed_generation
@@ -82,8 +82,8 @@ impl<'a> Rollout<'a> {
             .write(WRITER.patch_status::<Deployment>(self.key, status));
     }
 
-    /// Repeats why the newest ReplicaSet cannot create its pods.
-    fn tell_of_failure(&self, conditions: &mut Vec<DeploymentCondition>) {
+    /// Copies the reason why the newest ReplicaSet cannot create its pods into the conditions.
+    fn sync_failure(&self, conditions: &mut Vec<DeploymentCondition>) {
         const FAILURE: &str = "ReplicaFailure";
         let status = self.new.and_then(|(_, set)| set.status.as_ref());
         let mut found = status
@@ -104,7 +104,7 @@ impl<'a> Rollout<'a> {
         }));
     }
 
-    fn judge_availability(
+    fn sync_available(
         &self,
         counts: &DeploymentStatus,
         conditions: &mut Vec<DeploymentCondition>,
@@ -128,14 +128,14 @@ impl<'a> Rollout<'a> {
     }
 
     /// `Progressing`, as in Kubernetes' `syncRolloutStatus` and `checkPausedConditions`.
-    fn judge_progress(
+    fn sync_progressing(
         &self,
         before: &DeploymentStatus,
         counts: &DeploymentStatus,
         conditions: &mut Vec<DeploymentCondition>,
         step: &mut Step<'_>,
     ) {
-        // The API's greatest number means "no deadline".
+        // The API's largest value means "no deadline".
         let deadline = self
             .spec
             .progress_deadline_seconds
@@ -181,7 +181,7 @@ impl<'a> Rollout<'a> {
             let text = format!("{subject} is progressing.");
             replace(conditions, "True", "ReplicaSetUpdated", text, step);
         } else if let Some(current) = current.filter(|_| !settled) {
-            judge_deadline(&current, deadline, &subject, conditions, step);
+            check_deadline(&current, deadline, &subject, conditions, step);
         }
     }
 
@@ -196,7 +196,7 @@ impl<'a> Rollout<'a> {
 }
 
 /// Reports a timeout if nothing has changed for longer than the deadline; otherwise asks for a check at that time.
-fn judge_deadline(
+fn check_deadline(
     current: &DeploymentCondition,
     deadline: i32,
     subject: &str,

@@ -33,7 +33,7 @@ fn world(spec: &Value) -> World {
 }
 
 /// Lets pods start and end, and controllers act, until nothing changes.
-fn come_to_rest(world: &mut World) {
+fn settle_all(world: &mut World) {
     for _ in 0..50 {
         world.settle(&ALL);
         let before = world.cache.revision();
@@ -93,7 +93,7 @@ fn a_deployment_of_any_name_gets_its_pods() {
             },
         });
         world.create("deployments.apps", object);
-        come_to_rest(&mut world);
+        settle_all(&mut world);
         let pods = world.names::<Pod>();
         assert_eq!(pods.len(), 3, "{length}");
         assert!(pods.iter().all(|pod| pod.len() <= 63), "{pods:?}");
@@ -111,7 +111,7 @@ fn the_first_roll_out_makes_one_replica_set_and_ends_complete() {
         "MinimumReplicasUnavailable"
     );
     assert_eq!(condition(&world, "Progressing").1, "ReplicaSetUpdated");
-    come_to_rest(&mut world);
+    settle_all(&mut world);
     assert_eq!(sizes(&world), ["web:1 4"]);
     assert_eq!(revision(&world), "1");
     let status = world.get(AT).unwrap()["status"].clone();
@@ -130,7 +130,7 @@ fn the_first_roll_out_makes_one_replica_set_and_ends_complete() {
     );
     let set = world.names::<ReplicaSet>().remove(0);
     assert_eq!(
-        world.told[0],
+        world.events[0],
         format!("ScalingReplicaSet Scaled up replica set {set} from 0 to 4")
     );
     let set = world
@@ -158,13 +158,13 @@ fn the_first_roll_out_makes_one_replica_set_and_ends_complete() {
 #[test]
 fn a_new_template_rolls_over_and_an_old_one_rolls_back_to_its_replica_set() {
     let mut world = world(&json!({}));
-    come_to_rest(&mut world);
+    settle_all(&mut world);
     set_image(&mut world, "web:2");
-    come_to_rest(&mut world);
+    settle_all(&mut world);
     assert_eq!(sizes(&world), ["web:1 0", "web:2 4"]);
     assert_eq!(revision(&world), "2");
     set_image(&mut world, "web:1");
-    come_to_rest(&mut world);
+    settle_all(&mut world);
     assert_eq!(sizes(&world), ["web:1 4", "web:2 0"]);
     assert_eq!(revision(&world), "3");
     let sets = world.cache.list::<ReplicaSet>();
@@ -183,7 +183,7 @@ fn a_new_template_rolls_over_and_an_old_one_rolls_back_to_its_replica_set() {
 #[test]
 fn a_template_that_never_gets_ready_stops_and_times_out() {
     let mut world = world(&json!({}));
-    come_to_rest(&mut world);
+    settle_all(&mut world);
     set_image(&mut world, "broken");
     world.settle(&ALL);
     world.end_pods();
@@ -202,7 +202,7 @@ fn a_template_that_never_gets_ready_stops_and_times_out() {
     );
     assert_eq!(condition(&world, "Available").0, "True");
     set_image(&mut world, "web:1");
-    come_to_rest(&mut world);
+    settle_all(&mut world);
     assert_eq!(sizes(&world), ["broken 0", "web:1 4"]);
     assert_eq!(condition(&world, "Progressing").1, "NewReplicaSetAvailable");
 }
@@ -211,28 +211,28 @@ fn a_template_that_never_gets_ready_stops_and_times_out() {
 #[test]
 fn deployment_recreate() {
     let mut world = world(&json!({"strategy": {"type": "Recreate", "rollingUpdate": null}}));
-    come_to_rest(&mut world);
+    settle_all(&mut world);
     set_image(&mut world, "web:2");
     world.settle(&ALL);
     assert_eq!(sizes(&world), ["web:1 0"]);
     assert_eq!(world.pods().len(), 4, "old pods are still going");
-    come_to_rest(&mut world);
+    settle_all(&mut world);
     assert_eq!(sizes(&world), ["web:1 0", "web:2 4"]);
 }
 
 #[test]
 fn scaling_changes_the_only_replica_set_at_once() {
     let mut world = world(&json!({}));
-    come_to_rest(&mut world);
+    settle_all(&mut world);
     world.patch(AT, json!({"spec": {"replicas": 10}}));
     world.settle(&ALL);
     assert_eq!(sizes(&world), ["web:1 10"]);
     world.patch(AT, json!({"spec": {"replicas": 0}}));
-    come_to_rest(&mut world);
+    settle_all(&mut world);
     assert_eq!(sizes(&world), ["web:1 0"]);
     assert_eq!(condition(&world, "Available").0, "True");
     world.patch(AT, json!({"spec": {"replicas": 2}}));
-    come_to_rest(&mut world);
+    settle_all(&mut world);
     assert_eq!(sizes(&world), ["web:1 2"]);
 }
 
@@ -241,7 +241,7 @@ fn scaling_changes_the_only_replica_set_at_once() {
 fn deployment_proportional() {
     let bounds = json!({"maxSurge": 3, "maxUnavailable": 2});
     let mut world = world(&json!({"replicas": 10, "strategy": {"rollingUpdate": bounds}}));
-    come_to_rest(&mut world);
+    settle_all(&mut world);
     set_image(&mut world, "broken");
     for _ in 0..5 {
         world.settle(&ALL);
@@ -255,20 +255,20 @@ fn deployment_proportional() {
 }
 
 #[test]
-fn paused_it_scales_but_does_not_roll() {
+fn a_paused_deployment_scales_but_does_not_roll() {
     let mut world = world(&json!({}));
-    come_to_rest(&mut world);
+    settle_all(&mut world);
     world.patch(AT, json!({"spec": {"paused": true}}));
     set_image(&mut world, "web:2");
     world.patch(AT, json!({"spec": {"replicas": 5}}));
-    come_to_rest(&mut world);
+    settle_all(&mut world);
     assert_eq!(sizes(&world), ["web:1 5"]);
     assert_eq!(
         condition(&world, "Progressing"),
         ("Unknown".into(), "DeploymentPaused".into())
     );
     world.patch(AT, json!({"spec": {"paused": false}}));
-    come_to_rest(&mut world);
+    settle_all(&mut world);
     assert_eq!(sizes(&world), ["web:1 0", "web:2 5"]);
     assert_eq!(condition(&world, "Progressing").1, "NewReplicaSetAvailable");
 }
@@ -279,11 +279,11 @@ fn deployment_history_limit() {
     let mut world = world(&json!({"revisionHistoryLimit": 2}));
     for image in ["web:1", "web:2", "web:3", "web:4", "web:5"] {
         set_image(&mut world, image);
-        come_to_rest(&mut world);
+        settle_all(&mut world);
     }
     assert_eq!(sizes(&world), ["web:3 0", "web:4 0", "web:5 4"]);
     world.patch(AT, json!({"spec": {"revisionHistoryLimit": 0}}));
-    come_to_rest(&mut world);
+    settle_all(&mut world);
     assert_eq!(sizes(&world), ["web:5 4"]);
 }
 
@@ -294,7 +294,7 @@ fn with_stray(image: &str) -> World {
         "spec": {"replicas": 1, "selector": {"matchLabels": {"app": "web"}}, "template": template(&json!({"app": "web"}), image)},
     });
     world.create("replicasets.apps", set);
-    come_to_rest(&mut world);
+    settle_all(&mut world);
     world
 }
 
@@ -318,16 +318,16 @@ fn deployment_rolling() {
     assert!(world.pods().iter().all(|(_, pod)| is_ready(pod)));
 }
 
-/// A template that comes in the middle of a roll-out wins over both earlier ones.
+/// A template that is set in the middle of a roll-out replaces both earlier ones.
 #[test]
 fn deployment_rollover() {
     let mut world = world(&json!({}));
-    come_to_rest(&mut world);
+    settle_all(&mut world);
     set_image(&mut world, "broken");
     world.settle(&ALL);
     assert_eq!(sizes(&world), ["broken 2", "web:1 3"]);
     set_image(&mut world, "web:2");
-    come_to_rest(&mut world);
+    settle_all(&mut world);
     assert_eq!(sizes(&world), ["broken 0", "web:1 0", "web:2 4"]);
 }
 
@@ -335,19 +335,19 @@ fn deployment_rollover() {
 fn deployment_lifecycle() {
     let mut world = world(&json!({}));
     let ready = |world: &World| world.get(AT).unwrap()["status"]["readyReplicas"].clone();
-    come_to_rest(&mut world);
+    settle_all(&mut world);
     assert_eq!(ready(&world), 4);
     set_image(&mut world, "web:2");
     world.patch(
         AT,
         json!({"spec": {"replicas": 2}, "metadata": {"labels": {"a": "b"}}}),
     );
-    come_to_rest(&mut world);
+    settle_all(&mut world);
     assert_eq!(ready(&world), 2);
     assert_eq!(sizes(&world), ["web:1 0", "web:2 2"]);
     // A wrong status, which another client has written, is corrected.
     world.merge(AT, json!({"status": {"readyReplicas": 9}}));
-    come_to_rest(&mut world);
+    settle_all(&mut world);
     assert_eq!(ready(&world), 2);
     world.delete(AT, "Background");
     assert!(world.get(AT).is_none());
@@ -449,7 +449,7 @@ fn keeps_bounds(replicas: usize, surge: usize, unavailable: usize, happenings: &
     let unavailable = unavailable.max(usize::from(surge == 0));
     let bounds = json!({"maxSurge": surge, "maxUnavailable": unavailable});
     let mut world = world(&json!({"replicas": replicas, "strategy": {"rollingUpdate": bounds}}));
-    come_to_rest(&mut world);
+    settle_all(&mut world);
     for (at, one) in happenings.iter().enumerate() {
         happen(&mut world, one);
         let pods = world.pods();
@@ -467,7 +467,7 @@ fn keeps_bounds(replicas: usize, surge: usize, unavailable: usize, happenings: &
             "{serving} serve after {at} of {happenings:?}"
         );
     }
-    come_to_rest(&mut world);
+    settle_all(&mut world);
     let mut sizes = sizes(&world);
     sizes.retain(|size| !size.ends_with(" 0"));
     assert_eq!(sizes.len(), 1, "{sizes:?}");

@@ -201,7 +201,7 @@ fn of_two_evictions_at_once_only_one_uses_the_budget() {
 fn a_pod_needs_a_disruption_of_its_own() {
     let mut world = world(json!({"minAvailable": 2}));
     let pods = world.names::<Pod>();
-    // An earlier pod of this name was evicted, as those of a StatefulSet, and the controller has not counted since.
+    // An earlier pod of this name was evicted (as in a StatefulSet), and the controller has not recounted since.
     use_up(&mut world, &pods[0]);
     assert_eq!(evict(&mut world, &pods[0]).unwrap_err().code, 429);
 }

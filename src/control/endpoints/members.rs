@@ -1,4 +1,4 @@
-//! Makes endpoints of the pods behind a Service. The rules are those of Kubernetes.
+//! Builds endpoints from the pods behind a Service. The rules are those of Kubernetes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! [`Mirror`]: copies `Endpoints` that people write for a Service without a selector into EndpointSlices, because only
-//! these are read.
+//! [`Mirror`]: copies the `Endpoints` that users write for a Service without a selector into EndpointSlices, because
+//! Kagero reads only EndpointSlices.
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{EndpointAddress, EndpointSubset, Endpoints, Service};
@@ -7,7 +7,7 @@ use k8s_openapi::api::discovery::v1::{Endpoint, EndpointConditions, EndpointPort
 use rand::RngCore;
 use serde_json::json;
 
-use super::{Group, SliceOwner, lives, uid};
+use super::{Group, SliceOwner, is_live, uid};
 use crate::control::claim::owners;
 use crate::control::patches::{at_this_version, controller_reference};
 use crate::control::{Controller, Outcome, ReconcileError};
@@ -21,7 +21,7 @@ const WRITER: Writer = Writer {
 const SKIP: &str = "endpointslice.kubernetes.io/skip-mirror";
 /// Annotation of Endpoints that programs used to elect a leader, before there were Leases.
 const LEADER: &str = "control-plane.alpha.kubernetes.io/leader";
-/// Most addresses that are copied of each subset, the same as in Kubernetes.
+/// The maximum number of addresses copied from each subset, as in Kubernetes.
 const SUBSET_ADDRESSES_MAX: usize = 1_000;
 
 /// The controller of these copies. Its keys are Endpoints.
@@ -54,11 +54,11 @@ impl Controller for Mirror {
         _entropy: &mut dyn RngCore,
     ) -> Result<Outcome, ReconcileError> {
         let mut outcome = Outcome::default();
-        // The garbage collector deletes the copies of what is gone.
-        let Some(endpoints) = cache.get::<Endpoints>(key).filter(|e| lives(&***e)) else {
+        // The garbage collector deletes the copies of deleted Endpoints.
+        let Some(endpoints) = cache.get::<Endpoints>(key).filter(|e| is_live(&***e)) else {
             return Ok(outcome);
         };
-        let service = cache.get::<Service>(key).filter(|s| lives(&***s));
+        let service = cache.get::<Service>(key).filter(|s| is_live(&***s));
         let service = service.filter(|service| is_wanted(endpoints, service));
         let mut groups = Vec::new();
         if let Some(service) = service {

@@ -26,13 +26,12 @@ pub use whole::WholeEndpoints;
 use crate::resource::cache::{Cached, Change, SERVICE_NAME};
 use crate::resource::{Cache, ObjectKey};
 
-/// Label of a slice: its Service.
-/// Label of a slice: who writes it.
+/// The label that names the controller of a slice.
 const MANAGED_BY: &str = "endpointslice.kubernetes.io/managed-by";
 /// Label of the endpoints of a Service without an address.
 const HEADLESS: &str = "service.kubernetes.io/headless";
 
-/// The selector of a Service whose endpoints controllers write; `None` if somebody else writes them.
+/// The selector of a Service whose endpoints the controllers write; `None` if a user or another program writes them.
 fn selector(service: &Service) -> Option<&BTreeMap<String, String>> {
     let spec = service.spec.as_ref()?;
     let selector = spec.selector.as_ref()?;
@@ -73,8 +72,8 @@ fn labels_of(service: &Service) -> BTreeMap<String, String> {
     labels
 }
 
-/// Whether objects may still be written for this one.
-fn lives<T: Cached>(object: &T) -> bool {
+/// Whether dependent objects may still be written for this object.
+fn is_live<T: Cached>(object: &T) -> bool {
     object.meta().deletion_timestamp.is_none()
 }
 

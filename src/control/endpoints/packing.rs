@@ -15,7 +15,7 @@ use crate::control::Outcome;
 use crate::control::patches::at_this_version;
 use crate::resource::{Cache, ObjectKey, ResourceName, Writer};
 
-/// Most endpoints in a slice, the same as in Kubernetes.
+/// The maximum number of endpoints in a slice, as in Kubernetes.
 pub(super) const SLICE_ENDPOINTS_MAX: usize = 100;
 
 /// Endpoints of one family with the same ports, which may share slices.
@@ -45,7 +45,8 @@ impl Group {
     }
 }
 
-/// The groups that have endpoints. Groups with the same ports are joined, or each would take over the other's slices.
+/// The groups that have endpoints. Groups with the same ports are merged; otherwise each would take over the other's
+/// slices.
 fn joined(groups: Vec<Group>) -> Vec<Group> {
     let mut joined: Vec<Group> = Vec::new();
     for group in groups.into_iter().filter(|g| !g.endpoints.is_empty()) {
@@ -60,27 +61,27 @@ fn joined(groups: Vec<Group>) -> Vec<Group> {
     joined
 }
 
-/// What an endpoint keeps while its state changes: its pod's name, or its address.
+/// The stable identity of an endpoint: its pod's name, or its address.
 fn identity(endpoint: &Endpoint) -> String {
     let pod = endpoint.target_ref.as_ref().and_then(|t| t.name.clone());
     pod.unwrap_or_else(|| endpoint.addresses.first().cloned().unwrap_or_default())
 }
 
-/// The object whose endpoints are in slices, and what these have in common.
+/// The object that owns a set of slices, and the metadata that these slices share.
 #[derive(Debug)]
 pub(in crate::control) struct SliceOwner {
     pub(in crate::control) writer: Writer,
-    /// Who writes the slices, as their label says it.
+    /// The controller that writes the slices, as their `managed-by` label names it.
     pub(in crate::control) manager: &'static str,
     pub(in crate::control) service: ObjectKey,
     pub(in crate::control) owner: OwnerReference,
-    /// Labels in addition to those that say whose the slices are.
+    /// Labels in addition to those that identify the slices' Service and controller.
     pub(in crate::control) labels: BTreeMap<String, String>,
     /// The families in which there is a slice even if it has no endpoints.
     pub(in crate::control) always: Vec<&'static str>,
 }
 
-/// A slice as it shall be.
+/// The desired content of a slice.
 struct Packed<'a> {
     key: &'a ObjectKey,
     slice: &'a Arc<EndpointSlice>,
@@ -101,7 +102,7 @@ impl SliceOwner {
         self.labels.insert(MANAGED_BY.into(), self.manager.into());
         let existing = cache.owned_by::<EndpointSlice>(&self.owner.uid);
         let mut existing: Vec<_> = existing
-            // Anybody may name this owner in his own namespace.
+            // A slice in another namespace may also name this owner.
             .filter(|(key, _)| key.namespace == self.service.namespace)
             .filter(|(_, slice)| slice.metadata.deletion_timestamp.is_none())
             .collect();

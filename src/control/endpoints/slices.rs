@@ -5,7 +5,7 @@ use k8s_openapi::api::core::v1::{Pod, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use rand::RngCore;
 
-use super::{SliceOwner, labels_of, lives, members, selector, services_of};
+use super::{SliceOwner, is_live, labels_of, members, selector, services_of};
 use crate::control::claim::owners;
 use crate::control::patches::controller_reference;
 use crate::control::{Controller, Outcome, ReconcileError};
@@ -29,7 +29,7 @@ impl Controller for EndpointSlices {
         match change.prefix.as_str() {
             Service::PREFIX => vec![change.key.clone()],
             Pod::PREFIX => services_of(change, cache),
-            // Somebody else may have changed or deleted it.
+            // Another client may have changed or deleted the slice.
             EndpointSlice::PREFIX => owners::<Service>(change),
             _ => Vec::new(),
         }
@@ -48,7 +48,7 @@ impl Controller for EndpointSlices {
         _entropy: &mut dyn RngCore,
     ) -> Result<Outcome, ReconcileError> {
         let mut outcome = Outcome::default();
-        let Some(service) = cache.get::<Service>(key).filter(|s| lives(&***s)) else {
+        let Some(service) = cache.get::<Service>(key).filter(|s| is_live(&***s)) else {
             return Ok(outcome);
         };
         let (mut groups, mut families) = (Vec::new(), Vec::new());
@@ -57,7 +57,7 @@ impl Controller for EndpointSlices {
             families = families_of(service);
             let of = |family: &&'static str| members::groups(cache, service, &pods, family);
             groups.extend(families.iter().flat_map(of));
-        } else if !is_elsewhere(service) {
+        } else if !is_external_name(service) {
             return Ok(outcome);
         }
         let owner = SliceOwner {
@@ -73,8 +73,8 @@ impl Controller for EndpointSlices {
     }
 }
 
-/// Whether the Service is only a name for something outside of the cluster. It keeps no slices.
-fn is_elsewhere(service: &Service) -> bool {
+/// Whether the Service is only an alias of an external name. Such a Service has no slices.
+fn is_external_name(service: &Service) -> bool {
     let spec = service.spec.as_ref();
     spec.and_then(|spec| spec.type_.as_deref()) == Some("ExternalName")
 }

@@ -12,7 +12,7 @@ use k8s_openapi::api::core::v1::{
 use rand::RngCore;
 use serde_json::{Value, json};
 
-use super::{labels_of, lives, map_patch, members, selector, services_of};
+use super::{is_live, labels_of, map_patch, members, selector, services_of};
 use crate::control::patches::{at_this_version, controller_reference};
 use crate::control::{Controller, Outcome, ReconcileError};
 use crate::resource::cache::pods::{is_ready, is_terminating};
@@ -23,9 +23,9 @@ use crate::resource::{Cache, ObjectKey, ResourceName, Writer};
 const WRITER: Writer = Writer {
     user: "system:kagero:endpoint-controller",
 };
-/// Most addresses, the same as in Kubernetes. Those of all pods are in the EndpointSlices.
+/// The maximum number of addresses, as in Kubernetes. The EndpointSlices have the addresses of all pods.
 const ADDRESSES_MAX: usize = 1_000;
-/// Annotation of an object that has not all addresses.
+/// Annotation of an object whose addresses were truncated.
 const OVER_CAPACITY: &str = "endpoints.kubernetes.io/over-capacity";
 /// Annotation: when the addresses were written last.
 const WRITTEN: &str = "endpoints.kubernetes.io/last-change-trigger-time";
@@ -65,7 +65,7 @@ impl Controller for WholeEndpoints {
         let mut outcome = Outcome::default();
         let service = cache
             .get::<Service>(key)
-            .filter(|service| lives(&***service));
+            .filter(|service| is_live(&***service));
         let Some((service, selector)) = service.and_then(|s| Some((s, selector(s)?))) else {
             return Ok(outcome);
         };
@@ -83,7 +83,7 @@ impl Controller for WholeEndpoints {
     }
 }
 
-/// The addresses by ports, and whether these are all.
+/// The addresses, grouped by ports, and whether the list is complete.
 fn subsets<'a>(
     service: &Service,
     pods: impl Iterator<Item = &'a Pod>,
@@ -134,12 +134,12 @@ fn subsets<'a>(
     (groups.into_values().collect(), count <= ADDRESSES_MAX)
 }
 
-/// The Endpoints of a Service as they shall be.
+/// The desired Endpoints of a Service.
 pub(in crate::control) struct Whole<'a> {
     pub(in crate::control) key: &'a ObjectKey,
     pub(in crate::control) service: &'a Service,
     pub(in crate::control) subsets: Vec<EndpointSubset>,
-    /// Whether there are no more addresses.
+    /// Whether `subsets` has all addresses.
     pub(in crate::control) is_complete: bool,
     /// Labels in addition to the Service's own.
     pub(in crate::control) labels: BTreeMap<String, String>,
@@ -175,7 +175,7 @@ impl Whole<'_> {
         let labels = map_patch(meta.labels.as_ref(), &self.labels);
         let owners = meta.owner_references.as_deref().unwrap_or_default();
         let is_owned = owners.iter().any(|other| other.uid == owner.uid);
-        if !lives(&**current) || !changed && labels.is_none() && is_owned {
+        if !is_live(&**current) || !changed && labels.is_none() && is_owned {
             return;
         }
         if let Some(wait) = pause(current, now) {
@@ -211,7 +211,7 @@ fn pause(current: &Endpoints, now: Timestamp) -> Option<Duration> {
     let written = current.metadata.annotations.as_ref()?.get(WRITTEN)?;
     let written: Timestamp = written.parse().ok()?;
     let pause = PAUSE_PER_ADDRESS * i32::try_from(size).unwrap_or(i32::MAX);
-    // A time in the future is somebody's mistake, and must not stop all writes.
+    // A time in the future is a client's mistake, and must not stop all writes.
     let past = now.duration_since(written).max(SignedDuration::ZERO);
     let left = Duration::try_from(pause - past).ok()?;
     (!left.is_zero()).then_some(left)

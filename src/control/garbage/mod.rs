@@ -141,9 +141,9 @@ fn collect_dependent<T: Cached>(
         .iter()
         .map(|r| (r, owner(cache, &key.namespace, r)))
         .collect();
-    let keeps = |state: &Owner| matches!(state, Owner::Solid | Owner::Orphaning);
+    let keeps = |state: &Owner| matches!(state, Owner::Present | Owner::Orphaning);
     if owners.iter().any(|(_, state)| keeps(state)) {
-        let solid = owners.iter().filter(|(_, state)| *state == Owner::Solid);
+        let solid = owners.iter().filter(|(_, state)| *state == Owner::Present);
         let solid: Vec<_> = solid.map(|(r, _)| (*r).clone()).collect();
         if solid.len() < references.len() {
             outcome.write(WRITER.patch::<T>(key, set_owners(meta, &solid)));
@@ -162,8 +162,8 @@ fn collect_dependent<T: Cached>(
         .iter()
         .filter(|r| r.block_owner_deletion == Some(true));
     if foreground && blocking.next().is_some() && any_waiting_dependent(cache, uid) {
-        // This may close a ring of owners, in which each would wait for the next for ever. So no dependent keeps this
-        // owner waiting.
+        // The owners may form a cycle, in which each would wait for the next forever. So this object stops blocking the
+        // deletion of its owners.
         let free = |r: &OwnerReference| OwnerReference {
             block_owner_deletion: Some(false),
             ..r.clone()

@@ -54,7 +54,7 @@ fn reference(name: &str, uid: &str) -> Value {
     json!({"apiVersion": "v1", "kind": "ConfigMap", "name": name, "uid": uid})
 }
 
-/// In the background, dependents follow their owner.
+/// Background deletion removes the dependents after their owner.
 #[test]
 fn gc_background_deployment() {
     let mut world = world();
@@ -87,7 +87,7 @@ fn in_the_foreground_the_owner_goes_last() {
     assert!(world.names::<Deployment>().is_empty());
 }
 
-/// Orphans stay and forget their owner.
+/// Orphaned dependents stay, and lose their owner reference.
 #[test]
 fn gc_orphan_deployment() {
     let mut world = world();
@@ -180,7 +180,7 @@ fn gc_second_owner() {
     assert!(!left.iter().any(|(_, pod)| is_ending(pod)));
 }
 
-/// Pods that own each other in a ring all go, whatever the first one waits for.
+/// Pods that own each other in a cycle are all deleted, whatever the first one waits for.
 #[test]
 fn gc_owner_cycle() {
     for policy in ["Background", "Foreground"] {
@@ -243,7 +243,7 @@ fn an_owner_of_a_kind_that_cannot_be_judged_keeps_its_dependents() {
     assert_eq!(world.names::<Partial<ConfigMap>>(), ["a"]);
 }
 
-/// A namespace's pods go first, then everything else, then itself.
+/// A namespace's pods are deleted first, then its other objects, then the namespace.
 #[test]
 fn namespace_delete_order() {
     let mut world = world();
@@ -276,7 +276,7 @@ fn namespace_delete_order() {
     );
 }
 
-/// A namespace that is made anew has nothing of the old one.
+/// A namespace that is created again has none of the old one's objects.
 #[test]
 fn namespace_delete_pods_and_namespace_delete_services() {
     let mut world = with_node();
@@ -306,7 +306,7 @@ fn namespace_delete_pods_and_namespace_delete_services() {
 }
 
 #[test]
-fn a_change_calls_for_itself_and_its_owners_and_an_end_for_dependents() {
+fn a_change_queues_the_object_and_its_owners_and_a_deletion_its_dependents() {
     let mut world = World::new();
     let owner = world.create("configmaps", config_map("owner", &json!([])));
     world.create(

@@ -1,4 +1,4 @@
-//! How many pods a Job runs now, and how it makes them.
+//! Decides how many pods a Job runs now, and creates them.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -86,7 +86,7 @@ impl Run<'_> {
         let (mut surplus, mut left) = (Vec::new(), order);
         if self.is_indexed() {
             let mut seen = BTreeSet::new();
-            // The last in the order is of most use, so it keeps the index.
+            // The last pod in deletion order is the most useful one, so it keeps the index.
             left.reverse();
             let keeps = |(_, pod): &Owned<'_>| {
                 let index = index_of(pod).filter(|index| self.has_index(*index));
@@ -203,9 +203,9 @@ impl Run<'_> {
 /// The variable with a pod's completion index.
 const VARIABLE: &str = "JOB_COMPLETION_INDEX";
 
-/// The rest of the pause after this pod, with so many failures in a row.
+/// The remaining back-off after this pod, given the number of consecutive failures.
 fn pause_after(pod: &Pod, failures: i32, now: Timestamp) -> Duration {
-    /// 2^6 first pauses are more than the longest one.
+    /// After six doublings the back-off exceeds its maximum.
     const DOUBLINGS_MAX: u32 = 6;
     let Some(doublings) = u32::try_from(failures - 1).ok() else {
         return Duration::ZERO;

@@ -164,8 +164,8 @@ impl Run<'_> {
         enough.then(|| End::succeeded("CompletionsReached", message))
     }
 
-    /// Names the result in the status. Declares the Job finished if all its pods have ended and are counted; returns the
-    /// Event about that.
+    /// Records the result in the status. Declares the Job finished if all its pods have ended and are counted, and
+    /// returns the Event about that.
     pub(super) fn finish(
         &self,
         end: &End,
@@ -200,7 +200,7 @@ fn is_met(rule: &SuccessPolicyRule, completed: &Indexes) -> bool {
         .succeeded_count
         .and_then(|count| usize::try_from(count).ok());
     match named {
-        // Validation refuses it.
+        // Validation rejects such a rule.
         Some(Err(_)) => false,
         Some(Ok(named)) => completed.common(&named) >= count.unwrap_or(named.len()),
         None => count.is_some_and(|count| completed.len() >= count),

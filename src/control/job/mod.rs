@@ -1,4 +1,4 @@
-//! [`Jobs`] runs pods until as many have succeeded as the Job asks for, or until one of its limits says that it failed.
+//! [`Jobs`] runs pods until enough have succeeded, or until the Job exceeds one of its limits and fails.
 //!
 //! Counting is that of Kubernetes: a pod has a finalizer until the Job's status counts it, so that no result is lost
 //! with a machine, and none counts twice. One rule differs. Kagero's machines vanish all the time, so a pod that was
@@ -44,7 +44,7 @@ const WRITER: Writer = Writer {
 };
 /// The finalizer of pods that their Job has not counted yet.
 pub(crate) const TRACKING: &str = "batch.kubernetes.io/job-tracking";
-/// The `managedBy` of Jobs that are ours.
+/// The `managedBy` value of the Jobs that this controller manages.
 const OURS: &str = "kubernetes.io/job-controller";
 
 /// The controller of Jobs.
@@ -108,7 +108,7 @@ impl Controller for Jobs {
         };
         let mut control = PodControl::new(MAKER, key, &job.metadata, now, entropy);
         if job.metadata.deletion_timestamp.is_some() || is_ending(cache, &key.namespace) {
-            run.let_go(&mut outcome);
+            run.release_all(&mut outcome);
         } else if let Some(end) = run.condition("Complete").or(run.condition("Failed")) {
             run.clean_up(end, &mut control, &mut outcome);
         } else {
@@ -130,7 +130,7 @@ struct Run<'a> {
 
 type Owned<'a> = (&'a ObjectKey, &'a Arc<Pod>);
 
-/// Whether the pod's result is known, or nobody can tell it any more.
+/// Whether the pod's result is known, or can no longer be reported.
 fn is_over(pod: &Pod) -> bool {
     // A pod that was deleted without a grace period does not run any more. Only a finalizer keeps it.
     is_terminated(pod) || pod.metadata.deletion_grace_period_seconds == Some(0)
@@ -157,7 +157,7 @@ impl<'a> Run<'a> {
         self.spec.suspend == Some(true)
     }
 
-    /// Pods that may still succeed, and that nobody has deleted.
+    /// Pods that may still succeed, and that are not being deleted.
     fn active(&self) -> impl Iterator<Item = Owned<'a>> {
         self.pods.iter().copied().filter(|(_, pod)| is_active(pod))
     }
@@ -177,7 +177,7 @@ impl<'a> Run<'a> {
         if let Some(end) = &end {
             event = self.finish(end, &tally, &mut status, control).or(event);
         }
-        // The status comes first: what it does not contain must keep its finalizer.
+        // Write the status first. A pod that the status does not count yet must keep its finalizer.
         self.write(&status, event, outcome);
         for (key, pod) in &tally.counted {
             outcome.write(release(key, pod));
@@ -265,7 +265,7 @@ impl<'a> Run<'a> {
         });
         let request = WRITER.patch_status::<Job>(self.key, patch);
         match event {
-            Some(event) => outcome.write_and_tell(request, event),
+            Some(event) => outcome.write_with_event(request, event),
             None => outcome.write(request),
         }
     }
@@ -277,8 +277,8 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Removes the finalizers of all pods of a Job that is being deleted: nobody counts them any more.
-    fn let_go(&self, outcome: &mut Outcome) {
+    /// Removes the finalizers of all pods of a Job that is being deleted, because they are no longer counted.
+    fn release_all(&self, outcome: &mut Outcome) {
         for (key, pod) in self.pods.iter().filter(|(_, pod)| is_tracked(pod)) {
             if outcome.is_full() {
                 return;
@@ -287,9 +287,9 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// After its end: stops what still runs, and deletes the Job when its time is over.
+    /// Cleans up a finished Job: stops pods that still run, and deletes the Job when its TTL has expired.
     fn clean_up(&self, end: &JobCondition, control: &mut PodControl<'_>, outcome: &mut Outcome) {
-        self.let_go(outcome);
+        self.release_all(outcome);
         self.stop(control, outcome);
         let Some(ttl) = self.spec.ttl_seconds_after_finished else {
             return;

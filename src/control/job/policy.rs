@@ -21,7 +21,7 @@ pub(super) enum Verdict {
     Counts,
     /// Its index gets no other pod.
     FailsIndex,
-    /// The Job has failed; the text says why.
+    /// The Job has failed, with this message.
     FailsJob(String),
 }
 
@@ -51,7 +51,7 @@ pub(super) fn verdict(spec: &JobSpec, key: &ObjectKey, pod: &Pod) -> Verdict {
     }
 }
 
-/// Whether the pod did not end by its own fault: somebody deleted it, or its node refused, evicted or lost it.
+/// Whether the pod ended without its own fault: it was deleted, or its node rejected, evicted or lost it.
 pub(super) fn was_disrupted(pod: &Pod) -> bool {
     let is_target = condition(pod, "DisruptionTarget").is_some_and(|c| c.status == "True");
     let lost = |(_, state): (_, &ContainerStateTerminated)| {
@@ -70,7 +70,7 @@ fn was_deleted_before_its_end(pod: &Pod) -> bool {
     };
     let grace = pod.metadata.deletion_grace_period_seconds;
     let deleted = end.0 - SignedDuration::from_secs(grace.unwrap_or_default());
-    // Times are whole seconds. Within the same one, the deletion is taken for the cause.
+    // Times are whole seconds. If both are in the same second, the deletion counts as the cause.
     phase(pod) != "Failed" || ended_at(pod) >= deleted
 }
 
@@ -96,7 +96,7 @@ pub(super) fn terminated(
     statuses.filter_map(|status| Some((status, status.state.as_ref()?.terminated.as_ref()?)))
 }
 
-/// What in the pod matches the rule, with `POD` in place of its name.
+/// A message that describes how the pod matches the rule, with `POD` in place of its name.
 fn matches(rule: &PodFailurePolicyRule, pod: &Pod) -> Option<String> {
     if let Some(codes) = &rule.on_exit_codes {
         let (status, state) = terminated(pod).find(|(status, state)| {

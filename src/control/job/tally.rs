@@ -1,8 +1,8 @@
 //! [`Tally`] counts the pods of a Job that have ended, each once.
 //!
-//! A pod that ends is first named in the status (`uncountedTerminatedPods`), then loses its finalizer, and then counts
-//! as a number. Whatever is lost between two of these steps, the next reconciliation continues them. A succeeded index
-//! needs no such list, because a set can take it twice.
+//! A pod that ends is first listed in the status (`uncountedTerminatedPods`), then loses its finalizer, and is then
+//! added to a counter. If these steps are interrupted, the next reconciliation continues them. A succeeded index needs
+//! no such list, because adding it to a set twice is harmless.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,7 @@ use super::policy::{Verdict, verdict};
 use super::{Owned, Run, is_over, is_tracked};
 use crate::resource::indexes::Indexes;
 
-/// Most pods counted in one reconciliation, as in Kubernetes: the status names them.
+/// The maximum number of pods counted in one reconciliation, as in Kubernetes, because the status lists them.
 const UNCOUNTED_MAX: usize = 500;
 /// A pod's completion index, as its annotation and label.
 pub(super) const INDEX: &str = "batch.kubernetes.io/job-completion-index";
@@ -36,14 +36,14 @@ pub(super) struct Tally<'a> {
     /// Succeeded pods (or indexes) and failed pods that the status counts as numbers.
     pub(super) succeeded: i32,
     pub(super) failed: i32,
-    /// The same with those that have ended and are not counted yet.
+    /// The same counts, including pods that have ended and are not counted yet.
     pub(super) all_succeeded: i32,
     pub(super) all_failed: i32,
     /// UIDs of succeeded and failed pods that the status names until their finalizer is gone.
     named: [BTreeSet<String>; 2],
     /// Pods that may lose their finalizer once the status is written.
     pub(super) counted: Vec<Owned<'a>>,
-    /// Whether some pods have ended and must wait with being counted.
+    /// Whether some ended pods are left for the next reconciliation.
     is_partial: bool,
     pub(super) completed: Indexes,
     pub(super) failed_indexes: Indexes,
@@ -73,7 +73,7 @@ impl<'a> Tally<'a> {
         let mut tally = Self::from_status(run);
         let ended = ended(run);
         for pod in &ended {
-            tally.judge(run, pod);
+            tally.apply_result(run, pod);
         }
         let is_ending = run
             .condition("FailureTarget")
@@ -85,7 +85,7 @@ impl<'a> Tally<'a> {
         for pod in ended {
             let (list, uid) = match pod.verdict {
                 Verdict::Ignored => (None, None),
-                // Its index is in the set.
+                // The pod's index is already in the set of succeeded indexes.
                 Verdict::Succeeds if pod.index.is_some() => (None, None),
                 Verdict::Succeeds => (Some(0), pod.owned.1.metadata.uid.clone()),
                 _ => (Some(1), pod.owned.1.metadata.uid.clone()),
@@ -113,7 +113,7 @@ impl<'a> Tally<'a> {
         tally
     }
 
-    /// What the status says. Pods that it names and that have lost their finalizer count as numbers now.
+    /// Reads the counts from the status. Listed pods that have lost their finalizer are added to the counters.
     fn from_status(run: &Run<'a>) -> Self {
         let status = run.job.status.clone().unwrap_or_default();
         let named = status.uncounted_terminated_pods.unwrap_or_default();
@@ -143,8 +143,8 @@ impl<'a> Tally<'a> {
         }
     }
 
-    /// What a pod's end means for its index and for the whole Job.
-    fn judge(&mut self, run: &Run<'_>, pod: &Ended<'_>) {
+    /// Applies a pod's result to its index and to the whole Job.
+    fn apply_result(&mut self, run: &Run<'_>, pod: &Ended<'_>) {
         if let Some(index) = pod.index {
             let limit = run.spec.backoff_limit_per_index;
             let is_spent = limit.is_some_and(|limit| pod.failures > limit);
@@ -160,7 +160,7 @@ impl<'a> Tally<'a> {
         }
     }
 
-    /// Finds the pods that the next ones of their index have to replace.
+    /// Finds the failed pods that the next pod of the same index must replace.
     fn find_replaced(&mut self, run: &Run<'_>, ended: &[Ended<'a>]) {
         let mut heirs = BTreeMap::<i32, i32>::new();
         for (_, pod) in run.pods.iter().filter(|(_, pod)| !is_over(pod)) {
@@ -191,7 +191,7 @@ impl<'a> Tally<'a> {
         }
     }
 
-    /// Whether every pod that has ended is a number in the status.
+    /// Whether the status counts every pod that has ended.
     pub(super) fn is_settled(&self) -> bool {
         !self.is_partial && self.counted.is_empty() && self.named.iter().all(BTreeSet::is_empty)
     }

@@ -129,9 +129,9 @@ fn runs_as_many_pods_as_it_may_until_enough_have_succeeded() {
     );
     assert!(
         world
-            .told
+            .events
             .iter()
-            .any(|told| told == "Completed Job completed")
+            .any(|event| event == "Completed Job completed")
     );
     assert_eq!(world.names::<Pod>().len(), 3, "finished pods can be read");
 }
@@ -166,7 +166,7 @@ fn fails_when_its_retries_are_used_up_and_pauses_before_each() {
     );
 }
 
-/// What Kagero promises for machines that vanish: neither a lost result nor a lost retry.
+/// When a machine vanishes, the Job loses no result and uses up no retry.
 #[test]
 fn a_lost_machine_costs_no_retry_and_no_result() {
     let mut world = world(json!({"completions": 2, "parallelism": 1, "backoffLimit": 0}));
@@ -179,7 +179,7 @@ fn a_lost_machine_costs_no_retry_and_no_result() {
         assert!(world.get(&format!("pods/default/{name}")).is_none());
     }
     assert_eq!(status(&world)["failed"], Value::Null);
-    // It succeeds, and its machine is lost before anybody has counted it.
+    // The pod succeeds, and its machine is lost before the controller has counted it.
     let name = names(&world).remove(0);
     end(&mut world, &name, 0);
     lose(&mut world, &name);
@@ -232,7 +232,7 @@ fn a_suspended_job_has_no_pods_and_no_deadline() {
 }
 
 #[test]
-fn goes_when_its_time_after_the_end_is_over() {
+fn a_finished_job_is_deleted_after_its_ttl() {
     let mut world = world(json!({"ttlSecondsAfterFinished": 5}));
     let name = names(&world).remove(0);
     end(&mut world, &name, 0);
@@ -398,7 +398,7 @@ fn job_backoff_per_index() {
 }
 
 #[test]
-fn an_index_s_failures_are_not_forgotten_with_its_machine() {
+fn the_failures_of_an_index_survive_the_loss_of_its_machine() {
     let mut world = world(indexed(json!({"backoffLimitPerIndex": 1})));
     let name = active(&world)[&1].clone();
     end(&mut world, &name, 1);
@@ -472,7 +472,7 @@ fn job_success_indexes() {
 }
 
 #[test]
-fn a_pod_that_still_ends_is_replaced_when_the_job_says_so() {
+fn the_replacement_policy_decides_when_a_terminating_pod_is_replaced() {
     for (policy, pods) in [("TerminatingOrFailed", 1), ("Failed", 0)] {
         let mut world = world(json!({ "podReplacementPolicy": policy }));
         let name = names(&world).remove(0);

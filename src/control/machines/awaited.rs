@@ -1,5 +1,5 @@
-//! Scale sets that were told to make a machine and have not made it yet. A cloud accepts such an order at once, and only later
-//! says that it has no room. So it is asked again from time to time.
+//! Handles scale sets that were told to create a machine and have not created it yet. A cloud accepts such an order at
+//! once, and only later reports that it has no capacity. So the order is repeated from time to time.
 
 use std::collections::BTreeSet;
 
@@ -8,8 +8,13 @@ use jiff::Timestamp;
 use super::{Attempts, Fleet, Member, Order, Orders, PAUSE_MIN, Power, is_cordoned_by_hand};
 
 impl Fleet {
-    /// Asks each scale set for the next machine that it should have made already, with the pauses of other machines.
-    pub(super) fn hurry(&mut self, pool: &[Member<'_>], now: Timestamp, orders: &mut Orders) {
+    /// Repeats the order for each scale set's next overdue machine, with the same back-off as for other machines.
+    pub(super) fn retry_awaited(
+        &mut self,
+        pool: &[Member<'_>],
+        now: Timestamp,
+        orders: &mut Orders,
+    ) {
         let mut asked = BTreeSet::new();
         let awaited = pool.iter().filter_map(|(machine, _)| {
             let set = machine.set_to_hurry()?;
@@ -21,7 +26,7 @@ impl Fleet {
                 next: now + PAUSE_MIN,
                 failures: 0,
                 may_succeed: true,
-                no_room: false,
+                no_capacity: false,
             };
             let attempts = self.attempts.entry(machine.id.clone()).or_insert(first);
             if attempts.next <= now {
@@ -31,15 +36,15 @@ impl Fleet {
         }
     }
 
-    /// The scale sets of a pool that could not make a machine, or had no room for one, when they were last asked.
+    /// The scale sets of a pool whose last order failed, or was refused for lack of capacity.
     pub(super) fn refused_sets<'a>(&self, pool: &[Member<'a>]) -> BTreeSet<&'a str> {
         let refused = pool.iter().filter(|(machine, node)| {
-            // Nobody starts it again, so it says nothing about now.
+            // A cordoned machine is not started again, so its last result is outdated.
             let is_kept_off = node.is_some_and(|(_, node)| is_cordoned_by_hand(node));
             let is_refused = |attempts: &Attempts| match machine.power {
                 Power::On => false,
-                // It may have a fault of its own.
-                Power::Off => attempts.no_room,
+                // Other failures of a stopped machine may be specific to that machine.
+                Power::Off => attempts.no_capacity,
                 _ => !attempts.may_succeed,
             };
             !is_kept_off && self.attempts.get(&machine.id).is_some_and(is_refused)

@@ -1,7 +1,7 @@
-//! [`Ledger`] counts what the machines have cost this month, and what evictions have interrupted.
+//! [`Ledger`] counts what the machines have cost this month, and how long evictions have interrupted pods.
 //!
-//! It is a ConfigMap, so that the next leader goes on with it and `kubectl` shows it. Prices are the operator's; the bill of
-//! the cloud has disks and traffic, too.
+//! It is stored in a ConfigMap, so that the next leader continues it and `kubectl` shows it. The operator sets the
+//! prices. The cloud's bill also includes disks and traffic, which the ledger does not count.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,9 +15,9 @@ use crate::resource::cache::Partial;
 use crate::resource::{Cache, ObjectKey, Request, ResourceName};
 use crate::store::View;
 
-/// Where the ledger is.
+/// The namespace of the ledger's ConfigMap.
 pub const NAMESPACE: &str = "kube-system";
-/// See [`NAMESPACE`].
+/// The name of the ledger's ConfigMap.
 pub const NAME: &str = "kagero-machines";
 /// A cluster that had no leader for longer was probably off, and cost nothing.
 const GAP_MAX: SignedDuration = SignedDuration::from_hours(1);
@@ -40,15 +40,15 @@ pub struct MonthLine {
     pub price: f64,
 }
 
-/// A month, in UTC.
+/// The costs and evictions of one month, in UTC.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Ledger {
     /// The month, e.g. `2026-12`.
     pub month: String,
-    /// Up to when it is complete.
+    /// The time up to which costs are counted.
     pub until: Timestamp,
-    /// By size.
+    /// The costs by machine size.
     pub sizes: BTreeMap<String, MonthLine>,
     /// What a month may cost, if the operator set it.
     #[serde(default)]
@@ -150,7 +150,7 @@ impl Ledger {
         self.on = ids;
     }
 
-    /// The write that keeps it.
+    /// The request that stores the ledger.
     pub fn write(&self, cache: &Cache) -> Request {
         let text = serde_json::to_string(self).expect("numbers and text are JSON");
         let data = json!({ "month": text });

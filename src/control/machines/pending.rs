@@ -1,6 +1,7 @@
 //! How many machines the waiting pods need.
 //!
-//! An estimate by the sums of what they request: the scheduler has the last word, and a machine too many is idle soon.
+//! This is an estimate from the sum of the pods' requests. The scheduler makes the real decision, and a surplus machine
+//! soon becomes idle.
 
 use std::collections::BTreeSet;
 
@@ -11,10 +12,10 @@ use crate::resource::cache::pods::{Requests, condition, is_active, node_name, re
 use crate::resource::schema::quantity::Quantity;
 use crate::resource::{Cache, ObjectKey};
 
-/// Most pods on a machine whose node does not say it: Kubernetes' default.
+/// The maximum number of pods on a machine whose node reports no limit: Kubernetes' default.
 const PODS_MAX_DEFAULT: u64 = 110;
-/// Parts of the scheduler's reasons that a further machine can remove. Others, such as a selector that no node matches,
-/// would remain.
+/// Parts of the scheduler's messages that name problems which another machine can solve. Other problems, such as a
+/// selector that no node matches, would remain.
 const REMEDIED: [&str; 7] = [
     "Insufficient ",
     "Too many pods",
@@ -43,8 +44,8 @@ impl Waiting {
         Self(pods.filter_map(|pod| requests(pod).ok()).collect())
     }
 
-    /// How many further machines of a pool they need, at most `room`. Pods that get one there are not counted for the next
-    /// pool. Of a pool whose machines nobody has seen yet, one is tried first.
+    /// How many more machines of a pool the pods need, at most `room`. Pods that fit there are not counted for the next
+    /// pool. If no machine of the pool has ever joined, only one is started first.
     pub(super) fn machines(&mut self, pool: &[Member<'_>], room: usize) -> usize {
         if self.0.is_empty() || room == 0 {
             return 0;
@@ -68,7 +69,7 @@ impl Waiting {
     }
 }
 
-/// What pods may use of a node: thousandths of CPUs, bytes, pods.
+/// A node's allocatable resources: millicores, bytes of memory, and pods.
 fn capacity(node: &Node) -> (u64, u64, u64) {
     let status = node.status.as_ref();
     let amounts = status.and_then(|status| status.allocatable.as_ref());

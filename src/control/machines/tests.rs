@@ -94,8 +94,8 @@ impl Stage {
         machine.unwrap().power = power;
     }
 
-    /// What the leader does now: names of machines with `+` or `-`, and reasons of Events. Starts succeed at once if the cloud
-    /// has room.
+    /// Runs one check of the leader. Returns the names of machines with `+` or `-`, and the reasons of Events. Starts
+    /// succeed at once if the cloud has capacity.
     fn look(&mut self, room: bool) -> Vec<String> {
         let (machines, voters) = (self.machines.clone(), self.voters.clone());
         let pods = self.world.pods().into_iter();
@@ -233,11 +233,11 @@ fn waiting_pods_start_machines_and_idle_ones_go() {
     assert_eq!(stage.look(true), [""; 0]);
     stage.pass(1);
     assert_eq!(stage.look(true), [""; 0], "batch4 is told first");
-    let told = |stage: &Stage, name: &str| {
+    let has_notice = |stage: &Stage, name: &str| {
         let node = stage.world.get(&format!("nodes//{name}")).unwrap();
         node["metadata"]["annotations"][EVICTION] != Value::Null
     };
-    assert!(told(&stage, "batch4") && !told(&stage, "batch3"));
+    assert!(has_notice(&stage, "batch4") && !has_notice(&stage, "batch3"));
     stage.pass(30);
     stage.voters.insert("batch4".to_owned());
     assert_eq!(stage.look(true), [""; 0], "it still votes");
@@ -284,19 +284,22 @@ fn a_scale_set_gets_as_many_machines_as_pods_need_also_while_it_waits_for_room()
     // The set has accepted it, and there is no machine for an hour.
     stage.power("batch1", Power::Awaited);
     assert_eq!(stage.look(true), [""; 0], "it makes it now");
-    let mut told = Vec::new();
+    let mut actions = Vec::new();
     for _ in 0..120 {
         stage.pass(30);
         let done = stage.look(false);
         assert!(!done.contains(&"+batch2".to_owned()), "too many: {done:?}");
-        told.extend(done);
+        actions.extend(done);
     }
-    let count = told.iter().filter(|one| *one == "NoCapacity").count();
-    assert!((7..=11).contains(&count), "with growing pauses: {told:?}");
-    // The cloud has room again: that is no news before there is a machine.
+    let count = actions.iter().filter(|one| *one == "NoCapacity").count();
+    assert!(
+        (7..=11).contains(&count),
+        "with growing pauses: {actions:?}"
+    );
+    // The cloud has capacity again, but no Event is written before the machine exists.
     stage.pass(4_500);
     assert_eq!(stage.look(true), ["+batch1"]);
-    // It is made at last, under an id that nobody has seen before.
+    // The machine is finally created, with a new id.
     stage.machines.retain(|machine| machine.name != "batch1");
     stage.power("batch2", Power::On);
     assert_eq!(stage.look(true), [""; 0], "it has not joined yet");

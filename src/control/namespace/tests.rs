@@ -31,8 +31,8 @@ fn conditions(world: &World) -> Vec<(String, String)> {
     let conditions = world.get(AT).unwrap()["status"]["conditions"].clone();
     let conditions = conditions.as_array().cloned().unwrap_or_default();
     let text = |value: &Value| value.as_str().unwrap().to_owned();
-    let told = conditions.iter();
-    told.map(|c| (text(&c["status"]), text(&c["message"])))
+    let all = conditions.iter();
+    all.map(|c| (text(&c["status"]), text(&c["message"])))
         .collect()
 }
 
@@ -76,7 +76,7 @@ fn object_held_by_a_finalizer_is_named_and_the_rest_goes() {
 fn many_finalizers_are_counted_and_not_all_named() {
     let mut world = World::new();
     world.create("namespaces", json!({"metadata": {"name": "shop"}}));
-    for n in 0..FINALIZERS_TOLD_MAX + 5 {
+    for n in 0..FINALIZERS_NAMED_MAX + 5 {
         let meta = json!({"name": format!("c{n}"), "namespace": "shop", "finalizers": [format!("example.com/f{n}")]});
         world.create("configmaps", json!({ "metadata": meta }));
     }

@@ -1,7 +1,7 @@
 //! Eviction by NoExecute taints: which pods of a node are deleted, when, and how.
 //!
-//! It differs from Kubernetes in one number: a pod that does not say how long it tolerates a silent node is replaced
-//! after seconds, not after five minutes, because Kagero expects nodes to die.
+//! It differs from Kubernetes in one number. A pod without its own toleration for a silent node is replaced after
+//! seconds, not after five minutes, because Kagero expects nodes to die.
 
 use std::time::Duration;
 
@@ -63,10 +63,10 @@ pub(super) fn evict(
             if outcome.is_full() {
                 return;
             }
-            match patience(pod, taint, ours) {
+            match tolerated_for(pod, taint, ours) {
                 None => {}
-                Some(patience) if patience > elapsed => {
-                    outcome.requeue_within(patience.saturating_sub(elapsed));
+                Some(tolerated_for) if tolerated_for > elapsed => {
+                    outcome.requeue_within(tolerated_for.saturating_sub(elapsed));
                 }
                 Some(_) => remove(pod_key, pod, ours, now, entropy, outcome),
             }
@@ -85,14 +85,14 @@ fn own_taint(node: &Node, key: &str) -> Taint {
     taints(node).iter().find(is_it).cloned().unwrap_or_else(new)
 }
 
-/// Whether the pod stays until its node reports that nothing of it is left: a unique pod that is being deleted. A lost
-/// node never reports that.
+/// Whether the pod stays until its node reports that it is completely removed. This applies to a unique pod that is
+/// being deleted. A lost node never reports that.
 fn waits_for_node(pod: &Pod) -> bool {
     is_unique(pod) && is_terminating(pod)
 }
 
 /// How long the pod tolerates the taint; `None` for ever.
-fn patience(pod: &Pod, taint: &Taint, ours: bool) -> Option<Duration> {
+fn tolerated_for(pod: &Pod, taint: &Taint, ours: bool) -> Option<Duration> {
     let seconds = |s: i64| Duration::from_secs(u64::try_from(s).unwrap_or_default());
     let mut covering = tolerations(pod, taint).peekable();
     if covering.peek().is_none() {
@@ -129,5 +129,5 @@ fn remove(
     let message = format!("Marking for deletion Pod {key}");
     let reason = "TaintManagerEviction";
     let event = event(source, Level::Normal, reason, &message, now, entropy);
-    outcome.write_and_tell(delete, event);
+    outcome.write_with_event(delete, event);
 }

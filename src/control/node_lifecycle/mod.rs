@@ -57,7 +57,7 @@ impl Controller for NodeLifecycle {
         let pod = cache.get::<Pod>(&change.key);
         let key = pod.and_then(|pod| node_name(pod));
         let key = key.map(|node| ObjectKey::new("", node));
-        // A mark may be committed after its node is ready again.
+        // A pod may be marked as not ready after its node is already ready again.
         let marked = pod.is_some_and(|pod| is_marked(pod));
         let concerned = |node: &Node| {
             marked
@@ -168,7 +168,7 @@ fn sync_taints(
             .iter()
             .any(|t| matches!(t.key.as_str(), NOT_READY | UNREACHABLE))
     };
-    let told = match (sick(before), sick(&after)) {
+    let event_reason = match (sick(before), sick(&after)) {
         (false, true) => "NodeNotReady",
         (true, false) => "NodeReady",
         _ => return outcome.write(patch),
@@ -179,19 +179,19 @@ fn sync_taints(
         kind: "Node",
         meta: &node.metadata,
     };
-    let message = format!("Node {} status is now: {told}", key.name);
+    let message = format!("Node {} status is now: {event_reason}", key.name);
     // A node that has not reported yet is new, not broken.
-    let (told, message) = if told == "NodeNotReady" && health.since.is_none() {
+    let (event_reason, message) = if event_reason == "NodeNotReady" && health.since.is_none() {
         let message = format!(
             "Node {0} event: Registered Node {0} in Controller",
             key.name
         );
         ("RegisteredNode", message)
     } else {
-        (told, message)
+        (event_reason, message)
     };
-    let event = event(source, Level::Normal, told, &message, now, entropy);
-    outcome.write_and_tell(patch, event);
+    let event = event(source, Level::Normal, event_reason, &message, now, entropy);
+    outcome.write_with_event(patch, event);
 }
 
 /// The taints that this controller keeps on a node, by key and effect.
@@ -245,7 +245,7 @@ fn mark_pods(
             now,
             entropy,
         );
-        outcome.write_and_tell(mark, event);
+        outcome.write_with_event(mark, event);
     }
 }
 
@@ -254,7 +254,7 @@ fn mark_pods(
 /// time.
 fn restore_pods(cache: &Cache, node: &ObjectKey, now: Timestamp, outcome: &mut Outcome) {
     let pods = cache.pods_on(&node.name);
-    for (key, pod) in pods.filter(|(_, pod)| is_marked(pod) && holds_but_for_mark(pod)) {
+    for (key, pod) in pods.filter(|(_, pod)| is_marked(pod) && is_ready_without_mark(pod)) {
         if outcome.is_full() {
             return;
         }
@@ -287,7 +287,7 @@ fn is_marked(pod: &Pod) -> bool {
 }
 
 /// Whether the pod is ready by its node's last report: its containers are ready, and its readiness gates hold.
-fn holds_but_for_mark(pod: &Pod) -> bool {
+fn is_ready_without_mark(pod: &Pod) -> bool {
     let containers = condition(pod, "ContainersReady");
     containers.is_some_and(|condition| condition.status == "True") && gates_hold(pod)
 }

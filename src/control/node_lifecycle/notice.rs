@@ -35,7 +35,7 @@ pub(super) fn cordon(
     let annotations = node.metadata.annotations.as_ref();
     let noted = annotations.is_some_and(|all| all.contains_key(CORDONED));
     let is_cordoned = node.spec.as_ref().and_then(|s| s.unschedulable) == Some(true);
-    let (told, message) = match &eviction {
+    let (event_reason, message) = match &eviction {
         Some(eviction) if !noted => {
             let by = eviction.deadline;
             let message = format!(
@@ -86,8 +86,8 @@ pub(super) fn cordon(
         kind: "Node",
         meta: &node.metadata,
     };
-    let event = event(source, Level::Normal, told, &message, now, entropy);
-    outcome.write_and_tell(patch, event);
+    let event = event(source, Level::Normal, event_reason, &message, now, entropy);
+    outcome.write_with_event(patch, event);
     true
 }
 
@@ -127,7 +127,7 @@ pub(super) fn evict(
         );
         let source = pod_source(COMPONENT, pod);
         let event = event(source, Level::Normal, "Evicted", &message, now, entropy);
-        outcome.write_and_tell(delete, event);
+        outcome.write_with_event(delete, event);
     }
 }
 

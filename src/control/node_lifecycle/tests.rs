@@ -78,21 +78,21 @@ fn taints_follow_the_condition_and_leave_others_alone() {
     set_ready(&mut world, "n1", "True");
     world.settle(&[&NodeLifecycle]);
     assert_eq!(taints(&world, "n1"), [gpu]);
-    let said = |node, told| format!("{told} Node {node} status is now: {told}");
+    let event = |node, reason| format!("{reason} Node {node} status is now: {reason}");
     assert_eq!(
-        world.told,
-        [said("n1", "NodeNotReady"), said("n1", "NodeReady")]
+        world.events,
+        [event("n1", "NodeNotReady"), event("n1", "NodeReady")]
     );
 }
 
 #[test]
-fn a_node_that_has_said_nothing_yet_is_registered_not_broken() {
+fn a_node_that_has_not_reported_yet_is_registered_not_broken() {
     let mut world = World::new();
     world.create("nodes", json!({"metadata": {"name": "n1"}}));
     world.settle(&[&NodeLifecycle]);
     assert_eq!(taints(&world, "n1").len(), 2);
     assert_eq!(
-        world.told,
+        world.events,
         ["RegisteredNode Node n1 event: Registered Node n1 in Controller"]
     );
 }
@@ -143,11 +143,11 @@ fn pods_of_a_silent_node_are_replaced_five_seconds_after_its_transition() {
         after.iter().all(|name| !before.contains(name)),
         "{before:?} {after:?}"
     );
-    let told = format!(
+    let expected = format!(
         "TaintManagerEviction Marking for deletion Pod default/{}",
         before[0]
     );
-    assert!(world.told.contains(&told), "{:?}", world.told);
+    assert!(world.events.contains(&expected), "{:?}", world.events);
 }
 
 #[test]
@@ -172,7 +172,7 @@ fn condition(world: &World, pod: &str, kind: &str) -> Value {
 }
 
 /// Writes a pod's conditions as its node would report them; each is `(type, status)`.
-fn say(world: &mut World, pod: &str, conditions: &[(&str, &str)]) {
+fn report_conditions(world: &mut World, pod: &str, conditions: &[(&str, &str)]) {
     let conditions = conditions.iter().map(|(kind, status)| {
         let since = world.now;
         json!({"type": kind, "status": status, "lastTransitionTime": since})
@@ -182,16 +182,16 @@ fn say(world: &mut World, pod: &str, conditions: &[(&str, &str)]) {
 }
 
 #[test]
-fn a_pod_is_ready_again_when_its_node_is_though_the_node_says_nothing_new_of_it() {
+fn a_pod_is_ready_again_with_its_node_even_without_a_new_report() {
     let mut world = world(&["n1", "n2"]);
     add_pod(&mut world, "well", json!([]));
     add_pod(&mut world, "ill", json!([]));
-    say(
+    report_conditions(
         &mut world,
         "well",
         &[("ContainersReady", "True"), ("Ready", "True")],
     );
-    say(&mut world, "ill", &[("Ready", "True")]);
+    report_conditions(&mut world, "ill", &[("Ready", "True")]);
     set_ready(&mut world, "n1", "False");
     world.settle(&[&NodeLifecycle]);
     assert_eq!(condition(&world, "well", "Ready")["reason"], "NodeNotReady");
@@ -207,7 +207,7 @@ fn a_pod_is_ready_again_when_its_node_is_though_the_node_says_nothing_new_of_it(
 }
 
 #[test]
-fn a_mark_that_comes_late_is_taken_off_too_but_not_where_a_gate_does_not_hold() {
+fn a_late_mark_is_removed_too_unless_a_readiness_gate_fails() {
     let mut world = world(&["n1"]);
     let spec = |gates: Value| json!({"containers": [{"name": "c", "image": "i"}], "readinessGates": gates});
     for (name, gates) in [
@@ -217,7 +217,7 @@ fn a_mark_that_comes_late_is_taken_off_too_but_not_where_a_gate_does_not_hold() 
         let meta = json!({"name": name, "namespace": "default"});
         world.create("pods", json!({"metadata": meta, "spec": spec(gates)}));
         world.run_pod(name, "n1");
-        say(
+        report_conditions(
             &mut world,
             name,
             &[("ContainersReady", "True"), ("Ready", "False")],
@@ -342,7 +342,7 @@ fn a_users_taint_evicts_at_once_but_with_grace() {
 }
 
 #[test]
-fn pods_call_for_their_node_only_while_it_has_something_against_them() {
+fn a_changed_pod_queues_its_node_only_if_the_controller_may_have_to_act() {
     let mut world = world(&["n1"]);
     add_pod(&mut world, "a", json!([]));
     let change = crate::resource::cache::Change {
@@ -381,7 +381,7 @@ fn pods_of_a_silent_node_go_also_if_it_cannot_be_tainted() {
 }
 
 #[test]
-fn a_node_with_thousands_of_pods_is_cleared_in_several_goes() {
+fn a_node_with_thousands_of_pods_is_cleared_in_batches() {
     let mut world = world(&["n1", "n2"]);
     for n in 0..1_500 {
         add_pod(&mut world, &format!("p{n:04}"), json!([]));

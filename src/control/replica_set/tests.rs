@@ -33,7 +33,7 @@ fn status(world: &World) -> Value {
 }
 
 #[test]
-fn creates_what_is_missing_and_says_so() {
+fn creates_missing_pods_with_events() {
     let world = world(3);
     let names = world.names::<Pod>();
     assert_eq!(names.len(), 3);
@@ -45,8 +45,8 @@ fn creates_what_is_missing_and_says_so() {
         [0];
     assert_eq!(owner["kind"], "ReplicaSet");
     assert_eq!(owner["controller"], true);
-    assert_eq!(world.told.len(), 3);
-    assert!(world.told[0].starts_with("SuccessfulCreate Created pod: web-"));
+    assert_eq!(world.events.len(), 3);
+    assert!(world.events[0].starts_with("SuccessfulCreate Created pod: web-"));
     assert_eq!(
         status(&world),
         json!({"replicas": 3, "fullyLabeledReplicas": 3, "observedGeneration": 1})
@@ -54,7 +54,7 @@ fn creates_what_is_missing_and_says_so() {
 }
 
 #[test]
-fn a_pod_of_another_namespace_is_no_replica() {
+fn a_pod_of_another_namespace_is_not_a_replica() {
     let mut world = world(1);
     let set = world.get("replicasets.apps/default/web").unwrap();
     world.create("namespaces", json!({"metadata": {"name": "other"}}));
@@ -180,7 +180,7 @@ fn pods_that_fail_again_and_again_are_replaced_slowly_and_cleaned_up() {
     assert_eq!(world.names::<Pod>().len(), 70);
 }
 
-/// It adopts a pod that matches and that nobody manages, and lets it go when its labels no longer match.
+/// A ReplicaSet adopts a matching pod without a controller, and releases it when its labels no longer match.
 #[test]
 fn replicaset_adopt_release() {
     let mut world = World::new();
@@ -229,7 +229,7 @@ fn replicaset_replace_patch() {
 }
 
 #[test]
-fn deletes_those_first_that_are_least_of_use() {
+fn deletes_the_least_useful_pods_first() {
     let mut world = world(6);
     let names = world.names::<Pod>();
     // 0 and 1 share a node; 2 is alone; 3 is bound and pending; 4 is running but not ready; 5 is unassigned.
@@ -277,7 +277,7 @@ fn makes_no_pods_in_a_namespace_that_ends() {
 }
 
 #[test]
-fn a_changed_pod_calls_for_its_owner_and_a_free_one_for_those_that_want_it() {
+fn a_changed_pod_queues_its_owner_and_an_orphan_queues_its_adopters() {
     let mut world = world(1);
     world.create("pods", pod("stray", json!({"app": "web"})));
     let change = |name: &str, owners| crate::resource::cache::Change {

@@ -119,7 +119,7 @@ pub(super) static ROLES: &[Role] = &[
         "system:cluster-trust-bundle-discovery",
         &[(READ, "certificates.k8s.io", "clustertrustbundles")],
     ),
-    // As Kubernetes' metrics-server brings it.
+    // The same role as in Kubernetes' metrics-server.
     Role {
         aggregate_to: &["view"],
         ..role(

@@ -1,4 +1,5 @@
-//! The PersistentVolumeClaims of a StatefulSet's pods: made before the pod, and kept or deleted as the set says.
+//! The PersistentVolumeClaims of a StatefulSet's pods. They are created before the pod, and kept or deleted according
+//! to the set's retention policy.
 
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
@@ -43,7 +44,7 @@ impl StatefulPods<'_> {
         }
     }
 
-    /// Lets the pod's volumes be its claims.
+    /// Adds the pod's claims to its volumes.
     pub(super) fn mount_claims(&self, ordinal: i32, spec: &mut Value) {
         let templates = self.claim_templates();
         if templates.is_empty() {

@@ -56,7 +56,7 @@ impl Controller for StatefulSets {
             StatefulSet::PREFIX => vec![change.key.clone()],
             Pod::PREFIX | ControllerRevision::PREFIX => {
                 let mut keys = managers::<StatefulSet>(change);
-                // A pod without the owner may have had the name that the set waits for.
+                // A pod that the set does not own may have held the name that the set waits for.
                 let set = ordinal_in(&change.key.name).map(|(set, _)| set);
                 let set = set.map(|set| ObjectKey::new(&change.key.namespace, set));
                 keys.extend(set.filter(|set| cache.get::<StatefulSet>(set).is_some()));
@@ -225,7 +225,8 @@ impl<'a> StatefulPods<'a> {
         strategy.and_then(|strategy| strategy.type_.as_deref()) != Some("OnDelete")
     }
 
-    /// Whether the pod has been ready for long enough; asks to be called when it will be.
+    /// Whether the pod has been ready for long enough. If only time is missing, asks for another reconciliation at that
+    /// moment.
     fn is_available(&self, pod: &Pod, outcome: &mut Outcome) -> bool {
         let seconds = self.spec.min_ready_seconds.unwrap_or_default();
         let min_ready = Duration::from_secs(u64::try_from(seconds).unwrap_or_default());
@@ -273,7 +274,7 @@ impl<'a> StatefulPods<'a> {
             extra().filter(|(_, (_, pod))| !self.is_available(pod, &mut Outcome::default()));
         let first_unready = unready.next().map(|(ordinal, _)| *ordinal);
         for (ordinal, (key, pod)) in extra().rev() {
-            // With two pods that are not ready, deleting one more could break the application, so a person has to look.
+            // If two pods are not ready, deleting one more could break the application, so an operator must intervene.
             let is_second = !self.is_available(pod, outcome) && first_unready != Some(*ordinal);
             if in_order && (is_terminating(pod) || is_second) {
                 return false;

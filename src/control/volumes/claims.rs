@@ -1,4 +1,5 @@
-//! [`VolumeClaims`]: finds or orders a volume for each claim, says why a claim waits, and keeps a claim that is in use.
+//! [`VolumeClaims`]: finds or provisions a volume for each claim, reports why a claim waits, and protects a claim that
+//! is in use from deletion.
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
@@ -23,7 +24,7 @@ use crate::resource::{Cache, ObjectKey, Request};
 /// The condition that says why a claim has no volume, or cannot use it. Kubernetes only writes an Event, again and
 /// again.
 const BOUND: &str = "kagero.dev/Bound";
-/// The provisioner of classes whose volumes are all made by people.
+/// The provisioner of classes whose volumes are all created by hand.
 const NO_PROVISIONER: &str = "kubernetes.io/no-provisioner";
 
 /// The controller of claims.
@@ -92,7 +93,7 @@ impl Controller for VolumeClaims {
             outcome: Outcome::default(),
         };
         match volume_name(claim) {
-            _ if claim.metadata.deletion_timestamp.is_some() => step.let_go(),
+            _ if claim.metadata.deletion_timestamp.is_some() => step.finalize(),
             Some(name) => step.join(name),
             None => step.find(),
         }
@@ -117,8 +118,8 @@ pub(super) struct Step<'a> {
 }
 
 impl Step<'_> {
-    /// The claim was deleted: it goes as soon as no pod uses it.
-    fn let_go(&mut self) {
+    /// Removes the finalizer of a deleted claim as soon as no pod uses it.
+    fn finalize(&mut self) {
         let meta = &self.claim.metadata;
         if has_finalizer(meta, CLAIM_PROTECTION) && users(self.cache, self.key).next().is_none() {
             let patch = without_finalizers(meta, &[CLAIM_PROTECTION]);
@@ -127,13 +128,13 @@ impl Step<'_> {
         }
     }
 
-    /// The claim names a volume.
+    /// Handles a claim that names a volume.
     fn join(&mut self, name: &str) {
         let Some(volume) = self
             .cache
             .get::<PersistentVolume>(&ObjectKey::new("", name))
         else {
-            return self.miss(name);
+            return self.on_missing_volume(name);
         };
         let owner = volume
             .spec
@@ -155,8 +156,8 @@ impl Step<'_> {
         }
     }
 
-    /// The volume that the claim names does not exist.
-    fn miss(&mut self, name: &str) {
+    /// Handles a claim whose volume does not exist.
+    fn on_missing_volume(&mut self, name: &str) {
         let own = local_path::volume_name(&self.claim.metadata) == name;
         let class = class_of(self.cache, self.claim);
         if own
@@ -173,7 +174,7 @@ impl Step<'_> {
                 .of_claim(self.claim, Level::Warning, "ClaimLost", message);
             let lost =
                 WRITER.patch_status::<PersistentVolumeClaim>(self.key, json!({"phase": "Lost"}));
-            return self.outcome.write_and_tell(lost, event);
+            return self.outcome.write_with_event(lost, event);
         }
         if phase(self.claim) == "Pending" {
             self.wait(
@@ -184,8 +185,8 @@ impl Step<'_> {
         }
     }
 
-    /// Claim and volume name each other: the claim shows what it has, grows if it may, and says if the volume's node is
-    /// gone.
+    /// Handles a claim and a volume that name each other. Updates the claim's status, expands it if that is allowed,
+    /// and reports if the volume's node is gone.
     fn complete(&mut self, volume: &PersistentVolume) {
         let Some(spec) = &volume.spec else { return };
         let volume_key = ObjectKey::new("", volume.metadata.name.as_deref().unwrap_or_default());
@@ -200,7 +201,7 @@ impl Step<'_> {
                 "accessModes": spec.access_modes,
                 "capacity": spec.capacity,
             });
-            self.forget_why(&mut status);
+            self.clear_waiting(&mut status);
             let bound = WRITER.merge_status::<PersistentVolumeClaim>(self.key, status);
             let is_new = phase(self.claim) == "Pending" && folder_node(volume).is_some();
             if !is_new {
@@ -210,7 +211,7 @@ impl Step<'_> {
             let message = format!("Successfully provisioned volume {name}");
             let (level, reason) = (Level::Normal, "ProvisioningSucceeded");
             let event = self.events.of_claim(self.claim, level, reason, &message);
-            return self.outcome.write_and_tell(bound, event);
+            return self.outcome.write_with_event(bound, event);
         }
         let wanted = wanted_bytes(self.claim);
         let has_no_size =
@@ -231,7 +232,7 @@ impl Step<'_> {
             lost::Verdict::Here if self.leaves(volume, &volume_key) => {}
             lost::Verdict::Here => {
                 let mut status = json!({});
-                self.forget_why(&mut status);
+                self.clear_waiting(&mut status);
                 if status != json!({}) {
                     let status = WRITER.merge_status::<PersistentVolumeClaim>(self.key, status);
                     self.outcome.write(status);
@@ -252,11 +253,11 @@ impl Step<'_> {
         let anew = json!({"metadata": {"annotations": {SELECTED_NODE: null, ANEW: now}}});
         let anew = WRITER.patch::<PersistentVolumeClaim>(self.key, anew);
         self.outcome.write(anew);
-        self.outcome.write_and_tell(self.pending(), event);
+        self.outcome.write_with_event(self.pending(), event);
         self.drop_volume(volume, volume_key);
     }
 
-    /// The claim has no volume any more.
+    /// The request that sets the claim back to `Pending`.
     pub(super) fn pending(&self) -> Request {
         let pending = json!({"phase": "Pending", "capacity": null, "accessModes": null});
         WRITER.patch_status::<PersistentVolumeClaim>(self.key, pending)
@@ -274,7 +275,7 @@ impl Step<'_> {
         }
     }
 
-    /// The claim has no volume yet.
+    /// Handles a claim that has no volume yet.
     fn find(&mut self) {
         let meta = &self.claim.metadata;
         let mut volumes = self.cache.list::<PersistentVolume>();
@@ -301,7 +302,7 @@ impl Step<'_> {
             && let Some(class) =
                 default_class(self.cache.list::<StorageClass>().map(|(_, class)| &**class))
         {
-            // It was created before there was a default.
+            // The claim was created before there was a default class.
             let patch =
                 json!({"metadata": at_this_version(meta), "spec": {"storageClassName": class}});
             return self
@@ -381,7 +382,7 @@ impl Step<'_> {
         let mut metadata = at_this_version(&volume.metadata);
         metadata.insert(
             "annotations".into(),
-            // What an earlier claim has left does not count for this one.
+            // Annotations that an earlier claim left on the volume do not apply to this one.
             json!({
                 "pv.kubernetes.io/bound-by-controller": "yes",
                 LEAVING: null,
@@ -399,16 +400,16 @@ impl Step<'_> {
             .write(WRITER.patch::<PersistentVolume>(&key, patch));
     }
 
-    /// Says once why the claim waits.
+    /// Reports why the claim waits, once for each reason.
     pub(super) fn wait(&mut self, level: Level, reason: &str, message: &str) {
         let status = self.claim.status.as_ref();
         let mut conditions = status
             .iter()
             .flat_map(|status| status.conditions.iter().flatten());
-        let said = conditions.any(|condition| {
+        let is_reported = conditions.any(|condition| {
             condition.type_ == BOUND && condition.message.as_deref() == Some(message)
         });
-        if said {
+        if is_reported {
             return;
         }
         let condition = json!({
@@ -420,12 +421,12 @@ impl Step<'_> {
         });
         let status = json!({ "conditions": [condition] });
         let event = self.events.of_claim(self.claim, level, reason, message);
-        let said = WRITER.merge_status::<PersistentVolumeClaim>(self.key, status);
-        self.outcome.write_and_tell(said, event);
+        let status_write = WRITER.merge_status::<PersistentVolumeClaim>(self.key, status);
+        self.outcome.write_with_event(status_write, event);
     }
 
-    /// Adds to a patch of the status that the claim no longer waits.
-    fn forget_why(&self, status: &mut Value) {
+    /// Adds the removal of the waiting condition to a patch of the status.
+    fn clear_waiting(&self, status: &mut Value) {
         let conditions = self
             .claim
             .status

@@ -1,5 +1,5 @@
-//! [`EphemeralVolumes`]: makes the claims of pods that bring a template for one (`ephemeral.volumeClaimTemplate`). Each
-//! belongs to its pod, so the garbage collector deletes it with the pod.
+//! [`EphemeralVolumes`]: creates the claims of pods that have a template for one (`ephemeral.volumeClaimTemplate`).
+//! Each claim belongs to its pod, so the garbage collector deletes it with the pod.
 
 use jiff::Timestamp;
 use k8s_openapi::Resource as _;

@@ -33,11 +33,11 @@ use crate::resource::cache::storage::{
     folder_node, follows, mark, phase, users,
 };
 
-/// Time between two looks whether a pod that was not deleted has ended.
+/// Delay between two checks whether a pod that was not deleted has ended.
 const USED_RETRY: Duration = Duration::from_secs(1);
 
 impl Step<'_> {
-    /// Moves the claim on if its volume was saved or has just arrived. Returns whether it did.
+    /// Advances the move if the claim's volume was saved or has just arrived. Returns whether it did.
     pub(super) fn moves(&mut self, volume: &PersistentVolume, volume_key: &ObjectKey) -> bool {
         let (claim, marks) = (&self.claim.metadata, &volume.metadata);
         if volume_key.name != local_path::volume_name(claim) {
@@ -65,7 +65,8 @@ impl Step<'_> {
             return true;
         }
         let is_bound = phase(self.claim) == "Bound";
-        // On a machine that ends, too, there would be no time to save it again. The object store still has it.
+        // If the new machine also has a termination notice, there is no time to save the volume again. The object store
+        // still has the data.
         let node = folder_node(volume).map(|name| ObjectKey::new("", name));
         let node = node.and_then(|key| self.cache.get::<Node>(&key));
         let stays = node.is_some_and(|node| eviction(node).is_none());
@@ -75,7 +76,8 @@ impl Step<'_> {
         if is_bound {
             self.mark_claim(json!({RESTORE: null, FORMER_NODE: null, RECLAIM: null}));
         } else {
-            // Or a node that was silent for long has made it for an earlier order.
+            // The new machine will be terminated too, or a long-silent node has created this volume for an earlier
+            // order.
             self.drop_volume(volume, volume_key);
         }
         true
@@ -127,7 +129,7 @@ impl Step<'_> {
             let event = self
                 .events
                 .of_claim(self.claim, Level::Normal, "VolumeStays", &message);
-            self.outcome.write_and_tell(patch, event);
+            self.outcome.write_with_event(patch, event);
         } else {
             self.outcome.write(patch);
         }

@@ -119,9 +119,9 @@ fn a_volume_stays_if_its_machine_does() {
     );
     assert!(bound_volume(&world.cache, &key("data")).is_some());
     assert!(
-        world.told.last().unwrap().starts_with("VolumeStays"),
+        world.events.last().unwrap().starts_with("VolumeStays"),
         "{:?}",
-        world.told
+        world.events
     );
     assert_eq!(
         world.get(CLAIM).unwrap()["status"]["conditions"],
@@ -130,7 +130,7 @@ fn a_volume_stays_if_its_machine_does() {
 }
 
 #[test]
-fn only_a_claim_that_says_so_follows() {
+fn only_a_claim_that_opts_in_follows() {
     let (mut world, volume) = bound(None);
     announce(&mut world);
     assert_eq!(is_leaving(&read(&world, &volume), "n1"), None);
@@ -181,7 +181,7 @@ fn a_volume_without_the_saved_data_is_not_taken() {
 }
 
 #[test]
-fn a_volume_that_arrives_on_a_machine_that_ends_goes_on_from_the_object_store() {
+fn a_volume_that_arrives_on_a_terminating_machine_is_restored_again_from_the_object_store() {
     let (mut world, volume) = following();
     world.remove("pods/default/db");
     announce(&mut world);

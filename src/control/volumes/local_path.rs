@@ -43,8 +43,8 @@ pub fn volume_name(claim: &ObjectMeta) -> String {
     format!("pvc-{}", claim.uid.as_deref().unwrap_or_default())
 }
 
-/// The name of a volume's folder: people who look for their data find it by their claim's name. One that followed its pods, or
-/// was made anew, gets a name of its own each time, so that an outdated copy is never taken for it.
+/// The name of a volume's folder. It contains the claim's name, so that users can find their data. A volume that was
+/// moved or recreated gets a new folder name each time, so that an outdated copy is never mistaken for it.
 pub fn folder_name(volume: &str, claim: &ObjectMeta) -> String {
     let text = |text: &Option<String>| text.clone().unwrap_or_default();
     let mark = mark(claim, RESTORE).max(mark(claim, ANEW));
@@ -61,8 +61,8 @@ pub fn saved_volumes(view: &View) -> Option<String> {
     Some(format!("volumes/{}/", namespace.metadata.uid?))
 }
 
-/// The object in that folder that holds a claim's data during a move. Its name has the claim's UID, so that nobody gets
-/// another claim's data by an annotation.
+/// The object in that folder that holds a claim's data during a move. Its name contains the claim's UID, so that a user
+/// cannot get another claim's data by setting an annotation.
 pub fn saved_object(folder: &str, claim_uid: &str, mark: u64) -> String {
     format!("{folder}{claim_uid}/{mark}")
 }
@@ -137,7 +137,7 @@ pub fn volume(
     let mut annotations = json!({PROVISIONED_BY: LOCAL_PATH});
     for name in [NODE_LOST, SIZE] {
         if let Some(choice) = parameters.and_then(|parameters| parameters.get(name)) {
-            // They are read here later, when the class may be gone.
+            // Copy these parameters to the volume, because they are needed later, when the class may be gone.
             annotations[name] = json!(choice);
         }
     }
@@ -170,8 +170,8 @@ pub fn volume(
     WRITER.create(ResourceName::of::<PersistentVolume>(), "", object)
 }
 
-/// Whether a volume's folder must be on this node's disk: `Some(true)` if an empty one shall take its place when it is
-/// not, because the machine came back with another disk.
+/// `Some` if a volume's folder must be on this node's disk. It is `Some(true)` if a missing folder is to be replaced by
+/// an empty one, for the case that the machine came back with another disk.
 pub fn has_folder_here(volume: &PersistentVolume, node: &str) -> Option<bool> {
     let stays = volume.metadata.deletion_timestamp.is_none();
     (stays && folder_node(volume) == Some(node))
@@ -208,7 +208,7 @@ pub fn folder_action(volume: &PersistentVolume, node: &str) -> Option<FolderActi
     })
 }
 
-/// Removes the finalizer of a volume after its node has done what [`FolderAction`] says.
+/// Removes the finalizer of a volume after its node has carried out the [`FolderAction`].
 pub fn let_go(volume: &PersistentVolume) -> Request {
     let name = volume.metadata.name.as_deref().unwrap_or_default();
     let patch = without_finalizers(&volume.metadata, &[FOLDER]);

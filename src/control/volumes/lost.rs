@@ -10,15 +10,15 @@ use crate::resource::cache::nodes::{condition, is_ready};
 use crate::resource::cache::storage::{NODE_LOST, RECREATE_EMPTY, class_of, folder_node};
 use crate::resource::{Cache, ObjectKey};
 
-/// A silent node counts as lost after this time if its volumes shall be made anew: a machine needs a few minutes to
-/// reboot, and what is on its disk is given up.
+/// With `recreate-empty`, a silent node counts as lost after this time. A machine needs a few minutes to reboot, and
+/// after this time the data on its disk is given up.
 const SILENT_MAX: Duration = Duration::from_secs(300);
 
-/// What is to be done about a claim's volume.
+/// The decision about a claim's volume.
 pub(super) enum Verdict {
     /// Its node is there.
     Here,
-    /// Its node is silent. Judge again after this time.
+    /// Its node is silent. Check again after this time.
     Later(Duration),
     /// Its node is gone, and the claim waits for it.
     Waits(String),

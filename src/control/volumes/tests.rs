@@ -152,7 +152,7 @@ fn a_claim_waits_for_its_first_pod_and_then_gets_a_folder_on_its_node() {
     settle(&mut world);
     assert_eq!(phase(&world, CLAIM), "Pending");
     let why = "WaitForFirstConsumer waiting for first consumer to be created before binding";
-    assert_eq!(world.told, [why], "once");
+    assert_eq!(world.events, [why], "once");
     select(&mut world, "n2");
     settle(&mut world);
     let claim = world.get(CLAIM).unwrap();
@@ -221,10 +221,10 @@ fn a_claim_whose_node_is_gone_waits_for_it() {
     let (mut world, volume) = bound(None);
     world.remove("nodes//n1");
     settle(&mut world);
-    let told = world.told.last().unwrap();
+    let event = world.events.last().unwrap();
     assert!(
-        told.starts_with("NodeLost Its volume pvc-") && told.contains("on node n1"),
-        "{told}"
+        event.starts_with("NodeLost Its volume pvc-") && event.contains("on node n1"),
+        "{event}"
     );
     assert_eq!(phase(&world, CLAIM), "Bound");
     add_node(&mut world, "n1");
@@ -239,14 +239,14 @@ fn a_claim_whose_node_is_gone_waits_for_it() {
     settle(&mut world);
     assert!(world.get(&volume).is_none(), "the owner gave the data up");
     assert!(
-        world.told.last().unwrap().starts_with("FolderLeft"),
+        world.events.last().unwrap().starts_with("FolderLeft"),
         "{:?}",
-        world.told
+        world.events
     );
 }
 
 #[test]
-fn a_claim_gets_an_empty_volume_if_its_owner_said_so() {
+fn a_claim_gets_an_empty_volume_if_its_class_asks_for_that() {
     let class = json!({
         "provisioner": "rancher.io/local-path",
         "volumeBindingMode": "WaitForFirstConsumer",
@@ -263,9 +263,9 @@ fn a_claim_gets_an_empty_volume_if_its_owner_said_so() {
     assert!(world.get(&volume).is_none());
     assert!(
         world
-            .told
+            .events
             .iter()
-            .any(|told| told.starts_with("VolumeRecreated Node n1 has been silent"))
+            .any(|event| event.starts_with("VolumeRecreated Node n1 has been silent"))
     );
     select(&mut world, "n2");
     settle(&mut world);
@@ -276,7 +276,7 @@ fn a_claim_gets_an_empty_volume_if_its_owner_said_so() {
 }
 
 #[test]
-fn a_volume_keeps_what_its_class_says_of_its_size() {
+fn a_volume_keeps_the_size_setting_of_its_class() {
     let class = |parameters: Value| {
         json!({
             "provisioner": "rancher.io/local-path",
@@ -330,7 +330,7 @@ fn a_claim_takes_the_smallest_free_volume_that_fits() {
 }
 
 #[test]
-fn volumes_and_claims_that_name_each_other_come_together() {
+fn volumes_and_claims_that_name_each_other_are_bound() {
     let mut world = world(&["n1"]);
     let owner = json!({"claimRef": {"namespace": "default", "name": "data"}});
     world.create("persistentvolumes", host_volume("mine", "5Gi", owner));
@@ -354,7 +354,7 @@ fn volumes_and_claims_that_name_each_other_come_together() {
 }
 
 #[test]
-fn a_claim_says_why_it_gets_no_volume() {
+fn a_claim_reports_why_it_gets_no_volume() {
     for (class, expected) in [
         (
             "",
@@ -371,7 +371,7 @@ fn a_claim_says_why_it_gets_no_volume() {
             claim(json!({"storageClassName": class})),
         );
         settle(&mut world);
-        assert_eq!(world.told, [expected]);
+        assert_eq!(world.events, [expected]);
     }
 }
 

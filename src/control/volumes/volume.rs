@@ -1,4 +1,4 @@
-//! [`Volumes`]: keeps a volume's phase true, protects a volume that has a claim, and reclaims it afterwards.
+//! [`Volumes`]: keeps a volume's phase up to date, protects a volume that has a claim, and reclaims it afterwards.
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
@@ -76,7 +76,7 @@ impl Controller for Volumes {
         let mut events = EventMaker { now, entropy };
         let phase = phase(cache, key, volume);
         if volume.metadata.deletion_timestamp.is_some() {
-            let_go(cache, key, volume, phase, &mut events, &mut outcome);
+            finalize(cache, key, volume, phase, &mut events, &mut outcome);
             return Ok(outcome);
         }
         let shown = volume_phase(volume);
@@ -110,8 +110,8 @@ fn phase(cache: &Cache, key: &ObjectKey, volume: &PersistentVolume) -> &'static 
     }
 }
 
-/// Lets a deleted volume go, once it has no claim and its node has removed or released its folder.
-fn let_go(
+/// Removes the finalizer of a deleted volume, once it has no claim and its node has removed or released its folder.
+fn finalize(
     cache: &Cache,
     key: &ObjectKey,
     volume: &PersistentVolume,
@@ -129,11 +129,11 @@ fn let_go(
     if is_gone && has_finalizer(meta, FOLDER) && !has_finalizer(meta, VOLUME_PROTECTION) {
         let message = format!("Node {node} is gone; the volume's folder may still be on its disk");
         let event = events.of_volume(volume, Level::Warning, "FolderLeft", &message);
-        outcome.write_and_tell(local_path::let_go(volume), event);
+        outcome.write_with_event(local_path::finalize(volume), event);
     }
 }
 
-/// Does what the volume's policy says now that its claim is gone. Returns whether there was something to do.
+/// Applies the volume's reclaim policy after its claim is gone. Returns whether there was something to do.
 fn reclaim(
     key: &ObjectKey,
     volume: &PersistentVolume,
@@ -163,7 +163,7 @@ fn reclaim(
         let event = events.of_volume(volume, Level::Warning, reason, message);
         let status = json!({"phase": "Failed", "reason": reason, "message": message});
         let failed = WRITER.patch_status::<PersistentVolume>(key, status);
-        outcome.write_and_tell(failed, event);
+        outcome.write_with_event(failed, event);
     }
     true
 }

@@ -75,13 +75,17 @@ fn deletion_grace(world: &World, pod: &str) -> Option<i64> {
 }
 
 #[test]
-fn a_node_is_cordoned_and_tainted_until_its_end_is_not_announced_any_more() {
+fn a_node_is_cordoned_and_tainted_until_its_notice_is_withdrawn() {
     let mut world = world(0);
     announce(&mut world, 30);
     let both = ["kagero.dev/evicting", "node.kubernetes.io/unschedulable"];
     assert_eq!(fenced(&world), (both.map(str::to_owned).to_vec(), true));
-    let told = "NodeEvicting The machine of node n1 will be terminated by 2026-01-01T00:00:30Z";
-    assert!(world.told.contains(&told.to_owned()), "{:?}", world.told);
+    let expected = "NodeEvicting The machine of node n1 will be terminated by 2026-01-01T00:00:30Z";
+    assert!(
+        world.events.contains(&expected.to_owned()),
+        "{:?}",
+        world.events
+    );
     // If an operator removes the cordon, it stays removed.
     world.patch("nodes//n1", json!({"spec": {"unschedulable": null}}));
     world.settle(&BOTH);
@@ -103,7 +107,7 @@ fn an_operators_own_cordon_outlasts_a_notice() {
 }
 
 #[test]
-fn a_later_incarnation_is_not_meant() {
+fn a_notice_does_not_apply_to_a_later_incarnation() {
     let mut world = world(0);
     announce(&mut world, 30);
     let annotations = json!({INCARNATION: "n1-second"});
@@ -116,7 +120,7 @@ fn a_later_incarnation_is_not_meant() {
 }
 
 #[test]
-fn pods_serve_until_others_do_in_their_place_and_keep_what_grace_is_left() {
+fn pods_serve_until_their_replacements_are_ready_and_get_the_remaining_grace() {
     let mut world = world(2);
     let old = world.names::<Pod>();
     announce(&mut world, 30);
@@ -141,7 +145,7 @@ fn pods_serve_until_others_do_in_their_place_and_keep_what_grace_is_left() {
 }
 
 #[test]
-fn pods_go_in_time_though_none_serves_in_their_place() {
+fn pods_are_deleted_in_time_even_without_ready_replacements() {
     let mut world = world(1);
     let old = world.names::<Pod>();
     let alone = json!({"name": "alone", "namespace": "default"});
