@@ -58,8 +58,8 @@ impl Controller for Extensions {
         let Some(api) = cache.get::<APIService>(key) else {
             return Ok(outcome);
         };
-        let judged = availability(cache, api);
-        let (status, reason, message) = match &judged {
+        let result = availability(cache, api);
+        let (status, reason, message) = match &result {
             Ok((reason, message)) => ("True", reason, message),
             Err((reason, message)) => ("False", reason, message),
         };

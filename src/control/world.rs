@@ -45,7 +45,7 @@ pub struct World {
     pub now: Timestamp,
     pub entropy: StdRng,
     /// `reason message` of every event so far.
-    pub told: Vec<String>,
+    pub events: Vec<String>,
 }
 
 impl Default for World {
@@ -61,7 +61,7 @@ impl World {
             cache: Cache::default(),
             now: "2026-01-01T00:00:00Z".parse().unwrap(),
             entropy: StdRng::seed_from_u64(7),
-            told: Vec::new(),
+            events: Vec::new(),
         };
         world.create("namespaces", json!({"metadata": {"name": "default"}}));
         world

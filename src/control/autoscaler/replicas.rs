@@ -209,8 +209,8 @@ mod tests {
         ] {
             assert_eq!(each(value, 100, existing), expected, "{value}");
         }
-        let told = propose(&[pod(60), pod(100)], 2, Utilization(80)).unwrap();
-        assert_eq!((told.utilization, told.average), (80, 80));
+        let result = propose(&[pod(60), pod(100)], 2, Utilization(80)).unwrap();
+        assert_eq!((result.utilization, result.average), (80, 80));
         assert!(propose(&[NEW, UNKNOWN], 2, Average(1)).is_err());
     }
 }

@@ -3,7 +3,7 @@
 //! At most one copy of a volume is ever in use, because each step waits until the state shows the one before. The words in the
 //! last column are annotations (`kagero.dev/…`):
 //!
-//! | step | who | what the state shows then |
+//! | step | done by | resulting state |
 //! |---|---|---|
 //! | the last pod that uses the volume has ended | `node_lifecycle/notice.rs` | |
 //! | no pod may use the volume | this file | `leaving` at the volume |

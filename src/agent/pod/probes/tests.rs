@@ -23,7 +23,7 @@ fn after_a_restart_of_the_agent_the_probes_are_spread_over_their_period() {
         let status = is_known.then_some(&status);
         let watched = Watched::new(id, &container, status, Timestamp::UNIX_EPOCH, now, wall);
         assert_eq!(watched.is_ready(&container), is_known);
-        watched.courses[ProbeKind::Readiness as usize].due
+        watched.states[ProbeKind::Readiness as usize].due
     };
     let ids = (0..100).map(|n| format!("c{n}"));
     let mut dues: Vec<_> = ids.map(|id| due(&id, true)).collect();
