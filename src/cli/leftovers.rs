@@ -1,150 +1,36 @@
-//! The directory of a local cluster, and the removal of what killed clusters have left.
+//! Removes the pods and directories that killed local clusters have left behind.
 //!
 //! The owner of a directory locks a file in it, and the kernel releases the lock however the owner ends. So a directory
 //! without a lock holder is an orphan: the next start of `dev` or `demo` removes its pods, and then the directory. Pods
 //! without a directory are never touched, because they may belong to a running cluster on the same container engine.
 
 use std::collections::BTreeSet;
-use std::fs::{self, File, TryLockError};
+use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use anyhow::Context;
 use clap::ValueEnum;
-use rand::RngCore;
 use rustix::fs::{Mode, OFlags};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::run::CLOSE_TIMEOUT;
-use super::{RuntimeChoice, edges, flag, tell};
-use crate::env::entropy::Entropy;
+use super::directory::{LOCK, PREFIX, RUNTIME, create_private, parents, try_hold};
+use super::edges::CLOSE_TIMEOUT;
+use super::{RuntimeChoice, edges, tell};
 use crate::env::runtime::{ContainerRuntime, RuntimeOptions};
 
-/// The directory's name is this prefix and eight hexadecimal digits.
-const PREFIX: &str = "kagero-";
-/// The file that the owner locks.
-const LOCK: &str = "lock";
-/// The file with the name of the runtime that runs the pods.
-const RUNTIME: &str = "runtime";
 /// A directory without a lock file counts as an orphan after this time. Before that, its owner may still be creating
 /// it.
 const MADE_WITHIN: Duration = Duration::from_secs(60);
-/// How many names are tried for a directory. Each has 32 random bits, so the first one is nearly always free.
-const NAME_TRIES_MAX: usize = 8;
 /// Timeout for each request to the container engine, on a busy machine.
-const ENGINE_PATIENCE: Duration = Duration::from_secs(30);
-/// How long after a node was killed the container engine may still create what the node had requested. The node no
-/// longer waits for the answers, so only time helps. A node that ends by itself waits equally long.
-const BIRTHS_AFTER_DEATH: Duration = CLOSE_TIMEOUT;
+const ENGINE_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long after a node was killed the container engine may still create containers that the node had requested. The
+/// responses are lost with the node, so the only option is to wait. A node that stops normally waits equally long.
+const LATE_CREATIONS_WITHIN: Duration = CLOSE_TIMEOUT;
 /// Delay between two checks for such containers.
-const BIRTHS_POLL: Duration = Duration::from_millis(250);
-
-/// A directory that is removed with its owner.
-#[derive(Debug)]
-pub struct Directory {
-    path: PathBuf,
-    /// Locked while the owner lives.
-    _lock: File,
-    /// Whether the directory stays after its owner ends, so that the next start can remove the rest.
-    kept: bool,
-}
-
-impl Directory {
-    /// Creates a directory, in memory if there is a tmpfs, for nodes whose pods run on `runtime`.
-    pub fn create(entropy: &mut Entropy, runtime: RuntimeChoice) -> anyhow::Result<Self> {
-        // Root's processes may run as other users, which must be able to reach their files in the directory.
-        let is_root = rustix::process::geteuid().is_root();
-        let passable = runtime == RuntimeChoice::Process && is_root;
-        let mode = if passable { 0o711 } else { 0o700 };
-        let mut last = None;
-        for parent in parents() {
-            for _ in 0..NAME_TRIES_MAX {
-                let path = parent.join(format!("{PREFIX}{:08x}", entropy.next_u32()));
-                match Self::make(&path, mode) {
-                    Ok(Some(lock)) => {
-                        let directory = Self {
-                            path,
-                            _lock: lock,
-                            kept: false,
-                        };
-                        fs::write(directory.path.join(RUNTIME), flag(runtime))?;
-                        return Ok(directory);
-                    }
-                    Ok(None) => {} // taken for an orphan in the moment before it was locked
-                    Err(error) => {
-                        last = Some((path, error));
-                        break;
-                    }
-                }
-            }
-        }
-        let (path, error) = last.context("no name for a directory is free")?;
-        Err(error).with_context(|| format!("creating {}", path.display()))
-    }
-
-    fn make(path: &Path, mode: u32) -> io::Result<Option<File>> {
-        fs::DirBuilder::new().mode(0o700).create(path)?;
-        // Set explicitly, whatever the umask is.
-        fs::set_permissions(path, fs::Permissions::from_mode(mode))?;
-        let lock = match create_private(&path.join(LOCK)) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            lock => lock?,
-        };
-        Ok(try_hold(&lock)?.then_some(lock))
-    }
-
-    /// The directory's path.
-    pub fn path(&self) -> &Path {
-        &self.path
-    }
-
-    /// A name that no other cluster on this machine has.
-    pub fn id(&self) -> String {
-        let name = self.path.file_name().unwrap_or_default();
-        name.to_string_lossy().into_owned()
-    }
-
-    /// Keeps the directory when its owner ends, because some of its pods may remain.
-    pub fn keep(&mut self) {
-        self.kept = true;
-    }
-
-    /// Removes the directory.
-    pub fn remove(self) -> anyhow::Result<()> {
-        let removed = fs::remove_dir_all(&self.path);
-        removed.with_context(|| format!("removing {}", self.path.display()))
-    }
-}
-
-impl Drop for Directory {
-    fn drop(&mut self) {
-        if !self.kept {
-            // If this fails, the next start removes the rest.
-            let _ = fs::remove_dir_all(&self.path);
-        }
-    }
-}
-
-/// The directories in which a cluster's directory may be created, the preferred one first.
-fn parents() -> Vec<PathBuf> {
-    let runtime = std::env::var_os("XDG_RUNTIME_DIR").map(PathBuf::from);
-    let shared = PathBuf::from("/dev/shm");
-    runtime
-        .into_iter()
-        .chain([shared, std::env::temp_dir()])
-        .collect()
-}
-
-/// Locks a lock file. Returns false if another process holds the lock, or has removed the file.
-fn try_hold(lock: &File) -> io::Result<bool> {
-    match lock.try_lock() {
-        Ok(()) => Ok(lock.metadata()?.nlink() > 0),
-        Err(TryLockError::WouldBlock) => Ok(false),
-        Err(TryLockError::Error(error)) => Err(error),
-    }
-}
+const LATE_CREATIONS_POLL: Duration = Duration::from_millis(250);
 
 /// Removes what killed clusters have left in directories that belong to this user, and prints a line for each. An error
 /// does not prevent the start.
@@ -179,7 +65,7 @@ fn orphans(parent: &Path) -> Vec<(PathBuf, File)> {
     found
 }
 
-/// Whether a directory has a name of this program's form and belongs to this user. Anybody may create such a name in a
+/// Whether a directory has a name of this program's form and belongs to this user. Any user may create such a name in a
 /// shared directory, and an orphan's content decides which pods are removed.
 fn is_ours(path: &Path) -> bool {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
@@ -189,12 +75,12 @@ fn is_ours(path: &Path) -> bool {
     }) && fs::symlink_metadata(path).is_ok_and(|meta| meta.is_dir() && is_own(&meta))
 }
 
-/// Whether a file belongs to this user, and nobody else may write to it.
+/// Whether a file belongs to this user, and no other user may write to it.
 fn is_own(meta: &fs::Metadata) -> bool {
     meta.uid() == rustix::process::geteuid().as_raw() && meta.mode() & 0o022 == 0
 }
 
-/// Locks a directory that nobody holds. In case of doubt it counts as held.
+/// Locks a directory that no process holds. In case of doubt it counts as held.
 fn orphaned(path: &Path) -> Option<File> {
     let lock = match open_plain(&path.join(LOCK)) {
         // The owner has not created the lock file yet, or was killed before it could.
@@ -208,13 +94,6 @@ fn orphaned(path: &Path) -> Option<File> {
     let meta = lock.metadata().ok()?;
     let plain = meta.is_file() && is_own(&meta);
     (plain && try_hold(&lock).unwrap_or(false)).then_some(lock)
-}
-
-/// Creates a file that only this user can read and write, whatever the umask is.
-fn create_private(path: &Path) -> io::Result<File> {
-    let mut private = File::options();
-    private.read(true).write(true).create_new(true).mode(0o600);
-    private.open(path)
 }
 
 /// Opens a file without following a link, and without blocking on a FIFO.
@@ -236,11 +115,11 @@ async fn remove_orphan(path: &Path) -> anyhow::Result<usize> {
     let entries = fs::read_dir(path)?.collect::<Result<Vec<_>, _>>()?;
     let is_dir = |entry: &&fs::DirEntry| entry.file_type().is_ok_and(|kind| kind.is_dir());
     let nodes = entries.iter().filter(is_dir).map(fs::DirEntry::path);
-    // Its nodes died with it, at the earliest when one of them last wrote a file.
+    // The nodes died with the directory's owner, no earlier than their last write to a file.
     let newest = newest(path).and_then(age_of).unwrap_or_default();
     let died = Instant::now().checked_sub(newest);
     let mut containers = 0;
-    if let Some(choice) = ran(path)? {
+    if let Some(choice) = runtime_of(path)? {
         for node in nodes {
             let runtime = edges::runtime(choice, &RuntimeOptions::below(&node)).await?;
             let died = died.filter(|_| choice == RuntimeChoice::Docker);
@@ -253,7 +132,7 @@ async fn remove_orphan(path: &Path) -> anyhow::Result<usize> {
 }
 
 /// The runtime of an orphan's pods; `None` if the file was not written yet.
-fn ran(path: &Path) -> anyhow::Result<Option<RuntimeChoice>> {
+fn runtime_of(path: &Path) -> anyhow::Result<Option<RuntimeChoice>> {
     match fs::read_to_string(path.join(RUNTIME)) {
         Ok(name) => RuntimeChoice::from_str(&name, false)
             .map(Some)
@@ -280,7 +159,7 @@ fn newest(path: &Path) -> Option<SystemTime> {
 /// Removes all pods of a node that does not run. If the node was killed at `died`, also waits for containers that the
 /// engine may still create. Returns how many containers there were.
 pub async fn clear(runtime: &dyn ContainerRuntime, died: Option<Instant>) -> anyhow::Result<usize> {
-    let until = died.map(|died| died + BIRTHS_AFTER_DEATH);
+    let until = died.map(|died| died + LATE_CREATIONS_WITHIN);
     let mut all = 0;
     loop {
         let found = wipe(runtime).await?;
@@ -288,7 +167,7 @@ pub async fn clear(runtime: &dyn ContainerRuntime, died: Option<Instant>) -> any
         if found == 0 && until.is_none_or(|until| Instant::now() >= until) {
             return Ok(all);
         }
-        sleep(BIRTHS_POLL).await;
+        sleep(LATE_CREATIONS_POLL).await;
     }
 }
 
@@ -312,34 +191,38 @@ pub async fn wipe(runtime: &dyn ContainerRuntime) -> anyhow::Result<usize> {
 
 /// Waits for the container engine's answer, with a timeout.
 async fn in_time<T>(asked: impl Future<Output = T>) -> anyhow::Result<T> {
-    let answered = timeout(ENGINE_PATIENCE, asked).await;
+    let answered = timeout(ENGINE_TIMEOUT, asked).await;
     answered.with_context(|| {
-        let seconds = ENGINE_PATIENCE.as_secs();
+        let seconds = ENGINE_TIMEOUT.as_secs();
         format!("the container engine does not answer in {seconds} s")
     })
 }
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
     use rustix::fs::FileType;
 
     use super::*;
+    use crate::cli::directory::Directory;
+    use crate::env::entropy::Entropy;
 
     #[test]
-    fn a_directory_is_private_and_goes_with_its_owner() {
+    fn a_directory_is_private_and_is_removed_on_drop() {
         let directory =
             Directory::create(&mut Entropy::from_seed(7), RuntimeChoice::Docker).unwrap();
         let path = directory.path().to_owned();
         let mode = fs::metadata(&path).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o700);
         assert!(is_ours(&path), "{}", path.display());
-        assert_eq!(ran(&path).unwrap(), Some(RuntimeChoice::Docker));
+        assert_eq!(runtime_of(&path).unwrap(), Some(RuntimeChoice::Docker));
         drop(directory);
         assert!(!path.exists());
     }
 
     #[test]
-    fn only_what_nobody_holds_is_an_orphan() {
+    fn only_an_unlocked_directory_is_an_orphan() {
         let parent = tempfile::tempdir().unwrap();
         let at = |name: &str| parent.path().join(name);
         let living = Directory::make(&at("kagero-00000001"), 0o700)
@@ -371,7 +254,7 @@ mod tests {
             at(name).join(LOCK)
         };
         killed("kagero-00000001");
-        // A link to another lock; a FIFO, which would block; a directory to which anybody may write.
+        // A link to another lock; a FIFO, which would block; a directory to which all users may write.
         let elsewhere = at("kagero-00000001").join(LOCK);
         std::os::unix::fs::symlink(elsewhere, no_lock("kagero-00000002")).unwrap();
         let pipe = no_lock("kagero-00000003");
@@ -387,7 +270,7 @@ mod tests {
     #[test]
     fn directory_of_another_user_is_not_an_orphan() {
         if !rustix::process::geteuid().is_root() {
-            return; // only root can give things away
+            return; // only root can change a file's owner
         }
         let parent = tempfile::tempdir().unwrap();
         let at = |name: &str| parent.path().join(name);
@@ -403,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lock_of_a_removed_directory_is_none() {
+    fn the_lock_of_a_removed_directory_cannot_be_held() {
         let parent = tempfile::tempdir().unwrap();
         let path = parent.path().join("kagero-00000001");
         let lock = Directory::make(&path, 0o700).unwrap().unwrap();

@@ -2,14 +2,17 @@
 //! commands.
 //!
 //! `run` starts a node in this process. The other commands start `run` as processes, or send it HTTP requests like any
-//! other client; there is no private way into a node. Only `secret`, `kubeconfig`, `token` and `image` ask no node.
+//! other client; a node has no private interface. `secret`, `kubeconfig`, `token` and `image` contact no node.
 
 pub mod access;
+mod addresses;
 pub mod client;
 mod cluster;
 mod cost;
+mod credentials;
 mod demo;
 mod dev;
+mod directory;
 mod edges;
 mod evict;
 mod helper;
@@ -20,6 +23,7 @@ mod leftovers;
 mod machine;
 mod manifests;
 mod news;
+mod output;
 pub mod pause;
 mod progress;
 mod recover;

@@ -10,8 +10,7 @@ use std::path::PathBuf;
 use anyhow::{Context, bail};
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
-use clap::{ArgMatches, Args, CommandFactory, ValueEnum};
-use comfy_table::{Table, presets};
+use clap::{ArgMatches, Args, CommandFactory};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 use serde::Serialize;
@@ -19,6 +18,7 @@ use serde_json::Value;
 
 use super::access::{Access, NO_CREDENTIALS};
 use super::client::{Client, ClientError};
+use super::output::{Output, table};
 use super::secret_source::SecretSource;
 use super::{cost, kubeconfig};
 use crate::actors::protocol::messages::{
@@ -56,15 +56,6 @@ pub struct StatusArgs {
     /// Show what the cloud's machines have cost this month instead
     #[arg(long)]
     pub cost: bool,
-}
-
-/// The output format, `-o`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum Output {
-    /// For people
-    Table,
-    /// For programs
-    Json,
 }
 
 /// Everything that is shown.
@@ -177,10 +168,10 @@ impl StatusArgs {
             return Ok(access);
         }
         if let Some(path) = &self.kubeconfig {
-            return kubeconfig::access(path).context("--kubeconfig");
+            return Access::of_kubeconfig(path).context("--kubeconfig");
         }
         match kubeconfig::default_path().filter(|path| path.exists()) {
-            Some(path) if secret.is_none() => kubeconfig::access(&path),
+            Some(path) if secret.is_none() => Access::of_kubeconfig(&path),
             _ => Access::to(SERVER_DEFAULT, secret).await,
         }
     }
@@ -373,14 +364,6 @@ fn restored(restore: &RestoreRecord) -> String {
     text + "\n"
 }
 
-pub(super) fn table(head: &[&str]) -> Table {
-    let mut table = Table::new();
-    table
-        .load_style(presets::NOTHING)
-        .set_header(head.iter().copied());
-    table
-}
-
 #[cfg(test)]
 mod tests {
     use serde_json::json;
@@ -436,7 +419,7 @@ mod tests {
     }
 
     #[test]
-    fn the_table_tells_roles_nodes_and_phases() {
+    fn the_table_shows_roles_nodes_and_phases() {
         let text = render(&example());
         let lines: Vec<Vec<_>> = text
             .lines()
@@ -482,7 +465,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_state_is_seen() {
+    fn a_full_state_quota_is_shown() {
         let mut overview = example();
         let mut line = |used_bytes| {
             overview.cluster.room = Some(Box::new(StateQuotaStatus {
@@ -543,12 +526,18 @@ mod tests {
             let addresses = json!([{"type": "InternalIP", "address": address}]);
             json!({"metadata": {"name": name}, "status": {"addresses": addresses}})
         };
-        let told = |nodes: [Value; 2]| {
+        let names_port = |nodes: [Value; 2]| {
             let text = render(&summarise(example().cluster, &nodes, &[]));
             text.contains("UDP port 7443")
         };
-        assert!(told([node("n1", "192.0.2.1"), node("n2", "192.0.2.2")]));
-        assert!(!told([node("n1", "127.0.0.1"), node("n2", "127.0.0.1")]));
+        assert!(names_port([
+            node("n1", "192.0.2.1"),
+            node("n2", "192.0.2.2")
+        ]));
+        assert!(!names_port([
+            node("n1", "127.0.0.1"),
+            node("n2", "127.0.0.1")
+        ]));
     }
 
     #[test]

@@ -6,16 +6,15 @@ use k8s_openapi::api::core::v1::{
     AppArmorProfile, Container, ContainerPort, Pod, PodSpec, ResourceRequirements, SecurityContext,
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as Text;
-use serde::Serialize;
 
 use super::super::types::{
-    Assignment, CLUSTER_DOMAIN, CPU_PERIOD_US, ContainerSpec, GRACE_DEFAULT, Limits, POD_USERS,
-    PodRef, PodUsers, PortMapping, SandboxSpec, SharedLimits,
+    Assignment, CPU_PERIOD_US, ContainerSpec, GRACE_DEFAULT, Limits, POD_USERS, PodRef, PodUsers,
+    PortMapping, SandboxSpec, SharedLimits,
 };
 use super::{ConfigError, Context, env, score, volumes};
-use crate::agent::resolver::Resolver;
+use crate::agent::hash::spec_hash;
+use crate::agent::resolver::{CLUSTER_DOMAIN, Resolver};
 use crate::resource::cache::pods::shared;
-use crate::resource::fnv;
 use crate::resource::schema::quantity::Quantity;
 
 /// The lowest `cpu.shares` that the kernel accepts.
@@ -46,36 +45,6 @@ pub fn main_containers(assignment: &Assignment) -> impl Iterator<Item = &Contain
 /// Whether an init container is a sidecar, which runs beside the others until the pod ends.
 pub fn is_sidecar(init: &Container) -> bool {
     init.restart_policy.as_deref() == Some("Always")
-}
-
-/// A hash of what cannot change in a container's definition while it runs. It must be the same in all releases.
-pub fn spec_hash(container: &Container) -> String {
-    let mut fixed = container.clone();
-    let policies = container.resize_policy.iter().flatten();
-    let restarts = |name: &str| {
-        let mut own = policies
-            .clone()
-            .filter(|policy| policy.resource_name == name);
-        own.any(|policy| policy.restart_policy == "RestartContainer")
-    };
-    if let Some(resources) = &mut fixed.resources {
-        for part in [&mut resources.limits, &mut resources.requests] {
-            if let Some(amounts) = part {
-                amounts.retain(|name, _| {
-                    !["cpu", "memory"].contains(&name.as_str()) || restarts(name)
-                });
-            }
-            part.take_if(|amounts| amounts.is_empty());
-        }
-    }
-    fixed.resize_policy = None;
-    format!("{:016x}", fingerprint(&fixed))
-}
-
-/// A hash of a value's JSON.
-pub fn fingerprint(value: &impl Serialize) -> u64 {
-    let json = serde_json::to_vec(value).expect("plain data serialises into memory");
-    fnv::hash(fnv::OFFSET, &json)
 }
 
 /// Renders the sandbox of a pod.
@@ -124,7 +93,7 @@ pub fn sandbox(context: &Context<'_>, pod: &PodRef, attempt: u32) -> SandboxSpec
     }
 }
 
-/// The pod's kernel settings. In `net/ipv4/a.b` the slashes are dots, and the dots slashes.
+/// The pod's sysctls. In a name like `net/ipv4/a.b`, slashes and dots are swapped.
 fn sysctls(spec: &PodSpec) -> BTreeMap<String, String> {
     let security = spec.security_context.iter();
     let all = security.flat_map(|security| security.sysctls.iter().flatten());
@@ -153,7 +122,8 @@ fn domain(spec: &PodSpec, namespace: &str) -> String {
     subdomain.map(full).unwrap_or_default()
 }
 
-/// `hostUsers` decides. Without it, a pod gets its own users unless it needs the host's; in Kubernetes it never does.
+/// Whether the pod gets a user namespace. `hostUsers` decides. If that is unset, the pod gets one unless it needs the
+/// host's users; in Kubernetes it never gets one.
 fn users(spec: &PodSpec) -> PodUsers {
     match spec.host_users {
         Some(false) => PodUsers::Own,
@@ -162,8 +132,8 @@ fn users(spec: &PodSpec) -> PodUsers {
     }
 }
 
-/// Whether a pod needs the host's users: it uses something else of the host, or has users or groups that a user namespace
-/// lacks.
+/// Whether a pod needs the host's user namespace, because it uses another resource of the host, or has user or group
+/// ids that a user namespace does not map.
 fn needs_host_users(spec: &PodSpec) -> bool {
     let is_outside =
         |id: &Option<i64>| id.is_some_and(|id| !(0..i64::from(POD_USERS)).contains(&id));
@@ -219,22 +189,22 @@ pub fn container(
     container: &Container,
     attempt: u32,
 ) -> (Result<ContainerSpec, ConfigError>, usize) {
-    let mut room = env::Room::default();
-    let made = container_within(&mut room, context, pod, sandbox_id, container, attempt);
-    (made, room.rendered())
+    let mut budget = env::Budget::default();
+    let made = container_within(&mut budget, context, pod, sandbox_id, container, attempt);
+    (made, budget.rendered())
 }
 
 fn container_within(
-    room: &mut env::Room,
+    budget: &mut env::Budget,
     context: &Context<'_>,
     pod: &PodRef,
     sandbox_id: &str,
     container: &Container,
     attempt: u32,
 ) -> Result<ContainerSpec, ConfigError> {
-    let environment = env::environment(context, container, room)?;
-    let command = room.words("command", container.command.as_ref(), &environment.known)?;
-    let args = room.words("args", container.args.as_ref(), &environment.known)?;
+    let environment = env::environment(context, container, budget)?;
+    let command = budget.words("command", container.command.as_ref(), &environment.known)?;
+    let args = budget.words("args", container.args.as_ref(), &environment.known)?;
     let security = container.security_context.clone().unwrap_or_default();
     let capabilities = security.capabilities.clone().unwrap_or_default();
     let pod_security = context.spec().security_context.as_ref();
@@ -248,7 +218,7 @@ fn container_within(
         command,
         args,
         working_dir: container.working_dir.clone().filter(|dir| !dir.is_empty()),
-        mounts: volumes::mounts(context, container, &environment.known, room)?,
+        mounts: volumes::mounts(context, container, &environment.known, budget)?,
         env: environment.into_pairs(),
         limits: limits(container.resources.as_ref(), shared(context.spec()))?,
         oom_score: score::of(context, container),
@@ -310,8 +280,8 @@ fn without_app_armor(pod: &Pod, container: &Container) -> bool {
             .app_armor_profile
             .as_ref()
     };
-    let said = own().map(is_unconfined).or_else(annotated);
-    said.unwrap_or_else(|| of_pod().is_some_and(is_unconfined))
+    let setting = own().map(is_unconfined).or_else(annotated);
+    setting.unwrap_or_else(|| of_pod().is_some_and(is_unconfined))
 }
 
 /// The container's termination message file; `None` if a volume is mounted at its path.
@@ -341,12 +311,12 @@ fn user(context: &Context<'_>, own: &SecurityContext) -> Result<Option<String>, 
 
 fn non_root(context: &Context<'_>, own: &SecurityContext) -> bool {
     let pod = context.spec().security_context.as_ref();
-    let said = own.run_as_non_root.or_else(|| pod?.run_as_non_root);
-    said == Some(true)
+    let setting = own.run_as_non_root.or_else(|| pod?.run_as_non_root);
+    setting == Some(true)
 }
 
-/// What a container may use. Without limits of its own, it may use as much as its whole pod: `of_pod` is what that asks for as
-/// a whole.
+/// A container's limits. Without limits of its own, it may use as much as its whole pod. `of_pod` is the pod-level
+/// resources.
 pub fn limits(
     own: Option<&ResourceRequirements>,
     of_pod: Option<&ResourceRequirements>,

@@ -3,7 +3,7 @@
 //! At most one copy of a volume is ever in use, because each step waits until the state shows the one before. The words in the
 //! last column are annotations (`kagero.dev/…`):
 //!
-//! | step | who | what the state shows then |
+//! | step | done by | resulting state |
 //! |---|---|---|
 //! | the last pod that uses the volume has ended | `node_lifecycle/notice.rs` | |
 //! | no pod may use the volume | this file | `leaving` at the volume |
@@ -25,26 +25,19 @@ use super::super::patches::at_this_version;
 use super::WRITER;
 use super::claims::Step;
 use super::local_path;
+use crate::resource::ObjectKey;
 use crate::resource::cache::nodes::eviction;
 use crate::resource::cache::pods::is_terminated;
 use crate::resource::cache::storage::{
     FORMER_NODE, LEAVING, RECLAIM, RESTORE, SAVED, SELECTED_NODE, annotation, class_of,
     folder_node, follows, mark, phase, users,
 };
-use crate::resource::{Cache, ObjectKey};
 
-/// Time between two looks whether a pod that was not deleted has ended.
+/// Delay between two checks whether a pod that was not deleted has ended.
 const USED_RETRY: Duration = Duration::from_secs(1);
 
-/// Whether the claim's node has a termination notice, so that the end of a pod may free its volume.
-pub(super) fn may_leave(cache: &Cache, claim: &PersistentVolumeClaim) -> bool {
-    let node = annotation(&claim.metadata, SELECTED_NODE);
-    let node = node.and_then(|name| cache.get::<Node>(&ObjectKey::new("", name)));
-    node.is_some_and(|node| eviction(node).is_some())
-}
-
 impl Step<'_> {
-    /// Moves the claim on if its volume was saved or has just arrived. Returns whether it did.
+    /// Advances the move if the claim's volume was saved or has just arrived. Returns whether it did.
     pub(super) fn moves(&mut self, volume: &PersistentVolume, volume_key: &ObjectKey) -> bool {
         let (claim, marks) = (&self.claim.metadata, &volume.metadata);
         if volume_key.name != local_path::volume_name(claim) {
@@ -72,7 +65,8 @@ impl Step<'_> {
             return true;
         }
         let is_bound = phase(self.claim) == "Bound";
-        // On a machine that ends, too, there would be no time to save it again. The object store still has it.
+        // If the new machine also has a termination notice, there is no time to save the volume again. The object store
+        // still has the data.
         let node = folder_node(volume).map(|name| ObjectKey::new("", name));
         let node = node.and_then(|key| self.cache.get::<Node>(&key));
         let stays = node.is_some_and(|node| eviction(node).is_none());
@@ -82,7 +76,8 @@ impl Step<'_> {
         if is_bound {
             self.mark_claim(json!({RESTORE: null, FORMER_NODE: null, RECLAIM: null}));
         } else {
-            // Or a node that was silent for long has made it for an earlier order.
+            // The new machine will be terminated too, or a long-silent node has created this volume for an earlier
+            // order.
             self.drop_volume(volume, volume_key);
         }
         true
@@ -134,7 +129,7 @@ impl Step<'_> {
             let event = self
                 .events
                 .of_claim(self.claim, Level::Normal, "VolumeStays", &message);
-            self.outcome.write_and_tell(patch, event);
+            self.outcome.write_with_event(patch, event);
         } else {
             self.outcome.write(patch);
         }
