@@ -17,6 +17,7 @@ use tokio::sync::{mpsc, watch};
 
 use super::exec::{AttachSpec, Exec, ExecError, ExecSpec};
 use super::volumes::VolumeStore;
+pub use super::volumes::{RemoveError, VolumeError};
 use crate::agent::{
     ContainerSpec, Inventory, Limits, PodFiles, PodRef, PodUsage, SandboxSpec, Supply, Volume,
 };
@@ -269,22 +270,6 @@ pub enum ListError {
     Unavailable(String),
 }
 
-/// Why a volume could not be created.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum VolumeError {
-    /// A file's path leads out of its volume.
-    #[error("path {0:?} leads out of its volume")]
-    Path(String),
-    /// The node's file system returned an error.
-    #[error("cannot write volume {volume:?}: {reason}")]
-    Write {
-        /// The volume's name.
-        volume: String,
-        /// The system's error message.
-        reason: String,
-    },
-}
-
 /// Why a sandbox did not start.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SandboxError {
@@ -348,14 +333,6 @@ impl ResizeError {
             _ => Ok(()),
         }
     }
-}
-
-/// Why something was not removed.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum RemoveError {
-    /// The container engine or the file system returned an error.
-    #[error("cannot remove: {0}")]
-    Engine(String),
 }
 
 /// Why an image could not be pulled.

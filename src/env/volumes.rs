@@ -5,6 +5,7 @@
 //! not replaced all at once.
 
 pub(super) mod beneath;
+mod errors;
 mod folder;
 mod host_path;
 pub(super) mod message;
@@ -20,7 +21,7 @@ use std::path::{Component, Path, PathBuf};
 
 use rustix::fs::statvfs;
 
-use super::runtime::{RemoveError, VolumeError};
+pub use self::errors::{RemoveError, VolumeError};
 use super::trees;
 use crate::agent::bounds::PATH_BYTES_MAX;
 use crate::agent::{File, Mount, MountSource, PodFiles, Supply, Volume, VolumeContent};
