@@ -8,6 +8,7 @@
 //!
 //! There is no kernel TLS: it would save a part of a second of CPU for each GiB, and cost `unsafe` code.
 
+mod crypto;
 mod first_byte;
 mod greeter;
 mod keys;
@@ -30,8 +31,8 @@ use kagero_trust::ClusterSecret;
 use rustls::pki_types::ServerName;
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
+pub(super) use crypto::provider;
 pub use keys::WorkerPass;
-pub(super) use keys::provider;
 pub use user::User;
 
 use super::clock::Clock;

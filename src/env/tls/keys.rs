@@ -8,10 +8,10 @@ use std::time::{Duration, SystemTime};
 use kagero_trust::{
     Authorities, ClusterSecret, Leaf, Pair, Realm, SERVER_NAME, Uses, issuers_fingerprint,
 };
-use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 use rustls::{ClientConfig, RootCertStore, ServerConfig, version};
 
+use super::crypto::provider;
 use super::verifiers::{Anybody, Nodes, OneMoment};
 use super::{NODE, ServerNames, days};
 use crate::env::entropy::Entropy;
@@ -189,14 +189,6 @@ fn server_certificate(
         )),
     };
     authorities.issue(&leaf, entropy).map_err(io::Error::other)
-}
-
-/// ring, with the two quick key exchanges. Newer versions of rustls prefer secp384r1, which takes 2 ms on each side.
-pub(in crate::env) fn provider() -> Arc<CryptoProvider> {
-    Arc::new(CryptoProvider {
-        kx_groups: vec![ring::kx_group::X25519, ring::kx_group::SECP256R1],
-        ..ring::default_provider()
-    })
 }
 
 fn roots<'a>(authorities: impl Iterator<Item = &'a [u8]>) -> io::Result<Arc<RootCertStore>> {

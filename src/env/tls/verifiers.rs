@@ -14,7 +14,7 @@ use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::time_provider::TimeProvider;
 use rustls::{DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme};
 
-use super::keys::provider;
+use super::crypto::provider;
 use crate::env::network::Speaker;
 
 /// The most certificates after a node's own. It has one while the secret is being replaced. rustls tries every order of
