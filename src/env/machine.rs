@@ -320,6 +320,15 @@ impl Collector for Figure {
     }
 }
 
+/// `PRETTY_NAME` of os-release(5).
+pub(super) fn os_image() -> String {
+    let text = std::fs::read_to_string("/etc/os-release").unwrap_or_default();
+    let name = text
+        .lines()
+        .find_map(|line| line.strip_prefix("PRETTY_NAME="));
+    name.unwrap_or("Linux").trim_matches('"').to_owned()
+}
+
 #[cfg(test)]
 mod tests {
     use std::fs::File;

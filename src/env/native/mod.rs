@@ -31,8 +31,8 @@ use self::users::UserRanges;
 use super::clock::Clock;
 use super::exec::{AttachSpec, Exec, ExecError, ExecSpec};
 use super::log_files::{self, Format, Reader};
+use super::machine::os_image;
 use super::node_network::{self, NodeNetwork};
-use super::process::os_image;
 use super::runtime::{
     ContainerRuntime, Gateway, ListError, LogError, LogPieces, LogQuery, NetworkError, PullError,
     RemoveError, ResizeError, RuntimeOptions, RuntimeVersion, SandboxError, StartError,

@@ -38,6 +38,7 @@ use self::state::{
 };
 use super::clock::Clock;
 use super::exec::{AttachSpec, Exec, ExecError, ExecSpec};
+use super::machine::os_image;
 use super::native::{HELPER, dial, opened};
 use super::runtime::{
     ContainerRuntime, ListError, LogError, LogPieces, LogQuery, PullError, RemoveError,
@@ -439,13 +440,4 @@ impl ProcessRuntime {
             .await
             .map_err(survived)?
     }
-}
-
-/// `PRETTY_NAME` of os-release(5).
-pub(super) fn os_image() -> String {
-    let text = fs::read_to_string("/etc/os-release").unwrap_or_default();
-    let name = text
-        .lines()
-        .find_map(|line| line.strip_prefix("PRETTY_NAME="));
-    name.unwrap_or("Linux").trim_matches('"').to_owned()
 }
