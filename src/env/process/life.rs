@@ -17,9 +17,9 @@ use tokio::io::AsyncReadExt;
 use super::cgroup::Cgroups;
 use super::proc::Process;
 use super::refusals::refuse_groups;
-use super::state::{ContainerDirectory, SavedContainer, SavedExit, save};
+use super::state::{ContainerDirectory, Location, SavedContainer, SavedExit, save};
 use super::user::parse_user;
-use super::{ProcessRuntime, log, message};
+use super::{ProcessRuntime, log};
 use crate::agent::{ContainerSpec, EXIT_CODE_UNKNOWN};
 use crate::env::image_user;
 use crate::env::runtime::StartError;
@@ -66,7 +66,7 @@ impl ProcessRuntime {
         spec: &ContainerSpec,
         command: &PlainCommand,
     ) -> io::Result<fs::File> {
-        let message = message::Location::of(&self.volumes, directory, spec);
+        let message = Location::of(&self.volumes, directory, spec);
         if let Some(location) = &message {
             location.make(self.mode)?;
         }

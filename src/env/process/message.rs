@@ -4,12 +4,10 @@
 use std::fs;
 use std::io;
 use std::os::unix::fs::PermissionsExt;
-use std::path::{Path, PathBuf};
-
-use serde::{Deserialize, Serialize};
+use std::path::Path;
 
 use super::links::inside;
-use super::state::{ContainerDirectory, SavedContainer};
+use super::state::{ContainerDirectory, Location, SavedContainer};
 use crate::agent::{ContainerSpec, Mount, MountSource};
 use crate::env::volumes::beneath::{make_file, open_file};
 use crate::env::volumes::message::{end_of, end_of_file};
@@ -19,17 +17,6 @@ use crate::env::volumes::{VolumeStore, make_dirs};
 const MODE: u32 = 0o666;
 /// The most bytes of a log that are used as a message (the kubelet's `MaxContainerTerminationMessageLogLength`).
 const LOG_BYTES_MAX: usize = 2_048;
-
-/// The path of the termination message file. Mounts are symbolic links, and no link may lead out of `root`, because the
-/// container could have created it. So if a volume is mounted at that path, `root` is the volume itself.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Location {
-    /// A directory that the container cannot replace.
-    root: PathBuf,
-    /// The path below `root`.
-    path: PathBuf,
-    in_volume: bool,
-}
 
 impl Location {
     /// Finds the file's path. None if the container has no such file, or if it is below a path of the host, which

@@ -12,7 +12,6 @@ use kagero_containers::PlainProcesses;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::message::Location;
 use super::proc::Process;
 use crate::agent::{ContainerSpec, PodRef};
 use crate::env::trees;
@@ -42,6 +41,17 @@ pub(super) struct SavedContainer {
     /// If it fails and that file is empty, the end of its log becomes the message.
     #[serde(default)]
     pub(super) message_from_log: bool,
+}
+
+/// The path of the termination message file. Mounts are symbolic links, and no link may lead out of `root`, because the
+/// container could have created it. So if a volume is mounted at that path, `root` is the volume itself.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Location {
+    /// A directory that the container cannot replace.
+    pub(super) root: PathBuf,
+    /// The path below `root`.
+    pub(super) path: PathBuf,
+    pub(super) in_volume: bool,
 }
 
 /// The process of a container.
