@@ -27,9 +27,8 @@ use x509_cert::time::{Time, Validity};
 
 use crate::request::CertificateRequest;
 use crate::secret::{ClusterSecret, derive, fingerprint};
+use crate::subject::{COMMON_NAME, ORGANISATION};
 
-pub(crate) const COMMON_NAME: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.5.4.3");
-pub(crate) const ORGANISATION: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.5.4.10");
 const SERVER_AUTH: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.3.6.1.5.5.7.3.1");
 pub(crate) const CLIENT_AUTH: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.3.6.1.5.5.7.3.2");
 

@@ -5,13 +5,12 @@ use std::time::SystemTime;
 
 use ring::signature::{ECDSA_P256_SHA256_ASN1, UnparsedPublicKey};
 use x509_cert::Certificate;
-use x509_cert::der::asn1::ObjectIdentifier;
 use x509_cert::der::{Decode, Encode};
 use x509_cert::ext::pkix::ExtendedKeyUsage;
-use x509_cert::name::Name;
 use x509_cert::time::Time;
 
-use crate::authority::{Authorities, Authority, CLIENT_AUTH, COMMON_NAME, ORGANISATION, Realm};
+use crate::authority::{Authorities, Authority, CLIENT_AUTH, Realm};
+use crate::subject::{COMMON_NAME, ORGANISATION, texts};
 
 /// The most characters of an unknown issuer's name that are repeated to the client, who has chosen them.
 const ISSUER_CHARS_MAX: usize = 100;
@@ -141,13 +140,6 @@ fn issuer(der: &[u8]) -> Option<(String, String)> {
     let issuer = String::from(issuer.ok()??);
     let (cluster, fingerprint) = issuer.rsplit_once('-')?;
     Some((cluster.to_owned(), fingerprint.to_owned()))
-}
-
-/// The values of one attribute of a certificate's subject. Values that are not UTF-8 are left out.
-pub(crate) fn texts(subject: &Name, oid: ObjectIdentifier) -> Vec<String> {
-    let parts = subject.iter().filter(|part| part.oid == oid);
-    let texts = parts.filter_map(|part| String::from_utf8(part.value.value().to_vec()).ok());
-    texts.collect()
 }
 
 fn day(time: &Time) -> String {

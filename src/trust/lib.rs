@@ -13,6 +13,7 @@ mod pod_key;
 mod request;
 mod seal;
 mod secret;
+mod subject;
 pub mod vault;
 mod worker;
 

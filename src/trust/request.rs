@@ -6,8 +6,7 @@ use x509_cert::der::asn1::ObjectIdentifier;
 use x509_cert::der::{Decode, DecodePem, Encode};
 use x509_cert::request::CertReq;
 
-use crate::authority::{COMMON_NAME, ORGANISATION};
-use crate::client::texts;
+use crate::subject::{COMMON_NAME, ORGANISATION, texts};
 
 /// A request whose author has proved to hold the key.
 #[derive(Clone, Debug)]

@@ -16,11 +16,9 @@ use serde::{Deserialize, Serialize};
 use x509_cert::Certificate;
 use x509_cert::der::Decode;
 
-use crate::authority::{
-    Authorities, COMMON_NAME, Leaf, ORGANISATION, Realm, Uses, pkcs8, public, secret_key,
-};
-use crate::client::texts;
+use crate::authority::{Authorities, Leaf, Realm, Uses, pkcs8, public, secret_key};
 use crate::secret::ClusterSecret;
+use crate::subject::{COMMON_NAME, ORGANISATION, texts};
 
 /// What every token begins with, so that people see what it is.
 const PREFIX: &str = "kagero-join";
