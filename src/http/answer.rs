@@ -8,7 +8,6 @@ use bytes::Bytes;
 use futures::stream;
 use serde_json::Value;
 
-use super::audit::Noted;
 use super::budget::Answers;
 use super::text::Pieces;
 use crate::resource::request::Annotations;
@@ -70,7 +69,9 @@ pub(super) fn reply(reply: Reply, more_warnings: Vec<String>, answers: &Answers)
 /// Keeps annotations with an answer, for the audit log.
 fn noted(mut answer: HttpResponse, annotations: Annotations) -> HttpResponse {
     if !annotations.is_empty() {
-        answer.extensions_mut().insert(Noted(annotations));
+        answer
+            .extensions_mut()
+            .insert(AuditAnnotations(annotations));
     }
     answer
 }
@@ -154,6 +155,9 @@ fn warning_value(text: &str) -> HeaderValue {
     HeaderValue::from_bytes(quoted.as_bytes())
         .expect("a header may hold any bytes but control characters, which were replaced")
 }
+
+/// The annotations that admission policies and webhooks add to the audit record of a request.
+pub(super) struct AuditAnnotations(pub Annotations);
 
 #[cfg(test)]
 mod tests {

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use actix_web::body::{BoxBody, MessageBody};
 use actix_web::dev::{ServiceFactory, ServiceRequest, ServiceResponse};
-use actix_web::http::Uri;
 use actix_web::middleware::{Next, NormalizePath, TrailingSlash, from_fn};
 use actix_web::{
     App, Error, FromRequest, Handler, HttpMessage, HttpRequest, HttpResponse, Responder, web,
@@ -13,6 +12,7 @@ use actix_web::{
 use super::context::Context;
 use super::identity::Identity;
 use super::metrics::Label;
+use super::route::OriginalUri;
 use super::state::State;
 use super::{
     answer, audit, discovery, eviction, flow, health, openapi, recovery, resources, rights, tokens,
@@ -56,15 +56,11 @@ pub(super) fn application(
         .wrap(from_fn(keep_target))
 }
 
-/// A request's target as the client wrote it. Programs in pods may tell `/a` from `/a/`.
-#[derive(Clone)]
-pub(super) struct Target(pub(super) Uri);
-
 async fn keep_target<B: MessageBody>(
     request: ServiceRequest,
     next: Next<B>,
 ) -> Result<ServiceResponse<B>, Error> {
-    let target = Target(request.uri().clone());
+    let target = OriginalUri(request.uri().clone());
     request.extensions_mut().insert(target);
     next.call(request).await
 }

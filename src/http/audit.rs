@@ -13,12 +13,13 @@ use actix_web::{HttpMessage, HttpRequest};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+use super::answer::AuditAnnotations;
 use super::context::Context;
 use super::identity::Identity;
 use super::metrics::Label;
 use crate::env::audit::AuditLevel;
 use crate::resource::limits::shown;
-use crate::resource::request::{Annotations, names, time};
+use crate::resource::request::{names, time};
 
 /// The header with the id by which an answer is found in the log, as in Kubernetes.
 const ID: HeaderName = HeaderName::from_static("audit-id");
@@ -46,9 +47,6 @@ impl Created {
         Some(Self(object.metadata.name))
     }
 }
-
-/// What policies and webhooks say about a request.
-pub(super) struct Noted(pub Annotations);
 
 /// Writes a line if it is dropped before [`Self::answered`]. A handler is dropped when its client leaves, but the write that it
 /// has begun goes on.
@@ -103,7 +101,7 @@ pub(super) fn record<B: MessageBody>(
     if let Some(Created(name)) = response.response().extensions().get() {
         line["name"] = json!(name);
     }
-    if let Some(Noted(annotations)) = response.response().extensions().get() {
+    if let Some(AuditAnnotations(annotations)) = response.response().extensions().get() {
         line["annotations"] = json!(annotations);
     }
     if let Some(Ok(id)) = line["auditId"].as_str().map(HeaderValue::from_str) {

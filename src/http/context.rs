@@ -11,13 +11,13 @@ use super::budget::{
 };
 use super::connections::Connections;
 use super::continuation::Views;
-use super::discovery::Said;
+use super::discovery_cache::{CustomDiscovery, ExtensionDiscovery};
 use super::documents::Documents;
-use super::extension::{Calls, Lists};
+use super::extension_calls::Calls;
 use super::failure;
 use super::flow::{Flow, Flows, Seat};
 use super::metrics::{Metrics, refused_flows};
-use super::rights::Rights;
+use super::policy_cache::PolicyCache;
 use super::state::State;
 use crate::actors::protocol::messages::{Consistency, Read, Submit, Subscription, Watch};
 use crate::resource::plan::concern;
@@ -53,13 +53,13 @@ pub(super) struct Context {
     /// The OpenAPI documents that were requested so far.
     pub(super) documents: Documents,
     /// What discovery said of custom resources.
-    pub(super) said: Said,
+    pub(super) custom_discovery: CustomDiscovery,
     /// The requests that are with other API servers.
     pub(super) calls: Calls,
     /// What other API servers say that they have.
-    pub(super) lists: Lists,
+    pub(super) extension_discovery: ExtensionDiscovery,
     /// Who may do what.
-    pub(super) rights: Rights,
+    pub(super) rights: PolicyCache,
 }
 
 impl Context {
@@ -67,7 +67,7 @@ impl Context {
     pub(super) fn new(state: State) -> Self {
         Self {
             metrics: Metrics::new(&state.registry),
-            rights: Rights::new(Flows::new(refused_flows(&state.registry))),
+            rights: PolicyCache::new(Flows::new(refused_flows(&state.registry))),
             state,
             views: Views::default(),
             bodies: Bodies::default(),
@@ -77,9 +77,9 @@ impl Context {
             logs: Connections::new(LOGS_MAX),
             answers: Answers::default(),
             documents: Documents::default(),
-            said: Said::default(),
+            custom_discovery: CustomDiscovery::default(),
             calls: Calls::default(),
-            lists: Lists::default(),
+            extension_discovery: ExtensionDiscovery::default(),
         }
     }
 

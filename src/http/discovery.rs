@@ -7,7 +7,6 @@ use actix_web::http::header::ACCEPT;
 use actix_web::{HttpRequest, HttpResponse, web};
 use bytes::Bytes;
 use serde_json::{Value, json};
-use tokio::sync::Mutex;
 
 use super::accept::{self, Discovery};
 use super::answer;
@@ -19,7 +18,7 @@ use crate::resource::Status;
 use crate::resource::custom::{self, Resource};
 use crate::resource::discovery::extensions::{self, Extension};
 use crate::resource::discovery::{self, KUBERNETES_MINOR};
-use crate::store::{Revision, View};
+use crate::store::View;
 
 /// `/version`. Clients compare it with their own version; Google's kubectl selects its binary by it.
 pub(super) async fn version() -> HttpResponse {
@@ -145,16 +144,6 @@ pub(super) async fn group(
     Ok(answer::json(found))
 }
 
-/// What was said of all custom resources since the definitions changed last.
-#[derive(Default)]
-pub(super) struct Said(Mutex<Option<(Stamp, Forms)>>);
-
-/// What was said of other API servers, and the whole text, by its form.
-type Forms = BTreeMap<&'static str, (Vec<Value>, Bytes)>;
-
-/// See [`custom::stamp`].
-type Stamp = (usize, Revision);
-
 impl Context {
     /// What `make` says of all custom resources and of `others`. It is made on another thread, for one client at a
     /// time, and again only after a definition or `others` have changed: there may be thousands, with a hundred megabytes.
@@ -166,9 +155,9 @@ impl Context {
         make: impl FnOnce(&[Resource], Vec<Value>) -> Vec<u8> + Send + 'static,
     ) -> Result<Bytes, Status> {
         let stamp = custom::stamp(&view);
-        let mut said = self.said.0.lock().await;
-        let known = said.take().filter(|(known, _)| *known == stamp);
-        let (_, forms) = said.insert(known.unwrap_or_else(|| (stamp, BTreeMap::new())));
+        let mut cache = self.custom_discovery.0.lock().await;
+        let known = cache.take().filter(|(known, _)| *known == stamp);
+        let (_, forms) = cache.insert(known.unwrap_or_else(|| (stamp, BTreeMap::new())));
         if let Some((known, body)) = forms.get(form)
             && *known == others
         {

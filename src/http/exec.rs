@@ -25,7 +25,7 @@ use super::logs;
 use super::metrics::Label;
 use super::query::Query;
 use super::read;
-use super::upgrade::{Wanted, required};
+use super::upgrade::{HEARTBEAT, LINGER, Wanted, required};
 use super::websocket::{Incoming, Reader, Writer};
 use crate::actors::api::ports::open;
 use crate::actors::protocol::messages::Consistency;
@@ -52,11 +52,6 @@ const SIZE: u8 = 4;
 /// Closes the channel that the next byte names (v5).
 const CLOSE: u8 = 255;
 
-/// How often a client gets a sign that this side still exists. While a command reads no input, the client's pings are
-/// not read and not answered, and kubectl would give up after 60 s.
-pub(super) const HEARTBEAT: Duration = Duration::from_secs(15);
-/// How long a client may take to close its side.
-pub(super) const LINGER: Duration = Duration::from_secs(5);
 /// How long a command may go on reading its input after its client has left. Ansible, for example, sends a file to `tar` and
 /// closes the connection at once. Kubernetes lets such a command run for ever.
 const FINISH: Duration = Duration::from_secs(60);

@@ -6,7 +6,6 @@
 //!
 //! Deliberately absent: WebSockets. Each request has a connection of its own to the other server.
 
-mod calls;
 mod lists;
 mod wanted;
 
@@ -21,8 +20,7 @@ use hyper::body::Incoming;
 use hyper::header::HeaderName;
 use hyper::{HeaderMap, StatusCode};
 
-pub(super) use calls::Calls;
-pub(super) use lists::{Lists, aggregated};
+pub(super) use lists::aggregated;
 
 use self::wanted::Wanted;
 use super::budget::CompleteBody;

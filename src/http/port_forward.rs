@@ -18,10 +18,10 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use super::call::Call;
 use super::context::ask;
-use super::exec::{HEARTBEAT, pod};
+use super::exec::pod;
 use super::metrics::Label;
 use super::query::Query;
-use super::upgrade::{Wanted, required};
+use super::upgrade::{HEARTBEAT, Wanted, required};
 use super::websocket::{self, Incoming};
 use crate::actors::api::ports::open;
 use crate::actors::protocol::streams::{OpenStream, StreamTarget};

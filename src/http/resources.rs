@@ -6,7 +6,6 @@ use actix_web::body::MessageBody;
 use actix_web::http::Method;
 use actix_web::{HttpMessage, HttpRequest, HttpResponse, web};
 
-use super::app::Target;
 use super::audit::Unanswered;
 use super::budget::CompleteBody;
 use super::call::{Call, Verb};
@@ -16,7 +15,7 @@ use super::identity::Identity;
 use super::metrics::Label;
 use super::query::Query;
 use super::rights::WhileAllowed;
-use super::route::{self, ResourcePath, Route};
+use super::route::{self, OriginalUri, ResourcePath, Route};
 use super::{
     answer, body, discovery, exec, extension, list, logs, old_kinds, port_forward, proxy, read,
     reviews, rights, tokens, usage, watch, write,
@@ -222,7 +221,7 @@ async fn pass_on(
     request: &HttpRequest,
     body: CompleteBody,
 ) -> Result<HttpResponse, Status> {
-    let asked = request.extensions().get::<Target>().cloned();
-    let uri = asked.map_or_else(|| request.uri().clone(), |Target(uri)| uri);
+    let asked = request.extensions().get::<OriginalUri>().cloned();
+    let uri = asked.map_or_else(|| request.uri().clone(), |OriginalUri(uri)| uri);
     proxy::pass_on(call, request.method(), &uri, body).await
 }

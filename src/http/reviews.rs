@@ -27,7 +27,7 @@ pub(super) async fn answer(call: &Call, body: &CompleteBody) -> Result<HttpRespo
     let policy = call.context.policy().await?;
     let spec = &review["spec"];
     review["status"] = match kind.kind {
-        "SelfSubjectReview" => json!({"userInfo": user_info(user)}),
+        "SelfSubjectReview" => json!({"userInfo": tokens::user_info(user)}),
         "TokenReview" => tokens::review(&call.context, spec).await?,
         "SelfSubjectRulesReview" => {
             let namespace = spec["namespace"].as_str().unwrap_or_default();
@@ -136,16 +136,4 @@ fn rules(policy: &Policy, user: &User, namespace: &str) -> Value {
     let (paths, resources): (Vec<&Rule>, Vec<&Rule>) =
         rules.into_iter().partition(|rule| !rule.urls.is_empty());
     json!({"resourceRules": resources, "nonResourceRules": paths, "incomplete": false})
-}
-
-/// `authentication.k8s.io/v1 UserInfo`.
-pub(super) fn user_info(user: &User) -> Value {
-    let mut info = json!({"username": user.name, "groups": user.groups});
-    if !user.uid.is_empty() {
-        info["uid"] = user.uid.clone().into();
-    }
-    if !user.extra.is_empty() {
-        info["extra"] = json!(user.extra);
-    }
-    info
 }

@@ -3,11 +3,7 @@
 //! Paths that are not resources are checked here, before their handlers. What is below `/api/` and `/apis/` is checked in
 //! `resources.rs`, by what its handler will do and not by its text. The program's own components write through actors
 //! and never pass here.
-//!
-//! [`Rights`] keeps the cluster's policy, from this node's own copy of the state, and brings it up to date at each
-//! question. So a right counts as soon as its binding can be read, and a question needs no other node.
 
-use std::cell::RefCell;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{self, Poll};
@@ -24,74 +20,20 @@ use futures::future::LocalBoxFuture;
 use super::answer;
 use super::call::{Call, Verb};
 use super::context::Context;
-use super::flow::{Flow, Flows};
+use super::flow::Flow;
 use super::identity::{self, Identity};
 use super::route::ResourcePath;
 use super::selection;
 use crate::actors::protocol::messages::Consistency;
 use crate::env::network::Certificate;
-use crate::resource::rbac::{Access, GROUP, Policy, REVOKED, Target};
-use crate::resource::{Status, flow};
-use crate::store::{Revision, View};
+use crate::resource::Status;
+use crate::resource::rbac::{Access, Policy, Target};
 
 /// Paths that need no authentication, so that load balancers can find a healthy node and clients the server's version.
 const PUBLIC: [&str; 4] = ["/healthz", "/livez", "/readyz", "/version"];
 
 /// How often it is checked whether the client of an open watch, log, command or port still has his rights.
 const LOOK: Duration = Duration::from_secs(4);
-
-/// Who may do what, and who goes first.
-pub(super) struct Rights {
-    /// The newest policy, and the state from which it is.
-    known: RefCell<Option<(View, Rc<Policy>)>>,
-    /// Follows the same state, so that its changes are searched only once.
-    flows: Rc<Flows>,
-}
-
-impl Rights {
-    pub(super) fn new(flows: Rc<Flows>) -> Self {
-        let known = RefCell::default();
-        Self { known, flows }
-    }
-
-    /// The revision of the state that is kept, or 0.
-    pub(super) fn revision(&self) -> Revision {
-        self.known
-            .borrow()
-            .as_ref()
-            .map_or(0, |(view, _)| view.revision())
-    }
-
-    /// Whether a state is kept. Then [`Self::at`] must be called from time to time, to let go of it.
-    pub(super) fn is_known(&self) -> bool {
-        self.known.borrow().is_some()
-    }
-
-    /// The policy of a state.
-    pub(super) fn at(&self, view: View) -> Rc<Policy> {
-        let mut known = self.known.borrow_mut();
-        let mut has_new_flows = known.is_none();
-        let policy = match known.take() {
-            None => Rc::new(Policy::of(&view)),
-            Some((seen, policy)) if seen.revision() == view.revision() => policy,
-            Some((seen, mut policy)) => {
-                for (key, record) in view.changes_since(&seen) {
-                    let kind = key.split('/').next().unwrap_or_default();
-                    has_new_flows |= kind.ends_with(flow::GROUP);
-                    if kind.ends_with(GROUP) || key == REVOKED {
-                        Rc::make_mut(&mut policy).update(key, record.map(|record| &*record.value));
-                    }
-                }
-                policy
-            }
-        };
-        if has_new_flows {
-            self.flows.read(&view);
-        }
-        *known = Some((view, policy.clone()));
-        policy
-    }
-}
 
 impl Context {
     /// The newest policy that this node knows.

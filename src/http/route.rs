@@ -3,12 +3,18 @@
 //! Paths are compared with the kinds at each request, not registered with the router one by one, because custom resources
 //! are added and removed at run time.
 
+use actix_web::http::Uri;
+
 use super::usage::{self, Measured};
 use crate::resource::Status;
 use crate::resource::discovery::{extensions, measured};
 use crate::resource::kinds::registry::{AnyKind, find_served};
 use crate::resource::limits::{PATH_BYTES_MAX, shown};
 use crate::store::View;
+
+/// A request's URI as the client sent it. Servers in pods may treat `/a` and `/a/` differently.
+#[derive(Clone)]
+pub(super) struct OriginalUri(pub(super) Uri);
 
 /// A path below `/api/<version>` or `/apis/<group>/<version>`.
 #[derive(Clone, Debug)]

@@ -16,7 +16,6 @@ use serde_json::{Value, json};
 use super::budget::CompleteBody;
 use super::call::Call;
 use super::context::Context;
-use super::reviews::user_info;
 use super::{accept, answer, body};
 use crate::actors::protocol::messages::Consistency;
 use crate::resource::Status;
@@ -152,4 +151,16 @@ pub(super) async fn keys(context: web::Data<Context>) -> HttpResponse {
     HttpResponse::Ok()
         .content_type("application/jwk-set+json")
         .body(set.to_string())
+}
+
+/// `authentication.k8s.io/v1 UserInfo`.
+pub(super) fn user_info(user: &User) -> Value {
+    let mut info = json!({"username": user.name, "groups": user.groups});
+    if !user.uid.is_empty() {
+        info["uid"] = user.uid.clone().into();
+    }
+    if !user.extra.is_empty() {
+        info["extra"] = json!(user.extra);
+    }
+    info
 }

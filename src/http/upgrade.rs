@@ -6,6 +6,7 @@
 use std::cell::RefCell;
 use std::future::Future;
 use std::rc::Rc;
+use std::time::Duration;
 
 use actix_web::HttpResponse;
 use actix_web::http::StatusCode;
@@ -17,6 +18,12 @@ use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 
 use crate::env::network::BoxStream;
 use crate::resource::Status;
+
+/// How often a client gets a sign that this side still exists. While a command reads no input, the client's pings are
+/// not read and not answered, and kubectl would give up after 60 s.
+pub(super) const HEARTBEAT: Duration = Duration::from_secs(15);
+/// How long a client may take to close its side.
+pub(super) const LINGER: Duration = Duration::from_secs(5);
 
 /// What WebSocket clients expect to be hashed with their key (RFC 6455, 1.3).
 const WEBSOCKET_GUID: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";

@@ -1,4 +1,4 @@
-//! [`Lists`]: what other API servers say that they have, for discovery.
+//! Fetches the resource lists of extension API servers, for discovery.
 //!
 //! Each client asks for all groups at once, so a server that is slow to answer must not delay them: it is asked seldom.
 
@@ -12,13 +12,13 @@ use http_body_util::{BodyExt, Full, Limited};
 use hyper::StatusCode;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::APIResourceList;
 use serde_json::Value;
-use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 
 use super::{Context, send};
+use crate::http::discovery_cache::ServerResources;
 use crate::resource::discovery::extensions::{self, Extension};
 use crate::resource::rbac::{MASTERS, User};
-use crate::store::{Revision, View};
+use crate::store::View;
 
 /// How long all servers together may take to say what they have.
 const ANSWERS_MAX: Duration = Duration::from_secs(1);
@@ -35,21 +35,6 @@ const AT_ONCE_MAX: usize = 16;
 /// Who asks, with the rights that the other server may demand.
 const USER: &str = "system:kube-aggregator";
 
-/// The last answers, by the names of APIServices. One client at a time asks for new ones.
-#[derive(Default)]
-pub(in crate::http) struct Lists(Mutex<BTreeMap<String, Known>>);
-
-/// What is known of a server.
-struct Known {
-    /// When its APIService had changed last.
-    changed: Revision,
-    /// When it is asked again.
-    until: Instant,
-    resources: Vec<Value>,
-    /// Whether it answered when it was last asked.
-    is_current: bool,
-}
-
 /// The groups of other servers with their resources, for the aggregated form of `/apis`.
 pub(in crate::http) async fn aggregated(
     context: &web::Data<Context>,
@@ -59,7 +44,7 @@ pub(in crate::http) async fn aggregated(
     if servers.is_empty() {
         return Vec::new();
     }
-    let mut lists = context.lists.0.lock().await;
+    let mut lists = context.extension_discovery.0.lock().await;
     let asked = &servers[..servers.len().min(ASKED_MAX)];
     let began = Instant::now();
     lists.retain(|name, known| {
@@ -89,7 +74,7 @@ pub(in crate::http) async fn aggregated(
         let is_current = resources.is_some();
         let before = lists.remove(&one.name).map(|known| known.resources);
         let pause = if is_current { FRESH } else { took * LOST_TIMES };
-        let known = Known {
+        let known = ServerResources {
             changed: one.changed,
             until: Instant::now() + pause,
             resources: resources.or(before).unwrap_or_default(),

@@ -9,7 +9,7 @@ use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use super::LogPiece;
 use crate::env::network::BoxStream;
-use crate::http::exec::{HEARTBEAT, LINGER};
+use crate::http::upgrade::{HEARTBEAT, LINGER};
 use crate::http::websocket::{Incoming, Reader, Writer};
 
 const BASE64: &str = "base64.binary.k8s.io";

@@ -11,7 +11,7 @@ use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use super::{PIECES_MAX, Pod, Said};
 use crate::env::network::BoxStream;
-use crate::http::exec::{HEARTBEAT, LINGER};
+use crate::http::upgrade::{HEARTBEAT, LINGER};
 use crate::http::websocket::{Incoming, Reader, Writer};
 
 /// Carries the data of each port on two channels. The first message of a channel is the port's number.

@@ -15,7 +15,7 @@ const EACH_MAX: usize = 128;
 
 /// How many requests are with which server, by the name of its APIService.
 #[derive(Clone, Default)]
-pub(in crate::http) struct Calls(Rc<RefCell<BTreeMap<String, usize>>>);
+pub(super) struct Calls(Rc<RefCell<BTreeMap<String, usize>>>);
 
 /// A request that is with another server, until this is dropped.
 pub(super) struct Call {

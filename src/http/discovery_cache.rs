@@ -1,0 +1,35 @@
+//! Caches for discovery responses: those that list custom resources, and those fetched from extension API servers.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use serde_json::Value;
+use tokio::sync::Mutex;
+use tokio::time::Instant;
+
+use crate::store::Revision;
+
+/// The responses that list all custom resources. They are valid until a definition changes.
+#[derive(Default)]
+pub(super) struct CustomDiscovery(pub(super) Mutex<Option<(Stamp, Forms)>>);
+
+/// For each response format: the groups of extension API servers that the response includes, and its body.
+type Forms = BTreeMap<&'static str, (Vec<Value>, Bytes)>;
+
+/// Changes whenever a definition changes: see [`crate::resource::custom::stamp`].
+type Stamp = (usize, Revision);
+
+/// The last response of each extension API server, by the name of its APIService. One request at a time refreshes them.
+#[derive(Default)]
+pub(super) struct ExtensionDiscovery(pub(super) Mutex<BTreeMap<String, ServerResources>>);
+
+/// The cached resource list of one extension API server.
+pub(super) struct ServerResources {
+    /// The revision of the last change of its APIService.
+    pub(super) changed: Revision,
+    /// When the list must be fetched again.
+    pub(super) until: Instant,
+    pub(super) resources: Vec<Value>,
+    /// Whether the last fetch succeeded.
+    pub(super) is_current: bool,
+}
