@@ -1,7 +1,7 @@
-//! Content negotiation: selects the form of an answer from the `Accept` header.
+//! Content negotiation: selects the format of a response from the `Accept` header.
 //!
-//! Only JSON is served, except for `/openapi/v2`. A client that accepts only protobuf, CBOR or YAML gets 406. Weights (`q=`) are ignored, as in
-//! Kubernetes; the first clause that can be served is used.
+//! Only JSON is served, except for `/openapi/v2`. A client that accepts only protobuf, CBOR or YAML gets 406. Weights
+//! (`q=`) are ignored, as in Kubernetes; the first clause that can be served is used.
 
 use super::failure;
 use crate::resource::Status;
@@ -81,7 +81,7 @@ pub(super) fn form(accept: &str) -> Result<Form, Status> {
         .ok_or_else(failure::not_acceptable)
 }
 
-/// Checks that a client accepts plain JSON, the only form of answers that are computed and not stored.
+/// Checks that a client accepts plain JSON. Responses that are computed and not stored exist only in this format.
 pub(super) fn json(accept: &str) -> Result<(), Status> {
     let mut clauses = clauses(accept)?;
     if accept.trim().is_empty() || clauses.any(|c| c.is_json() && c.parameter("as").is_empty()) {

@@ -1,6 +1,6 @@
-//! Passes hyper's requests to the actix-web application, and its answers back.
+//! Passes hyper's requests to the actix-web application, and its responses back to hyper.
 //!
-//! They use different versions of the crate `http`, so the heads are copied. Bodies are passed on without copying.
+//! hyper and actix-web use different versions of the crate `http`, so the heads are copied. Bodies are not copied.
 
 use std::cell::Cell;
 use std::error::Error;
@@ -41,7 +41,7 @@ impl<S> Application for S where
 {
 }
 
-/// Passes a request to the application. `in_work` is dropped when the whole answer was passed to the connection.
+/// Passes a request to the application. `in_work` is dropped once the whole response has been passed to the connection.
 pub(super) async fn answer(
     application: &impl Application,
     request: Request<Incoming>,
@@ -82,7 +82,7 @@ fn translate(
 ) -> Result<actix_http::Request, Status> {
     let (head, body) = request.into_parts();
     route::check_length(head.uri.path())?;
-    let malformed = |what: &str| Status::bad_request(format!("malformed {what} of the request"));
+    let malformed = |part: &str| Status::bad_request(format!("malformed {part} of the request"));
     let target = head
         .uri
         .path_and_query()

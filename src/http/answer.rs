@@ -63,11 +63,11 @@ pub(super) fn reply(reply: Reply, more_warnings: Vec<String>, answers: &Answers)
         builder.append_header((header::WARNING, warning_value(warning)));
     }
     let answer = builder.content_type("application/json").body(body);
-    noted(answer, reply.annotations)
+    with_annotations(answer, reply.annotations)
 }
 
-/// Keeps annotations with an answer, for the audit log.
-fn noted(mut answer: HttpResponse, annotations: Annotations) -> HttpResponse {
+/// Attaches annotations to a response, for the audit log.
+fn with_annotations(mut answer: HttpResponse, annotations: Annotations) -> HttpResponse {
     if !annotations.is_empty() {
         answer
             .extensions_mut()
@@ -81,7 +81,7 @@ pub(super) fn failure(status: &Status) -> HttpResponse {
     failure_with(status, status.to_json())
 }
 
-/// An error with a body that has more than the status.
+/// An error response whose body has more fields than the `Status`.
 pub(super) fn failure_with(status: &Status, body: Value) -> HttpResponse {
     let mut builder = HttpResponse::build(code(status.code));
     if let Some(seconds) = retry_after(status, &body) {
@@ -90,10 +90,11 @@ pub(super) fn failure_with(status: &Status, body: Value) -> HttpResponse {
     let answer = builder
         .content_type("application/json")
         .body(in_order(&body, &FIELDS) + "\n");
-    noted(answer, status.annotations.clone())
+    with_annotations(answer, status.annotations.clone())
 }
 
-/// The fields of a `Status`, and of its details, in Kubernetes' order: people read them so, and some clients compare the text.
+/// The fields of a `Status` and of its details, in the order that Kubernetes writes them. Users are used to this order,
+/// and some clients compare the text.
 const FIELDS: [&str; 8] = [
     "kind",
     "apiVersion",
@@ -113,7 +114,7 @@ const DETAILS: [&str; 6] = [
     "retryAfterSeconds",
 ];
 
-/// An object as text, with these fields.
+/// Serializes an object with the given fields in the given order.
 fn in_order(object: &Value, fields: &[&str]) -> String {
     let member = |name: &&str| {
         let value = object.get(name)?;
@@ -131,11 +132,11 @@ fn code(code: u16) -> StatusCode {
     StatusCode::from_u16(code).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR)
 }
 
-/// The `Retry-After` header. Clients repeat a request, even a write, whenever it is set. So it is only set if the
-/// request certainly had no effect: for 429, and if the details say so.
+/// The `Retry-After` header. Clients retry a request, even a write, whenever it is set. So it is only set if the
+/// request certainly had no effect: for 429, and if the details contain `retryAfterSeconds`.
 fn retry_after(status: &Status, body: &Value) -> Option<u64> {
-    let said = body["details"]["retryAfterSeconds"].as_u64();
-    said.or_else(|| (status.code == 429).then_some(1))
+    let seconds = body["details"]["retryAfterSeconds"].as_u64();
+    seconds.or_else(|| (status.code == 429).then_some(1))
 }
 
 /// The value `299 - "text"` (RFC 7234, 5.5), with quotes escaped and control characters replaced.

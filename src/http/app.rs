@@ -49,7 +49,7 @@ pub(super) fn application(
     App::new()
         .app_data(context)
         .configure(routes)
-        .default_service(web::to(nowhere))
+        .default_service(web::to(not_found))
         .wrap(from_fn(rights::admit))
         .wrap(from_fn(observe))
         .wrap(NormalizePath::new(TrailingSlash::Trim))
@@ -68,7 +68,7 @@ async fn keep_target<B: MessageBody>(
 fn routes(config: &mut web::ServiceConfig) {
     config
         .service(get("/version", discovery::version))
-        // Load balancers and monitors may ask by HEAD.
+        // Load balancers and monitors may send HEAD requests.
         .service(get("/healthz", health::live).route(web::head().to(health::live)))
         .service(get("/livez", health::live).route(web::head().to(health::live)))
         .service(get("/readyz", health::ready).route(web::head().to(health::ready)))
@@ -111,7 +111,7 @@ async fn not_allowed() -> HttpResponse {
     answer::failure(&Status::method_not_allowed())
 }
 
-async fn nowhere(request: HttpRequest) -> HttpResponse {
+async fn not_found(request: HttpRequest) -> HttpResponse {
     answer::failure(&Status::unknown_resource(request.path()))
 }
 
@@ -134,7 +134,7 @@ async fn observe<B: MessageBody>(
     Ok(response)
 }
 
-/// Logs who did what, but never what was sent or read.
+/// Logs the user and the action of a request, but never the request or response body.
 fn log(request: &HttpRequest, code: u16, took: Duration) {
     let extensions = request.extensions();
     let identity = extensions.get::<Identity>();

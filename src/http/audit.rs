@@ -1,7 +1,8 @@
-//! Writes down who did what, if the operator wants it (`--audit`): a line of JSON for each request that changes
-//! something, reads Secrets, leads into a container or is refused. The line never has what was sent or read, and no queries,
-//! because they contain the commands of `kubectl exec`. Only an admission policy or a webhook can add such things, as an
-//! annotation.
+//! Writes the audit log (`--audit`): one line of JSON for each request that changes something, reads Secrets, connects
+//! to a container or is refused.
+//!
+//! A line never contains the request or response body. It does not contain the query either, because queries hold the
+//! commands of `kubectl exec`. Only an admission policy or a webhook can add such data, as an annotation.
 
 use std::time::Duration;
 
@@ -21,19 +22,19 @@ use crate::env::audit::AuditLevel;
 use crate::resource::limits::shown;
 use crate::resource::request::{names, time};
 
-/// The header with the id by which an answer is found in the log, as in Kubernetes.
+/// The response header with the id of the request's audit record, as in Kubernetes.
 const ID: HeaderName = HeaderName::from_static("audit-id");
-/// The code of a request whose client left before the answer, as nginx writes it.
+/// The status code recorded if the client disconnected before the response. nginx uses the same code.
 const CLIENT_LEFT: u16 = 499;
-/// Subresources that lead into a pod. Clients may open them by GET.
+/// Subresources that connect to a pod. Clients may open them with GET.
 const INTO_PODS: [&str; 4] = ["/exec", "/attach", "/portforward", "/proxy"];
 
-/// The name of an object that a request without one has created.
+/// The name of a newly created object. It is recorded because the path of a create request has no name.
 #[derive(Clone)]
 pub(super) struct Created(String);
 
 impl Created {
-    /// Reads it from the answer.
+    /// Reads the name from the response body.
     pub(super) fn of(answer: &[u8]) -> Option<Self> {
         #[derive(Deserialize)]
         struct Object {
@@ -48,8 +49,8 @@ impl Created {
     }
 }
 
-/// Writes a line if it is dropped before [`Self::answered`]. A handler is dropped when its client leaves, but the write that it
-/// has begun goes on.
+/// A guard that writes an audit record if it is dropped before [`Self::answered`] is called. A handler is dropped when
+/// its client disconnects, but a write that it has started still completes.
 pub(super) struct Unanswered<'a> {
     context: &'a Context,
     request: Option<&'a HttpRequest>,
@@ -66,7 +67,7 @@ impl<'a> Unanswered<'a> {
         }
     }
 
-    /// Leaves the line to [`record`].
+    /// Disarms the guard: [`record`] writes the audit record.
     pub(super) fn answered(mut self) {
         self.request = None;
     }
@@ -84,7 +85,7 @@ impl Drop for Unanswered<'_> {
     }
 }
 
-/// Writes a line for a request that was answered, if the log wants one.
+/// Writes the audit record of a request that was answered, if the audit level requires one.
 pub(super) fn record<B: MessageBody>(
     context: &Context,
     response: &mut ServiceResponse<B>,
@@ -116,7 +117,7 @@ pub(super) fn record<B: MessageBody>(
     }
 }
 
-/// The line for a request, if the log wants one.
+/// Builds the audit record of a request; `None` if the audit level does not require one.
 fn describe(
     context: &Context,
     request: &HttpRequest,
@@ -125,7 +126,7 @@ fn describe(
     took: Duration,
 ) -> Option<Value> {
     let level = context.state.audit.as_ref()?.level;
-    // Without escapes, as the handlers read it.
+    // The percent-decoded path, as the handlers see it.
     let path = request.match_info().as_str();
     let reads = [Method::GET, Method::HEAD].contains(request.method());
     let into_pod = INTO_PODS.iter().any(|way| path.ends_with(way)) || path.contains("/proxy/");

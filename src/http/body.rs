@@ -21,8 +21,8 @@ use crate::resource::schema::protobuf;
 use crate::resource::schema::strict::{self, ProblemKind};
 use crate::resource::{Deletion, PatchType, Status, schema};
 
-/// How many bytes of a body that is too long are read and dropped, so that the client can read the error. If the client
-/// sends more, its connection is closed.
+/// If a body is too long, up to this many bytes of it are read and discarded, so that the client can read the error. If
+/// the client sends more, its connection is closed.
 const DRAIN_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Timeout for reading a body, so that a stuck client does not keep its request open.
 const BODY_SECONDS_MAX: u64 = 60;
@@ -69,7 +69,7 @@ fn media_type(headers: &HeaderMap) -> String {
     media_type.unwrap_or_default().trim().to_ascii_lowercase()
 }
 
-/// Decodes an object that a client sent. `held` counts its memory.
+/// Decodes an object that a client sent. `held` receives the reservation for its memory.
 pub(super) async fn object(
     call: &Call,
     body: &CompleteBody,
@@ -78,7 +78,7 @@ pub(super) async fn object(
     decode(call, body, as_object, held).await
 }
 
-/// Decodes a patch. `held` counts its memory.
+/// Decodes a patch. `held` receives the reservation for its memory.
 pub(super) async fn patch(
     call: &Call,
     body: &CompleteBody,
@@ -116,8 +116,8 @@ impl Decoded for (Deletion, bool) {
     }
 }
 
-/// Decodes a body; a long one on another thread, because some megabytes of YAML take seconds. Nothing else decodes what
-/// clients send to resources.
+/// Decodes a body. A long body is decoded on another thread, because a few megabytes of YAML take seconds. All request
+/// bodies for resources are decoded here.
 async fn decode<T: Decoded>(
     call: &Call,
     body: &CompleteBody,
@@ -127,7 +127,7 @@ async fn decode<T: Decoded>(
     let media_type = media_type(&call.headers);
     let work = work(&media_type, body.len());
     let body = body.bytes();
-    // Its memory is only counted below, when this connection has its turn again.
+    // The decoded body's memory is only counted below, when this task runs again. The permit limits it until then.
     let _turn = match work {
         LONG_BYTES_MIN.. => Some(call.context.turn_of_decoding().await?),
         _ => None,
@@ -143,10 +143,10 @@ async fn decode<T: Decoded>(
     Ok(decoded)
 }
 
-/// How many bytes of JSON take as long to decode as a body.
+/// The cost of decoding a body, as the length of a JSON text that takes equally long.
 fn work(media_type: &str, bytes: usize) -> usize {
     if media_type.contains("yaml") {
-        // An alias of two bytes may stand for thousands of values, so even a short text never delays Raft's thread.
+        // A two-byte alias may expand to thousands of values, so even a short text is kept off Raft's thread.
         return LONG_BYTES_MIN.max(YAML_WORK * bytes);
     }
     bytes
@@ -181,20 +181,20 @@ fn as_patch(media_type: &str, body: &[u8]) -> Result<(PatchType, Document), Stat
 
 /// Decodes `DeleteOptions`.
 fn as_deletion(media_type: &str, body: &[u8]) -> Result<(Deletion, bool), Status> {
-    let said = match body {
+    let parsed = match body {
         [] => json!({}),
         body => as_object(media_type, body)?.value,
     };
     let ty = schema::root("v1", "DeleteOptions").expect("the schema table has DeleteOptions");
-    let mut problems = strict::check(&said, ty).into_iter();
+    let mut problems = strict::check(&parsed, ty).into_iter();
     if let Some(wrong) = problems.find(|p| p.kind == ProblemKind::WrongType) {
         return Err(Status::bad_request(wrong.message));
     }
-    let dry_runs = said["dryRun"].as_array().map_or(&[][..], Vec::as_slice);
+    let dry_runs = parsed["dryRun"].as_array().map_or(&[][..], Vec::as_slice);
     for value in dry_runs {
         query::check_dry_run(value.as_str().unwrap_or_default())?;
     }
-    Ok(Deletion::from_options(&said))
+    Ok(Deletion::from_options(&parsed))
 }
 
 /// Sets options of a deletion that are in the query and not in the body.
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn orphans_are_asked_for_in_the_old_way_too() {
+    fn the_deprecated_orphan_dependents_option_works() {
         for (query, policy) in [
             ("orphanDependents=true", Some("Orphan")),
             ("orphanDependents=false", Some("Background")),
@@ -297,8 +297,8 @@ mod tests {
             1
         );
         assert_eq!(as_patch("application/json", b"{}").unwrap_err().code, 415);
-        let (how, document) = as_patch("application/json-patch+json", b"[]").unwrap();
-        assert_eq!(how, PatchType::Json);
+        let (patch_type, document) = as_patch("application/json-patch+json", b"[]").unwrap();
+        assert_eq!(patch_type, PatchType::Json);
         assert!(document.value.is_array());
     }
 

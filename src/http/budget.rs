@@ -1,8 +1,8 @@
-//! Limits the memory that all clients of a node together can take: for requests that are still arriving, and for
-//! answers that were not read yet.
+//! Limits the memory that all clients of a node together can use, both for requests that are still arriving and for
+//! responses that have not been read yet.
 //!
-//! The limits for one request (`body.rs`) would allow 12 GB with 4,096 connections. Nothing is queued: what does not
-//! fit is refused with 429, and clients repeat such requests by themselves.
+//! The limits for one request (`body.rs`) would allow 12 GB with 4,096 connections. Nothing is queued: a request that
+//! does not fit is refused with 429, and clients retry such requests automatically.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -19,17 +19,17 @@ use crate::resource::Status;
 
 /// The most bytes of request heads that are still arriving: 600 of the longest ones.
 const HEADS_BYTES_MAX: usize = 32 << 20;
-/// This many bytes of each head are not counted. Nearly all heads are shorter, so they are accepted even if other
-/// clients use up the limit. It adds up to 32 MiB for all connections.
+/// The first bytes of each head are not counted, up to this number. Nearly all heads are shorter, so they are accepted
+/// even if other clients use up the limit. The uncounted bytes of all connections add up to 32 MiB.
 const SMALL_HEAD_BYTES: usize = 8 << 10;
 
 /// The most bytes of request bodies, from their first byte to the answer: 21 of the longest ones.
 const BODIES_BYTES_MAX: usize = 64 << 20;
-/// This many bytes of each body are not counted. Most requests of people and controllers are shorter, so they are
-/// accepted even if other clients use up the limit. It adds up to 64 MiB for all connections.
+/// The first bytes of each body are not counted, up to this number. Most requests are shorter, so they are accepted
+/// even if other clients use up the limit. The uncounted bytes of all connections add up to 64 MiB.
 pub(super) const SMALL_BODY_BYTES: usize = 16 << 10;
-/// If there is no room, a body that has been arriving for this long is dropped in favour of others. 3 MB take 0.3 s at
-/// 100 Mbit/s.
+/// If the limit is reached, a body that has been arriving for this long is dropped in favour of others. 3 MB take 0.3 s
+/// at 100 Mbit/s.
 const SLOW_BODY: Duration = Duration::from_secs(1);
 
 /// Bodies with at least this many bytes wait for a permit before they are parsed: 3 MB may become 100 MB in memory.
@@ -49,20 +49,22 @@ const FEW_OBJECTS: usize = 200;
 /// The most bytes that decoded bodies take in memory, from parsing to the answer, for all requests. Two bytes of a body
 /// may become 700 bytes in memory, and a write holds up to three copies.
 const DECODED_BYTES_MAX: usize = 128 << 20;
-/// How many bodies are decoded on other threads at once. Only then is their memory known: up to 100 times their length.
+/// How many bodies are decoded on other threads at once. The memory of a body is only known after decoding, and may be
+/// 100 times its length.
 pub(super) const DECODED_AT_ONCE_MAX: usize = 8;
 /// This many bytes of each decoded body are not counted; a usual pod takes 20 KB. It adds up to 256 MiB for all
 /// connections.
 const SMALL_DECODED_BYTES: usize = 64 << 10;
 
-/// The most bytes of texts that were built for clients and not read yet: decoded or converted copies of large objects.
+/// The most bytes of unread response texts that were built for one client: decoded or converted copies of large
+/// objects.
 const TEXTS_BYTES_MAX: usize = 128 << 20;
 /// Texts up to this length are not counted. Nearly all answers are shorter, and so is each piece of a list, so they are
 /// sent even if other clients use up the limit. It adds up to 384 MiB for all connections.
 pub(super) const SMALL_TEXT_BYTES: usize = 96 << 10;
 
-/// How many logs are read at once. A client may pause for hours, and up to 32 pieces of 64 KiB wait for it: 512 MiB in
-/// all. One more reader takes the place of the one that is missed least, as connections do.
+/// How many logs are read at once. A client may pause for hours with up to 32 buffered pieces of 64 KiB: 512 MiB in
+/// total. At the limit, a new reader replaces an existing one, which is chosen by the same rule as for connections.
 pub(super) const LOGS_MAX: usize = 256;
 
 /// How many clients are connected to commands, containers and ports of pods at once. Each may keep up to 48 pieces of
@@ -108,7 +110,7 @@ impl ArrivingHead {
         true
     }
 
-    /// Stops counting this head, because it is complete or was given up.
+    /// Stops counting this head, because it is complete or was abandoned.
     pub(super) fn finish(&mut self) {
         let counted = self.bytes.saturating_sub(SMALL_HEAD_BYTES);
         self.all.0.set(self.all.0.get() - counted);
@@ -196,7 +198,7 @@ impl Held {
         Some(body)
     }
 
-    /// Makes room for more bytes of a body by dropping the slowest other bodies. Returns false if that is not enough.
+    /// Frees memory for more bytes of a body by dropping the slowest other bodies. Returns false if that is not enough.
     fn make_room(&mut self, bytes: usize, id: u64) -> bool {
         while self.counted + bytes > BODIES_BYTES_MAX {
             let gives_way = |(other, body): &(&u64, &Body)| {
@@ -213,7 +215,7 @@ impl Held {
 }
 
 impl Arriving {
-    /// Stores bytes that have arrived. If there is no room, the body is dropped, and [`Self::finish`] returns an error.
+    /// Stores bytes that have arrived. If they do not fit, the body is dropped, and [`Self::finish`] returns an error.
     pub(super) fn add(&self, chunk: &[u8]) {
         let mut held = self.bodies.0.borrow_mut();
         let Some(body) = held.bodies.get(&self.id) else {
@@ -272,32 +274,32 @@ pub(super) struct Answers {
     streams: Rc<Cell<usize>>,
 }
 
-/// A text that is counted as long as any piece of it exists, which may only be in hyper's buffers.
-struct Kept {
+/// A text whose memory is counted as long as any piece of it exists, even if only in hyper's buffers.
+struct CountedText {
     text: Bytes,
     all: Arc<AtomicUsize>,
 }
 
-impl AsRef<[u8]> for Kept {
+impl AsRef<[u8]> for CountedText {
     fn as_ref(&self) -> &[u8] {
         &self.text
     }
 }
 
-impl Drop for Kept {
+impl Drop for CountedText {
     fn drop(&mut self) {
         self.all.fetch_sub(self.text.len(), Ordering::Relaxed);
     }
 }
 
-/// A counted part, until this is dropped.
+/// A share of a limit, released when this is dropped.
 pub(super) struct Reservation {
     all: Rc<Cell<usize>>,
     part: usize,
     /// How much of `part` is not counted.
     free: usize,
     most: usize,
-    /// The error message if there is no room.
+    /// The error message if the limit is reached.
     why: &'static str,
 }
 
@@ -309,7 +311,7 @@ impl Answers {
         Reservation::of(&self.objects, (objects, free), ANSWERS_OBJECTS_MAX, why)
     }
 
-    /// Counts the memory of a decoded body. Fails if there are too many.
+    /// Counts the memory of a decoded body. Fails if the limit is reached.
     pub(super) fn hold_decoded(&self, bytes: usize) -> Result<Reservation, Status> {
         let why = "this node is busy with other writes as large as this one";
         let free = SMALL_DECODED_BYTES;
@@ -324,7 +326,7 @@ impl Answers {
         }
         let others = self.texts.fetch_add(text.len(), Ordering::Relaxed);
         let all = self.texts.clone();
-        let kept = Kept { text, all };
+        let kept = CountedText { text, all };
         if others + kept.text.len() > TEXTS_BYTES_MAX {
             let why = "too many large answers of this node were not read by their clients yet";
             return Err(Status::too_many_requests(why, 1));
@@ -332,7 +334,7 @@ impl Answers {
         Ok(Bytes::from_owner(kept))
     }
 
-    /// Counts a client that is connected to a pod. Fails if too many are.
+    /// Counts a client that is connected to a pod. Fails if the limit is reached.
     pub(super) fn hold_stream(&self) -> Result<Reservation, Status> {
         let why = "too many clients are connected to pods through this node: use another node";
         Reservation::of(&self.streams, (1, 0), STREAMS_MAX, why)
@@ -423,7 +425,7 @@ mod tests {
     }
 
     #[actix::test]
-    async fn a_body_in_work_keeps_its_room_and_its_bytes() {
+    async fn a_body_that_is_being_processed_is_not_dropped() {
         pause();
         let bodies = Bodies::default();
         let in_work = || coming(&bodies, LARGE).finish().unwrap();
@@ -462,7 +464,7 @@ mod tests {
         assert!(answers.hold(FEW_OBJECTS).is_ok(), "a short list always may");
         drop(huge);
         let mut lists: Vec<_> = (0..20).map(|_| answers.hold(0).unwrap()).collect();
-        // All these lists grow at the same time. Those that find no room end, and the others continue.
+        // All these lists grow at the same time. Lists that hit the limit end, and the others continue.
         for _ in 0..15 {
             lists.retain_mut(|list| list.grow(10_000).is_ok());
         }

@@ -34,13 +34,13 @@ pub(super) struct Call {
     pub(super) from: IpAddr,
     /// The user.
     pub(super) identity: Identity,
-    /// Its seat.
+    /// The request's seat in API Priority and Fairness.
     pub(super) flow: Flow,
     /// Its labels in the metrics.
     pub(super) label: Label,
-    /// How long the client may keep the answer from being sent.
+    /// The timeout for a client that does not read the response.
     pub(super) limit: Limit,
-    /// What the connection may become after the answer.
+    /// Lets the handler switch the connection to another protocol after the response.
     pub(super) upgrade: Upgrade,
 }
 
@@ -50,7 +50,8 @@ impl Call {
         header(&self.headers, name)
     }
 
-    /// A view that is as new as the client wants. A client may name a revision that never comes, so no seat waits for it.
+    /// Returns a view that is as new as the client requires. A client may name a revision that never comes, so the
+    /// request releases its seat while it waits for a future revision.
     pub(super) async fn view(&self, consistency: Consistency) -> Result<View, Status> {
         let view = self.context.view(consistency);
         match consistency {
@@ -61,7 +62,7 @@ impl Call {
         }
     }
 
-    /// Asks the webhooks whether the client may be connected to a program. `kind` is the kind of the options.
+    /// Asks the admission webhooks whether the client may connect to a pod. `kind` is the Kubernetes kind of `options`.
     pub(super) async fn permit(&self, kind: &str, mut options: Value) -> Result<(), Status> {
         options["apiVersion"] = "v1".into();
         options["kind"] = kind.into();

@@ -1,8 +1,8 @@
 //! [`Connection`]: a client's connection, with limits on the memory that the client can make a node hold.
 //!
-//! The connection ends if its client reads nothing, because its answer stays in memory until it is read; only the
-//! reader of a log may pause for hours. It also ends if the client has gone, whatever it had sent before. Bytes that
-//! arrive before a request has begun are counted as its head.
+//! The connection is closed if its client stops reading, because a response stays in memory until it is read. Only the
+//! reader of a log may pause for hours. The connection is also closed if the client has disconnected, even if some of
+//! its data is still unread. Bytes that arrive while no request is in progress count as the next request's head.
 
 use std::cell::Cell;
 use std::io::{self, IoSlice};
@@ -19,29 +19,28 @@ use super::budget::ArrivingHead;
 use super::connections::Activity;
 use crate::env::network::BoxStream;
 
-/// How long a client may read nothing from a list or a watch before its connection is closed. What it has not read may
-/// be a whole old state that is no longer in the store. The client can list again, or continue the watch from the last
-/// change that it saw.
+/// How long a client may read nothing from a list or a watch before its connection is closed. The unread data may keep
+/// a whole old state in memory. The client can list again, or resume the watch from the last change that it saw.
 pub(super) const READ_PATIENCE: Duration = Duration::from_secs(30);
 
-/// Bytes read at once. While a request is in progress, hyper reads once more to notice whether its client is still
-/// there, so this is the most that it stores of the next requests.
+/// The most bytes in one read. While a request is in progress, hyper reads once more to detect a disconnect, so this is
+/// also the most that hyper buffers of the following requests.
 const READ_BYTES_MAX: u64 = 16 << 10;
 
-/// Bytes read ahead while a request is in progress and hyper does not read. Any number would do to find the end of the
-/// stream after them.
+/// The most bytes that are read ahead, to detect a disconnect, while a request is in progress and hyper does not read.
+/// The exact number does not matter.
 const AHEAD_BYTES_MAX: usize = 1 << 10;
 
 /// How long a closed connection still reads and drops what the client sends. If it were closed at once with unread
 /// data, it would be reset, and the client might not receive the last answer.
 const LINGER: Duration = Duration::from_secs(5);
 
-/// How long a client may keep data from being sent. Shared by a connection and its handlers.
+/// The write timeout for a client that does not read. Shared by a connection and its handlers.
 #[derive(Clone, Default)]
-pub(super) struct Limit(Rc<Cell<Patience>>);
+pub(super) struct Limit(Rc<Cell<WriteTimeout>>);
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-enum Patience {
+enum WriteTimeout {
     /// [`READ_PATIENCE`] after the client last read something.
     #[default]
     Usual,
@@ -54,13 +53,13 @@ enum Patience {
 impl Limit {
     /// Sets the limit to `until`, as long as the guard lives.
     pub(super) fn set(&self, until: Instant) -> LimitGuard {
-        self.0.set(Patience::Until(until));
+        self.0.set(WriteTimeout::Until(until));
         LimitGuard(self.clone())
     }
 
     /// Removes the limit, as long as the guard lives.
     pub(super) fn lift(&self) -> LimitGuard {
-        self.0.set(Patience::Endless);
+        self.0.set(WriteTimeout::Endless);
         LimitGuard(self.clone())
     }
 }
@@ -73,13 +72,13 @@ impl LimitGuard {
     pub(super) fn extend(&self, end: Option<Instant>) {
         let soon = Instant::now() + READ_PATIENCE;
         let until = end.map_or(soon, |end| end.min(soon));
-        self.0.0.set(Patience::Until(until));
+        self.0.0.set(WriteTimeout::Until(until));
     }
 }
 
 impl Drop for LimitGuard {
     fn drop(&mut self) {
-        self.0.0.set(Patience::Usual);
+        self.0.0.set(WriteTimeout::Usual);
     }
 }
 
@@ -94,11 +93,11 @@ pub(super) struct Connection {
     /// Whether hyper waits for data.
     is_read_awaited: bool,
     /// Fires when `ahead` has been full for too long.
-    crowded: Option<Pin<Box<Sleep>>>,
+    ahead_full: Option<Pin<Box<Sleep>>>,
     limit: Limit,
-    /// When the usual limit for the waiting write ends.
+    /// When the pending write times out under the usual limit.
     stalled_until: Option<Instant>,
-    /// Fires at the limit while a write waits.
+    /// Fires when the pending write times out.
     alarm: Option<Pin<Box<Sleep>>>,
     /// Fires when a closed connection has been read for long enough.
     lingers: Option<Pin<Box<Sleep>>>,
@@ -113,7 +112,7 @@ impl Connection {
             head,
             ahead: Vec::new(),
             is_read_awaited: false,
-            crowded: None,
+            ahead_full: None,
             limit: Limit::default(),
             stalled_until: None,
             alarm: None,
@@ -121,7 +120,7 @@ impl Connection {
         }
     }
 
-    /// The bare stream, for another protocol. `read` is what hyper has read of it already.
+    /// Returns the underlying stream, for another protocol. `read` holds the bytes that hyper has already read from it.
     pub(super) fn into_inner(self, read: Bytes) -> BoxStream {
         let read = [&read, &*self.ahead].concat();
         let (reader, writer) = tokio::io::split(self.stream.into_inner());
@@ -133,7 +132,7 @@ impl Connection {
         self.limit.clone()
     }
 
-    /// Lets a write or flush fail that waits beyond the limit.
+    /// Fails a write or flush that has been pending beyond the limit.
     fn limited<T>(
         &mut self,
         written: Poll<io::Result<T>>,
@@ -143,15 +142,15 @@ impl Connection {
         let patience = self.limit.0.get();
         if written.is_pending() {
             // The reader of a log holds no part of the cluster's state.
-            self.activity.set_stalled(patience != Patience::Endless);
+            self.activity.set_stalled(patience != WriteTimeout::Endless);
         }
-        if written.is_ready() || patience == Patience::Endless {
+        if written.is_ready() || patience == WriteTimeout::Endless {
             (self.alarm, self.stalled_until) = (None, None);
             return written;
         }
         let usual = || Instant::now() + READ_PATIENCE;
         let until = match patience {
-            Patience::Until(until) => until,
+            WriteTimeout::Until(until) => until,
             _ => *self.stalled_until.get_or_insert_with(usual),
         };
         let alarm = self.alarm.take();
@@ -169,7 +168,7 @@ impl Connection {
         cx: &mut Context<'_>,
     ) -> Poll<io::Result<usize>> {
         if written.is_ready() {
-            self.crowded = None;
+            self.ahead_full = None;
         }
         self.limited(written, cx)
     }
@@ -182,8 +181,8 @@ impl Connection {
         }
     }
 
-    /// Fails if the client of the request in progress has gone. hyper stops checking that once it has read bytes after
-    /// the request, so a quiet watch would last for hours.
+    /// Fails if the client of the request in progress has disconnected. hyper stops checking this once it has read
+    /// bytes that follow the request, so a watch without events would stay open for hours.
     fn look_for_end(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         while self.ahead.len() < AHEAD_BYTES_MAX {
             let mut bytes = [0; AHEAD_BYTES_MAX];
@@ -200,10 +199,15 @@ impl Connection {
                 cx.waker().wake_by_ref();
             }
         }
-        // The end of the stream cannot be found behind more data than this. Clients that send several requests at once
-        // get an answer, or read a part of one, within this time.
-        let crowded = || Box::pin(sleep(READ_PATIENCE));
-        match self.crowded.get_or_insert_with(crowded).as_mut().poll(cx) {
+        // The read-ahead buffer is full, so a disconnect can no longer be detected. Clients that pipeline requests get
+        // a response, or read a part of one, within this time.
+        let ahead_full = || Box::pin(sleep(READ_PATIENCE));
+        match self
+            .ahead_full
+            .get_or_insert_with(ahead_full)
+            .as_mut()
+            .poll(cx)
+        {
             Poll::Ready(()) => Err(io::ErrorKind::TimedOut.into()),
             Poll::Pending => Ok(()),
         }
@@ -249,7 +253,7 @@ impl AsyncRead for Connection {
             let handed = self.ahead.len().min(into.remaining());
             into.put_slice(&self.ahead[..handed]);
             self.ahead.drain(..handed);
-            self.crowded = None;
+            self.ahead_full = None;
         }
         let read = into.filled().len() - before;
         if !self.activity.is_in_work() && !self.head.add(read) {
@@ -355,7 +359,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn client_that_sends_on_and_reads_nothing_is_cut_off() {
+    async fn client_that_keeps_sending_and_reads_nothing_is_cut_off() {
         pause();
         let (near, mut far) = duplex(64 << 10);
         let (slot, _) = Connections::new(1).enter([127, 0, 0, 1].into());

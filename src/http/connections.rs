@@ -1,4 +1,4 @@
-//! [`Connections`]: limits the number of connections, and decides which one is closed for a new one.
+//! [`Connections`]: limits the number of connections, and decides which one to close when a new one arrives.
 //!
 //! A client that opens many connections must not shut out others. So a new connection is always accepted; if there are
 //! too many, the least needed one is closed. Its client can connect again, and continue a watch from the last change
@@ -16,9 +16,9 @@ use tokio::time::Instant;
 
 use crate::store::View;
 
-/// A stalled answer ends when this many bytes of the state have changed since it stalled. Answers share the values of
-/// the state that they show, so this limits how much old state all of them together keep in memory. A client that reads
-/// 100 MB/s can list 1 GB while everything else changes at 25 MB/s.
+/// A stalled response is aborted when this many bytes of the state have changed since it stalled. Responses share their
+/// values with the state that they were read from, so this limits how much old state they keep in memory together. A
+/// client that reads 100 MB/s can list 1 GB while the state changes at 25 MB/s.
 const OLD_BYTES_MAX: u64 = 256 << 20;
 
 /// A connection without a request only counts as idle after this time. A client that has just connected, or has just
@@ -72,7 +72,7 @@ pub(super) struct Activity {
 pub(super) struct InWork(Rc<Activity>);
 
 impl Connections {
-    /// No connections yet, and at most `most` at once.
+    /// Creates an empty set that holds at most `most` connections.
     pub(super) fn new(most: usize) -> Self {
         Self(Rc::new(RefCell::new(Open {
             most,
@@ -118,7 +118,7 @@ impl Connections {
         (slot, registration)
     }
 
-    /// Whether any client keeps an answer from being sent.
+    /// Whether any response is blocked because its client does not read.
     pub(super) fn is_any_stalled(&self) -> bool {
         let open = self.0.borrow();
         open.entries
@@ -144,9 +144,9 @@ impl Connections {
 }
 
 impl Open {
-    /// Closes a connection from the address that has the most: the one that has been idle for the longest time,
-    /// otherwise the one with the oldest request, which is a watch. Clients that connect at the same time do not close
-    /// each other.
+    /// Closes one connection from the address that has the most connections. It chooses the one that has been idle
+    /// longest, or else the one with the oldest request, which is a watch. Clients that connect at the same time do not
+    /// close each other's connections.
     fn close_one(&mut self) {
         let entries = self.entries.iter();
         let missed_least = entries.min_by_key(|(_, entry)| {
@@ -222,8 +222,8 @@ impl Activity {
         self.may_begin.set(true);
     }
 
-    /// Waits until the task is polled again if a request has already begun in this poll. A client may send thousands of
-    /// requests at once; so other tasks run between them, also those that wait for the network.
+    /// Yields if a request has already begun in this poll of the task. A client may pipeline thousands of requests, and
+    /// other tasks must run between them, including tasks that wait for the network.
     pub(super) async fn turn(&self) {
         while !self.may_begin.replace(false) {
             yield_now().await;
@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_one_that_is_missed_least_gives_way() {
+    async fn the_least_needed_connection_is_closed() {
         pause();
         let connections = Connections::new(3);
         let mut slots = Vec::new();
@@ -301,7 +301,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn client_with_most_connections_gives_way_to_others() {
+    async fn client_with_most_connections_loses_one_first() {
         pause();
         let connections = Connections::new(3);
         let first = enter(&connections, OTHER).await;

@@ -1,5 +1,5 @@
-//! [`Context`]: what all handlers share: access to the actors, with a timeout for each request, and the server's own
-//! state.
+//! [`Context`]: the state that all handlers share. It holds the server's caches and limits, and sends requests to the
+//! actors with a timeout.
 
 use std::time::Duration;
 
@@ -28,7 +28,7 @@ use crate::store::{Revision, View};
 pub(super) const ANSWER_SECONDS_MAX: u64 = 60;
 
 /// How long to wait for the newest definitions of custom resources: longer than most elections take.
-const DEFINITIONS_PATIENCE: Duration = Duration::from_secs(3);
+const DEFINITIONS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The state of one server, used by one thread.
 pub(super) struct Context {
@@ -52,13 +52,13 @@ pub(super) struct Context {
     pub(super) answers: Answers,
     /// The OpenAPI documents that were requested so far.
     pub(super) documents: Documents,
-    /// What discovery said of custom resources.
+    /// Cached discovery responses that list custom resources.
     pub(super) custom_discovery: CustomDiscovery,
-    /// The requests that are with other API servers.
+    /// Counts the open requests to extension API servers.
     pub(super) calls: Calls,
-    /// What other API servers say that they have.
+    /// Cached resource lists of extension API servers.
     pub(super) extension_discovery: ExtensionDiscovery,
-    /// Who may do what.
+    /// The cached RBAC policy and flow control configuration.
     pub(super) rights: PolicyCache,
 }
 
@@ -93,7 +93,7 @@ impl Context {
         self.state.clock.wall()
     }
 
-    /// Waits until a large body may be processed. It may as long as the returned permit lives.
+    /// Waits for a permit to process a large body.
     async fn turn_of_large(&self) -> Result<SemaphorePermit<'_>, Status> {
         let why = "this node is busy with other requests as large as this one";
         turn(&self.large, why).await
@@ -111,16 +111,16 @@ impl Context {
         turn(&self.collection, why).await
     }
 
-    /// Waits for the seat of a write, or for its turn if it is large or deletes a collection.
+    /// Waits for what a write needs before it may run: a seat, or permits if it is large or deletes a collection.
     pub(super) async fn turns(&self, wait: &Waits) -> Result<Turns<'_>, Status> {
-        // These writes have limits of their own. While they wait for those, their seats would serve nobody.
+        // These writes have limits of their own. A seat held while waiting for those permits would be wasted.
         let seat = if wait.for_collection || wait.for_large {
             wait.flow.leave();
             None
         } else {
             wait.flow.take_seat().await?
         };
-        // Acquired before the other turn, so that a request that waits for it does not block large bodies.
+        // Acquired first, so that a request that waits for this permit does not block large bodies.
         let collection = if wait.for_collection {
             Some(self.turn_of_collection().await?)
         } else {
@@ -138,8 +138,8 @@ impl Context {
         })
     }
 
-    /// Plans and commits one write, with the consent of the admission webhooks that it concerns. It gives up its turns while
-    /// they think.
+    /// Plans and commits one write, after the matching admission webhooks have allowed it. The write releases its seat
+    /// and permits while it waits for the webhooks.
     pub(super) async fn submit(
         &self,
         request: Request,
@@ -165,11 +165,11 @@ impl Context {
         ask(&self.state.read, Read(consistency)).await?
     }
 
-    /// A view with the definitions of all custom resources: the newest, so that a new one is served by every node at once.
-    /// Without a leader, this node's own.
+    /// Returns a view for reading the definitions of custom resources. It is linearizable, so that all nodes serve a
+    /// new definition at once. Without a leader, this node's local view is used.
     pub(super) async fn definitions(&self) -> Result<View, Status> {
         let newest = self.view(Consistency::Linearizable);
-        match tokio::time::timeout(DEFINITIONS_PATIENCE, newest).await {
+        match tokio::time::timeout(DEFINITIONS_TIMEOUT, newest).await {
             Ok(Ok(view)) => Ok(view),
             _ => self.view(Consistency::AtLeast(0)).await,
         }
@@ -185,7 +185,7 @@ impl Context {
     }
 }
 
-/// Which turns a write waits for.
+/// The seat and permits that a write needs.
 #[derive(Default)]
 pub(super) struct Waits {
     pub(super) flow: Flow,
@@ -193,7 +193,7 @@ pub(super) struct Waits {
     pub(super) for_large: bool,
 }
 
-/// The turns that a write has.
+/// The seat and permits that a write holds.
 #[derive(Default)]
 pub(super) struct Turns<'a> {
     _seat: Option<Seat>,

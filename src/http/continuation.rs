@@ -1,8 +1,8 @@
-//! Lists in pages: continue tokens, and the views that keep the pages of a list consistent.
+//! Pagination of lists: continue tokens, and the views that keep the pages of a list consistent.
 //!
-//! A view only takes memory for what has changed since, so a node keeps the last few views for which it has issued
-//! tokens. If a token's view is gone, or belongs to another node, the answer is the same as in Kubernetes after a
-//! compaction: 410, with a token that continues from the newest state.
+//! A view only takes memory for the values that have changed since it was taken, so a node keeps the last few views for
+//! which it has issued tokens. If a token's view is gone, or belongs to another node, the response is the same as in
+//! Kubernetes after a compaction: 410, with a token that continues from the newest state.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -67,24 +67,24 @@ impl Token {
     }
 }
 
-struct Kept {
+struct StoredView {
     until: Duration,
     view: View,
 }
 
 /// The views of tokens that may still be used, the oldest first.
 #[derive(Default)]
-pub(super) struct Views(RefCell<VecDeque<Kept>>);
+pub(super) struct Views(RefCell<VecDeque<StoredView>>);
 
 impl Views {
-    /// Keeps a view, or extends its time.
+    /// Stores a view, or delays its expiry.
     pub(super) fn keep(&self, view: &View, now: Duration) {
         let mut views = self.0.borrow_mut();
         views.retain(|kept| kept.until > now && kept.view.revision() != view.revision());
         if views.len() == VIEWS_MAX {
             views.pop_front();
         }
-        views.push_back(Kept {
+        views.push_back(StoredView {
             until: now + HELD,
             view: view.clone(),
         });
@@ -106,7 +106,7 @@ impl Views {
     /// Drops expired views, so that an idle server does not hold old states for ever, and views that hold too many
     /// values that are no longer in the newest state.
     pub(super) fn expire(&self, newest: &View, now: Duration) {
-        let keeps = |kept: &Kept| newest.bytes_gone_since(&kept.view) <= OLD_BYTES_MAX;
+        let keeps = |kept: &StoredView| newest.bytes_gone_since(&kept.view) <= OLD_BYTES_MAX;
         (self.0.borrow_mut()).retain(|kept| kept.until > now && keeps(kept));
     }
 }
@@ -117,7 +117,7 @@ mod tests {
     use crate::store::{Command, Operation, ProposalId, Store, Transaction};
 
     #[test]
-    fn a_token_survives_the_way_out_and_back_and_no_change() {
+    fn a_token_round_trips_and_a_changed_one_is_refused() {
         let token = Token::new(7, "pods/default/web-1\0".to_owned());
         let text = token.encode();
         assert_eq!(Token::decode(&text, "pods/default/").unwrap(), token);
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn a_view_is_forgotten_once_it_holds_too_much_alone() {
+    fn a_view_is_dropped_once_it_holds_too_many_old_values() {
         let mut store = Store::new();
         let mut put = |sequence| {
             let value = vec![0; 1 << 20].into();
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn views_are_kept_for_their_time_only() {
+    fn views_expire() {
         let views = Views::default();
         views.keep(&View::default(), Duration::from_secs(1));
         assert!(views.find(0, Duration::from_secs(60)).is_some());

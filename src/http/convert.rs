@@ -1,6 +1,7 @@
-//! Has objects of custom resources converted that are stored in another version than the client asks for.
+//! Calls the conversion webhook for custom objects that are stored in another version than the client requests.
 //!
-//! Only if their definition names a webhook for it. All others are converted where they are read (`custom::Resource::serve`).
+//! This only applies if their definition names a webhook. Other objects are converted when they are read
+//! (`custom::Resource::serve`).
 
 use bytes::Bytes;
 use rand::RngCore;
@@ -13,14 +14,14 @@ use crate::resource::Status;
 use crate::resource::custom::Resource;
 use crate::resource::kinds::registry::AnyKind;
 
-/// Most objects, and about how many bytes of them, in one question.
+/// The most objects in one request to the webhook, and roughly the most bytes.
 const OBJECTS_MAX: usize = 500;
 const BYTES_MAX: usize = 1 << 20;
 
-/// Has stored values converted, so that they can be read in the version of `kind`.
+/// Converts stored values with the webhook, so that they can be read in the version of `kind`.
 ///
 /// # Errors
-/// If the webhook does not do it.
+/// Fails if the webhook does not convert them.
 pub(super) async fn convert(
     context: &Context,
     flow: &Flow,

@@ -1,4 +1,4 @@
-//! What each field of the built-in kinds is for, in Kubernetes' own words: for `kubectl explain`.
+//! Kubernetes' descriptions of the fields of built-in kinds, for `kubectl explain`.
 //!
 //! `resource/schema/generate.py --descriptions` writes the compressed text. It is unpacked whenever a document is made, which
 //! happens once for each group and version.
@@ -33,7 +33,7 @@ pub(super) fn add(document: &mut Value) {
         if let Some(Value::Object(schema)) = schema
             && let Ok(Value::String(description)) = serde_json::from_str(description)
         {
-            // A kind on whose objects nothing acts says so first.
+            // If Kagero only stores a kind and does not act on it, a note about that comes first.
             let whole = match schema.get("description").and_then(Value::as_str) {
                 Some(first) => format!("{first}\n\n{description}"),
                 None => description,

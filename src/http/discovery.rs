@@ -47,7 +47,7 @@ pub(super) async fn core(request: HttpRequest, context: web::Data<Context>) -> H
         Ok(Discovery::Legacy) => answer::value(&legacy()),
         Ok(accepted @ Discovery::Aggregated(version)) => {
             let list = groups_aggregated(true, &[], version);
-            answered(accepted, list.to_string().into())
+            response(accepted, list.to_string().into())
         }
         Err(status) => answer::failure(&status),
     }
@@ -84,7 +84,7 @@ async fn all_groups(
         list.to_string().into_bytes()
     };
     let body = context.of_all(view, form, others, make).await?;
-    Ok(answered(accepted, body))
+    Ok(response(accepted, body))
 }
 
 fn groups_aggregated(core: bool, custom: &[Resource], version: &str) -> Value {
@@ -93,7 +93,7 @@ fn groups_aggregated(core: bool, custom: &[Resource], version: &str) -> Value {
     list
 }
 
-fn answered(accepted: Discovery, body: Bytes) -> HttpResponse {
+fn response(accepted: Discovery, body: Bytes) -> HttpResponse {
     let Discovery::Aggregated(version) = accepted else {
         return answer::json(body);
     };
@@ -102,7 +102,8 @@ fn answered(accepted: Discovery, body: Bytes) -> HttpResponse {
     HttpResponse::Ok().content_type(content_type).body(body)
 }
 
-/// `/apis/<group>`, `/api/v1`, `/apis/<group>/<version>`. `view` has the definitions of custom resources, if they may matter.
+/// `/apis/<group>`, `/api/v1`, `/apis/<group>/<version>`. `view` holds the definitions of custom resources; it is
+/// `None` if they are not needed.
 pub(super) async fn group(
     context: &Context,
     method: &Method,
@@ -110,7 +111,7 @@ pub(super) async fn group(
     group: &str,
     version: Option<&str>,
 ) -> Result<HttpResponse, Status> {
-    let what = match version {
+    let requested = match version {
         Some(version) => format!("{group}/{version}"),
         None => group.to_owned(),
     };
@@ -137,7 +138,7 @@ pub(super) async fn group(
         found.map(|found| found.to_string())
     };
     let found = context.state.workers.run(bytes, make).await?;
-    let found = found.ok_or_else(|| Status::unknown_resource(what.trim_start_matches('/')))?;
+    let found = found.ok_or_else(|| Status::unknown_resource(requested.trim_start_matches('/')))?;
     if method != Method::GET {
         return Err(Status::method_not_allowed());
     }
@@ -145,8 +146,9 @@ pub(super) async fn group(
 }
 
 impl Context {
-    /// What `make` says of all custom resources and of `others`. It is made on another thread, for one client at a
-    /// time, and again only after a definition or `others` have changed: there may be thousands, with a hundred megabytes.
+    /// Returns the response that `make` builds from all custom resources and from `others`, the groups of extension API
+    /// servers. There may be thousands of definitions with a hundred megabytes. So the response is built on another
+    /// thread, for one client at a time, and is cached until a definition or `others` changes.
     pub(super) async fn of_all(
         &self,
         view: View,

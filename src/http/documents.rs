@@ -1,5 +1,5 @@
-//! The OpenAPI v3 documents of the built-in kinds, made when a client asks for them first. They are kept, so that many slow
-//! clients read the same bytes.
+//! The OpenAPI v3 documents of the built-in kinds. Each is built at its first request and then cached, so that many
+//! slow clients share the same bytes.
 
 use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeMap;
@@ -11,7 +11,7 @@ use super::descriptions;
 use crate::resource::discovery::openapi::{self, Served};
 use crate::resource::kinds::registry;
 
-/// The list, and the documents that were made so far.
+/// The index, and the documents that have been built so far.
 #[derive(Default)]
 pub(super) struct Documents {
     index: OnceCell<Index>,
@@ -44,12 +44,12 @@ impl Documents {
         })
     }
 
-    /// A document that was made before.
+    /// Returns a cached document.
     pub(super) fn made(&self, path: &str) -> Option<Bytes> {
         self.made.borrow().get(path).cloned()
     }
 
-    /// Keeps a document, unless another client was faster; returns the one that is kept.
+    /// Caches a document, unless another request has already done so. Returns the cached document.
     pub(super) fn keep(&self, path: &str, document: Vec<u8>) -> Bytes {
         let mut made = self.made.borrow_mut();
         let kept = made.entry(path.to_owned());

@@ -73,8 +73,8 @@ async fn try_evict(
     })
 }
 
-/// The incarnation of a node's process. If another process takes its place before the write, the announcement does not
-/// apply to that one.
+/// The incarnation of a node's process. If the node restarts before the write, the announcement does not apply to the
+/// new process.
 async fn incarnation(context: &Context, name: &str) -> Result<String, Status> {
     let view = context.view(Consistency::Linearizable).await?;
     let missing = || Status::new(404, "NotFound", format!("nodes {name:?} not found"));

@@ -52,10 +52,10 @@ const SIZE: u8 = 4;
 /// Closes the channel that the next byte names (v5).
 const CLOSE: u8 = 255;
 
-/// How long a command may go on reading its input after its client has left. Ansible, for example, sends a file to `tar` and
-/// closes the connection at once. Kubernetes lets such a command run for ever.
+/// How long a command may keep reading its input after its client has disconnected. Ansible, for example, sends a file
+/// to `tar` and closes the connection at once. Kubernetes lets such a command run forever.
 const FINISH: Duration = Duration::from_secs(60);
-/// Pings that may wait for their answers. One answer is as good as many.
+/// The most pings that wait for a pong. More are dropped, because one pong is enough.
 const PINGS_MAX: usize = 4;
 /// The longest message about the terminal's size, in bytes.
 const SIZE_BYTES_MAX: usize = 256;
@@ -77,7 +77,7 @@ pub(super) async fn connect(call: Call) -> Result<HttpResponse, Status> {
         _ => "PodExecOptions",
     };
     call.permit(kind, options).await?;
-    // By SPDY, clients open a stream for errors and one for each of these.
+    // With SPDY, clients open one stream for errors and one for each of these flags.
     let flags = ["stdin", "stdout", "stderr", "tty"].map(|name| call.query.flag(name));
     let [_, _, stderr, tty] = flags;
     let wanted_streams =
@@ -92,9 +92,9 @@ pub(super) async fn connect(call: Call) -> Result<HttpResponse, Status> {
     Ok(call.upgrade.accept(&wanted, protocol, async move |stream| {
         let _guards = (held, guard);
         let served = if is_spdy {
-            by_spdy::converse(stream, wanted_streams, &streams, open).await
+            by_spdy::serve_session(stream, wanted_streams, &streams, open).await
         } else {
-            converse(stream, protocol, &streams, open).await
+            serve_session(stream, protocol, &streams, open).await
         };
         if let Err(error) = served {
             tracing::debug!(%error, "a client of a container disconnected");
@@ -128,7 +128,7 @@ fn target(call: &Call, container: String) -> Result<StreamTarget, Status> {
     })
 }
 
-/// The options for webhooks.
+/// The request's options, as admission webhooks receive them.
 fn options(query: &Query, target: &StreamTarget) -> Value {
     let mut options = json!({});
     for flag in ["stdin", "stdout", "stderr", "tty"] {
@@ -145,7 +145,7 @@ fn options(query: &Query, target: &StreamTarget) -> Value {
     options
 }
 
-async fn converse(
+async fn serve_session(
     stream: BoxStream,
     protocol: &str,
     streams: &Recipient<OpenStream>,
@@ -154,9 +154,9 @@ async fn converse(
     let (read, write) = tokio::io::split(stream);
     let (mut reader, mut writer) = (Reader::new(read), Writer::new(write));
     let reads = reads(&open.target);
-    // Clients wait for something that shows that the connection is open.
+    // Clients wait for a first message, which shows that the connection is open.
     writer.send_on(STDOUT, b"").await?;
-    let said = match connect_to(streams, open).await {
+    let outcome = match connect_to(streams, open).await {
         Ok(Exec {
             stdin,
             size,
@@ -167,7 +167,7 @@ async fn converse(
             let mut listening = pin!(client.listen(&mut reader));
             tokio::select! {
                 biased;
-                ended = tell(&mut writer, &mut output, asked) => match ended {
+                ended = send_output(&mut writer, &mut output, asked) => match ended {
                     Ok(ended) => status(&ended),
                     Err(error) => {
                         if reads {
@@ -189,14 +189,16 @@ async fn converse(
         Err(status) => status.to_json(),
     };
     if [V5, V4].contains(&protocol) {
-        writer.send_on(STATUS, said.to_string().as_bytes()).await?;
-    } else if said["status"] != "Success" {
-        let text = said["message"].as_str().unwrap_or_default();
+        writer
+            .send_on(STATUS, outcome.to_string().as_bytes())
+            .await?;
+    } else if outcome["status"] != "Success" {
+        let text = outcome["message"].as_str().unwrap_or_default();
         writer.send_on(STATUS, text.as_bytes()).await?;
     }
     writer.close().await?;
     let closed = async { while let Ok(Some(_)) = reader.next().await {} };
-    // If it does not close, this side does.
+    // If the client does not close the connection in time, the server closes it.
     let _ = timeout(LINGER, closed).await;
     Ok(())
 }
@@ -205,7 +207,7 @@ async fn connect_to(streams: &Recipient<OpenStream>, open: OpenStream) -> Result
     ask(streams, open).await?
 }
 
-/// Whether it is a command with standard input, but without a terminal.
+/// Whether the target is a command with standard input, but without a terminal.
 fn reads(target: &StreamTarget) -> bool {
     let StreamTarget::Exec {
         stdin, terminal, ..
@@ -216,20 +218,21 @@ fn reads(target: &StreamTarget) -> bool {
     *stdin && !terminal
 }
 
-/// Lets a command read what its client sent before it left, which `listening` passes on. Drops the command's output.
+/// Lets a command read the input that its client sent before disconnecting. `listening` forwards that input. The
+/// command's output is discarded.
 async fn finish(mut output: mpsc::Receiver<ExecOutput>, listening: impl Future) {
     let ended =
         async { while !matches!(output.recv().await, None | Some(ExecOutput::Ended(_))) {} };
     let _ = timeout(FINISH, select(pin!(ended), pin!(endless(listening)))).await;
 }
 
-/// Does this, and never ends.
+/// Runs `work`, and then waits forever.
 async fn endless(work: impl Future) {
     work.await;
     pending::<()>().await;
 }
 
-/// How a command ended, as an object of Kubernetes.
+/// Converts the result of a command to a Kubernetes `Status`.
 fn status(ended: &Result<i32, ExecError>) -> Value {
     match ended {
         Ok(0) => json!({"metadata": {}, "status": "Success"}),
@@ -244,8 +247,8 @@ fn status(ended: &Result<i32, ExecError>) -> Value {
     }
 }
 
-/// Sends what comes from the container until it ends. Returns how.
-async fn tell<W: tokio::io::AsyncWrite + Unpin>(
+/// Sends the container's output to the client until the command ends. Returns the command's result.
+async fn send_output<W: tokio::io::AsyncWrite + Unpin>(
     writer: &mut Writer<W>,
     output: &mut mpsc::Receiver<ExecOutput>,
     mut pings: mpsc::Receiver<Bytes>,
@@ -282,7 +285,7 @@ struct Size {
 }
 
 impl Client {
-    /// Passes on what the client sends until it has left.
+    /// Forwards the client's messages until it disconnects.
     async fn listen<R: tokio::io::AsyncRead + Unpin>(
         mut self,
         reader: &mut Reader<R>,
@@ -291,7 +294,7 @@ impl Client {
         while let Some(incoming) = reader.next().await? {
             let (mut bytes, begins, ends) = match incoming {
                 Incoming::Ping(ping) => {
-                    // If there is no room, an answer is about to be sent anyway.
+                    // If the queue is full, a pong is about to be sent anyway.
                     let _ = self.pings.try_send(ping);
                     continue;
                 }
@@ -316,7 +319,7 @@ impl Client {
                     }
                 }
                 CLOSE if *bytes == [STDIN] => self.stdin = None,
-                // Clients do not write to the other channels, and what they do means nothing.
+                // Clients should not write to the other channels; such messages are ignored.
                 _ => {}
             }
         }
@@ -338,7 +341,7 @@ impl Client {
         if let Some(stdin) = &self.stdin
             && stdin.send(bytes).await.is_err()
         {
-            // The command reads no more. The client may go on sending the rest.
+            // The command has closed its input. The client may still send the rest.
             self.stdin = None;
         }
     }
@@ -352,7 +355,7 @@ mod tests {
 
     use super::*;
 
-    /// Runs a command that reads its whole input and then says it.
+    /// Runs a command that reads its whole input and then reports it to the test.
     struct Node(mpsc::Sender<Vec<u8>>);
 
     impl Actor for Node {
@@ -364,8 +367,8 @@ mod tests {
 
         fn handle(&mut self, _: OpenStream, _: &mut Context<Self>) -> Self::Result {
             let (stdin, mut input) = mpsc::channel::<Bytes>(16);
-            let (said, output) = mpsc::channel(1);
-            let heard = self.0.clone();
+            let (sender, output) = mpsc::channel(1);
+            let inputs = self.0.clone();
             actix_rt::spawn(async move {
                 let mut all = Vec::new();
                 while let Some(piece) = input.recv().await {
@@ -373,13 +376,13 @@ mod tests {
                     // The command waits until its output is taken, and is killed when its output is closed.
                     for _ in 0..3 {
                         let piece = ExecOutput::Stdout(Bytes::from_static(b"..."));
-                        if said.send(piece).await.is_err() {
+                        if sender.send(piece).await.is_err() {
                             return;
                         }
                     }
                 }
-                let _ = heard.send(all).await;
-                let _ = said.send(ExecOutput::Ended(Ok(0))).await;
+                let _ = inputs.send(all).await;
+                let _ = sender.send(ExecOutput::Ended(Ok(0))).await;
             });
             Ok(Exec {
                 stdin: Some(stdin),
@@ -389,13 +392,13 @@ mod tests {
         }
     }
 
-    /// A client that has asked this node for `tar`, and has sent it `abab`. Its connection holds so many bytes that it has
-    /// not read yet. Also returns what becomes of its connection.
+    /// Returns a client that has requested `tar` from this node and has sent it `abab`, and the server's side of its
+    /// connection. The last argument is how many unread bytes the connection can buffer.
     async fn client(
-        heard: mpsc::Sender<Vec<u8>>,
+        inputs: mpsc::Sender<Vec<u8>>,
         unread_max: usize,
     ) -> (DuplexStream, JoinHandle<std::io::Result<()>>) {
-        let node = Node(heard).start().recipient();
+        let node = Node(inputs).start().recipient();
         let open = OpenStream {
             node: "n1".to_owned(),
             namespace: "default".to_owned(),
@@ -410,20 +413,20 @@ mod tests {
         };
         let (mut client, server) = tokio::io::duplex(unread_max);
         let connection =
-            actix_rt::spawn(async move { converse(Box::new(server), V4, &node, open).await });
+            actix_rt::spawn(async move { serve_session(Box::new(server), V4, &node, open).await });
         // Channel 0 and two bytes, twice. The masks are zero.
         let frames = [0x82, 0x83, 0, 0, 0, 0, 0, b'a', b'b'].repeat(2);
         client.write_all(&frames).await.unwrap();
         (client, connection)
     }
 
-    /// As Ansible's `k8s_cp` does.
+    /// Ansible's `k8s_cp` behaves like this.
     #[actix::test]
     async fn a_command_reads_what_its_client_sent_before_it_left() {
-        let (heard, mut hears) = mpsc::channel(1);
-        let (mut client, connection) = client(heard, 1 << 10).await;
+        let (inputs, mut received) = mpsc::channel(1);
+        let (mut client, connection) = client(inputs, 1 << 10).await;
         client.write_all(&[0x88, 0x80, 0, 0, 0, 0]).await.unwrap();
-        assert_eq!(hears.recv().await.as_deref(), Some(&b"abab"[..]));
+        assert_eq!(received.recv().await.as_deref(), Some(&b"abab"[..]));
         connection.await.unwrap().unwrap();
         let mut answers = Vec::new();
         client.read_to_end(&mut answers).await.unwrap();
@@ -434,13 +437,13 @@ mod tests {
     }
 
     #[actix::test]
-    async fn a_command_whose_client_takes_no_output_any_more_reads_on() {
-        let (heard, mut hears) = mpsc::channel(1);
-        // Less than the command says: its output cannot have been taken before the client leaves.
-        let (mut client, connection) = client(heard, 16).await;
+    async fn a_command_keeps_reading_after_its_client_stops_taking_output() {
+        let (inputs, mut received) = mpsc::channel(1);
+        // The buffer is smaller than the command's output, so some output is still unsent when the client leaves.
+        let (mut client, connection) = client(inputs, 16).await;
         client.read_u8().await.unwrap(); // it is connected
         drop(client);
-        assert_eq!(hears.recv().await.as_deref(), Some(&b"abab"[..]));
+        assert_eq!(received.recv().await.as_deref(), Some(&b"abab"[..]));
         assert!(connection.await.unwrap().is_err());
     }
 }

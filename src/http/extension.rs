@@ -1,10 +1,11 @@
-//! Resources that other API servers have, as APIServices say: requests for them are passed on, and their answers back.
+//! API aggregation: forwards requests to the extension API servers that APIServices register.
 //!
-//! Who asks is authenticated and authorized here. The other server learns from headers who it is, and believes them because
-//! of this node's certificate, which it knows from the ConfigMap `extension-apiserver-authentication`. A server that hangs,
-//! or sends without end, harms only its own clients: the requests with it have bounds and time limits of their own.
+//! The user is authenticated and authorized here, and is named to the extension server in request headers. That server
+//! trusts the headers because of this node's client certificate, whose authority it reads from the ConfigMap
+//! `extension-apiserver-authentication`. Forwarded requests have their own limits and timeouts, so a server that hangs
+//! or sends endlessly harms only its own clients.
 //!
-//! Deliberately absent: WebSockets. Each request has a connection of its own to the other server.
+//! WebSockets are not supported. Each request opens its own connection to the extension server.
 
 mod lists;
 mod wanted;
@@ -37,20 +38,21 @@ use crate::resource::discovery::extensions::Extension;
 use crate::resource::rbac::User;
 use crate::store::View;
 
-/// How long a server may take to begin its answer, as long as a request may take in Kubernetes.
+/// How long a server may take to start its response. This is Kubernetes' timeout for a request.
 const HEAD_MAX: Duration = Duration::from_secs(60);
 /// How long an answer that is not a watch may last.
 const ANSWER_MAX: Duration = Duration::from_secs(300);
-/// Headers that start so say who asks, or may have his token (`Sec-WebSocket-Protocol`). Only this node may say who asks, and
-/// proves with its certificate that it may. `-` may be `_`, because some servers take them for the same.
-const ABOUT_USERS: [&str; 4] = [
+/// Prefixes of the headers that identify the user or may contain a token (`Sec-WebSocket-Protocol`). They are removed
+/// from the client's request, because only this node may identify the user. `_` is matched like `-`, because some
+/// servers treat them as equal.
+const IDENTITY_HEADERS: [&str; 4] = [
     "x-remote-",
     "x-forwarded-",
     "impersonate-",
     "sec-websocket-",
 ];
 
-/// Passes a request on, and its answer back. The view has the Services.
+/// Forwards a request and returns the server's response. Services are looked up in the view.
 pub(super) async fn pass_on(
     context: web::Data<Context>,
     identity: Identity,
@@ -58,7 +60,7 @@ pub(super) async fn pass_on(
     body: CompleteBody,
     (view, extension): (View, Extension),
 ) -> Result<HttpResponse, Status> {
-    // As it was normalised, so that the other server reads the same path as is authorized here.
+    // Uses the normalised URI, so that the extension server sees the same path that is authorized here.
     let uri = request.uri();
     let query = Query::parse(uri.query().unwrap_or_default())?;
     let wanted = Wanted::of(request.method(), request.match_info().as_str(), &query)?;
@@ -74,7 +76,7 @@ pub(super) async fn pass_on(
     let call = context.calls.begin(&extension.name)?;
     let target = proxy::Target::whole(uri);
     let mut sent = proxy::request(request.headers(), request.method(), &target, body.bytes())?;
-    forget_users(sent.headers_mut());
+    remove_identity_headers(sent.headers_mut());
     let failed = |why: &str| {
         let (namespace, name) = &extension.service;
         let server = format!("the API server behind Service {namespace}/{name}");
@@ -88,11 +90,11 @@ pub(super) async fn pass_on(
         Ok(answer) => answer.map_err(|error| failed(&error.to_string()))?,
         Err(_) => return Err(failed(&format!("it took {} s", HEAD_MAX.as_secs()))),
     };
-    if let Some(why) = unfit(answer.status()) {
+    if let Some(why) = rejection(answer.status()) {
         return Err(failed(why));
     }
     let limit = request.extensions().get::<Limit>().cloned();
-    // A watch may say nothing for hours.
+    // A watch may be idle for hours.
     let patience = limit.filter(|_| wanted.lasts()).map(|limit| limit.lift());
     let guards = (call, context.metrics.stream(label), patience);
     let response = proxy::response(answer, &target, guards).await;
@@ -103,15 +105,15 @@ pub(super) async fn pass_on(
         if wanted.lasts() {
             lost.await;
         } else {
-            // Either way the answer ends.
+            // The response ends at the timeout, or when the user loses the permission.
             let _ = tokio::time::timeout(ANSWER_MAX, lost).await;
         }
     });
     Ok(response.map_body(|_, body| WhileAllowed { body, loss }.boxed()))
 }
 
-/// Why an answer is not for the client.
-fn unfit(code: StatusCode) -> Option<&'static str> {
+/// The reason why a response with this code must not be forwarded to the client, if there is one.
+fn rejection(code: StatusCode) -> Option<&'static str> {
     if code.is_redirection() && code != StatusCode::NOT_MODIFIED {
         return Some("it redirects clients, which could lead them and their credentials anywhere");
     }
@@ -122,11 +124,11 @@ fn unfit(code: StatusCode) -> Option<&'static str> {
     )
 }
 
-/// Removes what only this node may say of a user, and what is for this node alone.
-fn forget_users(headers: &mut HeaderMap) {
+/// Removes the headers that identify a user or carry credentials for this node.
+fn remove_identity_headers(headers: &mut HeaderMap) {
     let is_about_users = |name: &&HeaderName| {
         let name = name.as_str().replace('_', "-");
-        ABOUT_USERS.iter().any(|start| name.starts_with(start))
+        IDENTITY_HEADERS.iter().any(|start| name.starts_with(start))
     };
     let names: Vec<_> = headers.keys().filter(is_about_users).cloned().collect();
     for name in names {
@@ -134,7 +136,7 @@ fn forget_users(headers: &mut HeaderMap) {
     }
 }
 
-/// Asks a server in the name of a user.
+/// Sends a request to a server on behalf of a user.
 async fn send(
     context: &Context,
     view: &View,
@@ -155,7 +157,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn headers_of_a_client_cannot_say_who_he_is() {
+    fn a_client_cannot_set_identity_headers() {
         let mut headers = HeaderMap::new();
         for name in [
             "x-remote-user",
@@ -167,7 +169,7 @@ mod tests {
         ] {
             headers.insert(name, "x".parse().unwrap());
         }
-        forget_users(&mut headers);
+        remove_identity_headers(&mut headers);
         assert_eq!(headers.keys().collect::<Vec<_>>(), ["accept"]);
     }
 }

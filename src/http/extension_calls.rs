@@ -1,5 +1,5 @@
-//! [`Calls`]: bounds how many requests are with other API servers. They have no part in the limits of requests that Kagero
-//! answers itself, nor of connections to pods.
+//! [`Calls`]: limits the number of open requests to extension API servers. These requests do not count towards the
+//! limits for Kagero's own requests or for connections to pods.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -7,24 +7,24 @@ use std::rc::Rc;
 
 use crate::resource::Status;
 
-/// The most requests and watches with all other servers together. Each may keep some 200 KiB that its client has not read:
-/// 50 MiB in all.
+/// The most open requests and watches to all extension servers together. Each may buffer about 200 KiB that its client
+/// has not read: 50 MiB in total.
 const ALL_MAX: usize = 256;
-/// The most with one of them, so that one that hangs leaves room for others.
+/// The most open requests to one server, so that a server that hangs does not block the others.
 const EACH_MAX: usize = 128;
 
-/// How many requests are with which server, by the name of its APIService.
+/// The number of open requests to each server, by the name of its APIService.
 #[derive(Clone, Default)]
 pub(super) struct Calls(Rc<RefCell<BTreeMap<String, usize>>>);
 
-/// A request that is with another server, until this is dropped.
+/// Counts one open request until it is dropped.
 pub(super) struct Call {
     all: Calls,
     server: String,
 }
 
 impl Calls {
-    /// Counts one more. Fails if too many are unanswered.
+    /// Counts a new request. Fails if a limit is reached.
     pub(super) fn begin(&self, server: &str) -> Result<Call, Status> {
         let mut calls = self.0.borrow_mut();
         let own = calls.get(server).copied().unwrap_or(0);
@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_server_that_hangs_leaves_room_for_others() {
+    fn a_server_that_hangs_does_not_block_others() {
         let calls = Calls::default();
         let begin = |server: &str| {
             let begun = std::iter::from_fn(|| calls.begin(server).ok());

@@ -1,8 +1,10 @@
-//! [`Flow`]: makes a request wait for a seat of its priority level, or refuses it with 429. The rules are in `resource/flow`.
+//! [`Flow`]: API Priority and Fairness. A request waits for a seat (a concurrency slot) of its priority level, or is
+//! refused with 429. The rules are in `resource/flow`.
 //!
-//! A request has a seat only while the cluster works for it: from when its body has arrived and its rights are checked, until
-//! its answer begins. It has none while it waits for something that a client can delay: a webhook, another API server, a
-//! pod, a future revision. Administrators never need one, whatever the objects say, so they can always correct them.
+//! A request holds a seat only while the cluster works on it: from the time its body has arrived and it is authorized,
+//! until its response starts. It holds no seat while it waits for something that a client can delay: a webhook, an
+//! extension API server, a pod or a future revision. Administrators never need a seat, so they can always repair a bad
+//! configuration.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -22,9 +24,10 @@ use crate::resource::flow::{self, Place, Refusal, Schema, Schemas, Seats};
 use crate::resource::rbac::{Access, User};
 use crate::store::View;
 
-/// How long a request waits in a queue: a quarter of its time, as in Kubernetes.
-const QUEUE_PATIENCE: Duration = Duration::from_secs(15);
-/// The most bytes of bodies in all queues: a quarter of what a node holds, so that other levels can still send theirs.
+/// How long a request waits in a queue: a quarter of the request timeout, as in Kubernetes.
+const QUEUE_TIMEOUT: Duration = Duration::from_secs(15);
+/// The most bytes of bodies in all queues. It is a quarter of the node's limit for bodies, so that requests of other
+/// priority levels can still arrive.
 const QUEUED_BYTES_MAX: usize = 16 << 20;
 
 static SCHEMA_UID: HeaderName = HeaderName::from_static("x-kubernetes-pf-flowschema-uid");
@@ -38,10 +41,10 @@ pub(super) struct Flows {
     refused: IntCounterVec,
 }
 
-/// The length of a request's body, among its extensions.
+/// The length of a request's body, stored in the request's extensions.
 pub(super) struct BodyBytes(pub(super) usize);
 
-/// One request's way to a seat, and the seat while it has one. The default needs none.
+/// The classification of one request, and its seat while it holds one. The default value needs no seat.
 #[derive(Default)]
 pub(super) struct Flow {
     class: Option<Class>,
@@ -53,7 +56,7 @@ struct Class {
     flows: Rc<Flows>,
     schema: Arc<Schema>,
     flow: u64,
-    /// What the body counts while it is in a queue; small ones count nothing.
+    /// The bytes that the body counts towards the limit while it is queued; 0 for small bodies.
     bytes: u32,
 }
 
@@ -61,7 +64,7 @@ struct Class {
 pub(super) struct Seat(Class, Place);
 
 impl Flows {
-    /// Limits nothing until it has read a state.
+    /// No request is limited until [`Self::read`] has been called.
     pub(super) fn new(refused: IntCounterVec) -> Rc<Self> {
         // So that a dashboard shows 0, and not "no data".
         refused
@@ -75,7 +78,7 @@ impl Flows {
         })
     }
 
-    /// Follows the objects of this state from now on.
+    /// Loads the FlowSchemas and priority levels from a view.
     pub(super) fn read(&self, view: &View) {
         let [schemas, levels] = flow::stored(view);
         self.schemas.replace(Schemas::new(&schemas, &levels));
@@ -112,7 +115,7 @@ impl Flows {
 }
 
 impl Flow {
-    /// Hands over the seat that the request has, or waits for a new one.
+    /// Returns the seat that the request holds, or waits for a new one.
     pub(super) async fn take_seat(&self) -> Result<Option<Seat>, Status> {
         match (self.seat.take(), &self.class) {
             (None, Some(class)) => class.wait().await,
@@ -125,7 +128,7 @@ impl Flow {
         self.seat.set(None);
     }
 
-    /// Waits for something without the seat, and then for a new seat.
+    /// Releases the seat, waits for `slow`, and then waits for a new seat.
     pub(super) async fn without_seat<T>(&self, slow: impl Future<Output = T>) -> Result<T, Status> {
         self.leave();
         let result = slow.await;
@@ -157,13 +160,13 @@ impl Class {
         };
         let room = self.flows.queued_bytes.try_acquire_many(self.bytes);
         let _room = room.map_err(|_| self.refuse("queue-full"))?;
-        if tokio::time::timeout(QUEUE_PATIENCE, woken).await.is_err() {
+        if tokio::time::timeout(QUEUE_TIMEOUT, woken).await.is_err() {
             return Err(self.refuse("time-out"));
         }
         Ok(seat)
     }
 
-    /// Counts a refusal, with Kubernetes' word for its reason.
+    /// Counts a rejected request, with Kubernetes' label for the reason.
     fn refuse(&self, reason: &str) -> Status {
         let Schema { name, level, .. } = &*self.schema;
         self.flows
@@ -193,12 +196,12 @@ impl Drop for Seat {
 
 fn wake(seated: Vec<Sender<()>>) {
     for request in seated {
-        // A request that has stopped waiting drops its `Seat`, which frees it again.
+        // A request that has stopped waiting drops its `Seat`, which releases the seat.
         let _ = request.send(());
     }
 }
 
-/// Tells the client which FlowSchema and level its request had.
+/// Adds the response headers that name the request's FlowSchema and priority level.
 pub(super) fn add_headers<B>(response: &mut ServiceResponse<B>) {
     let Some(schema) = response.request().extensions_mut().remove::<Arc<Schema>>() else {
         return;

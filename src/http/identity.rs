@@ -1,9 +1,9 @@
-//! [`Identity`]: who sent a request.
+//! [`Identity`]: the authenticated user of a request.
 //!
-//! Without a cluster secret no client can prove who it is. Such nodes listen on loopback only, and everybody is the
-//! same administrator. `rights` asks here once for each request, and keeps the answer with it.
+//! Without a cluster secret, clients cannot authenticate. Such nodes listen on loopback only, and treat every client as
+//! the same administrator. `rights` authenticates each request once, and stores the result in the request.
 //!
-//! A user with the right `impersonate` can send requests in the name of others (`kubectl --as`).
+//! A user with the permission `impersonate` can send requests on behalf of other users (`kubectl --as`).
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
@@ -25,23 +25,23 @@ use crate::resource::{Status, limits};
 
 /// The user name of a client without credentials.
 const ANONYMOUS: &str = "system:anonymous";
-/// Starts the headers that name somebody else's extra data.
+/// The prefix of the headers that carry the extra data of an impersonated user.
 const EXTRA: &str = "impersonate-extra-";
 
-/// Who sent a request.
+/// The authenticated user of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Identity {
-    /// The user in whose name the request is done.
+    /// The user on whose behalf the request is executed.
     pub(super) user: User,
     /// The real sender, if the request impersonates another user.
     pub(super) sender: Option<Box<User>>,
-    /// What the sender's token says, if he is a ServiceAccount.
+    /// The claims of the sender's token, if the sender is a ServiceAccount.
     pub(super) claims: Option<Box<Claims>>,
-    /// That token itself.
+    /// The ServiceAccount's token.
     pub(super) token: Option<AccountToken>,
 }
 
-/// The text of a ServiceAccount's token, which no log shows.
+/// The text of a ServiceAccount's token. `Debug` hides it, so that it is never logged.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct AccountToken(String);
 
@@ -52,7 +52,8 @@ impl std::fmt::Debug for AccountToken {
 }
 
 impl AccountToken {
-    /// Whether one of these keys has signed it. `proved` remembers the keys that did last, because thousands of watches ask.
+    /// Whether the token was signed by one of these keys. `proved` caches the keys of the last successful check,
+    /// because thousands of watches repeat this check.
     pub(super) fn fits(
         &self,
         keys: Option<Rc<TokenKeys>>,
@@ -71,7 +72,7 @@ impl Identity {
     pub(super) async fn prove(context: &Context, request: &ServiceRequest) -> Result<Self, Status> {
         let certificate = request.extensions().get::<Rc<Certificate>>().cloned();
         if context.state.signer.is_worker() {
-            // Another node will serve the clients of this one, as soon as this one has found it.
+            // Once this worker has found its cluster, another node serves its clients.
             return Err(Self::unknown("this node has not found its cluster yet"));
         }
         if context.state.signer.keys().is_none() {
@@ -94,8 +95,8 @@ impl Identity {
             }
         } else if let Some(token) = bearer(request.headers()) {
             let found = context.bearer(token, &[]).await;
-            let (user, _, said) = found.map_err(|why| Self::unknown(&why))?;
-            claims = said.map(Box::new);
+            let (user, _, token_claims) = found.map_err(|why| Self::unknown(&why))?;
+            claims = token_claims.map(Box::new);
             user
         } else {
             let why = "send a client certificate or a bearer token of this cluster";
@@ -103,9 +104,9 @@ impl Identity {
         };
         let policy = match context.policy().await {
             Ok(policy) => policy,
-            // Without a state nobody knows who was revoked. It may come while the request waits for it.
+            // Without a state, revoked users are unknown. The state may arrive while the handler waits for it.
             Err(status) if request.path().starts_with("/api") => return Err(status),
-            // Nothing else tells or changes more than this node alone.
+            // Other paths only read or change this node.
             Err(_) => Rc::default(),
         };
         if policy.is_revoked(&user.name) {
@@ -128,12 +129,12 @@ impl Identity {
         }
     }
 
-    /// The identity of all clients in a cluster without a secret, where nobody can authenticate.
+    /// The identity of all clients in a cluster without a secret, where clients cannot authenticate.
     pub(super) fn anybody() -> Self {
         Self::new(User::new(ANONYMOUS, &[UNAUTHENTICATED]), None)
     }
 
-    /// The identity that `rights` has found out.
+    /// The identity that `rights` has stored in the request.
     pub(super) fn of(request: &HttpRequest) -> Result<Self, Status> {
         let known = request.extensions().get::<Self>().cloned();
         known.ok_or_else(|| Status::internal("nobody asked who sent this request"))
@@ -145,13 +146,13 @@ impl Identity {
     }
 }
 
-/// Refuses requests that a web page of the internet may have sent. Nodes without a secret listen on loopback only, but
-/// a browser on the same machine reaches them, too. A page that a developer looks at could otherwise create a pod that
-/// takes over the machine. Browsers name the page in `Origin`, and a page whose own name leads to loopback (DNS
-/// rebinding) names itself in `Host`.
+/// Refuses requests that a web page from the internet may have sent. Nodes without a secret listen on loopback only,
+/// but a browser on the same machine can reach them. A page that a developer opens could otherwise create a pod that
+/// takes over the machine. Browsers name the page in `Origin`. If a page's own host name resolves to loopback (DNS
+/// rebinding), that name appears in `Host`.
 fn not_from_a_web_page(headers: &HeaderMap) -> Result<(), Status> {
     let text = |name| headers.get(name).map(|value| value.to_str().unwrap_or("?"));
-    let host = text(HOST).filter(|host| !is_near(name_of(host)));
+    let host = text(HOST).filter(|host| !is_local_host(name_of(host)));
     let origin = text(ORIGIN).filter(|origin| {
         let host = origin.split_once("://").map(|(_, host)| host);
         !host.is_some_and(|host| is_loopback(name_of(host)))
@@ -181,8 +182,8 @@ fn is_loopback(name: &str) -> bool {
         || address.is_ok_and(|address: IpAddr| address.is_loopback())
 }
 
-/// Whether it is an address, or a name that nobody can have on the internet.
-fn is_near(name: &str) -> bool {
+/// Whether a host is an IP address, or a name that cannot be registered on the internet.
+fn is_local_host(name: &str) -> bool {
     let own = [".localhost", ".svc", ".cluster.local"];
     name.starts_with('[')
         || name.parse::<Ipv4Addr>().is_ok()
@@ -197,7 +198,7 @@ fn bearer(headers: &HeaderMap) -> Option<&str> {
     Some(token.trim()).filter(|token| is_bearer && !token.is_empty())
 }
 
-/// The user whom the headers name, if they do.
+/// The user named by the impersonation headers, if there are any.
 pub(super) fn impersonated(headers: &HeaderMap) -> Result<Option<User>, Status> {
     let all = |name: &str| {
         let values = headers.get_all(name).map(|value| {
@@ -244,7 +245,7 @@ pub(super) fn impersonated(headers: &HeaderMap) -> Result<Option<User>, Status> 
     }))
 }
 
-/// The key of extra data. A header's name has few characters, so clients encode the others as in a URL.
+/// Decodes the key of extra data. Header names allow few characters, so clients percent-encode the others.
 fn decoded(key: &str) -> Result<String, Status> {
     let plain = key.replace('+', "%2b").replace('&', "%26");
     let query = web::Query::<Vec<(String, String)>>::from_query(&plain);
@@ -253,7 +254,7 @@ fn decoded(key: &str) -> Result<String, Status> {
     key.ok_or_else(|| Status::bad_request(format!("{EXTRA}{}: not a key", limits::shown(&plain))))
 }
 
-/// Refuses the names of this program's own components, who may do more than any client.
+/// Refuses the user names of Kagero's own components, which may do more than any client.
 fn check_name(name: &str) -> Result<(), Status> {
     if name.starts_with(OWN_USERS) {
         let name = limits::shown(name);
@@ -263,12 +264,12 @@ fn check_name(name: &str) -> Result<(), Status> {
     Ok(())
 }
 
-/// The namespace and the name of a ServiceAccount, if it is the user.
+/// The namespace and the name of a ServiceAccount, if `user` is one.
 fn service_account(user: &str) -> Option<(&str, &str)> {
     user.strip_prefix(SERVICE_ACCOUNT)?.split_once(':')
 }
 
-/// The rights that are needed to impersonate this user.
+/// The permissions that are needed to impersonate this user.
 pub(super) fn impersonations(user: &User) -> Vec<Access<'_>> {
     const GROUP: &str = "authentication.k8s.io";
     let verb = "impersonate";
@@ -276,7 +277,7 @@ pub(super) fn impersonations(user: &User) -> Vec<Access<'_>> {
         Some((namespace, name)) => Access::to(verb, "", "serviceaccounts", namespace).named(name),
         None => Access::to(verb, "", "users", "").named(&user.name),
     }];
-    // These two come by themselves.
+    // These two groups are added automatically, and need no permission.
     let given = |group: &&String| ![AUTHENTICATED, UNAUTHENTICATED].contains(&group.as_str());
     let own = service_account(&user.name).map(|(place, name)| User::service_account(place, name));
     let own = own.map(|own| own.groups).unwrap_or_default();
@@ -310,7 +311,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn web_pages_cannot_ask_a_cluster_without_a_secret() {
+    fn web_pages_cannot_reach_a_cluster_without_a_secret() {
         let refused = |pairs: &[(HeaderName, &str)]| {
             let mut headers = HeaderMap::new();
             for (name, value) in pairs {
@@ -342,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_that_is_in_use_ends_with_its_secret() {
+    fn a_token_in_use_becomes_invalid_when_its_secret_is_retired() {
         let [old, new] = ["0123456789abcdef", "fedcba9876543210"].map(|half| half.repeat(2));
         let keys = |lines: &str| {
             let secret = kagero_trust::ClusterSecret::parse(lines).unwrap();

@@ -73,7 +73,7 @@ pub(super) async fn list(call: &Call) -> Result<HttpResponse, Status> {
 enum Start {
     /// List from this view, starting at this key.
     At(View, String),
-    /// The continue token's view is gone: send this answer.
+    /// The continue token's view is gone; this is the response to send.
     Expired(HttpResponse),
 }
 
@@ -111,9 +111,9 @@ async fn start(call: &Call, selection: &Selection) -> Result<Start, Status> {
 
 /// The revision that `resourceVersionMatch=Exact` requires.
 fn exact(call: &Call) -> Result<Option<Revision>, Status> {
-    let how = call.query.text("resourceVersionMatch");
+    let version_match = call.query.text("resourceVersionMatch");
     let revision = read::revision(&call.query)?;
-    match (how, revision) {
+    match (version_match, revision) {
         ("", _) | ("NotOlderThan", Some(_)) => Ok(None),
         ("Exact", Some(revision)) if revision > 0 => Ok(Some(revision)),
         ("Exact", Some(_)) => Err(Status::bad_request(
@@ -131,7 +131,7 @@ fn exact(call: &Call) -> Result<Option<Revision>, Status> {
     }
 }
 
-/// An older view, if it is kept for a list in pages.
+/// Returns an older view, if it is still cached for a paginated list.
 fn older_view(context: &Context, revision: Revision) -> Result<View, Status> {
     let view = context.views.find(revision, context.now());
     view.ok_or_else(|| {
@@ -184,9 +184,9 @@ async fn select(
         let values = view.range_from(selection.range(), &start).take(records);
         let values = values.map(|(_, record)| record.value.clone());
         convert(context, &call.flow, selection.kind(), values).await?;
-        let (room, view_then) = (limit - items.len(), view.clone());
+        let (wanted_max, view_then) = (limit - items.len(), view.clone());
         let selection_then = selection.clone();
-        let scan = move || scan(&view_then, &selection_then, &start, (records, room));
+        let scan = move || scan(&view_then, &selection_then, &start, (records, wanted_max));
         let scanned = context.state.workers.run(bytes, scan).await?;
         held.grow(scanned.items.len())?;
         items.extend(scanned.items);
@@ -223,17 +223,17 @@ struct Scanned {
     is_full: bool,
 }
 
-/// Checks up to `records` records from `start` on, and takes up to `room` of those that are selected.
+/// Checks up to `records` records from `start` on, and returns up to `wanted_max` matching ones.
 fn scan(
     view: &View,
     selection: &Selection,
     start: &str,
-    (records, room): (usize, usize),
+    (records, wanted_max): (usize, usize),
 ) -> Scanned {
     let mut items = Vec::new();
     for (looked_at, (key, record)) in view.range_from(selection.range(), start).enumerate() {
         let selected = looked_at < records && selection.matches(key, record);
-        let is_full = selected && items.len() == room;
+        let is_full = selected && items.len() == wanted_max;
         if is_full || looked_at == records {
             return Scanned {
                 items,

@@ -1,7 +1,8 @@
-//! [`Login`]: people who log in by an OpenID Connect provider, such as a company's directory. Their tokens name them.
+//! [`Login`]: authenticates users by the ID tokens of an OpenID Connect provider, such as a company's directory.
 //!
-//! The rules and the flags' names are those of kube-apiserver, so that its documentation holds. But nobody gets a name or a group of the
-//! cluster itself in this way, whatever the provider says: `system:masters` would be the owner of everything.
+//! The rules and the flag names are those of kube-apiserver, so its documentation applies. The difference is that a
+//! token can never grant one of the cluster's reserved user or group names. Otherwise the provider could grant
+//! `system:masters`, which may do everything.
 
 use std::fmt;
 
@@ -12,35 +13,35 @@ use serde_json::Value;
 use crate::env::issuer::Issuer;
 use crate::resource::rbac::{AUTHENTICATED, User};
 
-/// What the names of the cluster's own users and groups begin with.
-const OWN: [&str; 2] = ["system:", "kagero:"];
+/// The prefixes of the cluster's reserved user and group names.
+const RESERVED_PREFIXES: [&str; 2] = ["system:", "kagero:"];
 /// How far clocks may differ.
 const LEEWAY_SECONDS: i64 = 60;
 
-/// How tokens become users.
+/// The rules that map a token to a user.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LoginRules {
     /// The provider's URL, as its tokens name it.
     pub issuer: String,
-    /// For which program the tokens must be made.
+    /// The client id that tokens must have as their audience.
     pub client: String,
-    /// What of a token is the user's name.
+    /// The claim that holds the user name.
     pub user_claim: String,
-    /// What is put before it.
+    /// The prefix that is added to the user name.
     pub user_prefix: String,
-    /// What of a token are the user's groups, if that matters.
+    /// The claim that holds the user's groups; `None` if groups are not used.
     pub groups_claim: Option<String>,
-    /// What is put before each.
+    /// The prefix that is added to each group name.
     pub groups_prefix: String,
-    /// What a token must say besides.
+    /// Further claims that a token must have, with their values.
     pub required: Vec<(String, String)>,
 }
 
-/// A provider, and how its tokens become users.
+/// An OpenID Connect provider, and the rules that map its tokens to users.
 pub struct Login {
     /// The rules.
     pub rules: LoginRules,
-    /// Has the keys.
+    /// Fetches the provider's keys and verifies signatures.
     pub issuer: Issuer,
 }
 
@@ -51,15 +52,17 @@ impl fmt::Debug for Login {
 }
 
 impl Login {
-    /// The user whom a token names; `None` if it is of another issuer.
+    /// Authenticates a token; `None` if it is from another issuer.
     ///
     /// # Errors
-    /// Why nobody is, as a sentence without a full stop.
+    /// Returns the reason why the token is refused, as a sentence without a full stop.
     pub(super) async fn user(&self, token: &str, now: i64) -> Option<Result<User, String>> {
-        // Nothing is believed here. But whoever sends other tokens shall not make this node ask the issuer.
-        let said = token.split('.').nth(1)?;
-        let said: Value = serde_json::from_slice(&URL_SAFE_NO_PAD.decode(said).ok()?).ok()?;
-        if said["iss"] != *self.rules.issuer {
+        // The claims are not verified yet. They are only read so that tokens of other issuers cause no request to this
+        // one.
+        let unverified = token.split('.').nth(1)?;
+        let unverified: Value =
+            serde_json::from_slice(&URL_SAFE_NO_PAD.decode(unverified).ok()?).ok()?;
+        if unverified["iss"] != *self.rules.issuer {
             return None;
         }
         let claims = self.issuer.claims(token).await;
@@ -71,7 +74,7 @@ impl Login {
 }
 
 impl LoginRules {
-    /// The user whom a token's claims name (OpenID Connect Core 1.0, 3.1.3.7).
+    /// Maps a token's claims to a user (OpenID Connect Core 1.0, 3.1.3.7).
     fn user(&self, claims: &Value, now: i64) -> Result<User, String> {
         if claims["iss"] != *self.issuer {
             return Err("this token was made by somebody else".to_owned());
@@ -99,13 +102,13 @@ impl LoginRules {
             .as_str()
             .filter(|name| !name.is_empty());
         let name = name.ok_or_else(|| format!("this token has no {:?}", self.user_claim))?;
-        // Otherwise anybody who can choose his address could be anybody.
+        // Otherwise users who can choose their own address could impersonate other users.
         if self.user_claim == "email" && claims.get("email_verified").is_some_and(|is| *is != true)
         {
             return Err("the provider has not checked this e-mail address".to_owned());
         }
         let name = format!("{}{name}", self.user_prefix);
-        if is_own(&name) {
+        if is_reserved(&name) {
             return Err(format!(
                 "{name:?} is a name of the cluster itself: use --oidc-username-prefix"
             ));
@@ -116,7 +119,7 @@ impl LoginRules {
             .map(|claim| texts(&claims[claim]));
         let groups = groups.into_iter().flatten();
         let groups = groups.map(|group| format!("{}{group}", self.groups_prefix));
-        let groups = groups.filter(|group| !is_own(group));
+        let groups = groups.filter(|group| !is_reserved(group));
         Ok(User {
             name,
             groups: groups.chain([AUTHENTICATED.to_owned()]).collect(),
@@ -125,11 +128,13 @@ impl LoginRules {
     }
 }
 
-fn is_own(name: &str) -> bool {
-    OWN.iter().any(|start| name.starts_with(start))
+fn is_reserved(name: &str) -> bool {
+    RESERVED_PREFIXES
+        .iter()
+        .any(|start| name.starts_with(start))
 }
 
-/// One text, or several.
+/// Reads a claim that is a string or an array of strings.
 fn texts(value: &Value) -> Vec<&str> {
     match value {
         Value::Array(values) => values.iter().filter_map(Value::as_str).collect(),
@@ -163,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_names_a_user_and_his_groups() {
+    fn a_token_maps_to_a_user_and_groups() {
         let user = rules().user(&claims(), 900).unwrap();
         assert_eq!(user.name, "alice@example.com");
         assert_eq!(
@@ -182,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_that_is_for_others_or_over_names_nobody() {
+    fn a_token_for_another_audience_or_an_expired_one_is_refused() {
         for (claim, value, reason) in [
             ("iss", json!("https://other.example"), "somebody else"),
             ("aud", json!("other"), "not for the client"),

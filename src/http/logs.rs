@@ -76,7 +76,7 @@ pub(super) async fn logs(call: Call) -> Result<HttpResponse, Status> {
         async move {
             let piece = match log.recv().await {
                 Some(piece) => piece,
-                // The client must not take this for the end of the log.
+                // The client must not mistake this for the end of the log.
                 None if is_cut_off.is_aborted() => {
                     Err(Status::too_many_requests("other logs are read now", 1))
                 }
@@ -90,8 +90,8 @@ pub(super) async fn logs(call: Call) -> Result<HttpResponse, Status> {
         .streaming(pieces))
 }
 
-/// Passes a log on until it ends, its reader leaves, or this is aborted to make room for another reader. What waits for
-/// the reader is freed then, whatever the reader does.
+/// Forwards a log until it ends, its reader disconnects, or this task is aborted in favour of another reader. The
+/// buffered data is then freed, even if the reader never reads it.
 async fn pass_on(mut log: LogStream, reader: mpsc::Sender<LogPiece>, slot: ConnectionSlot) {
     loop {
         let piece = tokio::select! {
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn the_only_container_is_meant() {
+    fn the_only_container_is_the_default() {
         assert_eq!(container(&pod(&["a"], &["i"]), "").unwrap(), "a");
         assert_eq!(container(&pod(&["a"], &["i"]), "i").unwrap(), "i");
         let error = container(&pod(&["a", "b"], &[]), "").unwrap_err();
@@ -255,10 +255,10 @@ mod tests {
     fn options_are_checked_and_a_time_becomes_an_age() {
         let now: jiff::Timestamp = "2026-01-01T00:01:00Z".parse().unwrap();
         let options = |text: &str| options(&Query::parse(text).unwrap(), now);
-        let said =
+        let parsed =
             options("follow=true&tailLines=3&sinceTime=2026-01-01T00:00:30%2B00:00").unwrap();
         assert_eq!(
-            (said.follow, said.tail_lines, said.since_seconds),
+            (parsed.follow, parsed.tail_lines, parsed.since_seconds),
             (true, Some(3), Some(31))
         );
         let future = options("sinceTime=2027-01-01T00:00:00Z").unwrap();

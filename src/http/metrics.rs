@@ -10,8 +10,8 @@ use prometheus::{
     HistogramOpts, HistogramVec, IntCounterVec, IntGaugeVec, Opts, Registry, core::Collector,
 };
 
-/// Upper bounds of the duration buckets in seconds: a part of Kubernetes' own, because each adds a line for each set of
-/// labels.
+/// Upper bounds of the duration buckets in seconds. They are a subset of Kubernetes' buckets, because each bucket adds
+/// a series for each set of labels.
 const BUCKETS_SECONDS: &[f64] = &[
     0.001, 0.005, 0.025, 0.05, 0.1, 0.2, 0.4, 0.6, 1.0, 2.0, 5.0, 10.0, 30.0, 60.0,
 ];
@@ -27,7 +27,7 @@ pub(super) struct Label {
 }
 
 impl Label {
-    /// That of a request; only its method if no handler has routed it.
+    /// The labels of a request. If no handler has routed the request, only its method is known.
     pub(super) fn of(request: &HttpRequest) -> Self {
         let label = request.extensions().get::<Self>().copied();
         label.unwrap_or(Self {

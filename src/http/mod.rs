@@ -1,9 +1,9 @@
 //! The Kubernetes API as an actix-web application.
 //!
 //! [`serve`] runs it over the streams that a [`Listener`] accepts, so the same application works over TCP and in the
-//! simulator. hyper reads and writes HTTP, one request of a connection at a time. Handlers decode a request, ask an
-//! actor, and encode the answer; what a write means is decided in `resource`. `identity` authenticates requests, and
-//! `rights` authorizes them; `flow` decides which go first. Protobuf answers and HTTP/2 are not supported.
+//! simulator. hyper reads and writes HTTP, one request of a connection at a time. Handlers decode a request, call an
+//! actor, and encode the response; `resource` decides what a write changes. `identity` authenticates requests, `rights`
+//! authorizes them, and `flow` prioritizes them. Protobuf responses and HTTP/2 are not supported.
 
 mod accept;
 mod adapter;

@@ -14,7 +14,7 @@ use crate::resource::kinds::registry::{self, AnyKind};
 use crate::resource::plan::codec;
 use crate::resource::selector::Selector;
 
-/// Both run in the leader, so they are healthy if it answers.
+/// Both components run in the leader, so they are healthy if the leader responds.
 const COMPONENTS: [&str; 2] = ["controller-manager", "scheduler"];
 
 /// The same as a POST to the `binding` of the pod that the body names.

@@ -45,7 +45,7 @@ async fn answer_v2(request: &HttpRequest, context: &Context) -> Result<HttpRespo
     let body = hash.split_off(openapi::v2::HASH_BYTES);
     let hash = String::from_utf8_lossy(&hash);
     let tag = quoted(&hash);
-    if asks_again(request, &hash) {
+    if is_cached_by_client(request, &hash) {
         return Ok(not_modified(tag));
     }
     Ok(HttpResponse::Ok()
@@ -98,7 +98,7 @@ pub(super) async fn document(
     let built_in = context.documents.index().hashes.get(path).cloned();
     let found = match built_in {
         Some(hash) => built_in_document(&context, path, hash).await,
-        None => match of_another(&context, &request, path).await {
+        None => match extension_document(&context, &request, path).await {
             Some(answer) => return answer.unwrap_or_else(|status| answer::failure(&status)),
             None => custom_document(&context, path).await,
         },
@@ -107,7 +107,7 @@ pub(super) async fn document(
         Ok(document) => document,
         Err(status) => return answer::failure(&status),
     };
-    if asks_again(&request, &hash) {
+    if is_cached_by_client(&request, &hash) {
         return not_modified(quoted(&hash));
     }
     let mut builder = HttpResponse::Ok();
@@ -125,7 +125,7 @@ fn quoted(hash: &str) -> String {
 }
 
 /// Whether the client has the document with this hash already.
-fn asks_again(request: &HttpRequest, hash: &str) -> bool {
+fn is_cached_by_client(request: &HttpRequest, hash: &str) -> bool {
     header(request.headers(), IF_NONE_MATCH).contains(&quoted(hash))
 }
 
@@ -145,8 +145,8 @@ async fn built_in_document(
     Ok((context.documents.keep(path, made.ok_or(unknown)?), hash))
 }
 
-/// The document of another API server, if it has this group and version.
-async fn of_another(
+/// The document of the extension API server that serves this group and version, if there is one.
+async fn extension_document(
     context: &web::Data<Context>,
     request: &HttpRequest,
     path: &str,
@@ -161,8 +161,8 @@ async fn of_another(
     Some(extension::pass_on(context.clone(), identity, request, body, (view, server)).await)
 }
 
-/// The document of a group and version of custom resources. It is made again at each request, because it may have megabytes,
-/// and clients keep it until its hash changes.
+/// The document of a group and version of custom resources. It is not cached, because it may have megabytes and clients
+/// cache it until its hash changes.
 async fn custom_document(context: &Context, path: &str) -> Result<(Bytes, String), Status> {
     let unknown = || Status::unknown_resource(&format!("/openapi/v3/{path}"));
     let ["apis", group, version] = path.split('/').collect::<Vec<_>>()[..] else {

@@ -11,11 +11,11 @@ use crate::resource::flow;
 use crate::resource::rbac::{GROUP, Policy, REVOKED};
 use crate::store::{Revision, View};
 
-/// Who may do what, and who goes first.
+/// The cached RBAC policy and flow control configuration.
 pub(super) struct PolicyCache {
-    /// The newest policy, and the state from which it is.
+    /// The newest policy, and the view that it was built from.
     known: RefCell<Option<(View, Rc<Policy>)>>,
-    /// Follows the same state, so that its changes are searched only once.
+    /// Updated from the same views, so that their changes are scanned only once.
     pub(super) flows: Rc<Flows>,
 }
 
@@ -25,7 +25,7 @@ impl PolicyCache {
         Self { known, flows }
     }
 
-    /// The revision of the state that is kept, or 0.
+    /// The revision of the cached view, or 0.
     pub(super) fn revision(&self) -> Revision {
         self.known
             .borrow()
@@ -33,12 +33,12 @@ impl PolicyCache {
             .map_or(0, |(view, _)| view.revision())
     }
 
-    /// Whether a state is kept. Then [`Self::at`] must be called from time to time, to let go of it.
+    /// Whether a view is cached. If so, [`Self::at`] must be called regularly to release the old view's memory.
     pub(super) fn is_known(&self) -> bool {
         self.known.borrow().is_some()
     }
 
-    /// The policy of a state.
+    /// Updates the cache to a view, and returns the policy.
     pub(super) fn at(&self, view: View) -> Rc<Policy> {
         let mut known = self.known.borrow_mut();
         let mut has_new_flows = known.is_none();

@@ -1,7 +1,7 @@
-//! `kubectl port-forward`: connects a client to ports of a pod, each connection by a stream of its own.
+//! `kubectl port-forward`: connects a client to ports of a pod, with one stream for each forwarded connection.
 //!
-//! kubectl sends SPDY frames in WebSocket messages, and before version 1.31 without. Other clients (Python, kube) use
-//! WebSocket channels: two for each port of the query, the second for errors.
+//! kubectl sends SPDY frames inside WebSocket messages; before version 1.31 it sends plain SPDY. Other clients (Python,
+//! kube) use two WebSocket channels for each port in the query: one for data and one for errors.
 
 mod by_channels;
 mod by_spdy;
@@ -33,11 +33,11 @@ const SPDY_IN_WEBSOCKET: &str = "SPDY/3.1+portforward.k8s.io";
 const CHANNELS: &str = "v4.channel.k8s.io";
 const SPDY: &str = "portforward.k8s.io";
 
-/// Ports in a query: each has two of 256 channels.
+/// The most ports in a query. Each port uses two of the 256 channels.
 const PORTS_MAX: usize = 128;
-/// Pieces that may wait for the client, and for each of its connections.
+/// The most pieces that are buffered for the client, and for each of its connections.
 const PIECES_MAX: usize = 16;
-/// The most that waits between SPDY frames and the WebSocket messages that carry them, in bytes.
+/// The most bytes that are buffered between the SPDY frames and the WebSocket messages that carry them.
 const TUNNEL_BYTES_MAX: usize = 64 << 10;
 const TUNNEL_PIECE_BYTES_MAX: usize = 16 << 10;
 
@@ -100,15 +100,15 @@ fn ports(query: &Query) -> Result<Vec<u16>, Status> {
     }
 }
 
-/// The pod to which connections lead.
+/// The pod that connections are forwarded to.
 #[derive(Clone)]
 struct Pod {
     streams: Recipient<OpenStream>,
     open: OpenStream,
 }
 
-/// What one connection says: data, or why there is no more of it.
-enum Said {
+/// An event of one forwarded connection: data from the pod, or the end of the connection.
+enum PortEvent {
     Data(Bytes),
     /// With the error, if there was one.
     Ended(Option<String>),
@@ -120,7 +120,7 @@ impl Pod {
         self,
         port: u16,
         mut input: mpsc::Receiver<Bytes>,
-        mut say: impl AsyncFnMut(Said),
+        mut emit: impl AsyncFnMut(PortEvent),
     ) {
         let (pod, uid) = (self.open.pod.clone(), self.open.uid.clone());
         let failed =
@@ -136,7 +136,7 @@ impl Pod {
             stdin, mut output, ..
         } = match connected {
             Ok(connected) => connected,
-            Err(status) => return say(Said::Ended(Some(failed(&status.message)))).await,
+            Err(status) => return emit(PortEvent::Ended(Some(failed(&status.message)))).await,
         };
         let feed = async {
             if let Some(stdin) = stdin {
@@ -146,24 +146,26 @@ impl Pod {
                     }
                 }
             }
-            // The pod may still answer after the client's last word.
+            // The pod may still send data after the client has finished sending.
             std::future::pending::<()>().await;
         };
-        let tell = async {
+        let forward = async {
             loop {
                 match output.recv().await {
-                    Some(ExecOutput::Stdout(bytes)) => say(Said::Data(bytes)).await,
+                    Some(ExecOutput::Stdout(bytes)) => emit(PortEvent::Data(bytes)).await,
                     Some(ExecOutput::Ended(Err(error))) => {
-                        return say(Said::Ended(Some(failed(&error.to_string())))).await;
+                        return emit(PortEvent::Ended(Some(failed(&error.to_string())))).await;
                     }
-                    Some(ExecOutput::Ended(Ok(_))) | None => return say(Said::Ended(None)).await,
+                    Some(ExecOutput::Ended(Ok(_))) | None => {
+                        return emit(PortEvent::Ended(None)).await;
+                    }
                     Some(ExecOutput::Stderr(_)) => {}
                 }
             }
         };
         tokio::select! {
             biased;
-            () = tell => {}
+            () = forward => {}
             () = feed => {}
         }
     }
@@ -180,13 +182,13 @@ async fn in_tunnel(stream: BoxStream, pod: &Pod) -> io::Result<()> {
         while let Some(incoming) = reader.next().await? {
             match incoming {
                 Incoming::Piece { bytes, .. } => to_spdy.write_all(&bytes).await?,
-                // If there is no room, an answer is about to be sent anyway.
+                // If the queue is full, a pong is about to be sent anyway.
                 Incoming::Ping(ping) => drop(pings.try_send(ping)),
             }
         }
         Ok::<_, io::Error>(())
     };
-    let tell = async {
+    let forward = async {
         let mut writer = websocket::Writer::new(write);
         let mut bytes = vec![0; TUNNEL_PIECE_BYTES_MAX];
         let mut heartbeat = interval(HEARTBEAT);
@@ -206,7 +208,7 @@ async fn in_tunnel(stream: BoxStream, pod: &Pod) -> io::Result<()> {
     tokio::select! {
         biased;
         left = listen => left,
-        told = tell => told,
+        result = forward => result,
         served = by_spdy::serve(Box::new(far), pod) => served,
     }
 }

@@ -1,8 +1,8 @@
-//! `…/pods/NAME/proxy/PATH` and `…/services/NAME/proxy/PATH`: passes a request on to a program in a pod, so that `kubectl proxy` shows
-//! the web pages of a cluster without an Ingress.
+//! `…/pods/NAME/proxy/PATH` and `…/services/NAME/proxy/PATH`: forwards a request to a server in a pod, so that `kubectl
+//! proxy` can show the web pages of a cluster without an Ingress.
 //!
-//! NAME may be `https:NAME:PORT`, with the name or the number of a port. Deliberately absent: WebSockets, and endpoints that
-//! are not pods.
+//! NAME may be `https:NAME:PORT`, with the name or the number of a port. WebSockets, and endpoints that are not pods,
+//! are not supported.
 
 mod links;
 mod server;
@@ -30,11 +30,11 @@ use crate::resource::Status;
 
 /// How long the program in the pod may take to answer. Long polls are usually shorter.
 const ANSWER_MAX: Duration = Duration::from_secs(300);
-/// What waits of an answer until its client reads on, and the longest head of one.
+/// The most bytes of a response that are buffered for the client. Also the limit for the response head.
 const BUFFER_BYTES_MAX: usize = 64 << 10;
-/// Headers that are not passed on: those of one connection (RFC 9110, 7.6.1), and a client's secret for this API. Pages are asked
-/// for without compression, because their links are changed.
-const KEPT_BACK: [HeaderName; 9] = [
+/// Headers that are not forwarded: hop-by-hop headers (RFC 9110, 7.6.1), and the client's credentials for this API.
+/// Pages are requested without compression, because their links are rewritten.
+const NOT_FORWARDED: [HeaderName; 9] = [
     header::ACCEPT_ENCODING,
     header::AUTHORIZATION,
     header::CONNECTION,
@@ -46,16 +46,16 @@ const KEPT_BACK: [HeaderName; 9] = [
     header::UPGRADE,
 ];
 
-/// Where a request goes: the part of its path before the program's own, and that with the query.
+/// A request's URI, split into the API's prefix and the path and query for the pod.
 pub(super) struct Target {
     prefix: String,
-    /// None if not even a slash follows.
+    /// The path for the pod; `None` if nothing follows the prefix, not even a slash.
     rest: Option<String>,
     query: Option<String>,
 }
 
 impl Target {
-    /// `uri` is as the client wrote it: a program may tell `/a` from `/a/`.
+    /// `uri` must be exactly as the client sent it, because a server may treat `/a` and `/a/` differently.
     fn of(uri: &Uri) -> Self {
         // /api/v1/namespaces/NAMESPACE/pods/NAME/proxy/PATH
         const PARTS: usize = 8;
@@ -69,7 +69,7 @@ impl Target {
         }
     }
 
-    /// The whole path, for a server that has it as its own.
+    /// Uses the whole path, without removing a prefix. Extension API servers expect this.
     pub(super) fn whole(uri: &Uri) -> Self {
         Self {
             prefix: String::new(),
@@ -87,7 +87,7 @@ impl Target {
     }
 }
 
-/// Passes a request on, with any method. `uri` is the client's own.
+/// Forwards a request with any method. `uri` is the URI as the client sent it.
 pub(super) async fn pass_on(
     call: Call,
     method: &Method,
@@ -135,13 +135,13 @@ pub(super) async fn pass_on(
         verb: "CONNECT",
         ..call.label
     });
-    // The program may send whatever and whenever it wants.
+    // The response may have any size and may pause for any time.
     let guards = (held, guard, call.limit.lift());
     let response = response(answer, &target, guards).await;
     response.map_err(|error| unreachable(error.to_string()))
 }
 
-/// The client's request as the program gets it.
+/// Converts the client's request to the one that the pod receives.
 pub(super) fn request(
     headers: &HeaderMap,
     method: &Method,
@@ -152,7 +152,7 @@ pub(super) fn request(
         .method(method.as_str())
         .uri(target.path_and_query());
     for (name, value) in headers {
-        if !KEPT_BACK.contains(name) {
+        if !NOT_FORWARDED.contains(name) {
             request = request.header(name.as_str(), value.as_bytes());
         }
     }
@@ -185,7 +185,7 @@ where
     answer.map_err(std::io::Error::other)
 }
 
-/// The program's answer as the client gets it. Links of pages lead through here, too.
+/// Converts the pod's response to the one that the client receives. Links in pages are rewritten to use this proxy.
 pub(super) async fn response<G: 'static>(
     answer: hyper::Response<Incoming>,
     target: &Target,
@@ -203,7 +203,7 @@ pub(super) async fn response<G: 'static>(
         if name == header::LOCATION {
             let place = value.to_str().unwrap_or_default();
             response.append_header((name, links::through(place, &target.prefix)));
-        } else if !KEPT_BACK.contains(&name) {
+        } else if !NOT_FORWARDED.contains(&name) {
             response.append_header((name, value));
         }
     }
@@ -237,7 +237,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_programs_own_path_is_left_as_it_is() {
+    fn the_path_for_the_pod_is_unchanged() {
         let prefix = "/api/v1/namespaces/a/pods/https:b:443/proxy";
         for (rest, asked) in [
             ("", "/"),

@@ -36,7 +36,7 @@ impl Query {
         Ok(Self(pairs))
     }
 
-    /// Sets a parameter, whatever the client sent for it.
+    /// Sets a parameter, replacing the client's value.
     pub(super) fn set(&mut self, name: &str, value: String) {
         self.0.retain(|(key, _)| key != name);
         self.0.push((name.to_owned(), value));
@@ -80,20 +80,26 @@ impl Query {
         self.parsed(name, "a number")
     }
 
-    fn parsed<T: std::str::FromStr>(&self, name: &str, what: &str) -> Result<Option<T>, Status> {
+    fn parsed<T: std::str::FromStr>(
+        &self,
+        name: &str,
+        expected: &str,
+    ) -> Result<Option<T>, Status> {
         let Some(text) = self.get(name).filter(|text| !text.is_empty()) else {
             return Ok(None);
         };
         let number = text.parse().map_err(|_| {
             let text = shown(text);
-            Status::bad_request(format!("{name}: Invalid value: {text:?}: must be {what}"))
+            Status::bad_request(format!(
+                "{name}: Invalid value: {text:?}: must be {expected}"
+            ))
         })?;
         Ok(Some(number))
     }
 
-    /// Checks what only server-side apply needs, or may have.
-    pub(super) fn check_patch(&self, how: PatchType) -> Result<(), Status> {
-        let is_apply = how == PatchType::Apply;
+    /// Checks the parameters that are required, or only allowed, for server-side apply.
+    pub(super) fn check_patch(&self, patch_type: PatchType) -> Result<(), Status> {
+        let is_apply = patch_type == PatchType::Apply;
         let mut causes = Causes::default();
         if is_apply && self.text("fieldManager").is_empty() {
             causes.required("fieldManager", "is required for apply patch");
@@ -203,8 +209,8 @@ mod tests {
 
     #[test]
     fn a_patch_has_only_the_options_of_its_type() {
-        let check = |text: &str, how| {
-            let checked = Query::parse(text).unwrap().check_patch(how);
+        let check = |text: &str, patch_type| {
+            let checked = Query::parse(text).unwrap().check_patch(patch_type);
             checked.map_err(|status| status.message)
         };
         assert_eq!(

@@ -1,7 +1,7 @@
 //! `/kagero/v1/recovery`: recovers from the loss of a majority of the voters.
 //!
-//! A request without the token `confirm` returns the plan and changes nothing. A request with that plan's token carries
-//! it out.
+//! A request without the `confirm` token returns the plan and changes nothing. A request with the plan's token executes
+//! the plan.
 
 use actix_web::{HttpRequest, HttpResponse, web};
 

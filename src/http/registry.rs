@@ -1,8 +1,9 @@
-//! The registry on a node's loopback (`--registry-port`): pushing and pulling, as in
-//! <https://github.com/opencontainers/distribution-spec/blob/main/spec.md>. `actors/registry` has the images.
+//! The image registry on a node's loopback address (`--registry-port`). It supports push and pull, as specified in
+//! <https://github.com/opencontainers/distribution-spec/blob/main/spec.md>. `actors/registry` stores the images.
 //!
-//! Who pushes decides what pods run. So there is no password, but only who can read the cluster's secret anyway may connect: root
-//! and the node's own user. Deliberately absent: lists and deletions, which `kubectl` does.
+//! A user who can push decides what pods run. There is no password; instead, only root and the node's own user may
+//! connect, and both can read the cluster's secret anyway. Listing and deleting images is done with `kubectl`, not
+//! here.
 
 use std::convert::Infallible;
 use std::rc::Rc;
@@ -28,8 +29,9 @@ use crate::env::local_client::LocalClient;
 use crate::env::network::Listener;
 use crate::resource::Status;
 
-/// Connections of strangers that wait for their refusal; more are closed at once. Others are not limited: they are root's.
-const STRANGERS_MAX: usize = 16;
+/// The most connections of other local users that wait for their 403; more are closed at once. Connections of allowed
+/// users are not limited.
+const UNTRUSTED_MAX: usize = 16;
 /// Pause after a failed accept, so that the loop does not spin.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 const DIGEST: &str = "docker-content-digest";
@@ -40,7 +42,7 @@ type Body = StreamBody<LocalBoxStream<'static, Result<Frame<Bytes>, Status>>>;
 
 /// Accepts connections for ever.
 pub async fn serve_registry(mut listener: Box<dyn Listener>, registry: Rc<Registry>) {
-    let strangers = Arc::new(Semaphore::new(STRANGERS_MAX));
+    let strangers = Arc::new(Semaphore::new(UNTRUSTED_MAX));
     loop {
         let (Ok((stream, from)), Ok(to)) = (listener.accept().await, listener.local_addr()) else {
             tokio::time::sleep(ACCEPT_PAUSE).await;
@@ -57,7 +59,7 @@ pub async fn serve_registry(mut listener: Box<dyn Listener>, registry: Rc<Regist
         tokio::task::spawn_local(async move {
             let _place = place;
             let mut server = http1::Builder::new();
-            // With a timer, a connection without a request is closed after 30 s.
+            // Setting a timer makes hyper close a connection that sends no request for 30 s.
             server.timer(TokioTimer::new()).keep_alive(!is_stranger);
             if let Err(error) = server.serve_connection(TokioIo::new(stream), service).await {
                 tracing::debug!(%error, "a connection to the registry broke");
@@ -99,7 +101,7 @@ fn refusal<B>(client: LocalClient, is_worker: bool, request: &Request<B>) -> Opt
         .and_then(|host| host.to_str().ok())
         .unwrap_or_default();
     let host = host.rsplit_once(':').map_or(host, |(host, _)| host);
-    // A browser or a proxy may be root's, but strangers tell it what to ask for.
+    // A browser or a proxy may run as root, but send requests on behalf of untrusted users.
     let is_direct = matches!(host, "localhost" | "127.0.0.1" | "[::1]")
         && !headers.contains_key(ORIGIN)
         && !headers.contains_key("x-forwarded-for");
@@ -144,7 +146,7 @@ async fn route(registry: &Rc<Registry>, request: Request<Incoming>) -> Result<An
         }
         ((_, "blobs"), "GET" | "HEAD") => {
             let digest = digest(last)?;
-            // Who pushes asks with HEAD what it need not send. So only this node's own disk counts.
+            // A pushing client uses HEAD to find out which blobs it can skip. So only this node's own disk counts.
             let (size, pieces) = if method == Method::HEAD {
                 (registry.renew(&digest).await?, once(Bytes::new()))
             } else {
@@ -181,8 +183,8 @@ async fn upload(
         return Ok(whole(head(204), ""));
     }
     let query = request.uri().query().unwrap_or_default();
-    let said = url::form_urlencoded::parse(query.as_bytes()).find(|(key, _)| key == "digest");
-    let digest = said.map(|(_, text)| digest(&text)).transpose()?;
+    let sent = url::form_urlencoded::parse(query.as_bytes()).find(|(key, _)| key == "digest");
+    let digest = sent.map(|(_, text)| digest(&text)).transpose()?;
     let pieces = request
         .into_body()
         .into_data_stream()
@@ -216,14 +218,14 @@ async fn get_manifest(registry: &Rc<Registry>, name: Reference) -> Result<Answer
         Version::Digest(digest) => digest,
     };
     let text = registry.manifest(&digest).await?;
-    let said: Value = serde_json::from_slice(&text).map_err(|error| invalid(&error))?;
+    let parsed: Value = serde_json::from_slice(&text).map_err(|error| invalid(&error))?;
     // Only Docker's formats must name their type.
-    let oci = if said["manifests"].is_array() {
+    let oci = if parsed["manifests"].is_array() {
         OCI_INDEX
     } else {
         OCI_IMAGE
     };
-    let kind = DOCKER.into_iter().find(|kind| said["mediaType"] == *kind);
+    let kind = DOCKER.into_iter().find(|kind| parsed["mediaType"] == *kind);
     let head = head(200).header(CONTENT_TYPE, kind.unwrap_or(oci));
     Ok(whole(head.header(DIGEST, digest.as_str()), text))
 }
@@ -246,7 +248,7 @@ async fn put_manifest(
         Version::Digest(digest) => digest.clone(),
     };
     registry.write(&digest, once(text)).await?;
-    // Without a tag it is one platform's part of an index, which follows.
+    // A manifest without a tag is for one platform; the index that lists it is pushed later.
     if let Version::Tag(tag) = &name.version {
         registry
             .name(format!("{}:{tag}", name.repository), digest.clone())
@@ -292,7 +294,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nobody_can_push_through_a_program_of_root() {
+    fn requests_through_a_browser_or_proxy_of_root_are_refused() {
         use LocalClient::{Owner, ThisProcess};
         for (client, method, host, header, is_allowed) in [
             (Owner, "PUT", "localhost:5000", "accept", true),

@@ -64,7 +64,7 @@ async fn dispatch(
     } else {
         Some(context.definitions().await?)
     };
-    if let Some(found) = elsewhere(path, view.as_ref())? {
+    if let Some(found) = find_extension(path, view.as_ref())? {
         return extension::pass_on(context, identity, request, body, found).await;
     }
     let mut place = match route::parse(path, view.as_ref())? {
@@ -118,7 +118,7 @@ async fn dispatch(
     serve(call, verb, request, body).await
 }
 
-/// Makes of an old path of a watch what new clients send.
+/// Converts a deprecated `/watch/` path to the equivalent request with `?watch=true`.
 fn watch_by_path(
     request: &HttpRequest,
     place: &mut ResourcePath,
@@ -137,14 +137,14 @@ fn watch_by_path(
     Ok(())
 }
 
-/// The other API server that has what is at a path, if one has it, and the view with its Service.
-fn elsewhere(path: &str, view: Option<&View>) -> Result<Option<(View, Extension)>, Status> {
+/// The extension API server that serves a path, if there is one, and the view in which to look up its Service.
+fn find_extension(path: &str, view: Option<&View>) -> Result<Option<(View, Extension)>, Status> {
     route::check_length(path)?;
     let found = view.and_then(|view| Some((view.clone(), Extension::at(view, path)?)));
     Ok(found)
 }
 
-/// Reads a custom resource's schema on another thread, unless it is known.
+/// Parses a custom resource's schema on another thread, unless it is already cached.
 async fn prepare(context: &Context, kind: &AnyKind) -> Result<(), Status> {
     if let AnyKind::Custom(resource) = kind
         && !resource.is_ready()
@@ -158,7 +158,7 @@ async fn prepare(context: &Context, kind: &AnyKind) -> Result<(), Status> {
     Ok(())
 }
 
-/// Answers a request that its client may send. A watch or a connection ends when the client loses the right to it.
+/// Answers an authorized request. A watch or a connection ends when the client loses the permission for it.
 async fn serve(
     call: Call,
     verb: Verb,
@@ -173,7 +173,7 @@ async fn serve(
         return respond(call, verb, request, body).await;
     }
     if verb != Verb::Watch {
-        // It waits for a pod.
+        // Release the seat, because the request waits for a pod.
         call.flow.leave();
     }
     let (loss, upgrade) = (rights::loss(&call, verb), call.upgrade.clone());
@@ -215,7 +215,7 @@ async fn respond(
     }
 }
 
-/// Passes a request on to a program in a pod, with the path that the client wrote.
+/// Forwards a request to a server in a pod, with the path that the client sent.
 async fn pass_on(
     call: Call,
     request: &HttpRequest,

@@ -1,4 +1,4 @@
-//! Answers reviews: who am I (`kubectl auth whoami`), and who may do what (`kubectl auth can-i`).
+//! Answers the reviews behind `kubectl auth whoami` and `kubectl auth can-i`: a user's identity and permissions.
 
 use actix_web::HttpResponse;
 use actix_web::http::StatusCode;
@@ -121,7 +121,7 @@ fn decide(
     })
 }
 
-/// All that somebody may do in a namespace.
+/// All rules that apply to a user in a namespace.
 fn rules(policy: &Policy, user: &User, namespace: &str) -> Value {
     let everything = Rule::everything();
     let mut rules: Vec<&Rule> = if user.is_master() {
@@ -130,7 +130,7 @@ fn rules(policy: &Policy, user: &User, namespace: &str) -> Value {
         let grants = policy.grants(user, namespace);
         grants.map(|grant| grant.rule).collect()
     };
-    // The same rule may come by several bindings.
+    // Several bindings may grant the same rule.
     rules.sort();
     rules.dedup();
     let (paths, resources): (Vec<&Rule>, Vec<&Rule>) =

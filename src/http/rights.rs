@@ -1,8 +1,8 @@
 //! [`admit`]: authenticates the sender of each request, and refuses the request if RBAC does not allow it.
 //!
-//! Paths that are not resources are checked here, before their handlers. What is below `/api/` and `/apis/` is checked in
-//! `resources.rs`, by what its handler will do and not by its text. The program's own components write through actors
-//! and never pass here.
+//! Non-resource paths are checked here, before their handlers run. Requests below `/api/` and `/apis/` are checked in
+//! `resources.rs` after they are parsed, so that the check matches what the handler will do. Kagero's own components
+//! write through actors and are never checked here.
 
 use std::pin::Pin;
 use std::rc::Rc;
@@ -32,7 +32,7 @@ use crate::resource::rbac::{Access, Policy, Target};
 /// Paths that need no authentication, so that load balancers can find a healthy node and clients the server's version.
 const PUBLIC: [&str; 4] = ["/healthz", "/livez", "/readyz", "/version"];
 
-/// How often it is checked whether the client of an open watch, log, command or port still has his rights.
+/// How often the permissions of an open watch, log, command or forwarded port are checked again.
 const LOOK: Duration = Duration::from_secs(4);
 
 impl Context {
@@ -61,8 +61,8 @@ impl Context {
         Err(policy.refusal(&identity.user, access))
     }
 
-    /// Whether a client still has a right that he has used, and may still be the user who has it.
-    async fn keeps(&self, identity: &Identity, access: &Access<'_>) -> bool {
+    /// Whether a client still has a permission, and its identity is still valid.
+    async fn is_still_allowed(&self, identity: &Identity, access: &Access<'_>) -> bool {
         let Ok(view) = self.view(Consistency::AtLeast(0)).await else {
             return identity.user.is_master();
         };
@@ -97,7 +97,8 @@ impl Context {
             .await
     }
 
-    /// The same for a path that is not a resource. It frees its seat at once, because some wait for other API servers.
+    /// Like [`Self::enter`], for a non-resource path. The seat is released at once, because some of these requests wait
+    /// for extension API servers.
     pub(super) async fn check_path(
         &self,
         identity: &Identity,
@@ -112,13 +113,13 @@ impl Context {
     }
 }
 
-/// Lets a request pass to its handler, with its [`Identity`], or refuses it.
+/// Authenticates a request and passes it to its handler with its [`Identity`], or refuses it.
 pub(super) async fn admit(
     context: web::Data<Context>,
     request: ServiceRequest,
     next: Next<BoxBody>,
 ) -> Result<ServiceResponse<BoxBody>, Error> {
-    let is_friend = context.state.signer.keys().is_none() || has_certificate(&request);
+    let is_trusted = context.state.signer.keys().is_none() || has_certificate(&request);
     let (mut answer, is_unknown) = match identify(&context, &request).await {
         Ok(identity) => {
             let is_unknown = identity == Identity::anybody();
@@ -130,8 +131,8 @@ pub(super) async fn admit(
             status.code == 401,
         ),
     };
-    if is_unknown && !is_friend {
-        // Otherwise a stranger could send thousands of requests at once, and be answered before others.
+    if is_unknown && !is_trusted {
+        // Otherwise an unauthenticated client could pipeline thousands of requests and delay other clients.
         let close = HeaderValue::from_static("close");
         answer.headers_mut().insert(CONNECTION, close);
     }
@@ -166,7 +167,7 @@ async fn identify(context: &Context, request: &ServiceRequest) -> Result<Identit
     Ok(identity)
 }
 
-/// Ends when a client may do no longer what he began, or was revoked.
+/// Completes when the client loses the permission for its request, or is revoked.
 pub(super) fn loss(call: &Call, verb: Verb) -> LocalBoxFuture<'static, ()> {
     let (context, identity, place) = (
         call.context.clone(),
@@ -180,10 +181,10 @@ pub(super) fn loss(call: &Call, verb: Verb) -> LocalBoxFuture<'static, ()> {
     })
 }
 
-/// Ends when a client has no longer this right, or when the secret of his token is gone.
+/// Completes when the client loses this permission, or when the secret that signed its token is retired.
 pub(super) async fn until_lost(context: &Context, identity: &Identity, access: &Access<'_>) {
     let mut proved = None;
-    while context.keeps(identity, access).await {
+    while context.is_still_allowed(identity, access).await {
         if let Some(token) = &identity.token
             && !token.fits(context.state.signer.keys(), &mut proved)
         {
@@ -193,7 +194,7 @@ pub(super) async fn until_lost(context: &Context, identity: &Identity, access: &
     }
 }
 
-/// An answer that ends with its client's right to it.
+/// A response body that ends when the client loses its permission.
 pub(super) struct WhileAllowed {
     pub(super) body: BoxBody,
     pub(super) loss: LocalBoxFuture<'static, ()>,

@@ -36,9 +36,9 @@ pub(super) enum Route<'a> {
     Group(&'a str),
     /// `/api/v1`, `/apis/<group>/<version>`.
     Version(&'a str, &'a str),
-    /// What nodes or pods use.
+    /// The resource usage of nodes or pods (`metrics.k8s.io`).
     Usage(Measured),
-    /// Everything below these.
+    /// A collection, an object or a subresource.
     ResourcePath(ResourcePath),
 }
 
@@ -58,7 +58,7 @@ pub(super) fn check_length(path: &str) -> Result<(), Status> {
     )))
 }
 
-/// Whether a path is in a group of the registry. All others may be those of custom resources or of other API servers.
+/// Whether a path is in a built-in API group. Other paths may belong to custom resources or extension API servers.
 pub(super) fn is_built_in(path: &str) -> bool {
     match segments(path)[..] {
         ["apis", group, ..] => extensions::is_built_in(group),
@@ -66,8 +66,9 @@ pub(super) fn is_built_in(path: &str) -> bool {
     }
 }
 
-/// Below `/api/v1/watch/` are paths that mean the same without that part and with `?watch=true`. They are old, but Ruby's `kubeclient`
-/// and what is made with it, such as Fluentd's filter for Kubernetes, still use them. Returns the path without it.
+/// If a path has the deprecated form `/api/v1/watch/…`, returns it without `watch/`; the request then means
+/// `?watch=true`. Ruby's `kubeclient` still uses such paths, and so do programs built on it, such as Fluentd's
+/// Kubernetes filter.
 pub(super) fn watched(path: &str) -> Option<String> {
     let mut parts = segments(path);
     let at = match parts[..] {
@@ -79,8 +80,8 @@ pub(super) fn watched(path: &str) -> Option<String> {
     Some(format!("/{}", parts.join("/")))
 }
 
-/// Parses a path that starts with `/api/` or `/apis/`. The view has the custom resources; it is not needed for a path that
-/// [`is_built_in`].
+/// Parses a path that starts with `/api/` or `/apis/`. Custom resources are looked up in the view, which is not needed
+/// if [`is_built_in`] is true for the path.
 pub(super) fn parse<'a>(path: &'a str, view: Option<&View>) -> Result<Route<'a>, Status> {
     check_length(path)?;
     match segments(path)[..] {
@@ -226,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn groups_and_versions_are_told_from_resources() {
+    fn groups_and_versions_are_distinguished_from_resources() {
         assert!(matches!(
             parse("/apis/apps", None),
             Ok(Route::Group("apps"))

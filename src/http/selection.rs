@@ -11,7 +11,7 @@ use crate::resource::limits::SELECTOR_VALUES_MAX;
 use crate::resource::selector::Selector;
 use crate::store::{Record, View};
 
-/// The longest name of any object, in bytes. A longer name in a selector is ignored as a key: it matches nothing, and
+/// The longest name of any object, in bytes. A longer name in a selector is not used as a key. It matches nothing, and
 /// thousands of watches would each store it and compare it with each change.
 const NAME_BYTES_MAX: usize = 253;
 /// How many records are checked before other tasks run.
@@ -62,7 +62,7 @@ impl Selection {
         Ok(())
     }
 
-    /// What it selects from.
+    /// The kind of the collection.
     pub(super) fn kind(&self) -> &AnyKind {
         &self.kind
     }

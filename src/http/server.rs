@@ -40,9 +40,9 @@ use crate::resource::limits::HEAD_BYTES_MAX;
 /// The most connections at once, if the process may open at least twice as many files. Each watcher needs one (the
 /// design allows for 1,000), and each takes about 20 KB.
 const CONNECTIONS_MAX: usize = 4_096;
-/// The most connections among them whose clients have no certificate of this cluster, and have not been served yet. With a
-/// large certificate and half a message of TLS, each takes 120 KB.
-const STRANGERS_MAX: usize = 1_024;
+/// The most unauthenticated connections: those without a certificate of this cluster that have had no successful
+/// request yet. Each can take 120 KB, with a large certificate and an incomplete TLS message.
+const UNAUTHENTICATED_MAX: usize = 1_024;
 /// Timeout for the next request's head after an answer. Go's clients close idle connections after 90 s, and the server
 /// must not close them first.
 const KEEP_ALIVE: Duration = Duration::from_secs(120);
@@ -68,7 +68,7 @@ pub fn connections_max(open_files: Option<u64>) -> usize {
 /// Serves the API until dropped. Must run inside a `LocalSet` (any actix system, or a simulated host).
 pub async fn serve(mut listener: Box<dyn Listener>, state: State) {
     let connections = Connections::new(state.connections_max);
-    let strangers = Crowd::new(STRANGERS_MAX);
+    let strangers = Crowd::new(UNAUTHENTICATED_MAX);
     let turns = Turns::new(state.clock.clone());
     let context = web::Data::new(Context::new(state));
     let factory = map_config(application(context.clone()), |()| AppConfig::default());
@@ -92,8 +92,8 @@ pub async fn serve(mut listener: Box<dyn Listener>, state: State) {
                     let (slot, end) = connections.enter(peer.address.ip());
                     let (application, turn) = (application.clone(), turns.enter());
                     let address = peer.address;
-                    let place = is_stranger(&context, &peer).then(|| strangers.enter(address.ip(), end.handle()));
-                    let served = converse(application, stream, peer, (slot, place), heads.clone(), turn);
+                    let place = needs_token(&context, &peer).then(|| strangers.enter(address.ip(), end.handle()));
+                    let served = serve_requests(application, stream, peer, (slot, place), heads.clone(), turn);
                     tasks.spawn_local(async move {
                         if Abortable::new(served, end).await.is_err() {
                             // The reason was logged in `connections.rs`.
@@ -123,20 +123,22 @@ pub async fn serve(mut listener: Box<dyn Listener>, state: State) {
     }
 }
 
-/// Whether a client still has to prove who it is, by a token.
-fn is_stranger(context: &Context, peer: &Remote) -> bool {
+/// Whether a client has no valid certificate, and so must authenticate with a token.
+fn needs_token(context: &Context, peer: &Remote) -> bool {
     let shown = peer.certificate.as_deref();
     context.state.signer.keys().is_some() && shown.is_none_or(|shown| shown.problem.is_some())
 }
 
-/// Whether only a client with credentials gets this answer. A stranger is refused, or his connection is closed (`rights.rs`).
-fn is_for_a_user<B>(answer: &Response<B>) -> bool {
+/// Whether a response proves that the client is authenticated. An unauthenticated client gets an error, or its
+/// connection is closed (`rights.rs`).
+fn proves_authentication<B>(answer: &Response<B>) -> bool {
     let next = answer.headers().get(header::CONNECTION);
     answer.status().as_u16() < 300 && next.is_none_or(|next| next != "close")
 }
 
-/// Answers the requests of one connection, one after the other. It has its `place` among strangers until it is a user's.
-async fn converse(
+/// Answers the requests of one connection, one after the other. `place` counts the connection as unauthenticated until
+/// a request succeeds.
+async fn serve_requests(
     application: Rc<impl Application>,
     stream: BoxStream,
     peer: Remote,
@@ -155,7 +157,7 @@ async fn converse(
         async move {
             activity.turn().await;
             let answer = adapter::answer(&**application, request, peer, shared, in_work).await;
-            if is_for_a_user(&answer) {
+            if proves_authentication(&answer) {
                 place.set(None);
             }
             Ok::<_, Infallible>(answer)
@@ -196,10 +198,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_answer_to_a_stranger_frees_his_place() {
+    fn only_a_successful_response_proves_authentication() {
         let frees = |code: u16, next: &str| {
             let answer = Response::builder().status(code);
-            is_for_a_user(&answer.header(header::CONNECTION, next).body(()).unwrap())
+            proves_authentication(&answer.header(header::CONNECTION, next).body(()).unwrap())
         };
         assert!(frees(200, "keep-alive") && frees(101, "Upgrade"));
         assert!(!frees(200, "close"), "/healthz");

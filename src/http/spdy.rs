@@ -1,7 +1,7 @@
 //! SPDY/3.1 frames, as far as kubectl needs them to forward ports: several byte streams on one connection.
 //!
-//! kubectl sends them inside of WebSocket messages, older versions without. There is no flow control in Kubernetes'
-//! clients, so a stream that is not read stops the others of its connection.
+//! kubectl sends the frames inside WebSocket messages; older versions send them directly. Kubernetes' clients have no
+//! flow control, so a stream that is not read blocks the other streams of its connection.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -15,7 +15,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 const PIECE_BYTES_MAX: usize = 16 << 10;
 /// The longest control frame, in bytes. Streams have three short headers.
 const CONTROL_BYTES_MAX: usize = 16 << 10;
-/// The most that a frame's headers take uncompressed, in bytes.
+/// The most bytes of a frame's headers after decompression.
 const HEADERS_BYTES_MAX: usize = 64 << 10;
 
 const VERSION: u16 = 0x8003;
@@ -28,7 +28,8 @@ const FIN: u8 = 1;
 /// The status of a RST_STREAM frame: `REFUSED_STREAM`.
 const REFUSED: u32 = 3;
 
-/// Words with which headers are compressed (SPDY draft 3, 2.6.10.1): most with their length, the last ones without.
+/// The zlib dictionary for headers (SPDY draft 3, 2.6.10.1). `WORDS` are stored with a length prefix, `MORE_WORDS`
+/// without.
 const WORDS: &str = "options head post put delete trace accept accept-charset accept-encoding accept-language \
     accept-ranges age allow authorization cache-control connection content-base content-encoding content-language \
     content-length content-location content-md5 content-range content-type date etag expect expires from host if-match \
@@ -57,7 +58,7 @@ static DICTIONARY: LazyLock<Vec<u8>> = LazyLock::new(|| {
 /// What a client sends.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Frame {
-    /// It opens a stream.
+    /// The client opens a stream.
     Open {
         stream: u32,
         headers: BTreeMap<String, String>,
@@ -69,23 +70,23 @@ pub(super) enum Frame {
         /// The client sends no more on this stream.
         ends: bool,
     },
-    /// It gives a stream up.
+    /// The client aborts a stream.
     Reset { stream: u32 },
-    /// To be sent back.
+    /// A ping, which must be echoed.
     Ping(u32),
-    /// It leaves.
+    /// The client closes the connection.
     Goodbye,
 }
 
-fn invalid(what: impl Into<String>) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, what.into())
+fn invalid(message: impl Into<String>) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, message.into())
 }
 
 /// Reads a client's frames.
 pub(super) struct Reader<R> {
     stream: R,
     buffer: BytesMut,
-    /// The data frame that is being read: its stream, what is left of it, and whether it is the last.
+    /// The data frame that is being read: its stream, its remaining length, and whether it is the stream's last frame.
     data: Option<(u32, usize, bool)>,
     headers: Decompress,
 }
@@ -178,7 +179,7 @@ impl<R: AsyncRead + Unpin> Reader<R> {
         })
     }
 
-    /// Headers are compressed as one long stream, of which each frame has a part.
+    /// The headers of all frames form one zlib stream, and each frame carries the next part of it.
     fn read_headers(&mut self, compressed: &[u8]) -> io::Result<BTreeMap<String, String>> {
         let mut plain = Vec::with_capacity(HEADERS_BYTES_MAX);
         let begun = self.headers.total_in();
@@ -263,7 +264,7 @@ impl<W: AsyncWrite + Unpin> Writer<W> {
         self.control(PING, &id.to_be_bytes()).await
     }
 
-    /// Sends data on a stream. `ends`: there will be no more.
+    /// Sends data on a stream. `ends` marks the last data of the stream.
     pub(super) async fn data(&mut self, stream: u32, bytes: &[u8], ends: bool) -> io::Result<()> {
         let mut frame = BytesMut::with_capacity(8 + bytes.len());
         frame.put_u32(stream);

@@ -27,7 +27,7 @@ pub struct State {
     /// Returns views. Before a view is returned, all changes up to its revision must have been sent to
     /// [`State::watch`]'s subscriptions, because a bookmark tells clients that no earlier change will follow.
     pub read: Recipient<Read>,
-    /// This node's newest state, without waiting for an actor. If it gives `None`, [`State::read`] is asked.
+    /// Returns this node's newest state without waiting for an actor. If it returns `None`, [`State::read`] is used.
     pub newest: Rc<dyn Fn() -> Option<View>>,
     /// Opens subscriptions to changes.
     pub watch: Recipient<Watch>,
@@ -37,7 +37,7 @@ pub struct State {
     pub streams: Recipient<OpenStream>,
     /// Returns the cluster's status.
     pub cluster: Recipient<DescribeCluster>,
-    /// Tells what nodes and pods use.
+    /// Returns the resource usage of nodes and pods.
     pub usage: Recipient<MeasureCluster>,
     /// Recovers from the loss of a majority.
     pub recovery: Recipient<Recover>,
@@ -53,12 +53,12 @@ pub struct State {
     pub readiness: Rc<dyn Fn() -> Result<(), String>>,
     /// Signs and checks tokens. Without keys clients cannot authenticate, and each one is an administrator.
     pub signer: Signer,
-    /// The provider by which people can log in; `None` without `--oidc-issuer-url`.
+    /// The OpenID Connect provider for user logins; `None` without `--oidc-issuer-url`.
     pub login: Option<Rc<Login>>,
     /// The audit log; `None` without `--audit`.
     pub audit: Option<AuditLog>,
     /// The most connections at once.
     pub connections_max: usize,
-    /// The `host:port` that `/api` tells clients.
+    /// The `host:port` that `/api` advertises to clients.
     pub server_address: String,
 }

@@ -1,8 +1,8 @@
 //! Texts that are sent to clients, built and sent in pieces.
 //!
 //! Thousands of clients may watch an object of 1.5 MB, so a large value is not copied into each text. The text refers
-//! to the stored bytes instead, which the store and all answers share. What was built for one client is counted in
-//! `budget.rs`.
+//! to the stored bytes instead, which the store and all responses share. Bytes that are built for a single client are
+//! counted in `budget.rs`.
 
 use std::collections::VecDeque;
 
@@ -42,7 +42,7 @@ enum Part {
 }
 
 impl Text {
-    /// An empty text with room for a chunk.
+    /// An empty text with the capacity of one chunk.
     pub(super) fn of_chunk() -> Self {
         Self {
             own: Vec::with_capacity(CHUNK_BYTES),
@@ -148,9 +148,12 @@ mod tests {
             let copied = pieces.iter().filter(|piece| !is_stored(piece));
             assert!(copied.map(Bytes::len).sum::<usize>() < 300);
             assert_eq!(pieces.iter().any(|piece| is_stored(&piece)), shared);
-            let told: Value = serde_json::from_slice(&pieces.concat()).unwrap();
-            assert_eq!(told[0]["metadata"]["resourceVersion"], "7");
-            assert_eq!((&told[0]["data"], &told[1]), (&object["data"], &json!(1)));
+            let parsed: Value = serde_json::from_slice(&pieces.concat()).unwrap();
+            assert_eq!(parsed[0]["metadata"]["resourceVersion"], "7");
+            assert_eq!(
+                (&parsed[0]["data"], &parsed[1]),
+                (&object["data"], &json!(1))
+            );
         }
     }
 }

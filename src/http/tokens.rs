@@ -1,7 +1,7 @@
-//! Tokens of ServiceAccounts: made when somebody asks (`kubectl create token`), reviewed for other programs, and the keys
-//! with which anybody can check them.
+//! ServiceAccount tokens: issues them (`kubectl create token`), reviews them for other programs, and publishes the
+//! public keys that verify them.
 //!
-//! What a token says is decided in `resource/account_token.rs`, and signed by a key that is computed from the cluster's secret.
+//! `resource/account_token.rs` decides the claims of a token. The signing key is derived from the cluster's secret.
 
 use std::rc::Rc;
 
@@ -23,15 +23,15 @@ use crate::resource::account_token::{Claims, ISSUER, SECONDS_DEFAULT, Wanted, co
 use crate::resource::rbac::User;
 use crate::resource::request::time;
 
-/// Where the keys are, below the issuer.
+/// The path of the public keys, relative to the issuer's URL.
 const KEYS: &str = "/openid/v1/jwks";
 
 impl Context {
-    /// The user whom a bearer token names, the audiences that are common to the token and `wanted`, and its claims if
-    /// it is a ServiceAccount's.
+    /// Authenticates a bearer token. Returns the user, the audiences that are in both the token and `wanted`, and the
+    /// claims if it is a ServiceAccount's token.
     ///
     /// # Errors
-    /// Why nobody is, as a sentence without a full stop.
+    /// Returns the reason why the token is refused, as a sentence without a full stop.
     pub(super) async fn bearer(
         &self,
         token: &str,
@@ -40,7 +40,7 @@ impl Context {
         if let Some(login) = &self.state.login
             && let Some(user) = login.user(token, self.wall().as_second()).await
         {
-            // Such a token opens the API and nothing else.
+            // Such a token is only valid for this API.
             let audiences = common_audiences(&[ISSUER.to_owned()], wanted);
             if audiences.is_empty() {
                 return Err("this token is for somebody else".to_owned());

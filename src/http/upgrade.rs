@@ -1,7 +1,7 @@
-//! Turns a client's connection into one for another protocol: WebSocket, or SPDY for older clients.
+//! Upgrades a client's connection to another protocol: WebSocket, or SPDY for older clients.
 //!
-//! The handler answers 101 and leaves here what shall happen next. `server.rs` then takes the connection out of hyper's
-//! hands.
+//! The handler responds with 101 and stores a function here that will use the connection. `server.rs` then takes the
+//! connection from hyper and calls that function.
 
 use std::cell::RefCell;
 use std::future::Future;
@@ -19,8 +19,8 @@ use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use crate::env::network::BoxStream;
 use crate::resource::Status;
 
-/// How often a client gets a sign that this side still exists. While a command reads no input, the client's pings are
-/// not read and not answered, and kubectl would give up after 60 s.
+/// How often the server sends a keep-alive to the client. While a command reads no input, the client's pings are not
+/// read and not answered, and kubectl would give up after 60 s.
 pub(super) const HEARTBEAT: Duration = Duration::from_secs(15);
 /// How long a client may take to close its side.
 pub(super) const LINGER: Duration = Duration::from_secs(5);
@@ -32,14 +32,14 @@ const STREAM_PROTOCOL: &str = "X-Stream-Protocol-Version";
 
 type Next = Box<dyn FnOnce(BoxStream) -> LocalBoxFuture<'static, ()>>;
 
-/// What a connection is used for after the present request. Shared by a connection and its handlers.
+/// The function that takes over a connection after the current request. Shared by a connection and its handlers.
 #[derive(Clone, Default)]
 pub(super) struct Upgrade(Rc<RefCell<Option<Next>>>);
 
 /// The protocol that a client wants.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Wanted {
-    /// WebSocket with one of these subprotocols, and the text that proves that this server understood it.
+    /// WebSocket with one of these subprotocols, and the value for the `Sec-WebSocket-Accept` header.
     WebSocket {
         offered: Vec<String>,
         accept: String,
@@ -112,7 +112,7 @@ impl Wanted {
 }
 
 impl Upgrade {
-    /// Answers that the connection changes to `protocol`. Then `next` gets it.
+    /// Builds the response that switches to `protocol`. `next` receives the connection afterwards.
     pub(super) fn accept<F: Future<Output = ()> + 'static>(
         &self,
         wanted: &Wanted,
@@ -139,8 +139,8 @@ impl Upgrade {
         answer.finish()
     }
 
-    /// Makes the connection's next use, which a handler has set, end when `end` does. Returns `end` if no handler has
-    /// set one.
+    /// If a handler has accepted an upgrade, makes the upgraded connection end when `end` completes. Otherwise returns
+    /// `end`.
     pub(super) fn until(
         &self,
         end: LocalBoxFuture<'static, ()>,
@@ -160,13 +160,13 @@ impl Upgrade {
         None
     }
 
-    /// The connection's next use, if a handler has set one.
+    /// Takes the function that will use the connection, if a handler has accepted an upgrade.
     pub(super) fn take(&self) -> Option<Next> {
         self.0.take()
     }
 }
 
-/// The refusal of a request that must ask for another protocol.
+/// The error for a request that needs an upgrade but did not ask for one.
 pub(super) fn required() -> Status {
     Status::bad_request("Upgrade request required")
 }

@@ -1,6 +1,7 @@
-//! `metrics.k8s.io/v1beta1`: what nodes and pods use now, for `kubectl top`. Kubernetes has a server of its own for it.
+//! `metrics.k8s.io/v1beta1`: the current resource usage of nodes and pods, for `kubectl top`. Kubernetes needs
+//! metrics-server for this.
 //!
-//! Nothing of it is stored: the leader hears it from the nodes all the time.
+//! The figures are not stored. The nodes report them to the leader continuously.
 
 use std::collections::BTreeMap;
 
@@ -30,11 +31,11 @@ use crate::store::View;
 pub(super) enum Measured {
     /// One node, or all.
     Nodes(Option<String>),
-    /// The pods of a namespace, or of all; one of them, or all.
+    /// A namespace and a pod name; `None` means all.
     Pods(Option<String>, Option<String>),
 }
 
-/// The parts of a Node or Pod that matter here. Pods may have a megabyte of others.
+/// The fields of a Node or Pod that are needed here. The other fields of a pod may have a megabyte.
 #[derive(Deserialize)]
 struct Object {
     metadata: Metadata,
@@ -58,7 +59,7 @@ struct Spec {
 }
 
 impl Measured {
-    /// The right that a client needs to read it.
+    /// The permission that a client needs for this request.
     pub(super) fn access(&self) -> Access<'_> {
         let (resource, namespace, name) = match self {
             Self::Nodes(name) => ("nodes", None, name),
@@ -86,7 +87,7 @@ pub(super) fn route(rest: &[&str]) -> Option<Measured> {
     })
 }
 
-/// Answers a request about what is used.
+/// Answers a request for resource usage.
 pub(super) async fn get(
     context: &web::Data<Context>,
     identity: &Identity,

@@ -46,11 +46,11 @@ const SECONDS_MAX: u64 = 24 * 3_600;
 const BOOKMARK_INTERVAL: Duration = Duration::from_secs(60);
 /// How long after the watch's end a client may take to read what was sent before.
 const END_GRACE: Duration = Duration::from_secs(5);
-/// The most changes that are sent together with the bookmark after them.
+/// The most changes that are sent in one piece with the bookmark that follows them.
 const MARKED_EVENTS_MAX: usize = 16;
-/// A watch that has sent all changes pauses this long for each other watch of its resource, and then sends the new ones
-/// together. A write to a socket costs as much as some twenty changes in it, so without the pause a hundred watches of
-/// a busy resource would use a whole processor. The first change after a quiet time is sent at once.
+/// After a watch has sent all changes, it pauses this long for each other watch of its resource, and then sends the new
+/// changes together. One write to a socket costs as much as about twenty changes, so without the pause a hundred
+/// watches of a busy resource would use a whole CPU. The first change after an idle period is sent at once.
 const PAUSE_PER_WATCH: Duration = Duration::from_micros(400);
 /// The longest such pause.
 const PAUSE_MAX: Duration = Duration::from_millis(20);
@@ -133,13 +133,13 @@ impl Plan {
     fn of(call: &Call) -> Result<Self, Status> {
         let revision = read::revision(&call.query)?;
         let send_initial = call.query.optional_flag("sendInitialEvents");
-        let how = call.query.text("resourceVersionMatch");
-        if send_initial.is_some() && how != "NotOlderThan" {
+        let version_match = call.query.text("resourceVersionMatch");
+        if send_initial.is_some() && version_match != "NotOlderThan" {
             return Err(Status::bad_request(
                 "sendInitialEvents requires setting resourceVersionMatch to NotOlderThan",
             ));
         }
-        if send_initial.is_none() && !how.is_empty() {
+        if send_initial.is_none() && !version_match.is_empty() {
             return Err(Status::bad_request(
                 "resourceVersionMatch is forbidden for watch unless sendInitialEvents is provided",
             ));
@@ -277,14 +277,14 @@ impl Lines {
         let selected = |record: &&Record| self.selection.matches(&event.key, record);
         let was = event.previous.as_ref().filter(selected);
         let is = event.current.as_ref().filter(selected);
-        let (what, record) = match (was, is) {
+        let (event_type, record) = match (was, is) {
             (None, None) => return,
             (None, Some(record)) => ("ADDED", record),
             (Some(_), Some(record)) => ("MODIFIED", record),
             // The last state that matched, with the revision at which it changed.
             (Some(record), None) => ("DELETED", record),
         };
-        open(out, what);
+        open(out, event_type);
         let columns = std::mem::take(&mut self.columns);
         (self.renderer).alone(out, &record.value, event.revision, now, columns);
         out.put(b"}\n");
@@ -379,7 +379,7 @@ impl Watcher {
         Ok(())
     }
 
-    /// Takes this batch, and up to a chunk of those that have come when the pause is over.
+    /// Takes this batch, pauses, and then takes up to a chunk of the batches that have arrived meanwhile.
     async fn gather(&mut self, mut batch: Arc<Vec<Event>>) {
         if Instant::now() < self.paused_until {
             sleep_until(self.paused_until).await;
@@ -502,9 +502,9 @@ fn value_bytes(event: &Event) -> usize {
     records.map(|record| record.value.len()).sum()
 }
 
-fn open(out: &mut Text, what: &str) {
+fn open(out: &mut Text, event_type: &str) {
     out.put(b"{\"type\":\"");
-    out.put(what.as_bytes());
+    out.put(event_type.as_bytes());
     out.put(b"\",\"object\":");
 }
 

@@ -1,5 +1,5 @@
-//! WebSocket frames (RFC 6455), as far as a server needs them that streams bytes: messages come in pieces, however long
-//! they are, so a client cannot make the node hold much. There are no extensions.
+//! The server side of WebSocket framing (RFC 6455), for streaming bytes. Long messages are delivered in pieces, so a
+//! client cannot make the node buffer much. Extensions are not supported.
 
 use std::io;
 
@@ -29,9 +29,9 @@ pub(super) enum Incoming {
     /// A piece of a message. Text is treated like bytes.
     Piece {
         bytes: Bytes,
-        /// The message begins with it.
+        /// This is the first piece of its message.
         begins: bool,
-        /// The message ends with it.
+        /// This is the last piece of its message.
         ends: bool,
     },
     /// To be answered with a pong of the same content.
@@ -57,8 +57,8 @@ pub(super) struct Reader<R> {
     begins: bool,
 }
 
-fn invalid(what: &str) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, what)
+fn invalid(message: &str) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, message)
 }
 
 impl<R: AsyncRead + Unpin> Reader<R> {
@@ -138,7 +138,7 @@ impl<R: AsyncRead + Unpin> Reader<R> {
         }))
     }
 
-    /// Takes what has arrived of a data frame. None if it is nothing new.
+    /// Takes the part of a data frame that has arrived. `None` if there is nothing new.
     fn piece(&mut self, mut frame: Frame) -> Option<Incoming> {
         let left = frame.length - frame.done;
         let here = (self.buffer.len().min(PIECE_BYTES_MAX) as u64).min(left);
@@ -214,7 +214,7 @@ impl<W: AsyncWrite + Unpin> Writer<W> {
         self.frame(BINARY, [&[channel], bytes]).await
     }
 
-    /// Answers a ping, or shows without one that this side is there.
+    /// Answers a ping. Also sent without a ping, as a keep-alive.
     pub(super) async fn pong(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.frame(PONG, [&[], bytes]).await
     }
@@ -260,7 +260,7 @@ mod tests {
     async fn read(sent: &[u8], part: usize) -> io::Result<Vec<Incoming>> {
         let (mut near, far) = tokio::io::duplex(part);
         let sending = async move {
-            // The reader may have seen enough.
+            // The reader may have stopped early.
             let _ = near.write_all(sent).await;
         };
         let reading = async {

@@ -52,9 +52,9 @@ pub(super) async fn write(
             resource::Verb::Update(checked(object, &options)?)
         }
         Verb::Patch => {
-            let (how, document) = body::patch(&call, &body, &mut held).await?;
-            call.query.check_patch(how)?;
-            resource::Verb::Patch(how, checked(document, &options)?)
+            let (patch_type, document) = body::patch(&call, &body, &mut held).await?;
+            call.query.check_patch(patch_type)?;
+            resource::Verb::Patch(patch_type, checked(document, &options)?)
         }
         Verb::Delete | Verb::DeleteCollection => {
             let deletion = body::deletion(&call, &body).await?;
@@ -106,7 +106,7 @@ fn request(call: Call, verb: resource::Verb, options: Options) -> Request {
     }
 }
 
-/// An answer for another version of the API than the stored one. A `Status` stays as it is.
+/// Converts a response body from the stored API version to the requested one. A `Status` is left unchanged.
 fn translated(body: Bytes, translate: Option<fn(&mut Value)>) -> Bytes {
     let Some(translate) = translate else {
         return body;
@@ -120,7 +120,8 @@ fn translated(body: Bytes, translate: Option<fn(&mut Value)>) -> Bytes {
     }
 }
 
-/// An answer as `PartialObjectMetadata`. What has no name, as a `Status` or a list, stays as it is.
+/// Converts a response body to `PartialObjectMetadata`. A body without a name, such as a `Status` or a list, is left
+/// unchanged.
 fn metadata_only(body: Bytes) -> Bytes {
     match serde_json::from_slice::<Value>(&body) {
         Ok(object) if object["metadata"]["name"].is_string() => partial(object).to_string().into(),
@@ -142,22 +143,22 @@ fn whole_collection(call: &Call, deletion: Deletion) -> Result<resource::Verb, S
     })
 }
 
-/// Handles keys that occur twice, by `fieldValidation`: returns an error, warnings, or nothing. An error also names the
-/// unknown fields of a whole object, because nobody looks for them after it.
+/// Handles duplicate keys according to `fieldValidation`: returns an error, warnings, or nothing. The error also lists
+/// the unknown fields of a whole object, because the request fails before the later check for them.
 fn duplicates(
     place: &ResourcePath,
     document: &Document,
     is_whole: bool,
     options: &Options,
 ) -> Result<Vec<String>, Status> {
-    let told: Vec<String> = document
+    let messages: Vec<String> = document
         .duplicates
         .iter()
         .map(|path| format!("duplicate field {path:?}"))
         .collect();
     match options.field_validation.as_str() {
         "Ignore" => Ok(Vec::new()),
-        "Strict" if !told.is_empty() => {
+        "Strict" if !messages.is_empty() => {
             let row = place.kind.row();
             let (kind, version) = (row.kind, row.version);
             let schema = schema::root(&row.api_version(), kind).filter(|_| is_whole);
@@ -166,12 +167,12 @@ fn duplicates(
                 .into_iter()
                 .flatten()
                 .map(|problem| problem.message);
-            let told: Vec<String> = unknown.chain(told).collect();
+            let messages: Vec<String> = unknown.chain(messages).collect();
             Err(Status::bad_request(format!(
                 "{kind} in version {version:?} cannot be handled as a {kind}: strict decoding error: {}",
-                told.join(", ")
+                messages.join(", ")
             )))
         }
-        _ => Ok(told),
+        _ => Ok(messages),
     }
 }

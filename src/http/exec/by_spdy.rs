@@ -1,4 +1,5 @@
-//! The same for kubectl before version 1.31: it opens a SPDY stream for each channel, and says by a header which one.
+//! `exec` and `attach` for kubectl before version 1.31, which opens one SPDY stream for each channel and names the
+//! channel in a header.
 
 use std::future::ready;
 use std::io;
@@ -23,7 +24,7 @@ pub(super) const PROTOCOL: &str = "v4.channel.k8s.io";
 /// How long a client may take to open its streams (the kubelet's `DefaultStreamCreationTimeout`).
 const STREAMS_WITHIN: Duration = Duration::from_secs(30);
 
-/// The streams that a client opens, by the header `streamtype`. Those that it does not want are absent.
+/// The streams that a client opens, by the header `streamtype`. Streams that the client does not need are absent.
 #[derive(Clone, Copy, Debug, Default)]
 struct Streams {
     error: Option<u32>,
@@ -81,7 +82,7 @@ impl Streams {
     }
 }
 
-pub(super) async fn converse(
+pub(super) async fn serve_session(
     stream: BoxStream,
     wanted: usize,
     nodes: &Recipient<OpenStream>,
@@ -92,7 +93,7 @@ pub(super) async fn converse(
     let opening = Streams::opened(&mut reader, &mut writer, wanted);
     let streams = timeout(STREAMS_WITHIN, opening).await??;
     let reads = reads(&open.target);
-    let said: Value = match connect_to(nodes, open).await {
+    let outcome: Value = match connect_to(nodes, open).await {
         Ok(Exec {
             stdin,
             size,
@@ -103,7 +104,7 @@ pub(super) async fn converse(
             let mut listening = pin!(listen(&mut reader, streams, client));
             tokio::select! {
                 biased;
-                ended = tell(&mut writer, streams, &mut output, asked) => match ended {
+                ended = send_output(&mut writer, streams, &mut output, asked) => match ended {
                     Ok(ended) => status(&ended),
                     Err(error) => {
                         if reads {
@@ -124,19 +125,19 @@ pub(super) async fn converse(
     };
     if let Some(error) = streams.error {
         writer
-            .data(error, said.to_string().as_bytes(), false)
+            .data(error, outcome.to_string().as_bytes(), false)
             .await?;
     }
     for stream in streams.iter() {
         writer.data(stream, b"", true).await?;
     }
     let closed = async { while let Ok(Some(_)) = reader.next().await {} };
-    // If it does not close, this side does.
+    // If the client does not close the connection in time, the server closes it.
     let _ = timeout(LINGER, closed).await;
     Ok(())
 }
 
-async fn tell(
+async fn send_output(
     writer: &mut Writer<WriteHalf<BoxStream>>,
     streams: Streams,
     output: &mut mpsc::Receiver<ExecOutput>,
@@ -162,7 +163,7 @@ async fn tell(
     }
 }
 
-/// Passes on what the client sends until it has left.
+/// Forwards the client's messages until it disconnects.
 async fn listen(
     reader: &mut Reader<ReadHalf<BoxStream>>,
     streams: Streams,
@@ -171,7 +172,7 @@ async fn listen(
     while let Some(frame) = reader.next().await? {
         match frame {
             Frame::Ping(id) => {
-                // If there is no room, an answer is about to be sent anyway.
+                // If the queue is full, a pong is about to be sent anyway.
                 let _ = client
                     .pings
                     .try_send(Bytes::copy_from_slice(&id.to_be_bytes()));

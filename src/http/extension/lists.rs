@@ -1,6 +1,7 @@
 //! Fetches the resource lists of extension API servers, for discovery.
 //!
-//! Each client asks for all groups at once, so a server that is slow to answer must not delay them: it is asked seldom.
+//! Clients request all groups at once, so one slow server would delay all discovery. Results are therefore cached, and
+//! a server that failed is retried less often the slower it was.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,19 +21,19 @@ use crate::resource::discovery::extensions::{self, Extension};
 use crate::resource::rbac::{MASTERS, User};
 use crate::store::View;
 
-/// How long all servers together may take to say what they have.
-const ANSWERS_MAX: Duration = Duration::from_secs(1);
-/// An answer counts for so long. Servers get new resources only when they are replaced.
-const FRESH: Duration = Duration::from_secs(30);
-/// After a failure a server is not asked for so many times the time that was lost.
-const LOST_TIMES: u32 = 60;
-/// The longest answer in bytes: some 200 resources.
+/// The timeout for fetching the lists of all servers.
+const FETCH_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a list is cached. Servers get new resources only when they are replaced.
+const CACHE_TTL: Duration = Duration::from_secs(30);
+/// After a failure, the next attempt waits this many times as long as the failed attempt took.
+const BACKOFF_FACTOR: u32 = 60;
+/// The longest response in bytes: about 200 resources.
 const LIST_BYTES_MAX: usize = 64 << 10;
-/// How many are asked; clients know the others only by their group and version.
-const ASKED_MAX: usize = 64;
-/// How many are asked at once.
+/// The most servers whose lists are fetched. For further servers, clients only see the group and version.
+const SERVERS_MAX: usize = 64;
+/// The most servers that are queried concurrently.
 const AT_ONCE_MAX: usize = 16;
-/// Who asks, with the rights that the other server may demand.
+/// The user name for these requests. It is sent with full permissions, which the server may require.
 const USER: &str = "system:kube-aggregator";
 
 /// The groups of other servers with their resources, for the aggregated form of `/apis`.
@@ -45,7 +46,7 @@ pub(in crate::http) async fn aggregated(
         return Vec::new();
     }
     let mut lists = context.extension_discovery.0.lock().await;
-    let asked = &servers[..servers.len().min(ASKED_MAX)];
+    let asked = &servers[..servers.len().min(SERVERS_MAX)];
     let began = Instant::now();
     lists.retain(|name, known| {
         let is = |one: &Extension| one.name == *name && one.changed == known.changed;
@@ -57,23 +58,27 @@ pub(in crate::http) async fn aggregated(
             .is_none_or(|known| known.until <= began)
     };
     let due: Vec<&Extension> = asked.iter().filter(is_due).collect();
-    let mut heard = BTreeMap::new();
+    let mut results = BTreeMap::new();
     let answers = stream::iter(&due).map(|one| async move {
         let resources = ask(context, view, one).await;
         (&one.name, resources, began.elapsed())
     });
     let answers = answers.buffer_unordered(AT_ONCE_MAX);
-    let note = answers.for_each(|(name, resources, took)| {
-        heard.insert(name, (resources, took));
+    let collect_results = answers.for_each(|(name, resources, took)| {
+        results.insert(name, (resources, took));
         std::future::ready(())
     });
-    // Who has not answered by then has failed.
-    let _ = timeout(ANSWERS_MAX, note).await;
+    // Servers that have not responded by then count as failed.
+    let _ = timeout(FETCH_TIMEOUT, collect_results).await;
     for one in due {
-        let (resources, took) = heard.remove(&one.name).unwrap_or((None, ANSWERS_MAX));
+        let (resources, took) = results.remove(&one.name).unwrap_or((None, FETCH_TIMEOUT));
         let is_current = resources.is_some();
         let before = lists.remove(&one.name).map(|known| known.resources);
-        let pause = if is_current { FRESH } else { took * LOST_TIMES };
+        let pause = if is_current {
+            CACHE_TTL
+        } else {
+            took * BACKOFF_FACTOR
+        };
         let known = ServerResources {
             changed: one.changed,
             until: Instant::now() + pause,
@@ -88,7 +93,7 @@ pub(in crate::http) async fn aggregated(
     })
 }
 
-/// Asks a server for its resources. `None` if its answer is none.
+/// Fetches the resources of a server. `None` if it fails or its response is invalid.
 async fn ask(context: &Context, view: &View, server: &Extension) -> Option<Vec<Value>> {
     let request = hyper::Request::get(format!("/apis/{}", server.group_version()));
     let request = request.header("accept", "application/json");
@@ -109,7 +114,7 @@ async fn ask(context: &Context, view: &View, server: &Extension) -> Option<Vec<V
     }
     let body = Limited::new(answer.into_body(), LIST_BYTES_MAX);
     let body = body.collect().await.ok()?.to_bytes();
-    // With its types, because a client that cannot read one group may give up on all.
+    // Parsed with the real type, because a client that cannot parse one group may reject all groups.
     let list: APIResourceList = serde_json::from_slice(&body).ok()?;
     Some(extensions::resources(server, &list.resources))
 }

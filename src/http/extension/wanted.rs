@@ -1,5 +1,5 @@
-//! [`Wanted`]: what a request for another API server wants to do, by the rules with which such servers read it themselves
-//! (`k8s.io/apiserver/pkg/endpoints/request/requestinfo.go`).
+//! [`Wanted`]: the verb and resource of a request for an extension API server. The path is parsed by the same rules
+//! that such servers use (`k8s.io/apiserver/pkg/endpoints/request/requestinfo.go`).
 
 use actix_web::http::Method;
 
@@ -9,14 +9,14 @@ use super::super::selection::required_name;
 use crate::resource::Status;
 use crate::resource::rbac::{Access, Target};
 
-/// What a request wants.
+/// The parsed verb and target of a request.
 #[derive(Debug, Default)]
 pub(super) struct Wanted {
     verb: String,
-    /// If it is no resource.
+    /// The path of a non-resource request.
     path: String,
     group: String,
-    /// "" for a path.
+    /// "" for a non-resource request.
     resource: String,
     subresource: String,
     namespace: String,
@@ -24,10 +24,10 @@ pub(super) struct Wanted {
 }
 
 impl Wanted {
-    /// Reads a path, which starts with `/apis/GROUP/VERSION` unless it is no resource.
+    /// Parses a path. The path of a resource starts with `/apis/GROUP/VERSION`.
     pub(super) fn of(method: &Method, path: &str, query: &Query) -> Result<Self, Status> {
         let parts: Vec<&str> = path.trim_matches('/').split('/').collect();
-        // What is still encoded here may be another path for the other server.
+        // The extension server might decode remaining escapes, and so see a different path.
         let is_unclear =
             |part: &&str| part.is_empty() || part.contains('%') || [".", ".."].contains(part);
         if parts.iter().any(is_unclear) {
@@ -69,8 +69,8 @@ impl Wanted {
             _ => return Err(Status::method_not_allowed()),
         };
         let name = match verb {
-            // A client that may read only one object may also list and watch that one. The right to create or delete
-            // one must not be enough for others.
+            // A client that may read only one object may also list and watch that object. But permission to create or
+            // delete one object must not extend to other objects.
             "list" | "watch" => required_name(query.text("fieldSelector"))
                 .unwrap_or_default()
                 .to_owned(),
@@ -87,7 +87,7 @@ impl Wanted {
         })
     }
 
-    /// The right that it needs.
+    /// The permission that the request needs.
     pub(super) fn access(&self) -> Access<'_> {
         let target = if self.resource.is_empty() {
             Target::Path(&self.path)
@@ -106,7 +106,7 @@ impl Wanted {
         }
     }
 
-    /// Whether the answer may go on for as long as the client wants. Kubernetes sets no time limit for the same ones.
+    /// Whether this is a long-running request, which has no timeout. Kubernetes exempts the same requests.
     pub(super) fn lasts(&self) -> bool {
         const PARTS: [&str; 5] = ["attach", "exec", "log", "portforward", "proxy"];
         ["watch", "proxy"].contains(&self.verb.as_str())
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn paths_say_what_is_wanted() {
+    fn verb_and_resource_are_parsed_from_the_path() {
         let cases = [
             (Method::GET, "", "get /apis/g/v1"),
             (Method::GET, "/frogs", "list frogs/ /"),
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn a_path_that_another_server_may_read_otherwise_is_refused() {
+    fn an_ambiguous_path_is_refused() {
         for path in [
             "/namespaces/a/../b/frogs",
             "/frogs/./b",

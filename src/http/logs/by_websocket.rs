@@ -13,11 +13,11 @@ use crate::http::upgrade::{HEARTBEAT, LINGER};
 use crate::http::websocket::{Incoming, Reader, Writer};
 
 const BASE64: &str = "base64.binary.k8s.io";
-/// The subprotocols. A client that names none gets plain bytes, too.
+/// The subprotocols. A client that names no subprotocol gets plain bytes.
 pub(super) const PROTOCOLS: [&str; 2] = [BASE64, "binary.k8s.io"];
 
-/// Sends pieces as messages until the log ends or the client leaves. If `is_cut_off` says that the log did not end by
-/// itself, the connection breaks, so that nobody takes this for the end.
+/// Sends pieces as messages until the log ends or the client disconnects. If `is_cut_off` shows that the log was
+/// aborted, the connection is dropped without a close frame, so that the client does not mistake this for the end.
 pub(super) async fn send(
     stream: BoxStream,
     protocol: &str,
@@ -47,7 +47,7 @@ pub(super) async fn send(
     }
     writer.close().await?;
     let closed = async { while let Ok(Some(_)) = reader.next().await {} };
-    // If it does not close, this side does.
+    // If the client does not close the connection in time, the server closes it.
     let _ = timeout(LINGER, closed).await;
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Forwards the ports of a query by WebSocket channels, as `kubernetes` for Python and `kube` for Rust want it.
+//! Forwards the ports in a query over WebSocket channels, for the clients `kubernetes` (Python) and `kube` (Rust).
 
 use std::collections::BTreeMap;
 use std::io;
@@ -9,7 +9,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
-use super::{PIECES_MAX, Pod, Said};
+use super::{PIECES_MAX, Pod, PortEvent};
 use crate::env::network::BoxStream;
 use crate::http::upgrade::{HEARTBEAT, LINGER};
 use crate::http::websocket::{Incoming, Reader, Writer};
@@ -26,24 +26,24 @@ pub(super) async fn serve(stream: BoxStream, pod: &Pod, ports: Vec<u16>) -> io::
         let (sender, input) = mpsc::channel(PIECES_MAX);
         inputs.insert(channel, sender);
         let out = out.clone();
-        let say = async move |said| {
-            // An error means that the client has left, which ends everything.
-            let _ = match said {
-                Said::Data(bytes) => out.send((channel, bytes)).await,
-                Said::Ended(Some(why)) => out.send((channel + 1, Bytes::from(why))).await,
-                Said::Ended(None) => Ok(()),
+        let emit = async move |event| {
+            // An error means that the client has disconnected, which ends all connections.
+            let _ = match event {
+                PortEvent::Data(bytes) => out.send((channel, bytes)).await,
+                PortEvent::Ended(Some(why)) => out.send((channel + 1, Bytes::from(why))).await,
+                PortEvent::Ended(None) => Ok(()),
             };
         };
-        connections.spawn_local(pod.clone().carry(port, input, say));
+        connections.spawn_local(pod.clone().carry(port, input, emit));
     }
     drop(out);
     let mut listen = std::pin::pin!(listen(read, inputs, pings));
     tokio::select! {
         biased;
         left = &mut listen => return left,
-        told = tell(write, &ports, messages, asked) => told?,
+        result = send_output(write, &ports, messages, asked) => result?,
     }
-    // If the client does not close, this side does.
+    // If the client does not close the connection in time, the server closes it.
     timeout(LINGER, listen).await.unwrap_or(Ok(()))
 }
 
@@ -58,7 +58,7 @@ async fn listen(
         let (mut bytes, begins) = match incoming {
             Incoming::Piece { bytes, begins, .. } => (bytes, begins),
             Incoming::Ping(ping) => {
-                // If there is no room, an answer is about to be sent anyway.
+                // If the queue is full, a pong is about to be sent anyway.
                 let _ = pings.try_send(ping);
                 continue;
             }
@@ -78,7 +78,7 @@ async fn listen(
     Ok(())
 }
 
-async fn tell(
+async fn send_output(
     write: WriteHalf<BoxStream>,
     ports: &[u16],
     mut messages: mpsc::Receiver<(u8, Bytes)>,

@@ -8,7 +8,7 @@ use tokio::io::{ReadHalf, WriteHalf};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
-use super::{PIECES_MAX, Pod, Said};
+use super::{PIECES_MAX, Pod, PortEvent};
 use crate::env::network::BoxStream;
 use crate::http::spdy::{self, Frame};
 
@@ -60,15 +60,15 @@ pub(super) async fn serve(stream: BoxStream, pod: &Pod) -> io::Result<()> {
     }
 }
 
-/// What a client has opened.
+/// The streams and connections that one client has opened.
 struct Forwarder<'a> {
     pod: &'a Pod,
     out: mpsc::Sender<Out>,
-    /// Streams whose partner has not come yet, by the client's id of the connection.
+    /// Streams that still wait for the other stream of their pair, by the client's id of the connection.
     pairs: BTreeMap<String, Pair>,
     /// Where the data of each stream goes.
     inputs: BTreeMap<u32, mpsc::Sender<Bytes>>,
-    /// They end with the client.
+    /// The forwarding tasks. They are aborted when the client disconnects.
     connections: JoinSet<()>,
 }
 
@@ -80,7 +80,7 @@ impl Forwarder<'_> {
             match frame {
                 Frame::Open { stream, headers } => {
                     let answer = self.open(stream, &headers);
-                    self.say(answer).await?;
+                    self.emit(answer).await?;
                 }
                 Frame::Data {
                     stream,
@@ -96,7 +96,7 @@ impl Forwarder<'_> {
                     }
                 }
                 Frame::Reset { stream } => drop(self.inputs.remove(&stream)),
-                Frame::Ping(id) => self.say(Out::Pong(id)).await?,
+                Frame::Ping(id) => self.emit(Out::Pong(id)).await?,
                 Frame::Goodbye => break,
             }
             self.inputs.retain(|_, input| !input.is_closed());
@@ -104,12 +104,12 @@ impl Forwarder<'_> {
         Ok(())
     }
 
-    async fn say(&self, out: Out) -> io::Result<()> {
-        let said = self.out.send(out).await;
-        said.map_err(|_| io::ErrorKind::BrokenPipe.into())
+    async fn emit(&self, out: Out) -> io::Result<()> {
+        let result = self.out.send(out).await;
+        result.map_err(|_| io::ErrorKind::BrokenPipe.into())
     }
 
-    /// Takes a new stream, and connects to the pod if it completes a pair. Returns the answer.
+    /// Accepts a new stream, and connects to the pod if it completes a pair. Returns the reply frame.
     fn open(&mut self, stream: u32, headers: &BTreeMap<String, String>) -> Out {
         let header = |name: &str| headers.get(name).map(String::as_str);
         let port = header("port").and_then(|port| port.parse::<u16>().ok());
@@ -145,11 +145,11 @@ impl Forwarder<'_> {
 
     fn connect(&mut self, port: u16, error: u32, data: u32, input: mpsc::Receiver<Bytes>) {
         let out = self.out.clone();
-        let say = async move |said| {
-            // An error means that the client has left, which ends everything.
-            let _ = match said {
-                Said::Data(bytes) => out.send(Out::Data(data, bytes, false)).await,
-                Said::Ended(why) => {
+        let emit = async move |event| {
+            // An error means that the client has disconnected, which ends all connections.
+            let _ = match event {
+                PortEvent::Data(bytes) => out.send(Out::Data(data, bytes, false)).await,
+                PortEvent::Ended(why) => {
                     let why = Bytes::from(why.unwrap_or_default());
                     let _ = out.send(Out::Data(error, why, true)).await;
                     out.send(Out::Data(data, Bytes::new(), true)).await
@@ -157,6 +157,6 @@ impl Forwarder<'_> {
             };
         };
         self.connections
-            .spawn_local(self.pod.clone().carry(port, input, say));
+            .spawn_local(self.pod.clone().carry(port, input, emit));
     }
 }

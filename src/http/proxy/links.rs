@@ -1,4 +1,5 @@
-//! Links of web pages that were read through the API. A link to `/a` would lead to the API's own `/a`.
+//! Rewrites links in web pages that are read through the API's proxy. A link to `/a` would otherwise lead to the API's
+//! own `/a`.
 
 use bytes::{Bytes, BytesMut};
 use http_body_util::BodyExt;
@@ -9,7 +10,7 @@ const PAGE_BYTES_MAX: usize = 1 << 20;
 /// Attributes with links.
 const ATTRIBUTES: [&str; 5] = ["action", "data", "href", "poster", "src"];
 
-/// Reads a page, and whether that was all of it.
+/// Reads a page up to the size limit. The flag says whether the page is complete.
 pub(super) async fn read(body: &mut Incoming) -> hyper::Result<(Bytes, bool)> {
     let mut page = BytesMut::new();
     while page.len() <= PAGE_BYTES_MAX {
@@ -23,7 +24,7 @@ pub(super) async fn read(body: &mut Incoming) -> hyper::Result<(Bytes, bool)> {
     Ok((page.freeze(), false))
 }
 
-/// A link of the program, as it is seen from outside.
+/// Rewrites one link so that it leads through the proxy.
 pub(super) fn through(link: &str, prefix: &str) -> String {
     if link.starts_with('/') && !link.starts_with("//") && !link.starts_with(prefix) {
         format!("{prefix}{link}")
@@ -69,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_links_to_the_programs_own_root_change() {
+    fn only_links_that_start_at_the_root_are_rewritten() {
         for (page, changed) in [
             (r#"<a href="/b">"#, r#"<a href="/p/b">"#),
             ("<img SRC='/b' alt='/c'>", "<img SRC='/p/b' alt='/c'>"),

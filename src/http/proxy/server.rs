@@ -8,17 +8,17 @@ use crate::http::route::ResourcePath;
 use crate::resource::Status;
 use crate::store::View;
 
-/// The port of a pod that names none.
+/// The default port, for a pod that declares no ports.
 const HTTP: u16 = 80;
 
-/// A program that answers HTTP.
+/// An HTTP server in a pod.
 #[derive(Debug)]
 pub(super) struct Server {
     pub(super) open: OpenStream,
     pub(super) has_tls: bool,
 }
 
-/// The name of an object or port, split.
+/// The parts of `[https:|http:]NAME[:PORT]`.
 struct Wanted<'a> {
     has_tls: bool,
     name: &'a str,
@@ -44,7 +44,7 @@ impl<'a> Wanted<'a> {
 }
 
 impl Server {
-    /// Finds the pod, or one of those behind a Service. `turn` decides which one.
+    /// Finds the named pod, or one of the pods behind a Service. `turn` selects among a Service's pods.
     pub(super) fn find(view: &View, place: &ResourcePath, turn: usize) -> Result<Self, Status> {
         let text = place.name.as_deref().unwrap_or_default();
         let namespace = place.namespace.as_deref().unwrap_or_default();
