@@ -1,5 +1,5 @@
-//! [`Authorities`]: who signs a cluster's certificates. There are two realms, so that no user's certificate ever opens a
-//! connection that is for members.
+//! [`Authorities`]: the certificate authorities of a cluster. Each [`Realm`] has its own, so that a user's certificate
+//! is never accepted on a connection between members.
 
 use std::net::IpAddr;
 use std::time::{Duration, SystemTime};
@@ -45,12 +45,12 @@ pub enum Realm {
     Api,
     /// Connections between members.
     Members,
-    /// Nodes that have no secret, to members.
+    /// Connections from workers (nodes without the secret) to members.
     Workers,
 }
 
 impl Realm {
-    /// The purpose of the key, and what authorities' names begin with.
+    /// The purpose string from which the key is derived, and the prefix of the authority's name.
     pub(crate) fn words(self) -> (&'static str, &'static str) {
         match self {
             Self::Api => ("certificate authority", "kagero"),
@@ -71,7 +71,7 @@ pub enum Uses {
     Both,
 }
 
-/// What a certificate shall say.
+/// The content of a certificate that is to be issued.
 #[derive(Clone, Debug)]
 pub struct Leaf<'a> {
     /// Common name: the user.
@@ -91,7 +91,7 @@ pub struct Leaf<'a> {
 /// A certificate and its private key, all in DER.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Pair {
-    /// The certificate, and what leads from it to an older authority.
+    /// The certificate, followed by the intermediate that links it to an older authority, if there is one.
     pub chain: Vec<Vec<u8>>,
     /// The key as PKCS #8.
     pub key: Vec<u8>,
@@ -107,7 +107,7 @@ pub(crate) struct Authority {
 
 /// The authorities of a realm: one, or two while the secret is being replaced.
 pub struct Authorities {
-    /// The newest first, which signs.
+    /// The authorities, the newest first. The newest one signs.
     pub(crate) all: Vec<Authority>,
     /// The newest authority's key, signed by the older one, for clients that trust only the older one.
     bridge: Option<Vec<u8>>,
@@ -121,7 +121,7 @@ impl Authorities {
             .map(|secret| Authority::new(secret, realm))
             .collect();
         let bridge = match &all[..] {
-            [newest, older, ..] => Some(older.vouch_for(newest)),
+            [newest, older, ..] => Some(older.cross_sign(newest)),
             _ => None,
         };
         Self { all, bridge }
@@ -132,12 +132,12 @@ impl Authorities {
         self.all.iter().map(|authority| &*authority.certificate)
     }
 
-    /// The fingerprint of the newest one's secret.
+    /// The fingerprint of the newest authority's secret.
     pub fn fingerprint(&self) -> &str {
         &self.all[0].fingerprint
     }
 
-    /// Makes a certificate with a new key. `entropy` is fresh random bytes, which nobody else may know.
+    /// Issues a certificate with a new key. `entropy` must be fresh, secret random bytes.
     pub fn issue(&self, leaf: &Leaf<'_>, entropy: [u8; 32]) -> Result<Pair, der::Error> {
         let key = secret_key(&entropy, "key");
         let public = public(SigningKey::from(&key).verifying_key());
@@ -147,7 +147,7 @@ impl Authorities {
         })
     }
 
-    /// Makes a certificate for a key that somebody else keeps. `entropy` is fresh.
+    /// Issues a certificate for an existing public key. `entropy` must be fresh random bytes.
     pub(crate) fn certify(
         &self,
         leaf: &Leaf<'_>,
@@ -174,7 +174,7 @@ impl Authorities {
         Ok(chain.collect())
     }
 
-    /// Makes the certificate of a user who has a key already, and what leads from it to an older authority.
+    /// Issues a certificate for a user who already has a key. The chain includes the link to an older authority.
     pub fn grant(
         &self,
         request: &CertificateRequest,
@@ -198,7 +198,7 @@ impl Authority {
         let (purpose, prefix) = realm.words();
         let key = SigningKey::from(&secret_key(secret, purpose));
         let fingerprint = fingerprint(secret);
-        // Two secrets' authorities need two names: Go and OpenSSL look issuers up by name first.
+        // The authorities of two secrets need different names, because Go and OpenSSL look up issuers by name first.
         let name = subject(&format!("{prefix}-{fingerprint}"), &[]).expect("a short name");
         let certificate = authority(&name, &name, 1, &key, &key);
         Self {
@@ -209,7 +209,7 @@ impl Authority {
         }
     }
 
-    fn vouch_for(&self, newer: &Self) -> Vec<u8> {
+    fn cross_sign(&self, newer: &Self) -> Vec<u8> {
         authority(&self.name, &newer.name, 2, &newer.key, &self.key)
     }
 }
@@ -270,7 +270,7 @@ pub(crate) fn pkcs8(key: &SecretKey) -> Vec<u8> {
     document.as_bytes().to_vec()
 }
 
-/// A P-256 key from bytes that only its owner knows.
+/// Derives a P-256 key from secret bytes.
 pub(crate) fn secret_key(bytes: &[u8], purpose: &str) -> SecretKey {
     // One in 2^32 results is not a key of this curve; the next one is taken then.
     let mut keys = (0..u8::MAX).map(|number| derive(bytes, &format!("{purpose} {number}")));
@@ -278,7 +278,7 @@ pub(crate) fn secret_key(bytes: &[u8], purpose: &str) -> SecretKey {
     key.expect("255 results in a row do not fail")
 }
 
-/// A subject. Each group is a part of its own, in the order that kubectl's certificates have.
+/// Builds a subject. Each group is a separate component, in the same order as in kubectl's certificates.
 fn subject(user: &str, groups: &[String]) -> Result<Name, der::Error> {
     let mut parts = RdnSequence::default();
     let groups = groups.iter().map(|group| (ORGANISATION, &**group));
@@ -318,7 +318,7 @@ impl BuilderProfile for Profile {
         self.subject.clone()
     }
 
-    /// What strict clients ask for (Python from 3.13 on wants both key identifiers).
+    /// The extensions that strict clients require (Python 3.13 and later needs both key identifiers).
     fn build_extensions(
         &self,
         own_key: SubjectPublicKeyInfoRef<'_>,

@@ -12,7 +12,7 @@ use x509_cert::time::Time;
 use crate::authority::{Authorities, Authority, CLIENT_AUTH, Realm};
 use crate::subject::{COMMON_NAME, ORGANISATION, texts};
 
-/// The most characters of an unknown issuer's name that are repeated to the client, who has chosen them.
+/// The most characters of an unknown issuer's name in an error message. The client controls that name.
 const ISSUER_CHARS_MAX: usize = 100;
 
 const MONTHS: [&str; 12] = [
@@ -37,7 +37,7 @@ pub struct ClientCertificate {
     pub user: String,
     /// Its organisations; none if it is refused.
     pub groups: Vec<String>,
-    /// Why the certificate is refused, as a sentence without a full stop. Then the user is not proven.
+    /// Why the certificate is refused, as a sentence without a full stop. If it is set, `user` must not be trusted.
     pub problem: Option<String>,
 }
 
@@ -55,7 +55,7 @@ impl Authorities {
         let problem = self.problem(&certificate, now);
         ClientCertificate {
             user: texts(COMMON_NAME).pop().unwrap_or_default(),
-            // A stranger's certificate may name a thousand, which would be kept with his connection.
+            // An untrusted certificate may list a thousand groups, which would stay in memory with its connection.
             groups: match problem {
                 None => texts(ORGANISATION),
                 Some(_) => Vec::new(),
@@ -66,7 +66,7 @@ impl Authorities {
 
     fn problem(&self, certificate: &Certificate, now: SystemTime) -> Option<String> {
         if !self.all.iter().any(|one| one.has_signed(certificate)) {
-            // Only the common name: to write out a thousand attributes takes 5 ms.
+            // Only the common name is shown, because formatting a thousand attributes takes 5 ms.
             let issuer = texts(certificate.tbs_certificate().issuer(), COMMON_NAME).pop();
             let issuer: String = issuer
                 .unwrap_or_default()
@@ -121,12 +121,14 @@ impl Authority {
 /// is not a Kagero cluster.
 pub fn issuers_fingerprint(der: &[u8]) -> Option<String> {
     let (cluster, fingerprint) = issuer(der)?;
-    // It is logged, and anybody may have written it.
-    let is_one = fingerprint.len() == 8 && fingerprint.bytes().all(|byte| byte.is_ascii_hexdigit());
-    (is_one && cluster.starts_with("kagero")).then_some(fingerprint)
+    // The value is logged and may come from an attacker, so its form is checked.
+    let is_valid =
+        fingerprint.len() == 8 && fingerprint.bytes().all(|byte| byte.is_ascii_hexdigit());
+    (is_valid && cluster.starts_with("kagero")).then_some(fingerprint)
 }
 
-/// What the authority is for that a certificate names as its issuer. Whether it has made the certificate, TLS knows.
+/// The realm of the authority that a certificate names as its issuer. The signature is not verified here; TLS does
+/// that.
 pub fn issuers_realm(der: &[u8]) -> Option<Realm> {
     let (cluster, _) = issuer(der)?;
     let mut all = [Realm::Api, Realm::Members, Realm::Workers].into_iter();
@@ -213,7 +215,7 @@ mod tests {
         let server = problem(&issue(&ours, Uses::Server), now());
         assert!(server.contains("a server's"), "{server}");
         assert!(problem(b"0", now()).contains("cannot be read"));
-        // A member's certificate is not a user's, whatever it says.
+        // A member's certificate is never accepted as a user's, whatever its subject is.
         let members = Authorities::new(&secret(&["one"]), Realm::Members);
         assert!(problem(&issue(&members, Uses::Both), now()).contains("another cluster"));
         // The right issuer's name does not help.
@@ -230,7 +232,8 @@ mod tests {
         let (old, new, both) = (api(&["old"]), api(&["new"]), api(&["new", "old"]));
         assert_eq!(roots(&old), roots(&api(&["old"])));
         assert_eq!(roots(&both), [roots(&new), roots(&old)].concat());
-        let judge = |by: &Authorities, whose| by.judge(&issue(whose, Uses::Client), now()).problem;
+        let judge =
+            |by: &Authorities, signer| by.judge(&issue(signer, Uses::Client), now()).problem;
         assert_eq!(judge(&both, &old), None);
         assert_eq!(judge(&both, &new), None);
         assert_eq!(judge(&new, &both), None);

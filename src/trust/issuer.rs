@@ -1,6 +1,8 @@
-//! [`IssuerKeys`]: the public keys of another issuer of tokens (RFC 7517), such as a company's login service, and what they prove.
+//! [`IssuerKeys`]: the public keys (RFC 7517) of an external token issuer, such as a company's login service. They
+//! verify that issuer's tokens.
 //!
-//! A key says for which algorithm it is, so a token cannot choose a weaker one. Symmetric keys are none that anybody should publish.
+//! Each key determines its algorithm, so a token cannot choose a weaker one. Symmetric keys are not accepted, because a
+//! published symmetric key is not secret.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
@@ -9,23 +11,23 @@ use serde::Deserialize;
 
 use crate::jwt::TOKEN_BYTES_MAX;
 
-/// The keys that count, the newest set that the issuer has published.
+/// The newest set of keys that the issuer has published.
 #[derive(Clone, Debug, Default)]
 pub struct IssuerKeys(Vec<Key>);
 
-/// Why a token proves nothing.
+/// Why a token could not be verified.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unproven {
-    /// It has not the form of a token.
+    /// The text does not have the form of a token.
     #[error("this is no token")]
     Malformed,
-    /// Its key is not among these; there may be newer ones.
+    /// The token's key is not in this set. The issuer may have published newer keys.
     #[error("its issuer has no key {0:?}")]
     UnknownKey(String),
-    /// The signature is of another algorithm than the key.
+    /// The token's algorithm does not match its key.
     #[error("it is signed by {0:?}, and its issuer's key is not for that")]
     Algorithm(String),
-    /// Somebody has changed it, or made it up.
+    /// The signature is invalid: the token was altered or forged.
     #[error("its signature is wrong")]
     Forged,
 }
@@ -57,10 +59,10 @@ struct Header {
 }
 
 impl IssuerKeys {
-    /// Reads a key set. Keys that are for something else are left out, as the standard wants it.
+    /// Parses a key set. Keys for other uses than signatures are skipped, as the standard requires.
     ///
     /// # Errors
-    /// If it is none.
+    /// Fails if the text is not a key set.
     pub fn parse(text: &[u8]) -> Result<Self, serde_json::Error> {
         #[derive(Deserialize)]
         struct Set {
@@ -69,11 +71,12 @@ impl IssuerKeys {
         let set: Set = serde_json::from_slice(text)?;
         let keys = set.keys.into_iter();
         let keys = keys.filter_map(|key| serde_json::from_value::<Key>(key).ok());
-        let signs = |key: &Key| key.r#use.as_deref().is_none_or(|what| what == "sig");
+        let signs = |key: &Key| key.r#use.as_deref().is_none_or(|key_use| key_use == "sig");
         Ok(Self(keys.filter(signs).collect()))
     }
 
-    /// What a token says, if one of these keys has signed it. Whether it still holds is for the caller to judge.
+    /// Returns a token's claims, if one of these keys has signed it. The caller must check that the token has not
+    /// expired.
     pub fn claims(&self, token: &str) -> Result<Vec<u8>, Unproven> {
         if token.len() > TOKEN_BYTES_MAX {
             return Err(Unproven::Malformed);
@@ -121,7 +124,7 @@ impl Key {
             let key = RsaPublicKeyComponents { n, e };
             return key.verify(parameters, text, proof).is_ok();
         }
-        // Both coordinates, which begin with 4 (SEC 1, 2.3.3).
+        // An uncompressed point: the byte 4, followed by both coordinates (SEC 1, 2.3.3).
         let point = [vec![4], x.clone(), y].concat();
         let checked = match algorithm {
             "ES256" => UnparsedPublicKey::new(&signature::ECDSA_P256_SHA256_FIXED, point)
@@ -159,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_of_each_algorithm_proves_what_it_says() {
+    fn a_token_of_each_algorithm_is_verified() {
         let mut tokens = TOKENS.lines();
         for algorithm in ["RS256", "RS512", "PS256", "ES256", "ES384", "EdDSA"] {
             let token = tokens.next().unwrap();

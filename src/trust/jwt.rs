@@ -1,7 +1,7 @@
-//! [`TokenKeys`]: signs tokens and checks signatures: JSON Web Tokens (RFC 7519) by ES256 (RFC 7518, 3.4), and no other
-//! algorithm, so a token cannot choose a weak one.
+//! [`TokenKeys`]: signs and verifies JSON Web Tokens (RFC 7519). Only ES256 (RFC 7518, 3.4) is supported, so a token
+//! cannot choose a weak algorithm.
 //!
-//! The caller decides what a token says. It is JSON, which is not read here.
+//! The caller provides the claims as JSON. They are not parsed here.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
@@ -21,7 +21,7 @@ const UNCOMPRESSED: u8 = 4;
 /// A key with which others can check tokens.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PublicKey {
-    /// Its name in tokens.
+    /// The key id that tokens refer to.
     pub id: String,
     /// Its x coordinate: 32 bytes, as base64 for URLs.
     pub x: String,
@@ -30,7 +30,8 @@ pub struct PublicKey {
     point: Vec<u8>,
 }
 
-/// The fingerprint of the secret whose key a token names. Whether that key has signed it, only [`TokenKeys::claims`] knows.
+/// The fingerprint of the secret whose key a token names. The signature is not verified; [`TokenKeys::claims`] does
+/// that.
 pub fn signers_fingerprint(token: &str) -> Option<String> {
     let (header, _) = token.split_once('.')?;
     let header: Value = serde_json::from_slice(&BASE64.decode(header).ok()?).ok()?;
@@ -60,7 +61,7 @@ impl TokenKeys {
         }
     }
 
-    /// Makes a token that says this.
+    /// Returns a signed token with these claims.
     pub fn sign(&self, claims: &[u8]) -> String {
         let header = format!(r#"{{"alg":"ES256","kid":"{}"}}"#, self.public[0].id);
         let text = format!("{}.{}", BASE64.encode(header), BASE64.encode(claims));
@@ -68,7 +69,8 @@ impl TokenKeys {
         format!("{text}.{}", BASE64.encode(signature.to_bytes()))
     }
 
-    /// What a token says, if one of these keys has signed it. Whether it still holds is for the caller to judge.
+    /// Returns a token's claims, if one of these keys has signed it. The caller must check that the token has not
+    /// expired.
     pub fn claims(&self, token: &str) -> Option<Vec<u8>> {
         if token.len() > TOKEN_BYTES_MAX {
             return None;
@@ -113,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_says_what_it_was_made_for_to_who_has_the_secret() {
+    fn a_token_is_verified_only_with_the_secret_that_signed_it() {
         let [old, new] = ["0123456789abcdef", "fedcba9876543210"].map(|half| half.repeat(2));
         let token = TokenKeys::new(&secret(&old)).sign(b"{\"sub\":\"a\"}");
         let claims = |lines: &str| TokenKeys::new(&secret(lines)).claims(&token);

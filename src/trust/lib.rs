@@ -3,7 +3,7 @@
 //! Equal secrets give equal authorities, byte for byte, so they need not be stored. A cluster that lost all machines at
 //! once gets the same authorities again, and earlier kubeconfigs still work.
 //!
-//! This room is pure: the time and fresh random bytes are arguments. TLS itself is in `env/tls`.
+//! This crate is pure: the time and fresh random bytes are arguments. TLS itself is in `env/tls`.
 
 mod authority;
 mod client;

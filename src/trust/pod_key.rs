@@ -1,4 +1,4 @@
-//! [`PodKey`]: a key that a node makes for a pod, with the request that proves to a signer that it has the key.
+//! [`PodKey`]: a private key that a node generates for a pod, with a signed request that proves possession of the key.
 
 use p256::ecdsa::signature::Signer;
 use p256::ecdsa::{DerSignature, SigningKey};
@@ -15,20 +15,21 @@ const P384: &[u8] = b"\x06\x07\x2a\x86\x48\xce\x3d\x02\x01\x06\x05\x2b\x81\x04\x
 const ECDSA_SHA256: &[u8] = b"\x06\x08\x2a\x86\x48\xce\x3d\x04\x03\x02";
 const ECDSA_SHA384: &[u8] = b"\x06\x08\x2a\x86\x48\xce\x3d\x04\x03\x03";
 const ED25519: &[u8] = b"\x06\x03\x2b\x65\x70";
-/// An Ed25519 key as PKCS #8, up to its 32 bytes. ring would write version 2, which many programs cannot read.
+/// The PKCS #8 prefix of an Ed25519 key; the key's 32 bytes follow. ring would write version 2, which many programs
+/// cannot read.
 const ED25519_PKCS8: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
 
 /// A pod's key.
 pub struct PodKey {
     /// As PKCS #8.
     pub key: Vec<u8>,
-    /// A PKCS #10 request in DER that names the public half and nothing else: `stubPKCS10Request`.
+    /// A PKCS #10 request in DER that contains only the public key: `stubPKCS10Request`.
     pub stub: Vec<u8>,
     public: Vec<u8>,
 }
 
 impl PodKey {
-    /// Makes an ECDSA key on P-256. `entropy` is fresh random bytes, which nobody else may know.
+    /// Generates an ECDSA key on P-256. `entropy` must be fresh, secret random bytes.
     pub fn p256(entropy: [u8; 32]) -> Self {
         let key = secret_key(&entropy, "pod's key");
         let pair = SigningKey::from(&key);
@@ -42,7 +43,7 @@ impl PodKey {
         }
     }
 
-    /// Makes an Ed25519 key of such bytes.
+    /// Generates an Ed25519 key. `entropy` must be fresh, secret random bytes.
     pub fn ed25519(entropy: [u8; 32]) -> Self {
         let pair = Ed25519KeyPair::from_seed_unchecked(&entropy).expect("any 32 bytes are a key");
         let public = pair.public_key().as_ref().to_vec();
@@ -54,11 +55,11 @@ impl PodKey {
         }
     }
 
-    /// Makes an ECDSA key on P-384, which ring does only with a generator of its own. `None` if that fails.
+    /// Generates an ECDSA key on P-384. ring only does this with its own random generator. `None` if it fails.
     pub fn p384(random: &dyn SecureRandom) -> Option<Self> {
-        let how = &ECDSA_P384_SHA384_ASN1_SIGNING;
-        let key = EcdsaKeyPair::generate_pkcs8(how, random).ok()?;
-        let pair = EcdsaKeyPair::from_pkcs8(how, key.as_ref(), random).ok()?;
+        let signing = &ECDSA_P384_SHA384_ASN1_SIGNING;
+        let key = EcdsaKeyPair::generate_pkcs8(signing, random).ok()?;
+        let pair = EcdsaKeyPair::from_pkcs8(signing, key.as_ref(), random).ok()?;
         let public = pair.public_key().as_ref().to_vec();
         let signed = request_info(P384, &public);
         let proof = pair.sign(random, &signed).ok()?;
@@ -69,7 +70,8 @@ impl PodKey {
         })
     }
 
-    /// Whether a certificate in DER names this key. That finds a signer's mistake; it proves nothing.
+    /// Whether a certificate in DER contains this public key. This detects a signer's mistake; it is not a security
+    /// check.
     pub fn is_in(&self, certificate: &[u8]) -> bool {
         let mut parts = certificate.windows(self.public.len());
         parts.any(|part| part == self.public)
@@ -109,7 +111,7 @@ mod tests {
     use crate::CertificateRequest;
 
     #[test]
-    fn each_type_of_key_proves_itself() {
+    fn each_type_of_key_signs_a_valid_request() {
         let p384 = PodKey::p384(&ring::rand::SystemRandom::new()).unwrap();
         for mut key in [PodKey::p256([1; 32]), PodKey::ed25519([1; 32]), p384] {
             assert!(CertificateRequest::is_stub(&key.stub) && key.is_in(&key.stub));
@@ -119,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_with_a_subject_is_no_stub() {
+    fn a_request_with_a_subject_is_not_a_stub() {
         let pem = include_bytes!("testdata/p256.csr");
         let (_, der) = x509_cert::der::pem::decode_vec(pem).unwrap();
         assert!(!CertificateRequest::is_stub(&der));

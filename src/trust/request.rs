@@ -1,4 +1,4 @@
-//! [`CertificateRequest`]: what somebody sends who has a key and wants a certificate for it (PKCS #10).
+//! [`CertificateRequest`]: a certificate signing request (PKCS #10).
 
 use ring::signature::{self, UnparsedPublicKey, VerificationAlgorithm};
 use x509_cert::SubjectPublicKeyInfo;
@@ -8,7 +8,7 @@ use x509_cert::request::CertReq;
 
 use crate::subject::{COMMON_NAME, ORGANISATION, texts};
 
-/// A request whose author has proved to hold the key.
+/// A request whose signature was verified, so its author holds the private key.
 #[derive(Clone, Debug)]
 pub struct CertificateRequest {
     /// Its common name.
@@ -62,10 +62,10 @@ impl CertificateRequest {
         let curve = key.algorithm.parameters.as_ref();
         let curve = curve.and_then(|curve| curve.decode_as::<ObjectIdentifier>().ok());
         let curve = curve.as_ref().map(ToString::to_string);
-        let how = algorithm(&request.algorithm.oid.to_string(), curve.as_deref());
-        let how = how.ok_or(RequestError::Key)?;
-        let key_holds = UnparsedPublicKey::new(how, bits).verify(&signed, proof);
-        key_holds.map_err(|_| RequestError::Signature)?;
+        let verifier = algorithm(&request.algorithm.oid.to_string(), curve.as_deref());
+        let verifier = verifier.ok_or(RequestError::Key)?;
+        let verified = UnparsedPublicKey::new(verifier, bits).verify(&signed, proof);
+        verified.map_err(|_| RequestError::Signature)?;
         let subject = &request.info.subject;
         Ok(Self {
             user: texts(subject, COMMON_NAME).pop().unwrap_or_default(),

@@ -1,10 +1,11 @@
-//! [`Seals`]: signatures by which the cluster recognises what it has given to a worker, when the worker sends it back.
+//! [`Seals`]: HMACs over data that the cluster gives to a worker. When the worker sends the data back, they prove that
+//! it came from the cluster.
 
 use ring::hmac;
 
 use crate::secret::ClusterSecret;
 
-/// Seals things for a node: with one key, or with the newer of two while the secret is being replaced.
+/// Seals data for a node. While the secret is being replaced there are two keys, and the newer one is used to seal.
 pub struct Seals(Vec<hmac::Key>);
 
 impl Seals {
@@ -17,14 +18,14 @@ impl Seals {
         )
     }
 
-    /// The seal of something for a node.
+    /// Computes the seal of `thing` for a node.
     pub fn seal(&self, node: &str, thing: &[u8]) -> Vec<u8> {
         hmac::sign(&self.0[0], &sealed(node, thing))
             .as_ref()
             .to_vec()
     }
 
-    /// Whether this is the seal of this thing for this node.
+    /// Whether `seal` is valid for `thing` and this node.
     pub fn fits(&self, seal: &[u8], node: &str, thing: &[u8]) -> bool {
         let sealed = sealed(node, thing);
         let mut keys = self.0.iter();
@@ -32,7 +33,7 @@ impl Seals {
     }
 }
 
-/// No other node and thing give the same bytes, because no name has a zero.
+/// The bytes that are signed. They are unambiguous, because a node name cannot contain a zero byte.
 fn sealed(node: &str, thing: &[u8]) -> Vec<u8> {
     [node.as_bytes(), b"\0", thing].concat()
 }

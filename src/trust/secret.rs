@@ -5,13 +5,14 @@ use std::fmt::{self, Write};
 
 use ring::hkdf;
 
-/// The fewest characters of a secret. The authority's certificate is public, so anybody can test guesses at home.
+/// The fewest characters of a secret. The authority's certificate is public, so an attacker can test guesses offline.
 const CHARACTERS_MIN: usize = 32;
 /// The fewest different characters. `kagero secret` uses up to 16.
 const DIFFERENT_MIN: usize = 8;
-/// More means that something else was given: a certificate, or a binary file.
+/// The most characters of a secret. A longer text is probably a wrong file, such as a certificate or a binary.
 const CHARACTERS_MAX: usize = 1_024;
-/// Separates our keys from what others may derive from the same text. The number is that of this scheme.
+/// Separates Kagero's keys from keys that other programs may derive from the same text. The number is the scheme's
+/// version.
 const SALT: &[u8] = b"kagero 1";
 
 /// The cluster's secret and, while it is being replaced, the one before it.
@@ -21,18 +22,18 @@ pub struct ClusterSecret {
     previous: Option<String>,
 }
 
-/// Why a text is no secret.
+/// Why a text is not a valid secret.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SecretError {
     /// There is no line with text.
     #[error("it is empty; `kagero secret` makes one")]
     Empty,
-    /// There are more than two.
+    /// There are more than two lines.
     #[error(
         "it has {0} lines; expected the cluster's secret, and while that is replaced the old one below it"
     )]
     Lines(usize),
-    /// A short one can be guessed.
+    /// A line is too short, and could be guessed, or too long.
     #[error(
         "line {line} has {characters} characters, expected {CHARACTERS_MIN} to {CHARACTERS_MAX}: a secret that people \
          can remember can be guessed; `kagero secret` makes a good one"
@@ -92,8 +93,8 @@ impl ClusterSecret {
         derive(self.current.as_bytes(), purpose)
     }
 
-    /// The keys for a purpose that are valid now, the newest first: what an older secret has signed counts until that
-    /// secret is gone.
+    /// The keys for a purpose that are valid now, the newest first. Signatures by an older secret stay valid until that
+    /// secret is removed.
     pub fn derive_all(&self, purpose: &str) -> Vec<[u8; 32]> {
         let keys = self.all().map(|secret| derive(secret, purpose));
         keys.collect()
@@ -156,7 +157,7 @@ mod tests {
     #[test]
     fn a_generated_secret_is_accepted_and_a_weak_one_refused() {
         let secret = ClusterSecret::generate([7; 32]);
-        // Only from the same random byte again and again comes a monotonous one.
+        // A secret is only refused as monotonous if all its random bytes are the same.
         assert_eq!(
             ClusterSecret::parse(&secret),
             Err(SecretError::Monotonous(1))
@@ -183,7 +184,7 @@ mod tests {
         assert_eq!(both.fingerprint(), one.fingerprint());
         assert!(both.each() == [one.clone(), other]);
         assert!(!format!("{one:?}").contains("0123456789"));
-        // Clusters live on by this value: it must never change.
+        // Existing clusters depend on this value: it must never change.
         assert_eq!(one.fingerprint(), "bcb73d9b");
     }
 }

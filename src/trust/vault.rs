@@ -1,9 +1,9 @@
-//! [`SealedObject`]: encrypts what is kept outside of the cluster, so that nobody who reads it learns its content, and nobody who
-//! writes there can forge it.
+//! [`SealedObject`]: authenticated encryption for objects that are stored outside the cluster. Without the secret they
+//! can be neither read nor forged.
 //!
-//! AES-256-GCM in pieces, with a key of its own for each object: derived from the secret and from random bytes in the object's
-//! head. A piece's number and whether it is the last one are in its nonce, and the object's path is authenticated: so pieces can
-//! be neither left out nor exchanged, and no object can take another's place.
+//! An object is encrypted in pieces with AES-256-GCM. Its key is derived from the secret and from random bytes in the
+//! object's head. The nonce holds a piece's number and whether it is the last piece, and the object's path is
+//! authenticated. So pieces cannot be removed or reordered, and one object cannot replace another.
 //!
 //! ```text
 //! "kagero sealed 1\n"   fingerprint of the secret (8)   random bytes (32)   piece   piece   …   last piece
@@ -34,19 +34,19 @@ pub struct SealedObject {
 /// Why an object cannot be opened.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unopened {
-    /// It is not encrypted. Anybody could have written it.
+    /// The object is not encrypted, so its origin cannot be verified.
     #[error("it is not encrypted, so anybody may have written it")]
     Open,
     /// It was sealed with a secret that this node does not have.
     #[error("it was encrypted with another cluster secret ({0})")]
     Secret(String),
-    /// Its content was changed, or it is another object's.
+    /// The content was changed, or belongs to an object with another path.
     #[error("it was changed, cut off or renamed")]
     Changed,
 }
 
 impl SealedObject {
-    /// Begins a new object. Returns its head, too. `salt` is fresh random bytes.
+    /// Starts a new object, and also returns its head. `salt` must be fresh random bytes.
     pub fn create(secret: &ClusterSecret, path: &str, salt: [u8; SALT_BYTES]) -> (Vec<u8>, Self) {
         let newest = secret.all().next().expect("there is one");
         let head = [&MAGIC[..], fingerprint(newest).as_bytes(), &salt].concat();
@@ -77,7 +77,7 @@ impl SealedObject {
         }
     }
 
-    /// Each number is used once, and no other object has this key.
+    /// The nonce of the next piece. It is unique, because each number is used once and no other object has this key.
     fn nonce(&mut self, is_last: bool) -> Nonce {
         let mut nonce = [0; 12];
         nonce[..4].copy_from_slice(&self.pieces.to_be_bytes());

@@ -1,9 +1,9 @@
 //! Workers: nodes that run pods and do not have the cluster's secret.
 //!
-//! An operator gives them a [`JoinToken`]: what such nodes may be called, signed with a key that is computed from the
-//! secret. So nobody stores tokens, and they outlive all machines. A member takes one in exchange for a
-//! [`WorkerCertificate`], which names one node and ends soon. The node makes its key itself, and nobody else ever has
-//! it.
+//! An operator gives workers a [`JoinToken`]. It lists the names that the nodes may have, and is signed with a key that
+//! is derived from the secret. So tokens need not be stored, and they stay valid after the loss of all machines. A
+//! member exchanges a token for a [`WorkerCertificate`], which names one node and expires soon. The node generates its
+//! own private key, which never leaves it.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
@@ -28,11 +28,11 @@ const TOKEN_BYTES_MAX: usize = 16 << 10;
 const CERTIFICATE_VALID: Duration = Duration::from_secs(24 * 3_600);
 /// How far a certificate's beginning lies in the past, for members whose clocks differ.
 const LEEWAY: Duration = Duration::from_secs(3_600);
-/// Starts the part of a certificate that names its token.
+/// The prefix of the subject component that names the token.
 const TOKEN: &str = "token/";
-/// Starts the part of a certificate that tells the processes of one name apart.
+/// The prefix of the subject component that distinguishes processes with the same node name.
 const PROCESS: &str = "process/";
-/// Starts a part of a certificate that names a label.
+/// The prefix of a subject component that names a label.
 const LABEL: &str = "label/";
 /// The value of a label that each node may choose.
 const ANY: &str = "*";
@@ -44,14 +44,14 @@ pub struct Allowed {
     pub token: String,
     /// The names that nodes may have; `*` stands for any text.
     pub nodes: Vec<String>,
-    /// The labels that nodes have. With the value `*` each node may choose one, or have none.
+    /// The labels that the nodes get. If a value is `*`, each node may choose the value or omit the label.
     pub labels: BTreeMap<String, String>,
-    /// After this second since 1970 no other node can join with it.
+    /// The token's expiry, in seconds since 1970. No new node can join with it afterwards.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ends: Option<u64>,
 }
 
-/// What a node wants to be.
+/// The name and labels that a joining node requests.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WorkersWish {
     /// Its name.
@@ -60,10 +60,10 @@ pub struct WorkersWish {
     pub labels: BTreeMap<String, String>,
 }
 
-/// A token, as a worker reads it: it can check the cluster with it, and not the token itself.
+/// A token as a worker sees it. The worker can authenticate the cluster with it, but cannot verify the token itself.
 #[derive(Clone, PartialEq, Eq)]
 pub struct JoinToken {
-    /// All of it.
+    /// The complete token.
     pub text: String,
     /// The certificate of the members' authority, in DER.
     pub authority: Vec<u8>,
@@ -74,30 +74,31 @@ pub struct JoinToken {
 #[error("this is not a join token; `kagero token` makes one")]
 pub struct TokenError;
 
-/// Makes tokens, and judges them: one key, or two while the secret is being replaced.
+/// Signs and verifies join tokens. It has one key, or two while the secret is being replaced.
 pub struct JoinTokens {
     keys: Vec<hmac::Key>,
     secret: ClusterSecret,
 }
 
-/// What a worker's certificate says.
+/// The content of a worker's certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WorkerCertificate {
     /// The node's name.
     pub node: String,
     /// The name of the token with which it joined.
     pub token: String,
-    /// Tells it from every other process that was given the same name. It stays when the certificate is renewed.
+    /// Distinguishes this process from others with the same node name. It stays the same when the certificate is
+    /// renewed.
     pub process: String,
-    /// All labels that the node has, besides those that every node has.
+    /// The node's labels, without the standard labels of every node.
     pub labels: BTreeMap<String, String>,
-    /// From when on it is valid.
+    /// The start of the certificate's validity.
     pub from: SystemTime,
-    /// Until when.
+    /// The end of the certificate's validity.
     pub until: SystemTime,
 }
 
-/// A key that only its maker has.
+/// A worker's key pair. The private key never leaves the worker.
 pub struct OwnKey {
     /// As PKCS #8.
     pub key: Vec<u8>,
@@ -106,7 +107,7 @@ pub struct OwnKey {
 }
 
 impl OwnKey {
-    /// Makes a key. `entropy` is fresh random bytes, which nobody else may know.
+    /// Generates a key. `entropy` must be fresh, secret random bytes.
     pub fn new(entropy: [u8; 32]) -> Self {
         let key = secret_key(&entropy, "worker's key");
         let public = SigningKey::from(&key).verifying_key().to_sec1_point(false);
@@ -156,7 +157,8 @@ impl JoinTokens {
         format!("{PREFIX}.{claims}.{seal}.{}", BASE64.encode(authority))
     }
 
-    /// What a token allows, if it is one of this cluster. It takes some microseconds, because strangers may ask.
+    /// What a token allows; `None` if this cluster did not sign it. Unauthenticated clients can trigger this check, so
+    /// it is designed to take only microseconds.
     pub fn read(&self, token: &str) -> Option<Allowed> {
         if token.len() > TOKEN_BYTES_MAX {
             return None;
@@ -169,12 +171,12 @@ impl JoinTokens {
         serde_json::from_slice(&claims).ok()
     }
 
-    /// Makes a certificate for a node's public key. Refuses a wish that `allowed` does not permit. Where the node has
-    /// no choice, the certificate says what `allowed` says.
-    /// `process` is that of the certificate which this one replaces.
+    /// Issues a certificate for a node's public key. Refuses a requested name or label that `allowed` does not permit.
+    /// Labels with a fixed value are taken from `allowed`. When a certificate is renewed, `process` is the value from
+    /// the old one.
     ///
     /// # Errors
-    /// Why there is none, as a sentence without a full stop.
+    /// Returns the reason for the refusal, as a sentence without a full stop.
     pub fn certify(
         &self,
         (allowed, wish): (&Allowed, &WorkersWish),
@@ -245,7 +247,7 @@ impl Allowed {
 }
 
 impl From<&WorkerCertificate> for Allowed {
-    /// The wish of a node that has a certificate: the same again.
+    /// A node that has a certificate may renew it with the same name and labels.
     fn from(own: &WorkerCertificate) -> Self {
         Self {
             token: own.token.clone(),
@@ -257,7 +259,7 @@ impl From<&WorkerCertificate> for Allowed {
 }
 
 impl WorkerCertificate {
-    /// Reads a certificate that a member has made for a worker. TLS checks who has made it.
+    /// Parses a worker's certificate. The signature is not verified here; TLS does that.
     pub fn read(der: &[u8]) -> Option<Self> {
         let certificate = Certificate::from_der(der).ok()?;
         let subject = certificate.tbs_certificate().subject();
@@ -287,7 +289,7 @@ impl WorkerCertificate {
     }
 }
 
-/// The first process of a key: nobody else has the key, so nobody else can be it.
+/// The process id in the first certificate for a key. It is a hash of the key, so no other process can claim it.
 fn digest(key: &[u8]) -> String {
     BASE64.encode(ring::digest::digest(&ring::digest::SHA256, key))
 }
@@ -337,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_is_of_one_cluster_and_says_what_it_was_made_for() {
+    fn a_token_is_valid_for_one_cluster_and_keeps_its_content() {
         let token = JoinTokens::new(&secret(&["old"])).sign(&spot());
         for lines in [&["old"][..], &["new", "old"]] {
             assert_eq!(JoinTokens::new(&secret(lines)).read(&token), Some(spot()));
@@ -362,7 +364,7 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_says_what_the_token_allows_and_no_more() {
+    fn a_certificate_contains_only_what_the_token_allows() {
         let tokens = JoinTokens::new(&secret(&["one"]));
         let key = OwnKey::new([1; 32]);
         let now = SystemTime::UNIX_EPOCH + Duration::from_secs(1_800_000_000);
@@ -404,7 +406,7 @@ mod tests {
     }
 
     #[test]
-    fn patterns_have_stars() {
+    fn a_star_in_a_pattern_matches_any_text() {
         for (pattern, text) in [("a", "a"), ("a-*", "a-"), ("*", ""), ("a*c*e", "abcde")] {
             assert!(fits(pattern, text), "{pattern} {text}");
         }
