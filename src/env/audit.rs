@@ -1,5 +1,5 @@
-//! [`AuditLog`]: lines for people who must know later who did what. A thread of its own writes them, because whoever reads them
-//! may be slow, and the node must not wait. If too many wait, the next line says how many are missing.
+//! [`AuditLog`]: writes audit records as lines of JSON. A separate thread writes them, because the log's reader may be
+//! slow and the node must not block. If the queue is full, lines are dropped, and the next line reports how many.
 
 use std::cell::Cell;
 use std::fmt;
@@ -12,39 +12,39 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-/// Lines that may wait: some seconds of a busy node, about 1 MiB.
+/// The most lines in the queue: a few seconds of a busy node, about 1 MiB.
 const WAITING_MAX: usize = 4_096;
-/// Their longest sum in bytes. Annotations of admission policies may make lines long.
+/// The most bytes in the queue. Annotations of admission policies may make lines long.
 const WAITING_BYTES_MAX: usize = 8 << 20;
-/// Lines about clients without credentials in each period. journald drops all lines of a service after 10,000 in 30 s, so
-/// anybody could otherwise hide what others do.
+/// The most lines about unauthenticated clients in each period. journald drops all lines of a service after 10,000 in
+/// 30 s, so an attacker could otherwise suppress the records of other requests.
 const STRANGERS_LINES_MAX: u64 = 100;
 const STRANGERS_PERIOD: Duration = Duration::from_secs(10);
 
 /// Which requests get a line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum AuditLevel {
-    /// Those that change something, that read Secrets, that lead into containers, and that are refused.
+    /// Requests that change something, read Secrets, connect to containers, or are refused.
     Writes,
-    /// Every one.
+    /// All requests.
     All,
 }
 
-/// A log. Clones write to the same one.
+/// An audit log. Clones write to the same log.
 #[derive(Clone)]
 pub struct AuditLog {
-    /// Which requests it wants.
+    /// Which requests are recorded.
     pub level: AuditLevel,
     lines: SyncSender<String>,
-    /// The bytes of the lines that wait.
+    /// The bytes of the queued lines.
     waiting: Arc<AtomicUsize>,
     missing: Rc<Cell<u64>>,
-    /// When the present period began, and how many requests strangers have sent in it.
+    /// The start of the current period, and the number of unauthenticated requests in it.
     strangers: Rc<Cell<(Duration, u64)>>,
 }
 
 impl AuditLog {
-    /// A log that is written here.
+    /// Creates a log that writes to `out`.
     #[expect(
         clippy::disallowed_methods,
         reason = "it only writes what it is given, and the simulation has no such log"
@@ -56,7 +56,7 @@ impl AuditLog {
         std::thread::spawn(move || {
             for line in next {
                 bytes.fetch_sub(line.len(), Ordering::Relaxed);
-                // A closed pipe: nobody reads it any more.
+                // The pipe is closed, so the log has no reader any more.
                 if out.write_all(line.as_bytes()).is_err() {
                     return;
                 }
@@ -71,7 +71,8 @@ impl AuditLog {
         }
     }
 
-    /// Like [`Self::write`], about a client without credentials. If there are too many, the next one says how many were left out.
+    /// Like [`Self::write`], for an unauthenticated client. These lines are rate-limited; the first line of the next
+    /// period reports how many were dropped.
     pub fn write_of_stranger(&self, mut line: Value, now: Duration) {
         let (mut began, mut count) = self.strangers.get();
         if now.saturating_sub(began) >= STRANGERS_PERIOD {
@@ -86,7 +87,7 @@ impl AuditLog {
         }
     }
 
-    /// Writes a line, which is an object.
+    /// Queues a line. `line` must be a JSON object.
     pub fn write(&self, mut line: Value) {
         let missing = self.missing.get();
         if missing > 0 {
@@ -118,7 +119,7 @@ mod tests {
 
     use super::*;
 
-    /// Takes a line whenever it may.
+    /// A writer that accepts one line each time the test allows it.
     struct Slow(Receiver<()>, Sender<String>);
 
     impl Write for Slow {
@@ -136,18 +137,21 @@ mod tests {
 
     #[test]
     fn slow_reader_is_told_how_many_lines_are_missing() {
-        let ((go, wait), (tell, told)) = (channel(), channel());
-        let log = AuditLog::new(AuditLevel::All, Slow(wait, tell));
+        let ((go, wait), (sender, written)) = (channel(), channel());
+        let log = AuditLog::new(AuditLevel::All, Slow(wait, sender));
         // One line is being written, at most.
         let all = WAITING_MAX + 10;
         (0..all).for_each(|number| log.write(json!({ "number": number })));
         drop(go);
-        let first = told.recv().unwrap();
+        let first = written.recv().unwrap();
         assert_eq!(first, "{\"number\":0}\n");
-        let kept = 1 + told.iter().take(WAITING_MAX - 1).count();
-        // By now there is room again.
+        let kept = 1 + written.iter().take(WAITING_MAX - 1).count();
+        // By now the queue has space again.
         log.write(json!({}));
-        let last = told.iter().find(|line| line.contains("missing")).unwrap();
+        let last = written
+            .iter()
+            .find(|line| line.contains("missing"))
+            .unwrap();
         let last: Value = serde_json::from_str(&last).unwrap();
         let missing = last["missingBefore"].as_u64().unwrap() as usize;
         assert!(
@@ -157,15 +161,15 @@ mod tests {
     }
 
     #[test]
-    fn strangers_cannot_fill_the_log() {
-        let ((go, wait), (tell, told)) = (channel(), channel());
+    fn unauthenticated_clients_cannot_fill_the_log() {
+        let ((go, wait), (sender, written)) = (channel(), channel());
         drop(go);
-        let log = AuditLog::new(AuditLevel::All, Slow(wait, tell));
+        let log = AuditLog::new(AuditLevel::All, Slow(wait, sender));
         for _ in 0..STRANGERS_LINES_MAX + 7 {
             log.write_of_stranger(json!({}), Duration::ZERO);
         }
         log.write_of_stranger(json!({}), STRANGERS_PERIOD);
-        let last = told.iter().nth(STRANGERS_LINES_MAX as usize).unwrap();
+        let last = written.iter().nth(STRANGERS_LINES_MAX as usize).unwrap();
         assert_eq!(last, "{\"strangersLeftOut\":7}\n");
     }
 }

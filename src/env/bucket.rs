@@ -28,7 +28,7 @@ const CONNECT_TIMEOUT: &str = "5s";
 const REQUEST_TIMEOUT: &str = "240s";
 /// Size of the parts in which a large object is sent and fetched. S3 takes 10,000 of them, so at most 80 GB.
 const PART_BYTES: usize = 8 << 20;
-/// Parts on their way at the same time. One connection to a store carries 50 to 100 MB/s.
+/// The most parts that are transferred at the same time. One connection to a store carries 50 to 100 MB/s.
 const PARTS_MAX: usize = 4;
 /// Prefixes of the environment variables for credentials, regions and endpoints.
 const VARIABLES: [&str; 3] = ["AWS_", "AZURE_", "GOOGLE_"];
@@ -75,7 +75,7 @@ pub struct Bucket {
 impl Bucket {
     /// Opens the store at a URL. Does not connect yet.
     pub fn open(text: &str) -> Result<Self, BucketError> {
-        // Variables that are not valid Unicode are none of [`VARIABLES`].
+        // Variables that are not valid Unicode are skipped; they cannot be among [`VARIABLES`].
         let text_only = |(name, value): (OsString, OsString)| {
             Some((name.into_string().ok()?, value.into_string().ok()?))
         };
@@ -198,7 +198,8 @@ impl Objects for Bucket {
             }
         };
         if let Err(reason) = sent {
-            // Parts that stay are no object. The store's own rules remove them, if its owner has made any.
+            // Leftover parts are not visible as an object. The store's lifecycle rules remove them, if any are
+            // configured.
             if let Err(error) = parts.abort().await {
                 tracing::warn!(name, %error, "cannot remove the parts of an object that was not finished");
             }
@@ -259,7 +260,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_url_must_name_a_place() {
+    fn a_url_must_name_a_folder_or_bucket() {
         for good in [
             "file:///var/k",
             "s3://b",
@@ -296,7 +297,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_folder_that_is_gone_is_neither_empty_nor_made_anew() {
+    async fn a_missing_folder_is_an_error_and_is_not_recreated() {
         let place = tempfile::tempdir().unwrap();
         let folder = place.path().join("kept");
         std::fs::create_dir(&folder).unwrap();
@@ -317,7 +318,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_large_object_exists_once_all_of_it_has_come() {
+    async fn a_large_object_exists_only_once_it_is_complete() {
         let folder = tempfile::tempdir().unwrap();
         let bucket = Bucket::open(&format!("file://{}", folder.path().display())).unwrap();
         let piece = |byte: u8| Ok(Bytes::from(vec![byte; PART_BYTES / 2 + 1]));
@@ -342,7 +343,8 @@ mod tests {
         assert_eq!(ends.map(|index| found[index]), [1, 1, 2, 3, 3]);
     }
 
-    /// What the archive relies on. Above all an object is never overwritten, because claims depend on that.
+    /// Checks the guarantees that the archive relies on. Most importantly, an object is never overwritten; claims
+    /// depend on that.
     async fn keeps_what_was_written_first(bucket: &Bucket) {
         let pieces = |text: &'static str| vec![Bytes::from_static(b"> "), text.into()];
         assert!(bucket.create("a/2", pieces("two")).await.unwrap());

@@ -1,4 +1,4 @@
-//! [`Checkpoint`]: a few bytes for the next process on the same boot of the machine.
+//! [`Checkpoint`]: stores a few bytes for the node's next process, until the machine reboots.
 //!
 //! They need not survive a reboot. [`FileCheckpoint`] writes them to the run directory, which should be a tmpfs, so
 //! that nothing is written to a disk.

@@ -1,4 +1,4 @@
-//! [`Clock`]: monotonic time for timeouts, and wall-clock time for what people read.
+//! [`Clock`]: monotonic time for timeouts, and wall-clock time for timestamps.
 //!
 //! For timers use `tokio::time`, which works in production and in the simulator.
 

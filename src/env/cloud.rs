@@ -1,8 +1,8 @@
 //! [`Cloud`]: the interface for asking the cloud about this machine and others, and for starting and stopping them.
 //!
-//! There are Azure, AWS and Google Cloud, chosen by `detect.rs` or `--cloud`. For all other providers [`NoCloud`] knows only
-//! that this machine's own system is shutting down; an operator enters other facts with `kagero evict` and `kagero recover
-//! --dead`.
+//! Azure, AWS and Google Cloud are supported, and are selected by `detect.rs` or `--cloud`. With all other providers
+//! ([`NoCloud`]) a node only notices that its own operating system is shutting down. An operator reports other events
+//! with `kagero evict` and `kagero recover --dead`.
 
 pub mod aws;
 pub mod azure;
@@ -31,12 +31,12 @@ pub const POOL_TAG: &str = "kagero-pool";
 /// What the cloud announces about this machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Notice {
-    /// It will be taken away.
+    /// The machine will be terminated.
     Ends {
         /// Time left, according to the cloud; zero if it may happen at any moment.
         within: Duration,
     },
-    /// It may stand still for some seconds, or be taken away later. Perhaps nothing comes of it.
+    /// The machine may be paused for some seconds, or terminated later. It is also possible that nothing happens.
     AtRisk,
 }
 
@@ -54,7 +54,7 @@ pub enum InstanceStatus {
 }
 
 impl InstanceStatus {
-    /// What a machine's power proves; `None` if the cloud has no such machine any more.
+    /// The status that follows from a machine's power state. `power` is `None` if the machine no longer exists.
     fn of(power: Option<Power>) -> Self {
         match power {
             None | Some(Power::Awaited | Power::Place) => Self::Deleted,
@@ -63,13 +63,13 @@ impl InstanceStatus {
         }
     }
 
-    /// Whether the processes of this boot of the machine have ended for good.
+    /// Whether the processes of this boot of the machine have ended permanently.
     pub fn is_dead(self) -> bool {
         matches!(self, Self::Gone | Self::Deleted)
     }
 }
 
-/// The cloud could not be asked, or refused.
+/// A request to the cloud failed or was refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the cloud does not answer: {0}")]
 pub struct CloudError(pub String);
@@ -79,20 +79,22 @@ pub struct CloudError(pub String);
 pub trait Cloud {
     /// What is announced about this machine, if anything. Called every second.
     async fn notice(&self) -> Result<Option<Notice>, CloudError>;
-    /// The status of one boot of a machine, by the ids that its node was started with. No supported cloud
-    /// distinguishes boots: a machine that was stopped and started again counts as `There`. Only called for members that do not answer: a
-    /// voter that is gone is replaced at once, and recovery after the loss of a majority counts it as dead.
+    /// The status of one boot of a machine, identified by the ids that its node was started with. No supported cloud
+    /// distinguishes boots, so a machine that was stopped and started again counts as `There`.
+    ///
+    /// This is only called for members that do not respond. A voter that is gone is replaced at once, and recovery
+    /// after the loss of a majority counts it as dead.
     async fn instance_status(
         &self,
         machine_id: &str,
         boot_id: &str,
     ) -> Result<InstanceStatus, CloudError>;
-    /// Tells the cloud that nothing runs here any more, after it has announced this machine's end. It may take the machine
-    /// away at once.
+    /// Acknowledges a termination notice once nothing runs here any more. The cloud may then terminate the machine at
+    /// once.
     async fn acknowledge(&self) -> Result<(), CloudError> {
         Ok(())
     }
-    /// A login with this machine's identity, if the host is one of this cloud's own registries.
+    /// Registry credentials from this machine's identity, if the host is one of this cloud's own registries.
     async fn registry_login(&self, _host: &str) -> Result<Option<RegistryLogin>, CloudError> {
         Ok(None)
     }
@@ -100,13 +102,13 @@ pub trait Cloud {
     async fn machines(&self) -> Result<Option<Vec<Machine>>, CloudError> {
         Ok(None)
     }
-    /// Starts a stopped machine, or gives its scale set one more. For one that its scale set should have made already, it finds out
-    /// why there is none. May take a minute, until the cloud knows whether it has room.
+    /// Starts a stopped machine, or grows its scale set by one. If the scale set should already have created the
+    /// machine, reports why it has not. May take a minute, until the cloud knows whether it has capacity.
     async fn start(&self, _: &Machine) -> Result<Started, CloudError> {
         Err(CloudError("it starts no machines".to_owned()))
     }
-    /// Stops a machine, so that it costs nothing but its disk; or takes it from its scale set, if that would start another one
-    /// in its place.
+    /// Stops a machine, so that only its disk costs money. If its scale set would replace it, removes it from the set
+    /// instead.
     async fn stop(&self, _: &Machine) -> Result<(), CloudError> {
         Err(CloudError("it stops no machines".to_owned()))
     }

@@ -1,7 +1,8 @@
-//! [`Crowd`]: limits how many connections of clients who have proven nothing are served at once.
+//! [`Crowd`]: limits how many unauthenticated connections are served at once.
 //!
-//! Nobody is turned away, because then whoever came first could keep all others out. The address that has the most
-//! connections loses its oldest one instead. It does not help against somebody who has as many addresses as there are places.
+//! A new connection is never refused, because early clients could then lock out all others. Instead, the address with
+//! the most connections loses its oldest one. This does not help against an attacker who has as many addresses as the
+//! limit allows connections.
 
 use std::cell::RefCell;
 use std::cmp::Reverse;
@@ -14,7 +15,7 @@ use futures::future::{AbortHandle, Abortable};
 /// The connections of one port.
 pub struct Crowd(Rc<RefCell<Places>>);
 
-/// Invariants: `taken` is the number of all connections in `addresses`, and no address there has none.
+/// Invariants: `taken` is the number of connections in `addresses`, and each address has at least one.
 struct Places {
     most: usize,
     taken: usize,
@@ -23,7 +24,7 @@ struct Places {
     addresses: BTreeMap<IpAddr, BTreeMap<u64, AbortHandle>>,
 }
 
-/// A connection counts until this is dropped.
+/// Counts one connection until it is dropped.
 pub struct Place {
     places: Rc<RefCell<Places>>,
     from: IpAddr,
@@ -31,7 +32,7 @@ pub struct Place {
 }
 
 impl Crowd {
-    /// No connections yet, and at most `most` at once.
+    /// Creates an empty set that holds at most `most` connections.
     pub fn new(most: usize) -> Self {
         Self(Rc::new(RefCell::new(Places {
             most,
@@ -41,7 +42,7 @@ impl Crowd {
         })))
     }
 
-    /// Adds a connection, which `end` closes. Closes another one if all places are taken.
+    /// Adds a connection that can be closed with `end`. At the limit, closes another connection.
     pub fn enter(&self, from: IpAddr, end: AbortHandle) -> Place {
         let mut places = self.0.borrow_mut();
         if places.taken >= places.most {
@@ -59,7 +60,7 @@ impl Crowd {
         }
     }
 
-    /// Gives a place to the work for one connection, at once. The result is `None` if it had to give way.
+    /// Counts a connection from now on and wraps its work. The result is `None` if it was closed in favour of another.
     pub fn admit<F: Future>(
         &self,
         from: IpAddr,
@@ -74,7 +75,7 @@ impl Crowd {
         }
     }
 
-    /// Whether a place is free, or an address has more than `few`.
+    /// Whether the limit is not reached yet, or some address has more than `few` connections.
     pub fn has_room(&self, few: usize) -> bool {
         let places = self.0.borrow();
         places.taken < places.most || places.addresses.values().any(|own| own.len() > few)

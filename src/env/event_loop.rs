@@ -1,8 +1,8 @@
 //! Measures how long tasks wait on a node's only thread, which all its actors share. A long computation there delays
 //! everything else, Raft's heartbeats included.
 //!
-//! A task sleeps for [`INTERVAL`] again and again, and records how much too late it wakes. To find the cause of a
-//! delay, use a profiler (`perf record -g -p PID`).
+//! A task repeatedly sleeps for [`INTERVAL`], and records how late it wakes. To find the cause of a delay, use a
+//! profiler (`perf record -g -p PID`).
 
 use std::time::Duration;
 

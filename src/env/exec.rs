@@ -1,7 +1,7 @@
-//! Further commands in running containers ([`ContainerRuntime::exec`](super::runtime::ContainerRuntime::exec)), and the
-//! bounded channels that connect a client to one.
+//! Types for running commands in containers ([`ContainerRuntime::exec`](super::runtime::ContainerRuntime::exec)), and
+//! the bounded channels that connect a client to such a command.
 //!
-//! Nothing is read ahead of a slow client: the channel fills, then the command's pipe, then the command waits.
+//! A slow client causes backpressure: the channel fills, then the command's pipe, and then the command blocks.
 
 use std::future::Future;
 use std::io;
@@ -18,8 +18,8 @@ use super::network::BoxStream;
 pub const EXEC_PIECES_MAX: usize = 16;
 /// The longest piece of output, in bytes. With [`EXEC_PIECES_MAX`] a command holds at most 256 KiB.
 const PIECE_BYTES_MAX: usize = 16 << 10;
-/// How long the outputs must be silent after the command's end until they count as ended. What it left running in the
-/// background may keep them open for ever.
+/// After a command has ended, its outputs count as ended once they have been idle for this long. Background processes
+/// that it started may keep them open forever.
 const SILENCE: Duration = Duration::from_millis(500);
 
 /// A command for a container. It gets the container's user, groups, rights, limits, directory and environment.
@@ -27,13 +27,13 @@ const SILENCE: Duration = Duration::from_millis(500);
 pub struct ExecSpec {
     /// The program and its arguments.
     pub command: Vec<String>,
-    /// It reads what the client sends; otherwise its input is empty.
+    /// Whether the command reads the client's input; otherwise its input is empty.
     pub stdin: bool,
-    /// It has a terminal, which joins its errors with its output.
+    /// Whether the command has a terminal, which merges standard error into standard output.
     pub terminal: bool,
 }
 
-/// How a client takes part in a container's own input and output.
+/// How a client attaches to a container's own input and output.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct AttachSpec {
     /// The client writes to the container's input.
@@ -53,7 +53,7 @@ pub struct TerminalSize {
     pub columns: u16,
 }
 
-/// A client's ends of a running command, of a container's own input and output, or of a connection to one.
+/// The client's side of a running command, of an attached container, or of a connection to a pod's port.
 #[derive(Debug)]
 pub struct Exec {
     /// What the command reads. Dropping it ends the input, but not a terminal's.
@@ -65,12 +65,12 @@ pub struct Exec {
     pub output: mpsc::Receiver<ExecOutput>,
 }
 
-/// What a client hears from a command.
+/// An event that a client receives from a command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ExecOutput {
-    /// A piece of its output.
+    /// A piece of standard output.
     Stdout(Bytes),
-    /// A piece of its errors.
+    /// A piece of standard error.
     Stderr(Bytes),
     /// It has ended with this exit code: 128 + signal number if a signal ended it. 0 for a connection, which has no
     /// exit code.
@@ -97,7 +97,7 @@ pub enum ExecError {
     Engine(String),
 }
 
-/// A client's ends of a connection. It ends when the server has sent everything.
+/// Wraps a connection as an [`Exec`]. It ends when the server has sent everything.
 pub(super) fn of_stream(stream: BoxStream) -> Exec {
     let (read, write) = tokio::io::split(stream);
     let ends = Ends {
@@ -109,7 +109,7 @@ pub(super) fn of_stream(stream: BoxStream) -> Exec {
     ends.connect_for_good()
 }
 
-/// The runtime's ends of a running command.
+/// The runtime's side of a running command.
 pub(super) struct Ends {
     pub(super) stdin: Option<Box<dyn AsyncWrite + Unpin>>,
     pub(super) stdout: Option<Box<dyn AsyncRead + Unpin>>,
@@ -138,20 +138,25 @@ impl Ends {
         ended: Option<impl Future<Output = Result<i32, ExecError>> + 'static>,
     ) -> Exec {
         let (sender, output) = mpsc::channel(EXEC_PIECES_MAX);
-        let (tell, told) = watch::channel(false);
+        let (end_sender, end_receiver) = watch::channel(false);
         let stdout = copy(
             self.stdout,
             ExecOutput::Stdout,
             sender.clone(),
-            told.clone(),
+            end_receiver.clone(),
         );
-        let stderr = copy(self.stderr, ExecOutput::Stderr, sender.clone(), told);
+        let stderr = copy(
+            self.stderr,
+            ExecOutput::Stderr,
+            sender.clone(),
+            end_receiver,
+        );
         actix_rt::spawn(async move {
             let run = async {
                 let end = async {
                     let Some(ended) = ended else { return Ok(0) };
                     let ended = ended.await;
-                    tell.send_replace(true);
+                    end_sender.send_replace(true);
                     ended
                 };
                 let ((), (), ended) = tokio::join!(stdout, stderr, end);
@@ -193,7 +198,7 @@ pub(super) fn feed(mut stdin: impl AsyncWrite + Unpin + 'static) -> mpsc::Sender
     sender
 }
 
-/// Sets a terminal's size whenever the client changes it. The first is set before the client hears of the command.
+/// Sets a terminal's size whenever the client changes it. The initial size is set before the client gets the command.
 pub(super) fn follow_size(resize: Box<dyn Fn(TerminalSize)>) -> watch::Sender<TerminalSize> {
     let (sender, mut sizes) = watch::channel(TerminalSize::default());
     actix_rt::spawn(async move {
@@ -205,7 +210,7 @@ pub(super) fn follow_size(resize: Box<dyn Fn(TerminalSize)>) -> watch::Sender<Te
     sender
 }
 
-/// Sends what comes from one output, until its end or until nothing has come for [`SILENCE`] after the command's end.
+/// Forwards one output until it ends, or until it has been idle for [`SILENCE`] after the command's end.
 async fn copy(
     output: Option<Box<dyn AsyncRead + Unpin>>,
     piece: fn(Bytes) -> ExecOutput,
@@ -218,7 +223,7 @@ async fn copy(
         buffer.reserve(PIECE_BYTES_MAX);
         let mut limited = (&mut output).take(PIECE_BYTES_MAX as u64);
         let silent = async {
-            // An error means that the command's end will not be told, because the client has left.
+            // An error means that the client has disconnected, so the command's end will never be signalled.
             let _ = ended.wait_for(|ended| *ended).await;
             tokio::time::sleep(SILENCE).await;
         };
@@ -227,7 +232,7 @@ async fn copy(
             read = limited.read_buf(&mut buffer) => read,
             () = silent => return,
         };
-        // A terminal ends by an error.
+        // A terminal signals its end with a read error.
         if !matches!(read, Ok(1..)) || sender.send(piece(buffer.split().freeze())).await.is_err() {
             return;
         }

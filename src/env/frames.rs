@@ -2,8 +2,8 @@
 //! [`Outbox`] and an [`Inbox`].
 //!
 //! A frame is a big-endian `u32` length, followed by that many bytes of MessagePack with named fields. Length 0 is a
-//! heartbeat, `u32::MAX` a farewell: a stream that ends without one was lost, not closed. Reconnecting is left to the
-//! owner ([`Backoff`] says when), and encryption to the stream.
+//! heartbeat. Length `u32::MAX` is a farewell, which closes the connection; a stream that ends without one counts as
+//! lost. The owner handles reconnecting (with [`Backoff`]), and the stream handles encryption.
 
 mod backoff;
 mod budget;

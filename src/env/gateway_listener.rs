@@ -1,5 +1,5 @@
-//! [`GatewayListener`]: where a node's API is on loopback, as with `kagero dev`, or in another family than the pods' first,
-//! pods reach it at their own gateway.
+//! [`GatewayListener`]: makes the API also listen at the pods' gateway. Pods need this if the API listens on loopback,
+//! as with `kagero dev`, or in another IP family than the pods' primary one.
 
 use std::io;
 use std::net::SocketAddr;
@@ -12,10 +12,10 @@ use tokio::sync::watch;
 use super::network::{BoxStream, Listener, Network, Remote};
 use super::runtime::Gateway;
 
-/// Pause after the gateway's port could not be had.
+/// The delay before binding the gateway's port is retried.
 const LISTEN_AGAIN: Duration = Duration::from_secs(2);
 
-/// Accepts clients of the machine, and of its pods as soon as these have a gateway.
+/// Accepts the machine's clients, and also pods as soon as they have a gateway.
 pub struct GatewayListener {
     own: Box<dyn Listener>,
     network: Rc<dyn Network>,
@@ -24,12 +24,12 @@ pub struct GatewayListener {
     port: u16,
     /// None while there is no gateway.
     pods: Option<Box<dyn Listener>>,
-    /// The gateway is another one than that of `pods`.
+    /// Whether the gateway has changed since `pods` was bound.
     is_new: bool,
 }
 
 impl GatewayListener {
-    /// Adds to `own` the same port at the pods' gateway.
+    /// Wraps the listener `own`, and listens on the same port at the pods' gateway.
     pub fn new(
         own: Box<dyn Listener>,
         network: Rc<dyn Network>,
@@ -45,7 +45,7 @@ impl GatewayListener {
         })
     }
 
-    /// Listens where the gateway is now.
+    /// Listens at the current gateway.
     async fn follow(&mut self) {
         let gateway = self.gateway.as_mut();
         let Some(gateway) = gateway.and_then(|gateway| *gateway.borrow_and_update()) else {
@@ -53,7 +53,7 @@ impl GatewayListener {
             return;
         };
         let address = SocketAddr::from((gateway.address, self.port)).to_string();
-        // The old one must be gone if the address is the same.
+        // Close the old listener first, because the address may be the same.
         self.pods = None;
         match self.network.listen_for_clients(&address).await {
             Ok(listener) => (self.pods, self.is_new) = (Some(listener), false),
@@ -112,7 +112,7 @@ mod tests {
     use crate::env::tcp::Tcp;
 
     #[actix::test]
-    async fn pods_come_in_at_their_gateway_wherever_it_is() {
+    async fn pods_can_connect_at_the_current_gateway() {
         let network: Rc<dyn Network> = Rc::new(Tcp);
         let own = network.listen("127.0.0.1:0").await.unwrap();
         let port = own.local_addr().unwrap().port();

@@ -1,4 +1,4 @@
-//! The user of a container: its pod says the user, the group, both or neither, and the image says the rest.
+//! Determines the user and group of a container. The pod may set either of them, and the image provides the rest.
 
 use super::runtime::StartError;
 use crate::agent::ContainerSpec;
@@ -12,10 +12,11 @@ pub(super) fn matters(spec: &ContainerSpec) -> bool {
             .is_some_and(|user| user.starts_with(':'))
 }
 
-/// The user as `user[:group]`, if the image names `of_image` ("" for root); `None` if that is just the image's.
+/// The user as `user[:group]`; `None` if the image's own setting applies unchanged. `of_image` is the user that the
+/// image names ("" for root).
 ///
 /// # Errors
-/// If the pod may not run as root, and would, or might.
+/// Fails if the pod forbids root, and the user is root or cannot be verified.
 pub(super) fn user(spec: &ContainerSpec, of_image: &str) -> Result<Option<String>, StartError> {
     combine(spec.user.as_deref(), spec.non_root, of_image)
 }
@@ -33,7 +34,7 @@ fn combine(
         .find(|user| !user.is_empty());
     let user = named.unwrap_or("0");
     if non_root {
-        // In the kubelet's words.
+        // The messages are the same as the kubelet's.
         let why = match user.parse::<u32>() {
             Ok(0) => Some("image will run as root".to_owned()),
             Ok(_) => None,

@@ -1,7 +1,8 @@
 //! [`Issuer`]: reads the keys of a login service (OpenID Connect) over HTTPS, and checks tokens with them.
 //!
-//! Keys are read when a token needs them, and again after an hour or for a key that is not known yet; then once every ten seconds at
-//! most, whatever strangers send. While the issuer does not answer, its last keys count.
+//! The keys are fetched when a token first needs them. They are fetched again after an hour, or for an unknown key id,
+//! but at most once every ten seconds, so that attackers cannot cause more requests. While the issuer is unavailable,
+//! its last keys are used.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -16,7 +17,7 @@ use tokio::task::JoinHandle;
 
 use super::clock::Clock;
 
-/// After this time the keys are read again, because the issuer may have taken one back.
+/// After this time the keys are fetched again, because the issuer may have revoked one.
 const FRESH: Duration = Duration::from_secs(3_600);
 /// The least time between two attempts to read them.
 const PAUSE: Duration = Duration::from_secs(10);
@@ -25,26 +26,27 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 /// The longest answer that is read. Large issuers have some 20 KiB of keys.
 const BYTES_MAX: usize = 1 << 20;
 
-/// What an issuer tells of itself (OpenID Connect Discovery 1.0, 4).
+/// An issuer's discovery document (OpenID Connect Discovery 1.0, 4).
 #[derive(Deserialize)]
 struct Discovery {
     issuer: String,
     jwks_uri: String,
 }
 
-/// An issuer.
+/// The client for one issuer, with its cached keys.
 pub struct Issuer {
     server: Server,
     clock: Rc<dyn Clock>,
-    known: RefCell<Known>,
-    /// One request has the keys read, and the others that need them wait for it.
+    known: RefCell<KeyCache>,
+    /// One request starts the fetch, and other requests that need the keys wait for it.
     reading: Mutex<Option<Reading>>,
 }
 
-/// The task that reads the keys. It goes on when the client leaves, who could otherwise start it again and again.
+/// The task that fetches the keys. It keeps running if the client disconnects, so a client cannot restart it
+/// repeatedly.
 type Reading = JoinHandle<Result<IssuerKeys, String>>;
 
-/// Where the keys are read.
+/// The server from which the keys are fetched.
 #[derive(Clone)]
 struct Server {
     url: String,
@@ -52,23 +54,24 @@ struct Server {
 }
 
 #[derive(Default)]
-struct Known {
+struct KeyCache {
     keys: IssuerKeys,
-    /// When they were read.
+    /// The time of the last successful fetch.
     read: Option<Duration>,
-    /// When that was last tried.
+    /// The time of the last attempt.
     tried: Option<Duration>,
-    /// Why it failed then.
+    /// The error of the last attempt, if it failed.
     problem: Option<String>,
 }
 
 impl Issuer {
-    /// `authorities`: those that may vouch for it, in PEM; without any, those that the machine trusts.
+    /// Creates the client. `authorities` are the trusted certificate authorities in PEM; if empty, the machine's are
+    /// used.
     ///
     /// # Errors
     /// If the authorities cannot be read.
     pub fn new(url: &str, authorities: &[u8], clock: Rc<dyn Clock>) -> Result<Self, String> {
-        // Whoever was first chose the same one.
+        // An error means that the same provider was already installed.
         let _ = rustls::crypto::ring::default_provider().install_default();
         let mut client = Client::builder()
             .https_only(true)
@@ -90,10 +93,10 @@ impl Issuer {
         })
     }
 
-    /// What a token says, if the issuer has signed it.
+    /// Returns a token's claims, if the issuer has signed it.
     ///
     /// # Errors
-    /// Why that is not known, as a sentence without a full stop.
+    /// Returns the reason why the token could not be verified, as a sentence without a full stop.
     pub async fn claims(&self, token: &str) -> Result<Vec<u8>, String> {
         let known = self.known.borrow().keys.claims(token);
         match known {
@@ -124,7 +127,7 @@ impl Issuer {
             })
     }
 
-    /// Waits for the keys if they are being read, and keeps them.
+    /// Waits for a fetch in progress, and caches its result.
     async fn finish(&self, reading: &mut Option<Reading>) {
         let Some(task) = reading.as_mut() else { return };
         let read = task.await.unwrap_or_else(|error| Err(error.to_string()));
@@ -154,12 +157,12 @@ impl Server {
     async fn read(&self) -> Result<IssuerKeys, String> {
         let url = self.url.trim_end_matches('/');
         let url = format!("{url}/.well-known/openid-configuration");
-        let told: Discovery =
+        let document: Discovery =
             serde_json::from_slice(&self.get(&url).await?).map_err(|error| error.to_string())?;
-        if told.issuer != self.url {
-            return Err(format!("it calls itself {:?}", told.issuer));
+        if document.issuer != self.url {
+            return Err(format!("it calls itself {:?}", document.issuer));
         }
-        let keys = self.get(&told.jwks_uri).await?;
+        let keys = self.get(&document.jwks_uri).await?;
         IssuerKeys::parse(&keys).map_err(|error| error.to_string())
     }
 

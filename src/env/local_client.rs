@@ -1,4 +1,4 @@
-//! Who is at the other end of a TCP connection on loopback, by the kernel's table of sockets.
+//! Identifies the local process at the other end of a loopback TCP connection, from the kernel's socket table.
 
 use std::net::SocketAddr;
 
@@ -9,16 +9,16 @@ use super::volumes::aside;
 /// A program of this machine that has connected to this process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LocalClient {
-    /// Another process of root, or of the user of this one.
+    /// Another process that runs as root, or as the same user as this process.
     Owner,
-    /// This process, which also connects for others: for probes, webhooks, Ingresses and `kubectl port-forward`.
+    /// This process. It connects on behalf of others: for probes, webhooks, Ingresses and `kubectl port-forward`.
     ThisProcess,
     /// A process of another user, or an unknown one.
     Stranger,
 }
 
 impl LocalClient {
-    /// Who has connected from one address to the other.
+    /// Identifies the client of the connection from `from` to `to`.
     pub async fn of(from: SocketAddr, to: SocketAddr) -> Self {
         aside(move || Self::find(from, to))
             .await
@@ -26,7 +26,7 @@ impl LocalClient {
     }
 
     fn find(from: SocketAddr, to: SocketAddr) -> Option<Self> {
-        // Read first: a socket that is still open afterwards was open all the time.
+        // This process's own files are read first: a socket that is still open afterwards was open all the time.
         let own: Vec<_> = Process::myself().ok()?.fd().ok()?.flatten().collect();
         let plain = |address: SocketAddr| (address.ip().to_canonical(), address.port());
         // A table that changes while it is read may leave a line out, so it is read again.

@@ -1,5 +1,5 @@
-//! Reads the files to which a container engine writes a container's log, also when they are rotated: Docker's (its driver
-//! `json-file`) and those of Kagero's own runtime.
+//! Reads containers' log files, and follows their rotation. Supports Docker's driver `json-file` and the files of
+//! Kagero's own runtime.
 //!
 //! Docker's own log reader can lose the end of a log, or hang, if a file is rotated while it follows. It is only used if
 //! this process may not read Docker's files. A reader that falls behind by a whole file misses the lines in between,

@@ -34,7 +34,7 @@ pub trait Machine {
         None
     }
 
-    /// Memory and process ids: what there is, and what is left. Empty if it is unknown.
+    /// The capacity and the free amount of memory and process ids. Empty if they are unknown.
     fn supplies(&self) -> BTreeMap<Shared, Supply> {
         BTreeMap::new()
     }
@@ -65,7 +65,7 @@ pub struct ThisMachine;
 impl Machine for ThisMachine {
     fn register(&self, registry: &Registry) -> Result<(), prometheus::Error> {
         for source in SOURCES {
-            registry.register(Box::new(Figure::new(source)?))?;
+            registry.register(Box::new(SourceCollector::new(source)?))?;
         }
         Ok(())
     }
@@ -253,13 +253,13 @@ fn seconds(ticks: u64) -> f64 {
 }
 
 /// A [`Source`] in a registry. If it cannot be read, it is missing from the scrape, and a warning is logged once.
-struct Figure {
+struct SourceCollector {
     source: Source,
     desc: Desc,
     warned: Once,
 }
 
-impl Figure {
+impl SourceCollector {
     fn new(source: Source) -> Result<Self, prometheus::Error> {
         let mut opts = Opts::new(source.name, source.help);
         opts.variable_labels.extend(source.label.map(str::to_owned));
@@ -291,7 +291,7 @@ impl Figure {
     }
 }
 
-impl Collector for Figure {
+impl Collector for SourceCollector {
     fn desc(&self) -> Vec<&Desc> {
         vec![&self.desc]
     }
@@ -357,7 +357,7 @@ mod tests {
     }
 
     #[test]
-    fn every_figure_is_told_on_each_nodes_own_registry() {
+    fn every_metric_is_exported_on_each_nodes_own_registry() {
         for registry in [this_machine(), this_machine()] {
             let names: Vec<_> = registry
                 .gather()
@@ -391,7 +391,7 @@ mod tests {
     }
 
     #[test]
-    fn figures_are_read_anew_at_each_scrape() {
+    fn metrics_are_read_at_each_scrape() {
         let registry = this_machine();
         let before = value(&registry, "process_open_fds").unwrap();
         let files: Vec<_> = (0..50)
@@ -404,7 +404,7 @@ mod tests {
     }
 
     #[test]
-    fn a_simulated_machine_tells_nothing() {
+    fn a_simulated_machine_exports_nothing() {
         let registry = Registry::new();
         NoMachine.register(&registry).unwrap();
         assert!(registry.gather().is_empty());
@@ -435,7 +435,7 @@ mod tests {
             ..SOURCES[0]
         };
         registry
-            .register(Box::new(Figure::new(broken).unwrap()))
+            .register(Box::new(SourceCollector::new(broken).unwrap()))
             .unwrap();
         assert_eq!(value(&registry, "broken"), None);
         assert!(value(&registry, "process_open_fds").is_some());

@@ -55,7 +55,7 @@ pub struct Env {
     pub runtime: Rc<dyn runtime::ContainerRuntime>,
     /// Carries the pods' traffic.
     pub data_plane: Rc<dyn data_plane::DataPlane>,
-    /// Asks servers in pods whether they are well.
+    /// Runs health probes against pods.
     pub prober: Rc<dyn probe::Prober>,
     /// Exports metrics of the machine and of this process.
     pub machine: Rc<dyn machine::Machine>,

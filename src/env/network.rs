@@ -23,14 +23,15 @@ pub type BoxStream = Box<dyn Stream>;
 /// to the user.
 pub use kagero_trust::ClientCertificate as Certificate;
 
-/// Who is at the other end of a connection between nodes, as its certificate proves.
+/// The role of the other end of a connection between nodes, as proven by its certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Speaker {
-    /// A node with the cluster's secret. Without a secret everybody is one, and nobody from outside can connect.
+    /// A node with the cluster's secret. In a cluster without a secret, every peer counts as a member, and other
+    /// machines cannot connect.
     Member,
     /// A node that joined with a token.
     Worker(Rc<WorkerCertificate>),
-    /// Somebody without a valid certificate: perhaps a node that has a token, and will get one for it.
+    /// A peer without a valid certificate. It may be a node that wants to exchange its join token for one.
     Stranger,
 }
 
@@ -41,7 +42,7 @@ pub struct Remote {
     pub address: SocketAddr,
     /// Its certificate; `None` without TLS, or if it sent none.
     pub certificate: Option<Rc<Certificate>>,
-    /// Who it is, if the connection is one between nodes.
+    /// Its role, if this is a connection between nodes.
     pub speaker: Speaker,
 }
 
@@ -64,7 +65,7 @@ pub trait Network {
     /// Connects to the member at `host:port`. The caller sets the timeout.
     async fn connect(&self, address: &str) -> io::Result<BoxStream>;
 
-    /// Like [`Self::connect`], to any node. Also returns which node answered.
+    /// Like [`Self::connect`], but also accepts a node that is not a member. Also returns the node's role.
     async fn connect_to_any(&self, address: &str) -> io::Result<(BoxStream, Speaker)> {
         Ok((self.connect(address).await?, Speaker::Member))
     }
@@ -74,23 +75,23 @@ pub trait Network {
         None
     }
 
-    /// The fingerprint of the cluster's newest secret, which a worker knows, too; `None` if there is none.
+    /// The fingerprint of the cluster's newest secret; `None` if there is no secret. Workers know it too.
     fn fingerprint(&self) -> Option<String> {
         self.secret().map(|secret| secret.fingerprint())
     }
 
-    /// Whether the cluster has a secret, and this node has not.
+    /// Whether the cluster has a secret that this node does not have.
     fn is_worker(&self) -> bool {
         false
     }
 
-    /// Like [`Self::listen`], for clients of the API. It returns them before the TLS handshake, so that this node can
-    /// pass them on to another one unread.
+    /// Like [`Self::listen`], for clients of the API. Connections are returned before the TLS handshake, so that this
+    /// node can forward them unread to another node.
     async fn listen_for_clients(&self, address: &str) -> io::Result<Box<dyn Listener>> {
         self.listen(address).await
     }
 
-    /// Like [`Self::connect`], for a client of the API that this node passes on.
+    /// Like [`Self::connect`], for forwarding a client of the API to another node.
     async fn connect_client(&self, address: &str) -> io::Result<BoxStream> {
         self.connect(address).await
     }

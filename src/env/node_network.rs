@@ -1,7 +1,7 @@
-//! [`NodeNetwork`]: the network of a node's pods, which begins when the leader has given the node a range of addresses.
+//! [`NodeNetwork`]: the network of a node's pods. It is created once the leader has given the node an address range.
 //!
-//! The container runtimes attach pods to it. The range is remembered in the run directory, so a restarted agent knows its
-//! pods' addresses before it hears a leader. Everything here blocks on the kernel for some milliseconds.
+//! The container runtimes attach pods to it. The range is saved in the run directory, so a restarted agent knows its
+//! pods' addresses before it has contact with a leader. Everything here blocks on the kernel for some milliseconds.
 #![expect(
     clippy::disallowed_types,
     reason = "no simulation has a machine's addresses; the sockets send nothing, they only ask the kernel about addresses"
@@ -39,7 +39,7 @@ pub(crate) const RIGHTS: CapabilitySet = CapabilitySet::NET_ADMIN
 
 /// The network of a node's pods.
 pub(super) struct NodeNetwork {
-    /// Different for each node of a machine, and the same after a restart.
+    /// An id that is different for each node of a machine, and the same after a restart.
     node: String,
     file: PathBuf,
     /// The family of the packets between machines.
@@ -53,9 +53,9 @@ enum State {
     /// The node never had a range, so none of its pods has an address.
     New,
     Open(PodNetwork),
-    /// There is a range that cannot be used now, for this reason. Pods may have addresses of it.
+    /// The node has a range that cannot be used now, for this reason. Pods may still have addresses from it.
     Failed(String),
-    /// The node will not return.
+    /// The network was removed, because the node will not run again.
     Removed,
 }
 
@@ -81,7 +81,7 @@ impl NodeNetwork {
         network
     }
 
-    /// Does what the leader says. If it has no range for this node, an earlier one stays in use.
+    /// Uses the range that the leader assigned. If the leader has none for this node, an earlier range stays in use.
     pub(super) fn use_given(&self, range: Option<String>) -> io::Result<()> {
         match range {
             Some(range) => self.use_range(&range),
@@ -92,8 +92,8 @@ impl NodeNetwork {
         }
     }
 
-    /// Gives pods addresses of this range from now on. Those that have others are disconnected: their addresses may be
-    /// other nodes' now.
+    /// Gives pods addresses from this range from now on. Pods with other addresses are disconnected, because those
+    /// addresses may belong to other nodes now.
     pub(super) fn use_range(&self, range: &str) -> io::Result<()> {
         let range: Ranges = range.trim().parse().map_err(io::Error::other)?;
         if matches!(&*self.read(), State::Open(network) if network.ranges() == range) {
@@ -144,7 +144,7 @@ impl NodeNetwork {
         self.gateway.subscribe()
     }
 
-    /// The same address now. Pods ask it for names.
+    /// The gateway's current address. Pods send their DNS queries to it.
     pub(super) fn address(&self) -> Option<IpAddr> {
         let gateway = *self.gateway.borrow();
         gateway.map(|gateway| gateway.address)
@@ -189,7 +189,7 @@ impl NodeNetwork {
         connected.map_err(engine)?
     }
 
-    /// Disconnects a pod. It is no error if it was not attached.
+    /// Disconnects a pod. Succeeds if the pod was not attached.
     pub(super) fn detach(&self, pod: &str) -> io::Result<()> {
         if matches!(&*self.read(), State::New) {
             return Ok(());
@@ -198,7 +198,7 @@ impl NodeNetwork {
             .map_err(io::Error::other)
     }
 
-    /// Loads rules that another program has removed. True if so.
+    /// Restores rules that another program has removed. Returns true if any were missing.
     pub(super) fn repair(&self) -> io::Result<bool> {
         match &*self.read() {
             State::Open(network) => network.repair().map_err(io::Error::other),
@@ -206,7 +206,7 @@ impl NodeNetwork {
         }
     }
 
-    /// Does something with the network; an error as long as there is none.
+    /// Runs `work` with the network. Fails while there is no network.
     pub(super) fn with<T>(&self, work: impl FnOnce(&PodNetwork) -> T) -> io::Result<T> {
         match &*self.read() {
             State::Open(network) => Ok(work(network)),
@@ -218,7 +218,7 @@ impl NodeNetwork {
         }
     }
 
-    /// Removes all of it from the machine, for a node that will not return.
+    /// Removes the whole network from the machine, for a node that will not run again.
     pub(super) fn remove(&self) -> io::Result<()> {
         self.gateway.send_replace(None);
         match std::mem::replace(&mut *self.write(), State::Removed) {
@@ -236,8 +236,8 @@ impl NodeNetwork {
     }
 }
 
-/// [`ContainerRuntime::use_pod_range`](super::runtime::ContainerRuntime::use_pod_range) of a runtime with this network.
-/// `changed` counts up when pods may have lost their addresses.
+/// Implements [`ContainerRuntime::use_pod_range`](super::runtime::ContainerRuntime::use_pod_range) for a runtime with
+/// this network. `changed` is incremented when pods may have lost their addresses.
 pub(super) async fn use_pod_range(
     network: &Arc<NodeNetwork>,
     range: Option<&str>,
@@ -302,14 +302,14 @@ pub(crate) fn had_range(run_dir: &Path) -> bool {
     run_dir.join(FILE).exists()
 }
 
-/// Whether this machine has an address, as it has the gateways of all its nodes.
+/// Whether an address belongs to this machine. That includes the gateways of all its nodes.
 pub(crate) fn is_of_machine(address: impl Into<IpAddr>) -> bool {
     UdpSocket::bind((address.into(), 0)).is_ok()
 }
 
 /// The address from which this machine sends along its default route of a family.
 pub(crate) fn default_address(family: IpFamily) -> io::Result<IpAddr> {
-    // Addresses for documentation stand for the internet.
+    // Addresses reserved for documentation stand in for any host on the internet.
     let (any, far): (IpAddr, IpAddr) = match family {
         IpFamily::V4 => (Ipv4Addr::UNSPECIFIED.into(), [203, 0, 113, 1].into()),
         IpFamily::V6 => (

@@ -1,9 +1,10 @@
 //! [`Objects`]: the interface to an object store (a bucket, or a folder that all machines see) that outlives every
 //! machine of a cluster.
 //!
-//! It has only what snapshots, claims and volumes need; the caller sets the timeouts. Objects are read and written whole, but for
-//! volumes, which may be larger than the memory. An object is never overwritten, so that a late writer cannot replace another
-//! one's object. Only volumes are, by the node that has them, when it begins again.
+//! It only has the operations that snapshots, claims and volumes need; the caller sets the timeouts. Objects are read
+//! and written whole, except for volumes, which may be larger than the memory. An object is never overwritten, so that
+//! a late writer cannot replace another writer's object. The exception is a volume, which its own node overwrites when
+//! it retries an upload.
 
 use std::io;
 
@@ -49,8 +50,8 @@ pub trait Objects {
     /// Reads an object; `None` if it does not exist. An object larger than `bytes_max` is an error, and is not read.
     async fn read(&self, name: &str, bytes_max: u64) -> Result<Option<Bytes>, ObjectsError>;
 
-    /// Writes a large object. It exists once all pieces have come, never a part of it. Nobody else may write the name. Returns
-    /// its size in bytes.
+    /// Writes a large object. It becomes visible only once it is complete. No other writer may use the same name.
+    /// Returns its size in bytes.
     async fn upload(&self, name: &str, pieces: Pieces) -> Result<u64, ObjectsError> {
         let pieces: Result<Vec<Bytes>, io::Error> = pieces.try_collect().await;
         let pieces = pieces.map_err(|error| self.error("write", name, &error))?;
@@ -69,12 +70,12 @@ pub trait Objects {
     /// an error.
     async fn list(&self, folder: &str) -> Result<Vec<String>, ObjectsError>;
 
-    /// The fingerprint of the secret with which it encrypts from now on; `None` if it does not.
+    /// The fingerprint of the secret that new objects are encrypted with; `None` if the store does not encrypt.
     fn sealed_with(&self) -> Option<String> {
         None
     }
 
-    /// Removes an object; a missing one is no error.
+    /// Removes an object. Succeeds if it does not exist.
     async fn delete(&self, name: &str) -> Result<(), ObjectsError>;
 
     /// An error of this store.

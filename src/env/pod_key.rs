@@ -6,8 +6,8 @@ use super::entropy::Entropy;
 
 /// A new key of a `keyType`; `None` if this node cannot make one.
 ///
-/// A key on P-384 comes from the operating system, because ring takes no other generator. So a simulation that shall
-/// repeat must use the other types.
+/// A key on P-384 uses the operating system's random numbers, because ring accepts no other generator. So a repeatable
+/// simulation must use the other types.
 pub fn pod_key(key_type: &str, entropy: &Entropy) -> Option<PodKey> {
     match key_type {
         "ECDSAP256" => Some(PodKey::p256(entropy.bytes())),

@@ -16,9 +16,9 @@ use reqwest::redirect::{Attempt, Policy};
 use super::network::Network;
 use crate::agent::{HttpCheck, Verdict};
 
-/// The most that is read of an answer, in bytes. Servers log an error if nobody reads what they send.
+/// The most bytes of a response that are read. The body is read because servers log an error otherwise.
 const BODY_BYTES_MAX: usize = 10 << 10;
-/// As Go's HTTP client.
+/// The same limit as in Go's HTTP client.
 const REDIRECTS_MAX: usize = 10;
 /// `HealthCheckResponse.ServingStatus` (`grpc/health/v1/health.proto`).
 const SERVING: u64 = 1;
@@ -108,7 +108,7 @@ async fn read(answer: &mut reqwest::Response) -> String {
     String::from_utf8_lossy(&body).into_owned()
 }
 
-/// An error in the words of Go's network library, which people search for.
+/// Formats an error like Go's network library does, because users search for those messages.
 fn dial_error(address: &str, error: &(dyn Error + 'static)) -> String {
     let mut cause = Some(error);
     while let Some(error) = cause {
@@ -214,7 +214,8 @@ impl NetworkProber {
             let request = request.map_err(|error| error.to_string())?;
             let mut client = client.ready().await.map_err(failed)?;
             let (answer, mut body) = client.send_request(request, false).map_err(failed)?;
-            body.send_data(question(service), true).map_err(failed)?;
+            body.send_data(health_request(service), true)
+                .map_err(failed)?;
             let answer = answer.await.map_err(failed)?;
             refusal(answer.headers())?;
             let mut answer = answer.into_body();
@@ -242,7 +243,7 @@ impl NetworkProber {
 }
 
 /// `HealthCheckRequest {service: 1}` in a gRPC frame.
-fn question(service: &str) -> Bytes {
+fn health_request(service: &str) -> Bytes {
     let mut message = BytesMut::new();
     if !service.is_empty() {
         message.put_u8(0x0a); // field 1, bytes

@@ -47,20 +47,22 @@ pub trait ContainerRuntime {
         }
     }
 
-    /// Gives pods addresses of these ranges from now on: the Node's `spec.podCIDRs` with a comma between two, or none. Called
-    /// before the first pod starts, and again as long as a leader is heard. Pods with addresses of another range
-    /// lose their sandboxes. Runtimes whose pods have no addresses of their own ignore it.
+    /// Gives pods addresses from these ranges from now on. The argument is the Node's `spec.podCIDRs`, separated by
+    /// commas, or `None`. Called before the first pod starts, and repeatedly while the node has contact with a leader.
+    /// Pods with addresses from another range lose their sandboxes. Runtimes whose pods have no addresses of their own
+    /// ignore the call.
     async fn use_pod_range(&self, _range: Option<&str>) -> Result<(), NetworkError> {
         Ok(())
     }
 
-    /// The node's own address among its pods, once it has one; never where pods use the host's or an engine's network.
+    /// The node's own address in the pod network, once it has one. Always `None` if pods use the host's or an engine's
+    /// network.
     fn gateway(&self) -> watch::Receiver<Option<Gateway>> {
         watch::channel(None).1
     }
 
-    /// Counts up when a container's state may have changed. Changes may be missed, so the caller must also list from
-    /// time to time.
+    /// A counter that is incremented when a container's state may have changed. Changes may be missed, so the caller
+    /// must also list from time to time.
     fn changed(&self) -> watch::Receiver<u64>;
 
     /// All sandboxes and containers of this node, stopped ones included.
@@ -77,9 +79,9 @@ pub trait ContainerRuntime {
         None
     }
 
-    /// Creates the folder of a PersistentVolume on this node, unless it exists. Returns its path. It stays until
-    /// [`remove_folder`](Self::remove_folder), whatever happens to pods and to the node's process. With a `size` in bytes, no
-    /// more fits into it.
+    /// Creates the folder of a PersistentVolume on this node, unless it exists, and returns its path. The folder
+    /// outlives pods and the node's process, until [`remove_folder`](Self::remove_folder) is called. `size` limits its
+    /// content, in bytes.
     async fn make_folder(&self, name: &str, size: Option<u64>) -> Result<String, VolumeError> {
         let store = self.volume_store().ok_or_else(|| VolumeError::Write {
             volume: name.to_owned(),
@@ -114,7 +116,7 @@ pub trait ContainerRuntime {
     /// Sends SIGTERM, and SIGKILL after `grace`. Returns when the container has ended.
     async fn stop_container(&self, id: &str, grace: Duration) -> Result<(), StopError>;
 
-    /// Changes what a running container may use. One that has ended is success.
+    /// Changes the resource limits of a running container. Succeeds if the container has ended.
     async fn resize_container(&self, id: &str, limits: Limits) -> Result<(), ResizeError>;
 
     /// Removes a container with its log; kills it if it runs.
@@ -129,17 +131,17 @@ pub trait ContainerRuntime {
     /// Streams the log of a container, running or not. The pieces may end in the middle of a line.
     async fn open_log(&self, id: &str, query: &LogQuery) -> Result<LogPieces, LogError>;
 
-    /// Runs a further command in a running container.
+    /// Runs an additional command in a running container.
     async fn exec(&self, id: &str, spec: &ExecSpec) -> Result<Exec, ExecError>;
 
-    /// Takes part in a running container's own input and output, from now on.
+    /// Attaches to a running container's own input and output. Earlier output is not included.
     async fn attach(&self, id: &str, spec: &AttachSpec) -> Result<Exec, ExecError>;
 
     /// Connects to a TCP port of a sandbox, as a container in it would connect to `localhost`.
     async fn connect(&self, sandbox_id: &str, port: u16) -> Result<Exec, ExecError>;
 
-    /// How much of the disk is left on which pods write, and what these pods have written: their emptyDirs and, where the runtime
-    /// keeps them, logs and changed files. Takes a second for some hundred thousand files.
+    /// The free space on the disk that pods write to, and the space that these pods use: their emptyDirs and, if the
+    /// runtime stores them, their logs and changed files. Takes a second for several hundred thousand files.
     async fn files(&self, uids: &[String]) -> (Option<Supply>, BTreeMap<String, PodFiles>) {
         match self.volume_store() {
             Some(store) => store.measure(uids).await,
@@ -160,11 +162,11 @@ pub struct RuntimeOptions {
     pub data_dir: PathBuf,
     /// For images of the `kagero` runtime; all nodes of a machine share it.
     pub image_dir: PathBuf,
-    /// By registry, the URLs of servers that the `kagero` runtime asks for images before it.
+    /// For each registry, the URLs of mirrors that the `kagero` runtime tries first.
     pub registry_mirrors: BTreeMap<String, Vec<String>>,
     /// Another OCI runtime that makes the containers of the `kagero` runtime, e.g. `/usr/sbin/runc`.
     pub oci_runtime: Option<PathBuf>,
-    /// Pods' packets to other machines may travel in IPv6, whose headers need more room.
+    /// Whether pods' packets to other machines may travel over IPv6, whose longer headers reduce the MTU.
     pub over_ipv6: bool,
 }
 
@@ -175,16 +177,16 @@ pub struct RuntimeVersion {
     pub runtime: String,
     /// The kernel's release, e.g. `6.1.0-18-amd64`.
     pub kernel: String,
-    /// The operating system, for people.
+    /// The display name of the operating system.
     pub os_image: String,
 }
 
 /// How the pods of a node reach it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Gateway {
-    /// The node's own address among its pods'.
+    /// The node's own address in the pod network.
     pub address: IpAddr,
-    /// The same in the second family, if pods have both.
+    /// The node's address in the second IP family, if pods have both.
     pub second: Option<IpAddr>,
     /// The longest packet that pods send, in bytes.
     pub mtu: u32,
@@ -312,7 +314,7 @@ pub enum StopError {
 /// Why a container's limits did not change.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ResizeError {
-    /// The kernel would kill it.
+    /// The container uses more memory than the new limit, so the kernel would kill it.
     #[error("attempting to set memory limit ({limit}) below current usage ({usage})")]
     InUse {
         /// The new limit in bytes.

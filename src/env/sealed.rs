@@ -1,7 +1,8 @@
-//! [`SealedObjects`]: an object store in which snapshots and volumes are encrypted with the cluster's secret. They have all
-//! Secrets and the data of the cluster, and a forged snapshot would be the next cluster's state.
+//! [`SealedObjects`]: an object store in which snapshots and volumes are encrypted with the cluster's secret. They
+//! contain all Secrets and data of the cluster, and a forged snapshot would become the state of the next cluster.
 //!
-//! Claims and node lists stay readable: they have names and addresses, and must be understood after the secret was replaced.
+//! Claims and node lists are not encrypted. They hold names and addresses, and must stay readable after the secret was
+//! replaced.
 
 use std::io;
 use std::rc::Rc;
@@ -18,10 +19,10 @@ use super::objects::{OPEN, Objects, ObjectsError, Pieces};
 /// The folder whose objects are encrypted. Large objects are all encrypted.
 const SNAPSHOTS: &str = "snapshots/";
 
-/// An object store over another one.
+/// Wraps another object store and adds encryption.
 pub struct SealedObjects {
     objects: Rc<dyn Objects>,
-    /// Has the secret.
+    /// Provides the cluster's secret.
     network: Rc<dyn Network>,
     entropy: Entropy,
     /// Also reads snapshots that are not encrypted.
@@ -77,7 +78,7 @@ impl Objects for SealedObjects {
             if is_last {
                 return self.objects.create(name, sealed).await;
             }
-            // A large state takes longer than Raft's heartbeats may wait.
+            // Encrypting a large state takes longer than Raft's heartbeats may wait.
             tokio::task::yield_now().await;
         }
     }
@@ -190,7 +191,7 @@ impl Chunks {
         }
     }
 
-    /// The next bytes: so many, or the rest. Also returns whether they are the last ones.
+    /// Returns the next `bytes` bytes, or fewer at the end, and whether they are the last ones.
     async fn next(&mut self, bytes: usize) -> io::Result<(Vec<u8>, bool)> {
         // One byte more shows that they are not the last ones.
         while self.length <= bytes && !self.ended {
@@ -224,7 +225,7 @@ impl Content {
         self.0.is_empty()
     }
 
-    /// The next bytes, at most so many.
+    /// Takes up to `bytes_max` bytes.
     fn take(&mut self, bytes_max: usize) -> Vec<u8> {
         let mut taken = Vec::with_capacity(bytes_max + TAG_BYTES);
         while let Some(first) = self.0.first_mut() {
@@ -286,7 +287,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn snapshots_of_any_size_come_back_and_strangers_read_and_forge_nothing() {
+    async fn snapshots_round_trip_and_cannot_be_read_or_forged_without_the_secret() {
         let bucket = MemoryObjectStore::default();
         let ours = sealed(&bucket, "0123456789abcdef", false);
         for (number, length) in [0, 1, PIECE_BYTES, 2 * PIECE_BYTES + 7]

@@ -16,24 +16,25 @@ use super::network::Network;
 use crate::resource::account_token::Claims;
 use crate::resource::request::FRONT_PROXY;
 
-/// How long a certificate for other servers is used, and from when to when it is valid: their clocks may differ.
+/// How long the client certificate for extension API servers is used, and its validity before and after its creation.
+/// The margins allow for clock differences.
 const PROOF_USED: Duration = Duration::from_secs(86_400);
 const PROOF_VALID: [Duration; 2] = [PROOF_USED, Duration::from_secs(7 * 86_400)];
 
-/// The secret that the node's connections use, and what was computed from it last.
+/// Derives keys from the secret that the node's connections use, and caches them.
 #[derive(Clone)]
 pub struct Signer {
     network: Rc<dyn Network>,
-    made: Rc<RefCell<Option<Made>>>,
+    made: Rc<RefCell<Option<CachedKeys>>>,
     proof: Rc<RefCell<Option<Proof>>>,
     authorities: Rc<RefCell<Option<(ClusterSecret, String)>>>,
 }
 
-/// A certificate for other servers, when it was made, and of which secret.
+/// The client certificate for extension API servers, with its secret and the time of its creation.
 type Proof = (ClusterSecret, SystemTime, Rc<Pair>);
 
-/// Keys, and the secret that they were made of.
-type Made = (ClusterSecret, Rc<TokenKeys>);
+/// Cached keys, and the secret that they were derived from.
+type CachedKeys = (ClusterSecret, Rc<TokenKeys>);
 
 impl Signer {
     /// Signs with the secret of this network.
@@ -46,7 +47,7 @@ impl Signer {
         }
     }
 
-    /// Whether others have the keys.
+    /// Whether this node is a worker, which does not have the cluster's keys.
     pub fn is_worker(&self) -> bool {
         self.network.is_worker()
     }
@@ -65,12 +66,13 @@ impl Signer {
         }
     }
 
-    /// The fingerprint of the secret whose keys sign now. What an older one has signed ends with that.
+    /// The fingerprint of the secret that signs now. Tokens of an older secret become invalid when that secret is
+    /// removed.
     pub fn fingerprint(&self) -> Option<String> {
         self.network.fingerprint()
     }
 
-    /// Signs what each token shall say; `None` without keys.
+    /// Signs a token for each set of claims; `None` without keys.
     pub fn sign(&self, claims: Vec<(String, Claims)>) -> Option<BTreeMap<String, String>> {
         let keys = self.keys()?;
         let sign = |(key, claims)| {
@@ -80,7 +82,8 @@ impl Signer {
         Some(claims.into_iter().map(sign).collect())
     }
 
-    /// With what this API proves to servers behind APIServices that it may name users; `None` if the cluster has no secret.
+    /// The client certificate that allows this API to name users to extension API servers; `None` if the cluster has no
+    /// secret.
     ///
     /// # Errors
     /// The certificate cannot be made.

@@ -1,12 +1,13 @@
 //! [`Secured`]: a [`Network`] with TLS on every connection, by certificates that are computed from the cluster's secret.
 //!
-//! Members prove to each other that they have the secret. Workers have none: they show a certificate that a member made
-//! for them, and a node that has none yet may connect too, to ask for one. The node that listens learns the role of the
-//! other end ([`Speaker`]), and decides what it may send. The API asks clients for a certificate, but also accepts
-//! clients without one or with an invalid one, because only an answer in HTTP can explain what is wrong
-//! (`http/identity.rs` judges).
+//! Members prove to each other that they have the secret. Workers do not have it; they present a certificate that a
+//! member issued to them. A node without a certificate may also connect, to request one. The listening node learns the
+//! role of the other end ([`Speaker`]), and decides what it may send.
 //!
-//! There is no kernel TLS: it would save a part of a second of CPU for each GiB, and cost `unsafe` code.
+//! The API asks clients for a certificate, but also accepts clients with none or an invalid one, because only an HTTP
+//! response can explain what is wrong. `http/identity.rs` refuses them.
+//!
+//! Kernel TLS is not used. It would save less than a second of CPU for each GiB, and would need `unsafe` code.
 
 mod crypto;
 mod first_byte;
@@ -47,14 +48,14 @@ use verifiers::speaker;
 const NODE: &str = "node.kagero";
 /// The API's certificate is replaced after this time.
 const API_RENEWED_AFTER: Duration = days(1);
-/// The most addresses about which a refusal is remembered, so that it is logged once.
+/// The most addresses whose refusal is remembered, so that each refusal is logged only once.
 const TOLD_MAX: usize = 100;
 
 const fn days(number: u64) -> Duration {
     Duration::from_secs(number * 86_400)
 }
 
-/// What the API's certificate says about the server.
+/// The names and addresses in the API's certificate.
 #[derive(Clone, Debug, Default)]
 pub struct ServerNames {
     /// Host names, besides those that every cluster's API has.
@@ -72,7 +73,7 @@ pub struct Secured {
     keys: Rc<RefCell<Keys>>,
     /// When the API's certificate was made.
     issued: Cell<SystemTime>,
-    /// Addresses with another secret.
+    /// Addresses of nodes with another secret, for which a warning was already logged.
     told: RefCell<BTreeSet<String>>,
 }
 
@@ -90,8 +91,8 @@ impl Secured {
         Ok(Self::with(network, keys, names, clock, entropy))
     }
 
-    /// TLS for a node without the secret. Its clients are served by the API of other nodes. Until it has found one of
-    /// those, it shows clients a certificate that proves nothing.
+    /// TLS for a node without the secret. Other nodes serve its API clients. Until it has found such a node, it
+    /// presents a throwaway certificate to clients.
     pub fn for_worker(
         network: Rc<dyn Network>,
         pass: &WorkerPass,
@@ -122,16 +123,17 @@ impl Secured {
         }
     }
 
-    /// Uses this pass from now on. Open connections go on, except those with members whose secret it no longer names.
+    /// Uses this pass from now on. Open connections continue, except with members whose authority is no longer in the
+    /// pass.
     pub fn renew(&self, pass: &WorkerPass) -> io::Result<()> {
         let now = SystemTime::from(self.clock.wall());
         *self.keys.borrow_mut() = Keys::of_worker(pass, now, &self.entropy)?;
         Ok(())
     }
 
-    /// Uses this secret from now on, and renews the API's certificate if it is a day old or if the clock has jumped. To be
-    /// called often. Open connections go on, except those of users and nodes whose certificates no longer count.
-    /// Returns whether the secret is another one than before.
+    /// Uses this secret from now on, and renews the API's certificate if it is a day old or if the clock has jumped.
+    /// Call this regularly. Open connections continue, except those whose certificates are no longer valid. Returns
+    /// whether the secret has changed.
     pub fn refresh(&self, secret: &ClusterSecret) -> io::Result<bool> {
         let now = SystemTime::from(self.clock.wall());
         let issued = self.issued.get();

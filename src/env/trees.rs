@@ -15,8 +15,8 @@ use rustix::io::Errno;
 /// The unit of `st_blocks` (stat(2)).
 const BLOCK_BYTES: u64 = 512;
 
-/// Removes a directory and everything in it; a missing one is success. Blocks until it is done: a second for some
-/// hundred thousand files.
+/// Removes a directory and everything in it; succeeds if it does not exist. Blocks until it is done, which takes a
+/// second for several hundred thousand files.
 pub(super) fn remove(path: &Path) -> io::Result<()> {
     let top = match open(rustix::fs::CWD, path) {
         Err(Errno::NOENT) => return Ok(()),

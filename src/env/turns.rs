@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[actix::test]
-    async fn few_clients_at_once_come_between_the_messages_of_others() {
+    async fn only_a_few_clients_run_between_two_messages_of_other_tasks() {
         let turns = Turns::new(Rc::new(SystemClock::new()));
         turns.round.borrow_mut().taken = TAKEN_MAX;
         let since_others = Rc::new(Cell::new(0));

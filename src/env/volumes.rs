@@ -44,8 +44,8 @@ const GROUP_READS_FILE: u32 = 0o440;
 /// Mode of the directories above the volumes. No other user of the node may enter them; containers get the volumes
 /// themselves mounted.
 pub(super) const CLOSED_MODE: u32 = 0o700;
-/// The same if containers reach their volumes as users of the node: they may pass through, but not list the names of
-/// other volumes.
+/// Mode of the directories above the volumes if containers run as users of the node. They may pass through, but not
+/// list the names of other volumes.
 pub(super) const PASSABLE_MODE: u32 = 0o711;
 
 /// The directories where a node stores volumes.
@@ -168,7 +168,7 @@ impl VolumeStore {
         }
         mount(&path)?;
         match volume.content {
-            // Whom a server's files belong to is the server's matter.
+            // The file server decides who owns its files.
             VolumeContent::Nfs { .. } | VolumeContent::Smb { .. } => Ok(()),
             _ => make_dir_for(&path, EMPTY_MODE, GROUP_WRITES, volume.group),
         }
@@ -191,8 +191,8 @@ impl VolumeStore {
         }
     }
 
-    /// The path on the host that a mount shows. For a `subPath`, missing directories are created, and the result has no
-    /// symbolic links: it can only lead elsewhere if somebody changes the volume afterwards.
+    /// The host path of a mount. For a `subPath`, missing directories are created, and the result has no symbolic
+    /// links. It can only lead elsewhere if the volume is changed afterwards.
     pub fn resolve(&self, uid: &str, mount: &Mount) -> io::Result<PathBuf> {
         let base = match &mount.source {
             MountSource::HostPath { path, .. } => PathBuf::from(path),
@@ -210,8 +210,8 @@ impl VolumeStore {
         beneath::resolve(&base, &mount.sub_path, mode)
     }
 
-    /// Creates the folder of a PersistentVolume, unless it exists. With a `size` in bytes, no more fits into it. Returns its
-    /// path.
+    /// Creates the folder of a PersistentVolume, unless it exists, and returns its path. `size` limits its content, in
+    /// bytes.
     pub async fn make_folder(&self, name: &str, size: Option<u64>) -> Result<String, VolumeError> {
         let (parent, bits) = (self.data_dir.join(folder::ALL), self.parents_mode);
         let folder = name.to_owned();
@@ -234,8 +234,8 @@ impl VolumeStore {
         removed.map_err(|error| RemoveError::Engine(error.to_string()))
     }
 
-    /// Unmounts all volumes, so that the node's directories can be removed. In a mounted volume of a file server, that would
-    /// delete the server's files.
+    /// Unmounts all volumes, so that the node's directories can be removed. Removing a mounted volume of a file server
+    /// would delete the server's files.
     pub async fn unmount_all(&self) -> Result<(), RemoveError> {
         let (dir, pods) = (self.data_dir.join(folder::ALL), self.run_dir.join("pods"));
         let unmounted = aside(move || {
@@ -248,7 +248,7 @@ impl VolumeStore {
         unmounted.map_err(|error| RemoveError::Engine(error.to_string()))
     }
 
-    /// How much of the disk is left, and what pods have written to their emptyDirs.
+    /// The free space on the disk, and the space that the pods' emptyDirs use.
     pub async fn measure(&self, uids: &[String]) -> (Option<Supply>, BTreeMap<String, PodFiles>) {
         let (store, uids) = (self.clone(), uids.to_vec());
         aside(move || {
@@ -370,7 +370,7 @@ fn replace_files(root: &Path, files: &[File], group: Option<u32>) -> io::Result<
 }
 
 fn write_file(path: &Path, file: &File, group: Option<u32>) -> io::Result<()> {
-    // Remove what a process left that ended while it wrote.
+    // Remove an incomplete file that an earlier process may have left.
     let _ = fs::remove_file(path);
     let mut options = fs::OpenOptions::new();
     let mut out = options

@@ -44,7 +44,7 @@ impl From<Panicked> for Status {
 
 type Job = Box<dyn FnOnce() + Send>;
 
-/// Runs computations. Clones share the threads. They start at once: later the machine may have no room for a thread.
+/// Runs computations. Clones share the threads. The threads are started up front, because creating one later may fail.
 #[derive(Clone, Debug, Default)]
 pub struct Workers(Option<Arc<Sender<Job>>>);
 
@@ -102,7 +102,7 @@ impl Workers {
         Self(Some(Arc::new(start())))
     }
 
-    /// A copy with threads of its own, so that neither waits for the other's computations.
+    /// Returns an instance with its own threads, so that the two do not wait for each other's computations.
     #[must_use]
     pub fn apart(&self) -> Self {
         Self(self.0.as_ref().map(|_| Arc::new(start())))

@@ -75,7 +75,7 @@ impl Drop for Server {
 async fn answer(request: HttpRequest, body: Bytes, state: web::Data<State>) -> HttpResponse {
     let header = |name| request.headers().get(name).and_then(|h| h.to_str().ok());
     let credential = format!("Credential={}/", state.owner);
-    if !header(header::AUTHORIZATION).is_some_and(|who| who.contains(&credential)) {
+    if !header(header::AUTHORIZATION).is_some_and(|value| value.contains(&credential)) {
         let denied = "<Error><Code>AccessDenied</Code><Message>who are you?</Message></Error>";
         return HttpResponse::Forbidden().body(denied);
     }

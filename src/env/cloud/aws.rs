@@ -1,5 +1,5 @@
-//! [`Aws`]: Spot interruptions and rebalance recommendations by the instance metadata service (IMDSv2), and instances by the
-//! Query APIs of EC2 and its Auto Scaling with the machine's role.
+//! [`Aws`]: reads Spot interruptions and rebalance recommendations from the instance metadata service (IMDSv2). Manages
+//! instances through the Query APIs of EC2 and Auto Scaling, using the machine's role.
 //!
 //! Sources: docs.aws.amazon.com, "Spot Instance interruption notices", "Use IMDSv2", "StartInstances", "SetDesiredCapacity". EC2
 //! itself starts an interrupted Spot instance again if its request is persistent.
@@ -30,25 +30,25 @@ use super::{
 };
 use crate::env::clock::Clock;
 
-/// How a machine's id begins in Kubernetes' `spec.providerID`; `ZONE/INSTANCE` follows.
+/// The prefix of a machine's id in Kubernetes' `spec.providerID`; `ZONE/INSTANCE` follows.
 const SCHEME: &str = "aws:///";
-/// How long a session with the metadata service lasts: as long as it allows, six hours.
+/// The lifetime of a session with the metadata service: six hours, the maximum.
 const SESSION_SECONDS: &str = "21600";
-/// Credentials are replaced this long before they end. New ones are there five minutes ahead.
+/// Credentials are renewed this long before they expire. AWS provides new ones five minutes ahead.
 const CREDENTIALS_SPARE: Duration = Duration::from_secs(240);
 /// EC2's API: its name and version.
 const EC2: (&str, &str) = ("ec2", "2016-11-15");
 /// The tag with which EC2 marks the machines of a scale set.
 const SET_TAG: &str = "aws:autoscaling:groupName";
-/// Pages of a list that are read; each has up to 1,000 machines.
+/// The most pages of a list that are read; each has up to 1,000 machines.
 const PAGES_MAX: usize = 10;
 
-/// Where the metadata service and the API are.
+/// The URLs of the metadata service and the API.
 #[derive(Clone, Debug)]
 pub struct Places {
     /// The metadata service, by IPv4 and by IPv6. The first that answers is used.
     pub metadata: Vec<String>,
-    /// The APIs; those of the machine's region if empty.
+    /// The URL of the APIs. If it is empty, the endpoints of the machine's region are used.
     pub api: String,
 }
 
@@ -170,11 +170,11 @@ struct ApiError {
 }
 
 impl Instance {
-    /// Whether it runs; `None` if it is deleted.
+    /// The instance's power state; `None` if it is deleted.
     fn power(&self) -> Option<Power> {
         match self.instance_state.name.as_str() {
             "pending" | "running" => Some(Power::On),
-            // It may have stopped with its memory.
+            // The instance may have hibernated, so its processes may resume.
             "stopped" if self.hibernation_options.configured => Some(Power::Between),
             "stopped" => Some(Power::Off),
             "terminated" => None,
@@ -188,7 +188,7 @@ impl Instance {
     }
 }
 
-/// The cloud, as this machine sees it.
+/// The AWS client of this machine.
 pub struct Aws {
     web: Web,
     /// The address of the metadata service that answers.
@@ -199,12 +199,12 @@ pub struct Aws {
     /// The session with the metadata service.
     session: RefCell<String>,
     role: RefCell<Option<Rc<Role>>>,
-    /// Held while a scale set grows, so that none of several machines is forgotten.
+    /// Serializes the growth of scale sets, so that concurrent increases are not lost.
     growing: Mutex<()>,
 }
 
 impl Aws {
-    /// Asks the metadata service who this machine is.
+    /// Creates the client, and reads this machine's identity from the metadata service.
     pub async fn connect(
         web: Web,
         places: Places,
@@ -228,7 +228,7 @@ impl Aws {
                         role: RefCell::default(),
                         growing: Mutex::default(),
                     };
-                    aws.introduce().await?;
+                    aws.read_identity().await?;
                     return Ok(aws);
                 }
                 Err(error) => problem = error,
@@ -238,7 +238,7 @@ impl Aws {
     }
 
     /// Reads this machine's identity.
-    async fn introduce(&mut self) -> Result<(), CloudError> {
+    async fn read_identity(&mut self) -> Result<(), CloudError> {
         let document = self.read("dynamic/instance-identity/document").await?;
         let document = document.ok_or_else(|| CloudError("no identity document".to_owned()))?;
         self.own = document.json()?;
@@ -255,7 +255,8 @@ impl Aws {
         format!("{SCHEME}{availability_zone}/{instance_id}")
     }
 
-    /// Reads from the metadata service; `None` if there is nothing. Begins a new session if the old one has ended.
+    /// Reads a path from the metadata service; `None` if it does not exist. Starts a new session if the old one has
+    /// expired.
     async fn read(&self, path: &str) -> Result<Option<web::Answer>, CloudError> {
         let url = format!("{}/latest/{path}", self.metadata);
         let known = self.session.borrow().clone();
@@ -317,7 +318,7 @@ impl Aws {
         self.post(service, &self.own.region, &headers, body).await
     }
 
-    /// Sends a request to a service, signed by the role. `service` is how the name of its host begins.
+    /// Sends a request to a service, signed with the role's credentials. `service` is the first part of its host name.
     pub(super) async fn post(
         &self,
         service: &str,
@@ -352,7 +353,7 @@ impl Aws {
         self.web.send(request.body(body), API).await
     }
 
-    /// The instances that a question matches.
+    /// The instances that match a query.
     async fn describe(&self, query: &[(&str, &str)]) -> Result<Vec<Instance>, CloudError> {
         let mut instances = Vec::new();
         let mut next: Option<String> = None;
@@ -393,7 +394,7 @@ fn xml<T: DeserializeOwned>(text: &str) -> Result<T, CloudError> {
         .map_err(|error| CloudError(format!("an answer cannot be read: {error}")))
 }
 
-/// The error in a refusal of EC2; an empty one if it has none.
+/// Parses the error in a failed EC2 response; an empty error if there is none.
 fn error(answer: &web::Answer) -> ApiError {
     xml::<Refusal>(&answer.body)
         .map(|refusal| refusal.errors.error)
@@ -445,7 +446,8 @@ impl Cloud for Aws {
         machine_id: &str,
         _: &str,
     ) -> Result<InstanceStatus, CloudError> {
-        // The API knows only its own region. Of a machine elsewhere it says that there is none, which proves nothing.
+        // The API only knows its own region. It would report a machine in another region as missing, which proves
+        // nothing.
         let own = format!("{SCHEME}{}", self.own.region);
         let id = instance(machine_id).filter(|_| machine_id.starts_with(&own));
         let Some(id) = id else {
@@ -497,7 +499,7 @@ impl Cloud for Aws {
             "InsufficientInstanceCapacity" | "InsufficientHostCapacity" | "SpotMaxPriceTooLow" => {
                 Ok(Started::NoCapacity(text))
             }
-            // Only EC2 starts what it has interrupted itself.
+            // Only EC2 itself can restart an instance that it has interrupted.
             "IncorrectSpotRequestState" => Ok(Started::ByCloud(text)),
             _ => Err(answer.refusal()),
         }

@@ -1,8 +1,8 @@
-//! [`Azure`]: Scheduled Events, and virtual machines by Azure's API with the machine's managed identity.
+//! [`Azure`]: reads Scheduled Events, and manages virtual machines with the machine's managed identity.
 //!
-//! Sources: learn.microsoft.com, "Scheduled Events for Linux VMs", "Instance Metadata Service", "Virtual Machines - Start",
-//! "Virtual Machine Scale Sets - Update". Machines of a scale set are started and stopped like others, and a set grows when all
-//! that it has run.
+//! Sources: learn.microsoft.com, "Scheduled Events for Linux VMs", "Instance Metadata Service", "Virtual Machines -
+//! Start", "Virtual Machine Scale Sets - Update". Machines of a scale set are started and stopped like other machines,
+//! and a set grows once all its machines are running.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -25,22 +25,22 @@ use super::{
 };
 use crate::env::clock::Clock;
 
-/// How a machine's id begins in Kubernetes' `spec.providerID`; the resource's id follows.
+/// The prefix of a machine's id in Kubernetes' `spec.providerID`; the resource's id follows.
 const SCHEME: &str = "azure://";
 const EVENTS: &str = "/metadata/scheduledevents?api-version=2020-07-01";
 const IDENTITY: &str = "/metadata/instance/compute?api-version=2021-02-01";
 const TOKEN: &str = "/metadata/identity/oauth2/token?api-version=2018-02-01";
 const API_VERSION: &str = "api-version=2022-03-01";
-/// The first question switches Scheduled Events on, which may take two minutes.
+/// The first request enables Scheduled Events, which may take two minutes.
 const FIRST_EVENTS: Duration = Duration::from_secs(130);
-/// A token is replaced this long before it ends.
+/// A token is renewed this long before it expires.
 const TOKEN_SPARE: Duration = Duration::from_secs(300);
-/// How long the outcome of a start is awaited, and how often it is asked for. Without capacity Azure says so in seconds.
+/// The timeout for the outcome of a start, and the polling interval. Azure reports a lack of capacity within seconds.
 const STARTING: Duration = Duration::from_secs(60);
 const STARTING_LOOK: Duration = Duration::from_secs(3);
-/// Pages of a list that are read; each has some hundred machines.
+/// The most pages of a list that are read; each has several hundred machines.
 const PAGES_MAX: usize = 20;
-/// Codes with which Azure refuses a start because it has no room.
+/// Error codes with which Azure refuses a start for lack of capacity.
 const NO_ROOM: [&str; 5] = [
     "AllocationFailed",
     "ZonalAllocationFailed",
@@ -49,12 +49,12 @@ const NO_ROOM: [&str; 5] = [
     "SkuNotAvailable",
 ];
 
-/// Where the metadata service and the API are.
+/// The URLs of the metadata service and the API.
 #[derive(Clone, Debug)]
 pub struct Places {
     /// The metadata service.
     pub metadata: String,
-    /// The API; that of the machine's own Azure cloud if empty.
+    /// The URL of the API. If it is empty, the endpoint of the machine's own Azure cloud is used.
     pub api: String,
 }
 
@@ -67,7 +67,7 @@ impl Default for Places {
     }
 }
 
-/// What a machine knows of itself.
+/// This machine's metadata.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Compute {
@@ -129,7 +129,7 @@ struct Token {
     expires_on: String,
 }
 
-/// A machine or a scale set in a list, as far as it is read here.
+/// The fields of a listed machine or scale set that are needed here.
 #[derive(Debug, Deserialize)]
 struct Listed {
     id: String,
@@ -148,7 +148,7 @@ impl Listed {
         self.tags.as_ref()?.get(POOL_TAG)?.as_str()
     }
 
-    /// A scale set. `machines` are all that exist.
+    /// Converts a listed scale set. `machines` are all existing machines.
     fn as_set(&self, machines: &[Machine]) -> ScaleSet {
         let own = machines
             .iter()
@@ -166,7 +166,7 @@ impl Listed {
     }
 }
 
-/// The set of a machine that is in the list of all machines.
+/// The scale set that a listed machine belongs to.
 fn set_of(machine: &Listed) -> Option<&str> {
     machine.properties["virtualMachineScaleSet"]["id"].as_str()
 }
@@ -179,7 +179,7 @@ struct Page {
     next_link: Option<String>,
 }
 
-/// The cloud, as this machine sees it.
+/// The Azure client of this machine.
 pub struct Azure {
     web: Web,
     places: Places,
@@ -191,12 +191,12 @@ pub struct Azure {
     announced: RefCell<Vec<String>>,
     /// The API's token, and until when it is used.
     token: RefCell<Option<(String, Timestamp)>>,
-    /// Held while a scale set grows, so that none of several machines is forgotten.
+    /// Serializes the growth of scale sets, so that concurrent increases are not lost.
     growing: Mutex<()>,
 }
 
 impl Azure {
-    /// Asks the metadata service who this machine is.
+    /// Creates the client, and reads this machine's identity from the metadata service.
     pub async fn connect(
         web: Web,
         mut places: Places,
@@ -244,7 +244,7 @@ impl Azure {
         Ok(token.access_token)
     }
 
-    /// A token for one of Azure's services. No other one accepts it.
+    /// Fetches a token that is valid for only one of Azure's services.
     async fn new_token(&self, service: &str) -> Result<Token, CloudError> {
         let url = format!("{}{TOKEN}&resource={service}", self.places.metadata);
         let answer = self
@@ -277,13 +277,13 @@ impl Azure {
             .send(request.bearer_auth(self.token().await?), API)
             .await?;
         if answer.status == StatusCode::UNAUTHORIZED {
-            // It was withdrawn before its time; the next question uses a new one.
+            // The token was revoked before its expiry; the next request fetches a new one.
             *self.token.borrow_mut() = None;
         }
         Ok(answer)
     }
 
-    /// The API's address of a part of a machine, whose id begins with [`SCHEME`] and a slash.
+    /// The API's URL of a machine's subresource. The machine's id must begin with [`SCHEME`] and a slash.
     fn resource(&self, machine: &str, part: &str) -> String {
         let resource = machine.trim_start_matches(SCHEME);
         format!("{}{resource}/{part}?{API_VERSION}", self.places.api)
@@ -320,7 +320,7 @@ impl Azure {
         Ok(Some(listed))
     }
 
-    /// Gives a scale set so many machines more. Returns Azure's answer, which comes before it looks for room.
+    /// Increases a scale set's size by `more`. Azure responds before it has checked for capacity.
     async fn resize(&self, set: &str, more: u64) -> Result<web::Answer, CloudError> {
         let _growing = self.growing.lock().await;
         let url = format!("{}{set}?{API_VERSION}", self.places.api);
@@ -335,11 +335,11 @@ impl Azure {
         self.ask(change).await
     }
 
-    /// Waits for the outcome of a start, which Azure accepts before it looks for room.
+    /// Waits for the outcome of a start, which Azure accepts before it has checked for capacity.
     async fn outcome(&self, answer: &web::Answer) -> Result<Started, CloudError> {
         let operation = answer.headers.get("azure-asyncoperation");
         let operation = operation.and_then(|operation| operation.to_str().ok());
-        // The token is for the API only.
+        // The token must not be sent to any other host than the API.
         let operation = operation.filter(|operation| operation.starts_with(&self.places.api));
         let Some(operation) = operation else {
             return accepted(answer);
@@ -354,12 +354,12 @@ impl Azure {
                 _ => return Ok(Started::Yes),
             }
         }
-        // It is still starting. If nothing comes of it, the next list shows the machine stopped.
+        // The machine is still starting. If the start fails, the next listing shows it as stopped.
         Ok(Started::Yes)
     }
 }
 
-/// The id of a machine with this resource. Azure writes the name of its resource group now small, now in capitals.
+/// The machine id for a resource id. It is normalised, because Azure varies the case of the resource group's name.
 pub(super) fn id(resource: &str) -> String {
     const GROUP: usize = 4; // /subscriptions/…/resourceGroups/NAME/…
     let mut parts: Vec<_> = resource.split('/').map(str::to_owned).collect();
@@ -369,7 +369,7 @@ pub(super) fn id(resource: &str) -> String {
     format!("{SCHEME}{}", parts.join("/"))
 }
 
-/// A question to the metadata service, which refuses those without this header.
+/// Adds the header that the metadata service requires.
 fn metadata(request: RequestBuilder) -> RequestBuilder {
     request.header("Metadata", "true")
 }
@@ -389,14 +389,14 @@ fn power(states: &[String]) -> Power {
     }
 }
 
-/// Whether Azure could not make a machine, for example for lack of room. It stays in its scale set, and can be started like one
-/// that is off. This is no proof that nothing runs there.
+/// Whether Azure failed to provision a machine, for example for lack of capacity. The machine stays in its scale set,
+/// and can be started like a stopped one. This does not prove that nothing runs on it.
 fn was_not_made(states: &[String]) -> bool {
     let any = |start: &str| states.iter().any(|state| state.starts_with(start));
     any("ProvisioningState/failed") && !any("PowerState/")
 }
 
-/// What the first answer to a start says.
+/// Interprets the immediate response to a start request.
 fn accepted(answer: &web::Answer) -> Result<Started, CloudError> {
     if answer.status.is_success() {
         return Ok(Started::Yes);
@@ -430,7 +430,7 @@ impl Cloud for Azure {
         if !registries::is_at_azure(host) {
             return Ok(None);
         }
-        // A token for registries only: the usual one could also start and stop machines.
+        // Use a token for registries only, because the usual token could also start and stop machines.
         let at = &self.places.metadata;
         let url = format!("{at}{TOKEN}&resource=https://containerregistry.azure.net");
         let answer = self
@@ -456,7 +456,7 @@ impl Cloud for Azure {
         let events: Events = self.web.send(asked, patience).await?.accepted()?.json()?;
         self.events_work.set(true);
         let now = self.clock.wall();
-        // All machines of a placement group are told of each other's events.
+        // All machines of a placement group receive each other's events.
         let is_own = |name: &String| name.eq_ignore_ascii_case(&self.own.name);
         let own = events.events.iter();
         let own = own.filter(|event| event.resources.iter().any(is_own));
@@ -494,7 +494,7 @@ impl Cloud for Azure {
         machine_id: &str,
         _: &str,
     ) -> Result<InstanceStatus, CloudError> {
-        // Nodes say themselves on which machine they run. `azure://.example.com/` would make a host of it that gets our token.
+        // Nodes report their own machine id. With `azure://.example.com/` our token would be sent to another host.
         let resource = machine_id.strip_prefix(SCHEME);
         if !resource.is_some_and(|resource| resource.starts_with('/')) {
             return Ok(InstanceStatus::Unknown);
@@ -514,7 +514,7 @@ impl Cloud for Azure {
             self.places.api
         );
         let sets = self.list(format!("{compute}/virtualMachineScaleSets?{API_VERSION}"));
-        // The identity of a cluster without scale sets need not be allowed this.
+        // In a cluster without scale sets, the identity need not have permission to list them.
         let mut sets = sets.await?.unwrap_or_default();
         sets.retain(|set| set.pool().is_some());
         let machines = self.list(format!("{compute}/virtualMachines?{API_VERSION}"));
@@ -525,7 +525,7 @@ impl Cloud for Azure {
         };
         let mut found = Vec::new();
         for machine in machines.await?.ok_or_else(refused)? {
-            // Those of a set have its tag only if somebody has given it to them, too.
+            // A machine does not inherit its scale set's tag, so the set's tag is used as a fallback.
             let set = set_of(&machine).map(str::to_owned);
             let same = |other: &&Listed| set.as_ref().is_some_and(|set| id(set) == id(&other.id));
             let set = sets.iter().find(same);
@@ -573,7 +573,7 @@ impl Cloud for Azure {
             return accepted(&self.resize(set, 1).await?);
         }
         if let Some(set) = machine.set_to_hurry() {
-            // The same size once more makes Azure try again, and its outcome says why there is no machine.
+            // Setting the same size again makes Azure retry, and the outcome shows why the machine is missing.
             return self.outcome(&self.resize(set, 0).await?).await;
         }
         let start = self.resource(&machine.id, "start");
@@ -582,7 +582,7 @@ impl Cloud for Azure {
     }
 
     async fn stop(&self, machine: &Machine) -> Result<(), CloudError> {
-        // A machine that is only powered off is paid for.
+        // A machine that is only powered off, and not deallocated, still costs money.
         let stop = self.resource(&machine.id, "deallocate");
         let answer = self.ask(self.web.post(&stop).body("")).await?;
         answer.accepted().map(drop)

@@ -1,6 +1,7 @@
 //! Finds out in which cloud this machine is, and connects to it.
 //!
-//! The firmware's tables tell it. No address is asked before that: outside of a cloud, 169.254.169.254 may be anybody.
+//! The cloud is detected from the firmware's DMI tables. No request is sent before that, because outside a cloud any
+//! host may answer at 169.254.169.254.
 
 use std::fs;
 use std::path::Path;
@@ -17,10 +18,10 @@ use crate::env::clock::Clock;
 
 /// Where the kernel shows the firmware's tables.
 pub const DMI: &str = "/sys/class/dmi/id";
-/// How long the metadata service may take to answer after the machine's start, and the pause between two questions.
+/// How long the metadata service may be unavailable after the machine's start, and the delay between two attempts.
 const PATIENCE: Duration = Duration::from_secs(20);
 const AGAIN: Duration = Duration::from_secs(1);
-/// The chassis of every Azure machine. The vendor alone would also fit Hyper-V elsewhere.
+/// The chassis asset tag of every Azure machine. The vendor name alone would also match Hyper-V outside Azure.
 const AZURE_CHASSIS: &str = "7783-7084-3265-9085-8269-3286-77";
 
 /// A supported cloud.
@@ -43,7 +44,7 @@ pub fn provider(dmi: &Path) -> Option<Provider> {
     if read("chassis_asset_tag").trim() == AZURE_CHASSIS {
         return Some(Provider::Azure);
     }
-    // Machines on Xen only have it in the firmware's version: `4.11.amazon`.
+    // Machines on Xen only name Amazon in the firmware's version: `4.11.amazon`.
     if read("sys_vendor").trim() == "Amazon EC2" || read("bios_version").contains("amazon") {
         return Some(Provider::Aws);
     }
@@ -65,7 +66,7 @@ pub async fn connect(provider: Provider, clock: Rc<dyn Clock>) -> Result<Connect
     }
 }
 
-/// Connects to a cloud, and asks it by this client from then on.
+/// Connects to a cloud, and uses the given HTTP client for all requests.
 pub async fn connect_by(
     web: Web,
     provider: Provider,
@@ -95,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_firmware_tells_the_cloud() {
+    fn the_cloud_is_detected_from_the_firmware() {
         for (file, text, expected) in [
             ("chassis_asset_tag", AZURE_CHASSIS, Some(Provider::Azure)),
             ("sys_vendor", "Amazon EC2", Some(Provider::Aws)),

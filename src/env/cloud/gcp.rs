@@ -1,5 +1,5 @@
-//! [`Gcp`]: preemptions and migrations by Google Cloud's metadata server, and instances by the Compute API with the
-//! machine's service account.
+//! [`Gcp`]: reads preemptions and migrations from Google Cloud's metadata server. Manages instances through the Compute
+//! API, using the machine's service account.
 //!
 //! Sources: cloud.google.com, "Create and use Spot VMs", "About VM metadata", "Method: instances.start", "Method:
 //! instanceGroupManagers.resize", "Method: instanceGroupManagers.listManagedInstances".
@@ -22,31 +22,31 @@ use super::{
     registries,
 };
 
-/// How a machine's id begins in Kubernetes' `spec.providerID`; `PROJECT/ZONE/NAME` follows.
+/// The prefix of a machine's id in Kubernetes' `spec.providerID`; `PROJECT/ZONE/NAME` follows.
 const SCHEME: &str = "gce://";
-/// What a preempted machine gets at least. Google gives 120 s to machines with a `preemptionNoticeDuration`, but the
-/// metadata server does not tell.
+/// The least time that a preempted machine has left. Machines with a `preemptionNoticeDuration` get 120 s, but the
+/// metadata server does not report that setting.
 const NOTICE: Duration = Duration::from_secs(30);
-/// A token is replaced this long before it ends, as the metadata server does itself.
+/// A token is renewed this long before it expires, as the metadata server itself does.
 const TOKEN_SPARE: Duration = Duration::from_secs(240);
-/// How long the outcome of a start is awaited, and how often it is asked for.
+/// The timeout for the outcome of a start, and the polling interval.
 const STARTING: Duration = Duration::from_secs(60);
 const STARTING_LOOK: Duration = Duration::from_secs(3);
-/// Pages of a list that are read; each has up to 500 machines.
+/// The most pages of a list that are read; each has up to 500 machines.
 const PAGES_MAX: usize = 20;
 /// Google's scale sets, as its API calls them.
 const GROUPS: &str = "instanceGroupManagers";
-/// Codes with which Google refuses a start because it has no room.
+/// Error codes with which Google refuses a start for lack of capacity.
 const NO_ROOM: [&str; 3] = [
     "ZONE_RESOURCE_POOL_EXHAUSTED",
     "ZONE_RESOURCE_POOL_EXHAUSTED_WITH_DETAILS",
     "STOCKOUT",
 ];
 
-/// Where the metadata server and the API are.
+/// The URLs of the metadata server and the API.
 #[derive(Clone, Debug)]
 pub struct Places {
-    /// The metadata server. Its name leads to an IPv6 address on machines that have no other.
+    /// The metadata server. On IPv6-only machines its name resolves to an IPv6 address.
     pub metadata: String,
     /// The Compute API.
     pub api: String,
@@ -101,7 +101,7 @@ struct Group {
     #[serde(default)]
     zone: String,
     target_size: usize,
-    /// What all its machines get; their own template may name other labels.
+    /// The settings that apply to all machines of the set. Their template may add other labels.
     #[serde(default)]
     all_instances_config: Value,
 }
@@ -111,12 +111,12 @@ impl Instance {
         match self.status.as_str() {
             "PROVISIONING" | "STAGING" | "RUNNING" | "REPAIRING" => Power::On,
             "TERMINATED" | "STOPPED" => Power::Off,
-            // A suspended machine goes on with its memory.
+            // A suspended machine keeps its memory, so its processes may resume.
             _ => Power::Between,
         }
     }
 
-    /// The scale set that made it, as `ZONE/instanceGroupManagers/NAME`; `None` also for the sets of a region.
+    /// The scale set that created the instance, as `ZONE/instanceGroupManagers/NAME`. Regional sets also give `None`.
     fn set(&self) -> Option<String> {
         let mut items = self.metadata.items.iter();
         let made_by = items.find(|item| item.key == "created-by")?;
@@ -144,7 +144,7 @@ struct Page {
     next_page_token: Option<String>,
 }
 
-/// The cloud, as this machine sees it.
+/// The Google Cloud client of this machine.
 pub struct Gcp {
     web: Web,
     places: Places,
@@ -155,12 +155,12 @@ pub struct Gcp {
     preempted: Cell<Option<Instant>>,
     /// The API's token, and until when it is used.
     token: RefCell<Option<(String, Instant)>>,
-    /// Held while a scale set grows, so that none of several machines is forgotten.
+    /// Serializes the growth of scale sets, so that concurrent increases are not lost.
     growing: Mutex<()>,
 }
 
 impl Gcp {
-    /// Asks the metadata server who this machine is.
+    /// Creates the client, and reads this machine's identity from the metadata server.
     pub async fn connect(web: Web, places: Places) -> Result<Self, CloudError> {
         let ask = async |path: &str| metadata(&web, &places, path).await;
         let zone = ask("instance/zone").await?;
@@ -221,19 +221,20 @@ impl Gcp {
         ))
     }
 
-    /// What a project has in all its zones. `query` begins with `&`, if there is any.
-    async fn list(&self, what: &str, query: &str) -> Result<Vec<Zone>, CloudError> {
+    /// Lists a collection in all zones of the project. `query` is empty or begins with `&`.
+    async fn list(&self, collection: &str, query: &str) -> Result<Vec<Zone>, CloudError> {
         let (api, project) = (&self.places.api, &self.project);
-        let url =
-            format!("{api}/compute/v1/projects/{project}/aggregated/{what}?maxResults=500{query}");
+        let url = format!(
+            "{api}/compute/v1/projects/{project}/aggregated/{collection}?maxResults=500{query}"
+        );
         let mut zones = Vec::new();
         let mut next: Option<String> = None;
         for _ in 0..PAGES_MAX {
             let token = next.take();
             let page = token.map_or_else(String::new, |token| format!("&pageToken={token}"));
             let answer = self.ask(self.web.get(&format!("{url}{page}"))).await?;
-            if answer.status == StatusCode::FORBIDDEN && what == GROUPS {
-                break; // an account for single machines
+            if answer.status == StatusCode::FORBIDDEN && collection == GROUPS {
+                break; // the account may only manage single machines
             }
             let page: Page = answer.accepted()?.json()?;
             zones.extend(page.items.into_values());
@@ -245,7 +246,7 @@ impl Gcp {
         Ok(zones)
     }
 
-    /// What the scale sets of all pools lack. `machines` are those that exist.
+    /// Placeholders for the machines that the pools' scale sets do not have yet. `machines` are the existing machines.
     async fn places_left(&self, machines: &[Machine]) -> Result<Vec<Machine>, CloudError> {
         let zones = self.list(GROUPS, "").await?;
         let groups = zones
@@ -258,7 +259,7 @@ impl Gcp {
                 .iter()
                 .filter(|machine| machine.set.as_ref() == Some(&id));
             let first = own.clone().next();
-            // A set without machines tells its pool only by what it gives to all of them.
+            // The pool of a set without machines is only known from the labels that it applies to all its machines.
             let label = group.all_instances_config["properties"]["labels"][POOL_TAG].as_str();
             let pool = first.map(|machine| &*machine.pool).or(label)?;
             Some(ScaleSet {
@@ -280,7 +281,7 @@ impl Gcp {
         format!("{api}/compute/v1/projects/{project}/zones/{set}")
     }
 
-    /// Gives a scale set one machine more.
+    /// Increases a scale set's size by one.
     async fn grow(&self, set: &str) -> Result<Started, CloudError> {
         let _growing = self.growing.lock().await;
         let url = self.group(set);
@@ -290,7 +291,7 @@ impl Gcp {
         self.ask(resize).await?.accepted().map(|_| Started::Yes)
     }
 
-    /// Why a scale set has not made its next machine, if something is wrong. It goes on trying by itself.
+    /// Why a scale set has not created its next machine, if there was an error. The set retries automatically.
     async fn growth(&self, set: &str) -> Result<Started, CloudError> {
         let list = format!("{}/listManagedInstances", self.group(set));
         let answer = self.ask(self.web.post(&list).body("")).await?;
@@ -314,13 +315,18 @@ impl Gcp {
     }
 }
 
-/// Asks the metadata server, which refuses questions without this header. Other servers at its address do not answer with it.
+/// Reads from the metadata server. The request needs the header `Metadata-Flavor`, and the same header in the response
+/// shows that no other server has answered.
 async fn metadata(web: &Web, places: &Places, path: &str) -> Result<String, CloudError> {
     const FLAVOR: &str = "Metadata-Flavor";
     let url = format!("{}/computeMetadata/v1/{path}", places.metadata);
     let asked = web.get(&url).header(FLAVOR, "Google");
     let answer = web.send(asked, METADATA).await?.accepted()?;
-    if answer.headers.get(FLAVOR).is_none_or(|who| who != "Google") {
+    if answer
+        .headers
+        .get(FLAVOR)
+        .is_none_or(|flavor| flavor != "Google")
+    {
         return Err(CloudError(format!("{url} is not Google's metadata server")));
     }
     Ok(answer.body.trim().to_owned())
@@ -429,7 +435,7 @@ impl Cloud for Gcp {
             sleep(pause).await;
             pause = STARTING_LOOK;
             let link = operation["selfLink"].as_str().unwrap_or_default();
-            // Google names itself by either of two hosts; the path is the same.
+            // Google uses two host names in its links; the path is the same.
             let path = link.split_once("/compute/v1/").map(|(_, path)| path);
             let Some(path) = path else { break };
             let url = format!("{}/compute/v1/{path}", self.places.api);

@@ -1,6 +1,6 @@
-//! The clouds' own registries: by which names they are known, and a pull secret for them from the machine's identity.
+//! Recognises the clouds' own image registries, and builds a pull secret for them from the machine's identity.
 //!
-//! Whoever writes a pod chooses the registry. So a login is only made for hosts that the cloud itself runs.
+//! A pod's author chooses the registry, so credentials are only sent to hosts that the cloud itself runs.
 
 use kagero_images::Reference;
 use serde_json::json;
@@ -35,10 +35,10 @@ pub(super) fn region_at_aws(host: &str) -> Option<&str> {
         .unwrap_or(host)
         .strip_suffix(".amazonaws.com")?
         .split_once(".dkr.ecr.")?;
-    // Below other names there, such as `s3-eu-west-1`, anybody can have a host.
+    // Under other names in this domain, such as `s3-eu-west-1`, any customer can create a host.
     let (area, _) = region.split_once('-')?;
     let is_area = area.len() == 2 && area.bytes().all(|letter| letter.is_ascii_lowercase());
-    // Other companies run the domain for China, so neither may get the other's password.
+    // Other companies run the Chinese domain, so credentials must not cross between it and the global one.
     let is_own_domain = in_china.is_some() == (area == "cn");
     (is_area && is_own_domain && !region.contains('.')).then_some(region)
 }

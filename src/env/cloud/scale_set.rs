@@ -1,11 +1,12 @@
-//! [`ScaleSet`]: a group of equal machines that the cloud makes and deletes itself. Azure calls it so, AWS an Auto Scaling group,
-//! Google a managed instance group.
+//! [`ScaleSet`]: a group of identical machines that the cloud creates and deletes itself. This is Azure's term; AWS
+//! calls it an Auto Scaling group, and Google a managed instance group.
 //!
-//! Kagero only says how many there shall be. What a set lacks is shown as machines, so that pools of both kinds grow in one way.
+//! Kagero only sets the group's size. Machines that a set does not have yet are listed as placeholders, so that the
+//! same code grows pools of single machines and pools of scale sets.
 
 use super::{Machine, Power};
 
-/// So many machines are added to a set before the cloud is asked again.
+/// The most machines that are added to a set before the cloud is queried again.
 const PLACES_MAX: usize = 20;
 
 /// A scale set of a pool.
@@ -13,7 +14,7 @@ const PLACES_MAX: usize = 20;
 pub(super) struct ScaleSet {
     /// The cloud's own name for it.
     pub(super) id: String,
-    /// Its name, for people.
+    /// The display name.
     pub(super) name: String,
     /// Its pool.
     pub(super) pool: String,
@@ -21,14 +22,14 @@ pub(super) struct ScaleSet {
     pub(super) size: String,
     /// How many machines it has, whether they run or not.
     pub(super) has: usize,
-    /// How many it shall have.
+    /// The desired number of machines.
     pub(super) wanted: usize,
-    /// How many it may have at most.
+    /// The maximum number of machines.
     pub(super) most: usize,
 }
 
 impl ScaleSet {
-    /// The machines that the set will make by itself, and those that it can get.
+    /// Placeholders for the machines that the set is about to create, and for those that it could add.
     pub(super) fn places(self) -> impl Iterator<Item = Machine> {
         let last = self.most.min(self.wanted.saturating_add(PLACES_MAX));
         (self.has + 1..=last).map(move |number| Machine {

@@ -1,7 +1,7 @@
-//! What this machine's own system says about its end: `shutdown +5`, and a power-off that is under way.
+//! Detects a shutdown of this machine's operating system: a scheduled one (`shutdown +5`), or one that is in progress.
 //!
-//! Providers without a notice of their own press the machine's power button (ACPI). systemd then stops all services, and
-//! gives each the time that its unit says.
+//! Providers without termination notices press the machine's power button (ACPI). systemd then stops all services, and
+//! gives each the time that its unit file sets.
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -36,7 +36,7 @@ pub async fn is_shutting_down(systemctl: &str) -> bool {
     }
 }
 
-/// A cloud, and what the machine's own system says.
+/// Wraps a cloud, and also reports a shutdown of the operating system as a notice.
 pub struct WithShutdown {
     cloud: Rc<dyn Cloud>,
     clock: Rc<dyn Clock>,
@@ -44,7 +44,7 @@ pub struct WithShutdown {
 }
 
 impl WithShutdown {
-    /// Adds the system's word to the cloud's.
+    /// Wraps `cloud`. `scheduled` is the file in which systemd announces a shutdown.
     pub fn new(cloud: Rc<dyn Cloud>, clock: Rc<dyn Clock>, scheduled: &Path) -> Self {
         Self {
             cloud,
@@ -133,10 +133,10 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_restart_of_the_service_is_no_shutdown() {
+    async fn a_restart_of_the_service_is_not_a_shutdown() {
         let folder = tempfile::tempdir().unwrap();
         for (state, expected) in [("stopping", true), ("running", false), ("degraded", false)] {
-            // Another file each time: a program that is being written cannot be started.
+            // Use a new file each time, because a program cannot be started while it is being written.
             let program = folder.path().join(state);
             std::fs::write(&program, format!("#!/bin/sh\necho {state}\nexit 1\n")).unwrap();
             let mode = std::fs::Permissions::from_mode(0o755);

@@ -1,4 +1,4 @@
-//! All three clouds against one strict fake: notices, proofs of death, starts, and everything that goes wrong on the way.
+//! Tests all three clouds against one strict fake: notices, instance status, starts, and failures.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -28,7 +28,7 @@ async fn azure(fake: &Server) -> Azure {
 }
 
 async fn aws(fake: &Server) -> Aws {
-    // The first address is that of a machine without IPv4: nobody listens there.
+    // Nothing listens at the first address, as on a machine without IPv4.
     let places = aws::Places {
         metadata: vec!["http://127.0.0.1:1".to_owned(), fake.url.clone()],
         api: fake.url.clone(),
@@ -55,13 +55,13 @@ fn seconds(notice: Option<Notice>) -> u64 {
     }
 }
 
-/// The time in so many seconds.
+/// The time `seconds` from now.
 fn within(seconds: u64) -> Timestamp {
     SystemClock::new().wall() + Duration::from_secs(seconds)
 }
 
 #[actix::test]
-async fn azure_announces_the_end_of_this_machine_only_and_is_told_when_it_is_drained() {
+async fn azure_reports_only_this_machines_events_and_acknowledges_them() {
     let fake = Server::start();
     fake.state().slow_first = Some(Duration::from_millis(300));
     let cloud = azure(&fake).await;
@@ -104,7 +104,7 @@ async fn aws_announces_interruptions_and_risks_also_after_its_session_has_ended(
 }
 
 #[actix::test]
-async fn google_gives_thirty_seconds_from_the_first_word_on() {
+async fn google_gives_thirty_seconds_from_the_first_notice() {
     let fake = Server::start();
     let cloud = gcp(&fake).await;
     assert_eq!(cloud.machine_id(), "gce://p/europe-west1-b/n1");
@@ -123,7 +123,7 @@ async fn google_gives_thirty_seconds_from_the_first_word_on() {
 }
 
 #[actix::test]
-async fn a_metadata_service_that_fails_is_an_error_and_no_notice() {
+async fn a_failing_metadata_service_is_an_error_and_not_a_notice() {
     let fake = Server::start();
     let clouds: [Rc<dyn Cloud>; 3] = [
         Rc::new(azure(&fake).await),
@@ -165,12 +165,12 @@ async fn only_a_machine_that_is_off_or_deleted_is_proven_dead() {
             (Runs::Off, InstanceStatus::Gone),
         ] {
             fake.state().machines = [("n2".to_owned(), (None, power))].into();
-            let told = cloud.instance_status(&id("n2"), "boot").await;
-            assert_eq!(told, Ok(expected), "{power:?}");
+            let result = cloud.instance_status(&id("n2"), "boot").await;
+            assert_eq!(result, Ok(expected), "{power:?}");
         }
         let deleted = cloud.instance_status(&id("n3"), "boot").await;
         assert_eq!(deleted, Ok(InstanceStatus::Deleted));
-        // The API's token was withdrawn: that proves nothing, and the next question has a new one.
+        // The API's token was revoked. The error proves nothing, and the next request uses a new token.
         fake.state().token += 1;
         let _ = cloud.instance_status(&id("n2"), "boot").await;
         let again = cloud.instance_status(&id("n2"), "boot").await;
@@ -180,8 +180,8 @@ async fn only_a_machine_that_is_off_or_deleted_is_proven_dead() {
             "aws:///us-east-1a/i-n3",
             "azure://.example.com/n3",
         ] {
-            let told = cloud.instance_status(elsewhere, "boot").await;
-            assert_eq!(told, Ok(InstanceStatus::Unknown), "{elsewhere}");
+            let result = cloud.instance_status(elsewhere, "boot").await;
+            assert_eq!(result, Ok(InstanceStatus::Unknown), "{elsewhere}");
         }
     }
 }
@@ -208,8 +208,8 @@ async fn machines_of_pools_are_started_and_stopped() {
         assert_eq!(found, expected);
         assert!(!listed[0].size.is_empty() && !listed[0].size.contains('/'));
         fake.state().full = true;
-        let told = cloud.start(&listed[1]).await;
-        assert!(matches!(told, Ok(Started::NoCapacity(_))), "{told:?}");
+        let result = cloud.start(&listed[1]).await;
+        assert!(matches!(result, Ok(Started::NoCapacity(_))), "{result:?}");
         fake.state().full = false;
         assert_eq!(cloud.start(&listed[1]).await, Ok(Started::Yes));
         assert_eq!(fake.state().machines["n2"].1, Runs::On);
@@ -225,12 +225,12 @@ async fn machine_that_only_ec2_may_start_is_left_to_it() {
     fake.state().machines = [("n2".to_owned(), (Some("main"), Runs::Off))].into();
     fake.state().only_cloud_starts = true;
     let machine = cloud.machines().await.unwrap().unwrap().remove(0);
-    let told = cloud.start(&machine).await;
-    assert!(matches!(told, Ok(Started::ByCloud(_))), "{told:?}");
+    let result = cloud.start(&machine).await;
+    assert!(matches!(result, Ok(Started::ByCloud(_))), "{result:?}");
 }
 
 #[actix::test]
-async fn a_scale_set_grows_by_as_many_machines_as_are_started_and_gives_one_up() {
+async fn a_scale_set_grows_with_each_start_and_shrinks_with_a_stop() {
     let fake = Server::start();
     for (cloud, _) in clouds(&fake).await {
         let list = async || {
@@ -280,8 +280,8 @@ async fn a_scale_set_that_cannot_grow_says_why() {
         assert_eq!(cloud.start(&next().await).await, Ok(Started::Yes));
         let awaited = next().await;
         assert_eq!(awaited.power, Power::Awaited);
-        let told = cloud.start(&awaited).await;
-        assert!(matches!(told, Ok(Started::NoCapacity(_))), "{told:?}");
+        let result = cloud.start(&awaited).await;
+        assert!(matches!(result, Ok(Started::NoCapacity(_))), "{result:?}");
         fake.state().full = false;
         assert_eq!(cloud.start(&awaited).await, Ok(Started::Yes));
         assert_eq!(fake.state().set, Some(1), "it got no second machine");
@@ -299,14 +299,14 @@ async fn a_machine_that_azure_could_not_make_is_started_like_one_that_is_off() {
     assert_eq!((&*machine.name, machine.power), ("batch-0", Power::Off));
     let status = cloud.instance_status(&machine.id, "boot").await;
     assert_eq!(status, Ok(InstanceStatus::There), "that is no proof");
-    let told = cloud.start(&machine).await;
-    assert!(matches!(told, Ok(Started::NoCapacity(_))), "{told:?}");
+    let result = cloud.start(&machine).await;
+    assert!(matches!(result, Ok(Started::NoCapacity(_))), "{result:?}");
     fake.state().full = false;
     assert_eq!(cloud.start(&machine).await, Ok(Started::Yes));
 }
 
 #[actix::test]
-async fn machines_of_azure_have_one_id_however_their_group_is_written() {
+async fn azure_machine_ids_ignore_the_case_of_the_resource_group() {
     let fake = Server::start();
     let own = azure(&fake).await.machine_id();
     let group = GROUP.replace("/rg", "/RG");
@@ -314,7 +314,7 @@ async fn machines_of_azure_have_one_id_however_their_group_is_written() {
     assert_eq!(azure::id(&other), own);
 }
 
-/// What tests over loopback cannot see: requests go to the clouds' own addresses, and those are in the answers.
+/// Checks that requests go to the clouds' real addresses, which the tests over loopback cannot see.
 #[actix::test]
 async fn each_cloud_is_asked_at_its_own_addresses() {
     for provider in [Provider::Azure, Provider::Aws, Provider::Gcp] {

@@ -1,7 +1,7 @@
 //! [`Vault`]: one secret text in Azure Key Vault, AWS Secrets Manager or Google's Secret Manager, read and written with the
 //! machine's identity.
 //!
-//! It keeps no tokens, because it is asked only every few minutes. No error contains the text.
+//! Tokens are not cached, because the vault is only read every few minutes. Errors never contain the secret.
 //!
 //! Sources: learn.microsoft.com, "Get Secret", "Set Secret"; docs.aws.amazon.com, "GetSecretValue", "PutSecretValue";
 //! cloud.google.com, "Method: projects.secrets.versions.access", "Method: projects.secrets.addVersion".
@@ -23,9 +23,9 @@ use super::{CloudError, Web};
 use crate::env::clock::Clock;
 use crate::env::entropy::Entropy;
 
-/// Which secret of which vault: `azure://VAULT/NAME`, `aws://REGION/NAME` or `gcp://PROJECT/NAME`.
+/// The address of a secret in a vault: `azure://VAULT/NAME`, `aws://REGION/NAME` or `gcp://PROJECT/NAME`.
 ///
-/// Invariant: its parts have no characters that could lead a request, and with it the machine's token, to another domain.
+/// Invariant: no part contains characters that could redirect a request, and so the machine's token, to another domain.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VaultAddress {
     provider: Provider,
@@ -43,14 +43,14 @@ pub enum VaultError {
          elsewhere use a file with the secret", (.0).0
     )]
     Unreachable(CloudError),
-    /// The vault said no.
+    /// The vault refused the request.
     #[error(
         "the vault answers {answer}. Check that the secret exists, and that this machine's identity has {right}"
     )]
     Refused {
-        /// The cloud's words.
+        /// The cloud's error message.
         answer: String,
-        /// What the request needs.
+        /// The permission that the request needs.
         right: &'static str,
     },
     /// The secret is binary.
@@ -60,13 +60,13 @@ pub enum VaultError {
 
 /// The client for one secret.
 pub struct Vault {
-    /// Which one.
+    /// The secret's address.
     pub address: VaultAddress,
     /// Sends the requests.
     pub web: Web,
-    /// Tells when credentials end.
+    /// Used to check when credentials expire.
     pub clock: Rc<dyn Clock>,
-    /// AWS wants a new id for each version.
+    /// Generates the new id that AWS requires for each version.
     pub entropy: Entropy,
 }
 
@@ -130,7 +130,7 @@ impl Vault {
         text.ok_or(VaultError::NoText)
     }
 
-    /// Adds a version, which is the newest then.
+    /// Adds a new version of the secret.
     pub async fn write(&self, text: &str) -> Result<(), VaultError> {
         let right = match self.address.provider {
             Provider::Azure => "the role \"Key Vault Secrets Officer\"",
@@ -140,7 +140,7 @@ impl Vault {
         self.ask(Some(text), right).await.map(drop)
     }
 
-    /// Writes the new text, or reads if there is none.
+    /// Writes `new`, or reads the secret if `new` is `None`.
     async fn ask(&self, new: Option<&str>, right: &'static str) -> Result<Answer, VaultError> {
         let answer = match self.address.provider {
             Provider::Azure => self.ask_azure(new).await,
@@ -257,18 +257,18 @@ pub(crate) mod tests {
             ("GetSecretValue", "PutSecretValue"),
             ("secretAccessor", "secretVersionAdder"),
         ];
-        let says = |error: VaultError, text: &str| {
+        let assert_contains = |error: VaultError, text: &str| {
             assert!(error.to_string().contains(text), "{text}: {error}");
         };
         for (address, (to_read, to_write)) in ADDRESSES.into_iter().zip(rights) {
             let (vault, state) = fake(address, "old");
-            says(vault.write("new").await.unwrap_err(), to_write);
+            assert_contains(vault.write("new").await.unwrap_err(), to_write);
             state.borrow_mut().vault.rights = Rights::Nothing;
-            says(vault.read().await.unwrap_err(), to_read);
+            assert_contains(vault.read().await.unwrap_err(), to_read);
             state.borrow_mut().is_closed = true;
-            says(vault.read().await.unwrap_err(), "this machine has no");
+            assert_contains(vault.read().await.unwrap_err(), "this machine has no");
             let (other, _) = fake(&format!("{address}2"), "old");
-            says(other.read().await.unwrap_err(), "NotFound");
+            assert_contains(other.read().await.unwrap_err(), "NotFound");
         }
     }
 

@@ -16,7 +16,7 @@ use tokio::time::timeout;
 
 use super::CloudError;
 
-/// Timeout for connecting. Metadata services answer from the machine's own host.
+/// Timeout for connecting. Metadata services run on the machine's own physical host.
 const CONNECT: Duration = Duration::from_secs(2);
 /// Timeout for an answer of a metadata service, unless its documentation says that it may take longer.
 pub(super) const METADATA: Duration = Duration::from_secs(5);
@@ -24,7 +24,7 @@ pub(super) const METADATA: Duration = Duration::from_secs(5);
 pub(super) const API: Duration = Duration::from_secs(20);
 /// The largest answer that is read. A list of a hundred machines has some 300 KiB.
 const BYTES_MAX: usize = 16 << 20;
-/// How much of a refusal is shown.
+/// The maximum length of an error response that is shown in a message.
 const SHOWN_MAX: usize = 300;
 
 /// The answer to a request.
@@ -36,7 +36,7 @@ pub(super) struct Answer {
 }
 
 impl Answer {
-    /// The answer if it is a success, otherwise an error with what it says.
+    /// Returns a successful response, or converts a failed one to an error.
     pub(super) fn accepted(self) -> Result<Self, CloudError> {
         if self.status.is_success() {
             return Ok(self);
@@ -44,7 +44,7 @@ impl Answer {
         Err(self.refusal())
     }
 
-    /// An error with what the answer says.
+    /// Converts the response to an error that quotes its body.
     pub(super) fn refusal(&self) -> CloudError {
         let text: String = self.body.chars().take(SHOWN_MAX).collect();
         let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
@@ -74,9 +74,9 @@ impl Web {
         Self::of(Client::builder(), None)
     }
 
-    /// A client that asks only this.
+    /// Creates a client that sends all requests to `answerer`.
     pub fn without_network(answerer: Answerer) -> Result<Self, CloudError> {
-        // To load certificates takes milliseconds, and an answerer needs none.
+        // Loading certificates takes milliseconds, and an answerer needs none.
         Self::of(Client::builder().tls_certs_only([]), Some(answerer))
     }
 
@@ -147,7 +147,7 @@ impl Web {
     }
 }
 
-/// What went wrong, without the URL, because that may contain names of the user's resources a hundred characters long.
+/// Converts an error and omits its URL, which may contain resource names of a hundred characters.
 fn failed(error: reqwest::Error) -> CloudError {
     let text = error.without_url().to_string();
     CloudError(text.chars().take(SHOWN_MAX).collect())

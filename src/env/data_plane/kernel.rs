@@ -1,7 +1,9 @@
-//! [`KernelDataPlane`]: Services by nftables, names by a DNS server at the pods' gateway, other machines by routes.
+//! [`KernelDataPlane`]: implements Services with nftables, names with a DNS server at the pods' gateway, and traffic to
+//! other machines with routes.
 //!
-//! If several nodes share a machine, each answers its own pods' questions, but one of them writes the rules for all
-//! ([`Turn`]). When it dies, the next one takes over within [`NEXT_TURN`]; until then the kernel goes on with what it has.
+//! If several nodes share a machine, each answers its own pods' DNS queries, but only the node that holds the [`Turn`]
+//! writes the rules. When it dies, another node takes over within [`NEXT_TURN`]; until then the old rules stay in
+//! force.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -30,13 +32,14 @@ use crate::env::runtime::Gateway;
 const TURN: &str = "kagero-data-plane";
 /// How often a node tries to get the turn. Only nodes that share a machine wait for it.
 const NEXT_TURN: Duration = Duration::from_millis(100);
-/// How often the rules are looked at, because other programs may remove them, and how often what was refused is tried again.
+/// How often the rules are checked, because other programs may remove them. Failed changes are retried at the same
+/// interval.
 const REPAIR: Duration = Duration::from_secs(2);
 /// Delay before the DNS server tries again to listen.
 const LISTEN_AGAIN: Duration = Duration::from_secs(5);
 const DNS_PORT: u16 = 53;
-/// Where many programs expect the cluster's DNS server: the address with this number among those of Services, which other
-/// distributions give to a Service `kube-system/kube-dns`. Here each machine answers itself.
+/// Many programs expect the cluster's DNS server at the address with this index in the Service range. Other
+/// distributions give it to the Service `kube-system/kube-dns`. Here each machine answers at that address itself.
 const DNS_NUMBER: u128 = 10;
 
 /// How a node's data plane works.
@@ -48,7 +51,7 @@ pub struct KernelOptions {
     pub services: Ranges,
     /// `--pod-network`.
     pub mode: PodNetworkMode,
-    /// This machine's end of the ways to others.
+    /// This machine's settings for the routes to other machines.
     pub routes: RouteOptions,
     /// Answers for names outside the cluster.
     pub upstream: Upstream,
@@ -59,7 +62,7 @@ pub struct KernelDataPlane {
     info: PodNetworkInfo,
     orders: Sender<(Order, oneshot::Sender<()>)>,
     records: Arc<RwLock<DnsRecords>>,
-    /// Whether the records have all names.
+    /// Whether the DNS records are complete.
     named: watch::Sender<bool>,
     /// Whether the first policies are in force.
     policies_loaded: watch::Receiver<bool>,
@@ -76,12 +79,14 @@ enum Order {
 }
 
 impl KernelDataPlane {
-    /// Whether a node on this machine writes the rules of Services now. Those of a second cluster would not work here.
+    /// Whether a node on this machine currently writes the rules for Services. If so, a second cluster's Services would
+    /// not work here.
     pub fn is_in_use() -> bool {
         matches!(Turn::take(TURN), Ok(None))
     }
 
-    /// Starts two threads: one writes rules, the other answers questions. `records` has no Service yet, only the cluster domain.
+    /// Starts two threads: one writes rules, the other answers DNS queries. `records` has only the cluster domain so
+    /// far.
     pub fn start(
         options: KernelOptions,
         gateway: watch::Receiver<Option<Gateway>>,
@@ -117,7 +122,7 @@ impl KernelDataPlane {
         };
         let thread = |name: &str| thread::Builder::new().name(name.to_owned());
         thread("data-plane").spawn(move || writer.work(&queue))?;
-        // On a thread of its own, because one pod can send more questions than the node can answer.
+        // DNS runs on its own thread, because one pod can send more queries than the node can answer.
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()?;
@@ -197,7 +202,7 @@ fn dns_service(services: Ranges) -> (ServiceName, DnsService) {
     (ServiceName::new("kube-system", "kube-dns"), service)
 }
 
-/// Adds the way to the node's DNS server, unless a Service has its address.
+/// Adds a binding for the node's DNS server, unless a Service has its address.
 fn with_dns(wanted: &ServiceChanges, services: Ranges, gateway: Gateway) -> ServiceChanges {
     let mut all = wanted.clone();
     for protocol in [Protocol::Udp, Protocol::Tcp] {
@@ -234,7 +239,7 @@ fn note(problems: &watch::Sender<Problems>, part: &'static str, problem: Option<
     });
 }
 
-/// Answers pods' questions for names.
+/// Answers the DNS queries of pods.
 struct Names {
     /// The server does not listen before the names are complete, because pods would get "no such name" instead of
     /// trying again.
@@ -286,21 +291,21 @@ struct Writer {
     gateway: watch::Receiver<Option<Gateway>>,
     /// All wanted Services; `None` until they are known.
     services: Option<ServiceChanges>,
-    /// The same for machines.
+    /// All wanted routes to other machines; `None` until they are known.
     machines: Option<Machines>,
-    /// The same for NetworkPolicies.
+    /// All wanted NetworkPolicy rules; `None` until they are known.
     policies: Option<WantedPolicies>,
     /// Set once pods need not wait for policies any more.
     policies_loaded: watch::Sender<bool>,
     /// None while another node of this machine has the turn, or if the kernel refused something.
     rules: Option<Rules>,
-    /// Another process has the turn, and the log says so.
+    /// Whether another process has the turn. This is logged once, when it becomes true.
     waits: bool,
     problems: watch::Sender<Problems>,
 }
 
-/// What this process keeps up to date in the kernel. Each part is `None` until it is known what is wanted. Lists have one
-/// member for each family of the pods.
+/// The kernel state that this process maintains. Each part is `None` until its desired state is known. Lists have one
+/// entry for each IP family of the pods.
 struct Rules {
     gateway: Gateway,
     services: Option<(Vec<Services>, TakenPorts)>,
@@ -320,7 +325,7 @@ impl Writer {
             } else {
                 NEXT_TURN
             };
-            // Counted from the last repair, so that a stream of orders cannot put the next one off.
+            // Measured from the last repair, so that a stream of orders cannot delay the next repair.
             let Some(pause) = pause.checked_sub(tended.elapsed()) else {
                 self.tend();
                 tended = Instant::now();
@@ -358,7 +363,8 @@ impl Writer {
                     }
                 }
                 if let Some(updated) = updated {
-                    return self.judge("services", updated.map_err(|error| error.to_string()));
+                    return self
+                        .record_result("services", updated.map_err(|error| error.to_string()));
                 }
             }
             Order::Reach(machines) => {
@@ -366,7 +372,7 @@ impl Writer {
                 if let Some(routes) = rules.and_then(|rules| rules.routes.as_mut()) {
                     let set = routes.set_peers(&machines);
                     self.machines = Some(machines);
-                    return self.judge("machines", set.map_err(|error| error.to_string()));
+                    return self.record_result("machines", set.map_err(|error| error.to_string()));
                 }
                 self.machines = Some(machines);
             }
@@ -377,7 +383,7 @@ impl Writer {
                         .iter_mut()
                         .try_for_each(|one| write_policies(one, pods.clone()));
                     self.policies = Some(pods);
-                    return self.judge("policies", set.map_err(|error| error.to_string()));
+                    return self.record_result("policies", set.map_err(|error| error.to_string()));
                 }
                 self.policies = Some(pods);
             }
@@ -390,7 +396,7 @@ impl Writer {
         let gateway = *self.gateway.borrow();
         self.tend_rules(gateway);
         let has_no_pod_network = self.gateway.has_changed().is_err();
-        // Where nodes share a machine, only one writes rules, and the others cannot know how far that one is.
+        // If nodes share a machine, only one writes rules, and the others cannot see its progress.
         let is_written = self.waits
             || self
                 .rules
@@ -405,7 +411,8 @@ impl Writer {
         }
     }
 
-    /// Takes the turn if nobody has it, opens what is not open yet, and repairs what another program has removed.
+    /// Takes the turn if it is free, opens the parts that are not open yet, and restores rules that another program has
+    /// removed.
     fn tend_rules(&mut self, gateway: Option<Gateway>) {
         if self.rules.as_ref().map(|rules| rules.gateway) != gateway {
             self.rules = None;
@@ -438,15 +445,15 @@ impl Writer {
                     }
                     return;
                 }
-                Err(error) => return self.judge("services", Err(error.to_string())),
+                Err(error) => return self.record_result("services", Err(error.to_string())),
             }
         }
         let served = self.tend_services(gateway);
-        self.judge("services", served);
+        self.record_result("services", served);
         let reached = self.tend_machines(gateway);
-        self.judge("machines", reached);
+        self.record_result("machines", reached);
         let limited = self.tend_policies(gateway);
-        self.judge("policies", limited);
+        self.record_result("policies", limited);
         let dropped = self.look_at_firewall().unwrap_or_else(|error| {
             Some(format!(
                 "cannot tell whether this machine's firewall drops pods' packets: {error}"
@@ -455,7 +462,7 @@ impl Writer {
         note(&self.problems, "firewall", dropped);
     }
 
-    /// What the machine's own firewall drops, if anything.
+    /// Describes the traffic that the machine's own firewall drops, if any.
     fn look_at_firewall(&mut self) -> Result<Option<String>, KernelError> {
         let Some(rules) = &mut self.rules else {
             return Ok(None);
@@ -551,7 +558,7 @@ impl Writer {
 
     /// Records a part that the kernel refused. That part is opened again later, because its state in the kernel is
     /// unknown.
-    fn judge(&mut self, part: &'static str, done: Result<(), String>) {
+    fn record_result(&mut self, part: &'static str, done: Result<(), String>) {
         if done.is_err()
             && let Some(rules) = &mut self.rules
         {
@@ -570,7 +577,7 @@ impl Writer {
             "ports",
             services.and_then(|(_, taken)| taken.problem()),
         );
-        // Routes that the kernel took may still lead nowhere.
+        // Routes that the kernel accepted may still not work.
         let routes = self.rules.as_ref().and_then(|rules| rules.routes.as_ref());
         let unreached = || routes.filter(|_| part == "machines")?.problem();
         note(&self.problems, part, done.err().or_else(unreached));

@@ -1,8 +1,9 @@
-//! [`DataPlane`]: the interface to what carries the traffic of a node's pods: where Services lead, which names are answered,
-//! and the way to other machines.
+//! [`DataPlane`]: the interface that configures the traffic of a node's pods: Service endpoints, DNS names, routes to
+//! other machines and NetworkPolicies.
 //!
-//! It is told what is wanted, and decides nothing. The first call of each method has all that is wanted, later ones only the
-//! differences; before it, what an earlier process of the node wrote stays in force.
+//! The caller passes the desired state, and the data plane only applies it. The first call of each method carries the
+//! complete state, and later calls only the changes. Until the first call, the rules of the node's previous process
+//! stay in force.
 
 mod kernel;
 pub mod mode;
@@ -22,28 +23,29 @@ use mode::PodNetworkInfo;
 
 /// The UDP port on which machines pass on pods' packets.
 pub const OVERLAY_PORT: u16 = 7443;
-/// The same for encrypted packets. WireGuard's usual port is left to the machine's owner.
+/// The UDP port for encrypted packets. WireGuard's usual port is left free for the machine's owner.
 pub const WIREGUARD_PORT: u16 = 7444;
 
-/// What Services lead to now. One without endpoints refuses its connections.
+/// The new endpoints of Services. A Service without endpoints refuses connections.
 pub type ServiceChanges = BTreeMap<Binding, Backends>;
-/// What names stand for now; none if there is no such Service any more.
+/// The new DNS records of Services; `None` if the Service was removed.
 pub type NameChanges = BTreeMap<ServiceName, Option<DnsService>>;
-/// The machines to which pods' packets go: each range of their pods, with the machine's own address and the way there.
+/// The pod ranges of other machines, each with that machine's address and the kind of route to it.
 pub type Machines = PeerRanges;
-/// Who may connect to each pod of this machine, and to whom it may. A pod that is missing has no connections.
+/// The allowed incoming and outgoing connections of each pod on this machine. A pod that is not listed has no
+/// connections.
 pub type PodPolicies = BTreeMap<IpAddr, PodPolicy>;
 /// The present problems by the affected part: `services`, `ports`, `names`, `machines`, `policies` or `firewall`. Each text says what to do.
 pub type Problems = BTreeMap<&'static str, String>;
 
-/// Carries the traffic of a node's pods. Each method returns when it is done or refused, which [`Self::problems`] tells. What
-/// was refused is tried again, without another call.
+/// Carries the traffic of a node's pods. Each method returns once its change is applied or has failed. Failures are
+/// reported by [`Self::problems`] and are retried automatically.
 #[async_trait(?Send)]
 pub trait DataPlane {
-    /// Leads connections to Services to these endpoints. All change at once.
+    /// Updates the endpoints of Services. All changes are applied atomically.
     async fn serve(&self, changes: ServiceChanges);
 
-    /// Answers pods that ask for these names.
+    /// Updates the DNS records that pods can look up.
     async fn name(&self, changes: NameChanges);
 
     /// Replaces the routes to the pods of other machines.
@@ -52,7 +54,8 @@ pub trait DataPlane {
     /// Replaces the NetworkPolicy rules for the pods of this machine, all at once. `None` if the cluster has no NetworkPolicy.
     async fn limit(&self, pods: Option<PodPolicies>);
 
-    /// Waits until what the first call of [`Self::limit`] said is in force. A pod that started earlier would be open to all.
+    /// Waits until the rules from the first call of [`Self::limit`] are in force. A pod that started earlier would be
+    /// unprotected.
     async fn wait_for_policies(&self);
 
     /// What other nodes must know to reach this one's pods. It never changes.
@@ -60,7 +63,7 @@ pub trait DataPlane {
         PodNetworkInfo::default()
     }
 
-    /// What does not work now; empty if all that is wanted is in force.
+    /// The current problems; empty if the whole desired state is in force.
     fn problems(&self) -> watch::Receiver<Problems>;
 }
 

@@ -1,5 +1,5 @@
-//! `--pod-network`: how pods' packets travel between machines. Each node tells the others its mode, and each two machines
-//! choose their way from both modes. So a node that asks for encryption gets it, whatever another one says.
+//! `--pod-network`: how pods' packets travel between machines. Each node publishes its mode, and each pair of machines
+//! derives its transport from both modes. So a node that asks for encryption always gets it.
 
 use std::net::IpAddr;
 use std::str::FromStr;
@@ -19,7 +19,7 @@ pub enum PodNetworkMode {
     WireGuard,
     /// Plain routes, to machines that have this mode too.
     Direct,
-    /// VXLAN. Also the mode of nodes that tell none, or one that this version does not know.
+    /// VXLAN. Also used for nodes that publish no mode, or one that this version does not know.
     #[default]
     #[serde(other)]
     Overlay,
@@ -39,7 +39,7 @@ impl FromStr for PodNetworkMode {
     }
 }
 
-/// What a node tells the others of its end of the pods' network.
+/// The pod network settings that a node publishes to other nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct PodNetworkInfo {
@@ -51,18 +51,18 @@ pub struct PodNetworkInfo {
 }
 
 impl PodNetworkInfo {
-    /// Of a node with this mode and key.
+    /// The settings of a node with this mode and key.
     pub fn new(mode: PodNetworkMode, key: Option<PublicKey>) -> Self {
         let public_key = key.map(|key| STANDARD.encode(key));
         Self { mode, public_key }
     }
 
-    /// Whether it says nothing that others would not assume.
+    /// Whether these are the settings that other nodes assume by default.
     pub fn is_default(&self) -> bool {
         *self == Self::default()
     }
 
-    /// The key; `None` if there is none, or the text is not one.
+    /// The parsed key; `None` if it is absent or invalid.
     pub fn key(&self) -> Option<PublicKey> {
         STANDARD
             .decode(self.public_key.as_ref()?)
@@ -72,7 +72,7 @@ impl PodNetworkInfo {
     }
 }
 
-/// The way between two machines, each with its mode and address. `key` is that of the machine to which it leads.
+/// The transport between two machines, each given by its mode and address. `key` is the destination's public key.
 pub fn way(ends: [(PodNetworkMode, IpAddr); 2], key: Option<PublicKey>) -> Way {
     let modes = ends.map(|(mode, _)| mode);
     let is_exposed = ends.iter().any(|(_, address)| is_public(*address));
@@ -91,7 +91,7 @@ pub fn way(ends: [(PodNetworkMode, IpAddr); 2], key: Option<PublicKey>) -> Way {
 pub fn is_public(address: IpAddr) -> bool {
     match address {
         IpAddr::V4(four) => {
-            // Shared by a provider's customers (also Tailscale's), and for benchmarks.
+            // Shared address space (carrier-grade NAT, also used by Tailscale), and the range for benchmarks.
             let is_special = matches!(four.octets(), [100, 64..=127, ..] | [198, 18 | 19, ..]);
             let is_local = four.is_private() || four.is_loopback() || four.is_link_local();
             !(is_special || is_local || four.is_documentation() || four.is_unspecified())

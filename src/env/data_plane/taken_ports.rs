@@ -1,7 +1,7 @@
 //! [`TakenPorts`]: the ports of Services at which a program of the machine listens already.
 //!
-//! nftables sees a packet before any program does. So without this check, a `LoadBalancer` or a node port would take that
-//! program's connections in silence.
+//! nftables sees a packet before any program does. So without this check, a `LoadBalancer` or a node port would
+//! silently take over that program's connections.
 
 use std::collections::BTreeSet;
 
@@ -9,26 +9,26 @@ use kagero_pod_network::{Binding, Ranges, is_port_taken};
 
 use super::ServiceChanges;
 
-/// How many ports a message names.
+/// The most ports that are listed in a message.
 const NAMED_MAX: usize = 5;
 
 /// The ports that Services do not get on this machine.
 #[derive(Debug)]
 pub(super) struct TakenPorts {
-    /// The range of ClusterIPs, which are never the machine's.
+    /// The range of ClusterIPs. Programs of the machine never listen on these addresses.
     services: Ranges,
     taken: BTreeSet<Binding>,
 }
 
 impl TakenPorts {
-    /// None yet.
+    /// Creates an empty set.
     pub(super) fn new(services: Ranges) -> Self {
         let taken = BTreeSet::new();
         Self { services, taken }
     }
 
-    /// Removes the changes of taken ports. Ports that are in `served` are checked again only when all rules are
-    /// loaded anew.
+    /// Removes the changes that concern taken ports. Ports that are in `served` are checked again only when all rules
+    /// are reloaded.
     pub(super) fn withhold(&mut self, changes: &mut ServiceChanges, served: &ServiceChanges) {
         changes.retain(|binding, backends| {
             if backends.endpoints.is_empty() {
@@ -51,7 +51,7 @@ impl TakenPorts {
         BTreeSet::into_iter(free).filter_map(wanted).collect()
     }
 
-    /// Says which ports are taken, if any is.
+    /// A message that lists the taken ports, if there are any.
     pub(super) fn problem(&self) -> Option<String> {
         let named = self.taken.iter().take(NAMED_MAX).map(Binding::to_string);
         let named = named.collect::<Vec<_>>().join(", ");

@@ -1,13 +1,13 @@
-//! [`Turn`]: which of several nodes on one machine writes the rules for all of them.
+//! [`Turn`]: a lock that decides which of several nodes on one machine writes the rules for all of them.
 
 use std::io;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixListener};
 
-/// The turn to write a machine's rules. It ends when this is dropped, or when the process ends, however that happens.
+/// The lock for writing a machine's rules. It is released when this is dropped, or when the process ends in any way.
 ///
-/// It is a socket with an abstract name: the kernel has each such name once in a network namespace, which is just where the
-/// rules are. No file is left that somebody would have to remove.
+/// The lock is a socket with an abstract name. Such a name is unique in a network namespace, which is also the scope of
+/// the rules. It leaves no file that would need to be removed.
 #[derive(Debug)]
 pub(super) struct Turn(#[expect(dead_code, reason = "it only has to stay open")] UnixListener);
 

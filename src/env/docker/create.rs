@@ -60,8 +60,8 @@ pub(super) fn sandbox(
     }
 }
 
-/// A container that joins its sandbox. `sources` has the host's path of each mount, in the same order, and `message`
-/// that of the termination message file.
+/// A container that joins its sandbox. `sources` has the host path of each mount, in the order of the mounts. `message`
+/// is the host path of the termination message file.
 pub(super) fn container(
     spec: &ContainerSpec,
     scope: &str,
@@ -98,7 +98,7 @@ pub(super) fn container(
         cpu_period: spec.limits.cpu_quota_us.map(|_| CPU_PERIOD_US as i64),
         cpu_quota: spec.limits.cpu_quota_us.map(|quota| quota as i64),
         memory,
-        // An engine without root's rights can only raise it.
+        // A rootless engine can only raise the score.
         oom_score_adj: Some(i64::from(spec.oom_score.max(0))),
         // The same as the memory limit, which means no swap.
         memory_swap: memory,
@@ -130,7 +130,7 @@ pub(super) fn container(
     }
 }
 
-/// A file or directory of the host at another path inside.
+/// A bind mount of a file or directory of the host.
 pub(super) fn bind(target: &str, source: &Path, read_only: bool) -> EngineMount {
     EngineMount {
         target: Some(target.to_owned()),
@@ -141,7 +141,7 @@ pub(super) fn bind(target: &str, source: &Path, read_only: bool) -> EngineMount 
     }
 }
 
-/// The files of an image. Docker 28 was the first that can mount them.
+/// A mount of an image's files. This needs Docker 28 or later.
 fn image_files(mount: &Mount, name: &str) -> EngineMount {
     let subpath = Some(mount.sub_path.clone()).filter(|path| !path.is_empty());
     EngineMount {

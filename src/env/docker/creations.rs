@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn closing_waits_for_what_began_and_lets_nothing_begin() {
+    async fn closing_waits_for_running_creations_and_refuses_new_ones() {
         let creations = Creations::default();
         let first = creations.begin().unwrap();
         let mut closing = Box::pin(creations.close());

@@ -1,5 +1,5 @@
-//! Counts up whenever the engine reports a change of a container. The events' content is not used: the agent lists the
-//! containers instead.
+//! Increments a counter whenever the engine reports a change of a container. The events' content is not used: the agent
+//! lists the containers instead.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -32,9 +32,9 @@ pub(super) fn engine_time(system_time: Option<&str>) -> Option<Timestamp> {
     }
 }
 
-/// Counts up at every event after `since`, which is a time on the engine's clock. Events from before the stream was
-/// opened, or from while it was broken, are sent afterwards. While it is broken, the counter goes up at each attempt to
-/// open it.
+/// Increments the counter at every event after `since`, which is a time on the engine's clock. The engine replays
+/// events from before the stream was opened, or from while it was broken. While the stream is broken, the counter is
+/// incremented at each attempt to reopen it.
 pub(super) async fn watch_events(
     docker: Docker,
     scope: String,
@@ -109,7 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_engines_clock_is_read_and_told_as_it_takes_it() {
+    fn the_engines_time_is_parsed_and_formatted() {
         let read = engine_time(Some("2026-11-21T23:12:16.000000789Z")).unwrap();
         assert_eq!(unix_time(read), "1795302736.000000789");
         let zoned = engine_time(Some("2026-11-21T23:12:16.5+02:00")).unwrap();

@@ -1,5 +1,5 @@
-//! Commands in containers, by the engine's API for them. The engine offers no way to kill one: it goes on when its
-//! client has left, until it writes or reads.
+//! Runs commands in containers through the engine's exec API. The engine cannot kill such a command: after its client
+//! has disconnected, it keeps running until it writes or reads.
 
 use std::fs::File;
 use std::path::PathBuf;
@@ -28,7 +28,7 @@ use crate::env::volumes::aside;
 /// How often the engine is asked for a command's exit code. It closes the command's output a moment before it knows the
 /// code.
 const EXIT_CODE_TRIES: u32 = 50;
-/// …with this delay.
+/// The delay between two of these attempts.
 const EXIT_CODE_DELAY: Duration = Duration::from_millis(20);
 
 fn error_of(error: &Error, id: &str) -> ExecError {
@@ -119,7 +119,7 @@ pub(super) async fn connect(docker: &Docker, id: &str, port: u16) -> Result<Exec
     dialled.map(of_stream)
 }
 
-/// Connects a client to what the engine's connection carries. `ended` finds the exit code when its output has ended.
+/// Connects a client to the engine's stream for a command. `ended` fetches the exit code after the output has ended.
 fn serve(
     mut output: Pin<Box<dyn Stream<Item = Result<LogOutput, Error>> + Send>>,
     input: Pin<Box<dyn AsyncWrite + Send>>,
@@ -127,7 +127,7 @@ fn serve(
     size: Option<watch::Sender<TerminalSize>>,
     ended: impl Future<Output = Result<i32, ExecError>> + 'static,
 ) -> Exec {
-    // Without an input this half of the connection is still needed: the engine ends a command whose client has left.
+    // This half must stay open even without an input, because the engine ends a command whose client has disconnected.
     let (stdin, unused) = if has_stdin {
         (Some(feed(input)), None)
     } else {
@@ -167,7 +167,7 @@ fn serve(
     }
 }
 
-/// What has a terminal.
+/// The command or container whose terminal is resized.
 enum Terminal {
     /// By the id of the command.
     Command(String),

@@ -8,8 +8,8 @@ use crate::env::node_network::RIGHTS;
 use crate::env::runtime::SandboxError;
 
 impl DockerRuntime {
-    /// Runs this program as root, with these arguments and with the capabilities that the pods' network needs. Returns when it has
-    /// ended; the engine then removes the container. It goes on if this call is cancelled.
+    /// Runs this program as root, with these arguments and with the capabilities that the pods' network needs. Returns
+    /// when it has ended; the engine then removes the container. The container keeps running if this call is cancelled.
     pub async fn run_helper(&self, arguments: Vec<String>) -> Result<(), SandboxError> {
         let host = || Some("host".to_owned());
         let rights = RIGHTS.iter_names().map(|(name, _)| name.to_owned());

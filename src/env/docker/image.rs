@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn the_same_content_is_the_same_under_another_time_and_no_other_is() {
+    fn the_content_hash_depends_on_content_and_not_on_file_times() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("program");
         let write = |content: &[u8]| {
@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn reads_maps_and_refuses_what_is_no_elf() {
+    fn reads_maps_and_refuses_files_that_are_not_elf() {
         let maps = "7f00-7f01 r-xp 0 08:01 12   /usr/lib/libc.so.6\n7f02-7f03 rw-p 0 0 0 [heap]\n\
                     7f04-7f05 r--p 0 08:01 13   /usr/bin/kagero\n";
         let found = mapped_libraries(maps);

@@ -26,7 +26,7 @@ const POD_NAMESPACE: &str = "io.kubernetes.pod.namespace";
 const POD_NAME: &str = "io.kubernetes.pod.name";
 const CONTAINER: &str = "io.kubernetes.container.name";
 
-/// What a container's labels say.
+/// The identity of a container, as stored in its labels.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Identity {
     pub(super) pod: PodRef,

@@ -153,7 +153,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_log_since_before_all_time_is_whole() {
+    fn a_time_before_1970_selects_the_whole_log() {
         assert_eq!(engine_seconds(Timestamp::MIN), 0);
         assert_eq!(engine_seconds(Timestamp::from_second(-5).unwrap()), 0);
         assert_eq!(engine_seconds(Timestamp::from_second(7).unwrap()), 7);

@@ -64,8 +64,9 @@ use crate::resource::image as reference;
 /// The image of pause containers, without its tag.
 const PAUSE_IMAGE: &str = "kagero.dev/pause";
 /// How many containers are inspected at once. More would not be faster, and one that hangs delays only few others.
-const QUESTIONS_MAX: usize = 8;
-/// Timeout for the beginning of any answer. Callers have shorter ones; a stop waits for the grace period.
+const INSPECTIONS_MAX: usize = 8;
+/// Timeout for the start of any response. It is long because a stop waits for the grace period; callers set shorter
+/// ones.
 const ANSWER_SECONDS_MAX: u64 = 3_600;
 
 /// Settings of a [`DockerRuntime`].
@@ -82,7 +83,7 @@ pub struct DockerOptions {
     pub program: Program,
     /// Its arguments.
     pub pause_args: Vec<String>,
-    /// Pods get addresses of the node's range, and not of the engine's bridge.
+    /// Whether pods get addresses from the node's range instead of the engine's bridge.
     pub own_network: bool,
     /// As in [`RuntimeOptions`](super::runtime::RuntimeOptions).
     pub over_ipv6: bool,
@@ -115,7 +116,7 @@ pub struct DockerRuntime {
     starts: start::Starts,
     changed: Rc<watch::Sender<u64>>,
     tasks: Vec<actix_rt::task::JoinHandle<()>>,
-    /// None if pods have the engine's bridge.
+    /// `None` if pods use the engine's bridge.
     network: Option<Arc<NodeNetwork>>,
 }
 
@@ -173,8 +174,8 @@ impl DockerRuntime {
         command
     }
 
-    /// Imports the image of pause containers, unless the engine has it. Called once for several nodes that share an
-    /// engine, so that they need not.
+    /// Imports the pause image, unless the engine has it. If several nodes share an engine, call this once beforehand
+    /// so that they do not all import it.
     pub async fn ensure_pause_image(&self) -> Result<String, PullError> {
         self.ensure_self_image(PAUSE_IMAGE, &self.pause_command())
             .await
@@ -446,7 +447,7 @@ impl ContainerRuntime for DockerRuntime {
         let questions = summaries
             .iter()
             .map(|summary| self.found(summary, &attached, until));
-        let mut answers = futures::stream::iter(questions).buffered(QUESTIONS_MAX);
+        let mut answers = futures::stream::iter(questions).buffered(INSPECTIONS_MAX);
         while let Some(found) = answers.next().await {
             match found {
                 Some(Found::Sandbox(sandbox)) => inventory.sandboxes.push(sandbox),

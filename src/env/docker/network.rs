@@ -1,8 +1,8 @@
-//! The pods' own network: pause containers start without any, and get an address of the node's range, as with `--runtime
-//! kagero`.
+//! Kagero's pod network for Docker. Pause containers start without a network and then get an address from the node's
+//! range, as with `--runtime kagero`.
 //!
-//! That is faster than the engine's networks, and pods of other machines can reach them. It needs root or its capabilities, and an engine whose
-//! processes are this machine's. Where that is not so, pods have the engine's bridge.
+//! This is faster than the engine's networks, and pods of other machines can reach the pods. It needs root or the
+//! equivalent capabilities, and an engine that runs on this machine. Otherwise pods use the engine's bridge.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -34,7 +34,7 @@ pub fn is_engine_here() -> bool {
     engine.is_empty() || engine.starts_with("unix:")
 }
 
-/// Opens the network of the node's pods, if they shall have one.
+/// Opens the pod network, if the options enable it.
 pub(super) async fn open(options: &DockerOptions) -> Option<Arc<NodeNetwork>> {
     if !options.own_network {
         tracing::info!(
@@ -60,7 +60,7 @@ pub(super) fn leave_out(body: &mut ContainerCreateBody) {
 }
 
 impl DockerRuntime {
-    /// The pods' network, if this pod has a part in it.
+    /// The pod network, if this pod uses it.
     pub(super) fn network_of(&self, spec: &SandboxSpec) -> Option<Arc<NodeNetwork>> {
         self.network.clone().filter(|_| !spec.host_network)
     }
@@ -124,9 +124,10 @@ impl DockerRuntime {
         pods.map_err(|error| ListError::Unavailable(error.to_string()))
     }
 
-    /// Frees the addresses of pause containers that somebody else removed. `attached` was read before the containers were.
+    /// Frees the addresses of pause containers that another program removed. `attached` must be read before
+    /// `containers`.
     pub(super) async fn forget_lost(&self, attached: &Attached, containers: &BTreeSet<&String>) {
-        // Others are of the node's time with another runtime.
+        // Other ids are left from an earlier run of the node with another runtime.
         let is_engines = |id: &&String| id.len() == 64 && id.bytes().all(|b| b.is_ascii_hexdigit());
         let lost = attached.keys().filter(is_engines);
         for id in lost.filter(|id| !containers.contains(id)) {
@@ -146,8 +147,8 @@ impl DockerRuntime {
     }
 }
 
-/// The addresses of a listed sandbox, and whether it is of use: not if its pod lost its address, because the node has another
-/// range now.
+/// The addresses of a listed sandbox, and whether it is still usable. It is not if its pod lost its address because the
+/// node has another range now.
 pub(super) fn connection(
     summary: &ContainerSummary,
     attached: Option<&Vec<IpAddr>>,

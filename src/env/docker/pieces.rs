@@ -102,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn gives_what_an_archive_reader_reads_back() {
+    fn the_archive_can_be_read_back() {
         let dir = tempfile::tempdir().unwrap();
         let sizes = [0, 1, BLOCK_BYTES, BLOCK_BYTES + 1, 2 * PIECE_BYTES + 7];
         let content = |size: usize| (0..size).map(|at| at as u8).collect::<Vec<u8>>();

@@ -1,11 +1,12 @@
 //! Starts a container in such a way that other containers of its pod cannot redirect its mounts.
 //!
 //! A mount with a `subPath` is given to the engine as a path without symbolic links. The engine resolves that path
-//! again, as root, when the container starts. Until then another container that writes to the volume could replace a
-//! directory by a link to the machine's own files. So the containers that write to the pod's volumes are paused during
-//! the start, and no other container of the pod starts at the same time. Several pods may share a claim, which is a path
-//! of the host. So for a `subPath` in such a path, all containers of the node that write there are paused. Writers on
-//! other machines (NFS) cannot be.
+//! again, as root, when the container starts. Until then, another container that writes to the volume could replace a
+//! directory with a link to the machine's own files. So the containers that write to the pod's volumes are paused
+//! during the start, and no other container of the pod starts at the same time.
+//!
+//! Several pods may share a claim, which is a path of the host. For a `subPath` in such a path, all containers of the
+//! node that write there are paused. Writers on other machines (NFS) cannot be paused.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -31,7 +32,7 @@ use crate::env::volumes::{VolumeStore, aside};
 /// permits.
 const STARTS_MAX: u32 = 1_024;
 
-/// The key of the permits for all containers that mount a path of the host. They are taken after those of the pod.
+/// The key of the permits shared by all containers that mount a host path. They are acquired after the pod's permits.
 const HOST_PATHS: &str = "host paths";
 
 /// The first version of the engine's API that can mount the files of an image.
@@ -57,8 +58,8 @@ impl Starts {
         turn.expect("the semaphore is never closed")
     }
 
-    /// Resumes a paused container, unless a start in progress has paused it. An earlier process may have ended before
-    /// it resumed it.
+    /// Resumes a paused container, unless a start in progress has paused it. An earlier process may have ended and left
+    /// the container paused.
     pub(super) async fn resume(&self, docker: &Docker, uid: &str, id: &str) {
         let turn = |key| self.permits(key).try_acquire_owned().ok();
         if let Some(turn) = turn(uid).zip(turn(HOST_PATHS)) {
@@ -198,7 +199,8 @@ impl Start {
         started
     }
 
-    /// Pauses the containers that can change the way to a `subPath`. Adds them to `paused`, also if an error follows.
+    /// Pauses the containers that could change the path to a `subPath`. Adds them to `paused`, even if an error
+    /// follows.
     async fn pause_writers(&self, paused: &mut Vec<String>) -> Result<(), Error> {
         let uid = &self.spec.pod.uid;
         let shared = host_paths(&self.spec).filter(|(_, is_below)| *is_below);
@@ -232,7 +234,7 @@ fn unless_ended(error: Error) -> Result<(), Error> {
     Err(error)
 }
 
-/// Whether it has a `subPath` mount in something that containers can change.
+/// Whether the container has a `subPath` mount in a volume that containers can change.
 fn is_below_volume(spec: &ContainerSpec) -> bool {
     let below = |mount: &crate::agent::Mount| {
         !mount.sub_path.is_empty() && !matches!(mount.source, MountSource::Image(_))
@@ -240,7 +242,7 @@ fn is_below_volume(spec: &ContainerSpec) -> bool {
     spec.mounts.iter().any(below)
 }
 
-/// The paths of the host that it mounts, each with whether it wants only a `subPath` of it.
+/// The host paths that the container mounts, each with a flag for whether only a `subPath` is mounted.
 fn host_paths(spec: &ContainerSpec) -> impl Iterator<Item = (&Path, bool)> {
     spec.mounts.iter().filter_map(|mount| match &mount.source {
         MountSource::HostPath { path, .. } => Some((Path::new(path), !mount.sub_path.is_empty())),

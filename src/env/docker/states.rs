@@ -60,15 +60,15 @@ impl States {
         self.0.borrow_mut().retain(|id, _| ids.contains(id));
     }
 
-    /// The state of a listed container: the known one, otherwise the result of `question`, otherwise what the list
-    /// shows. None if the container does not exist any more. After `until` nothing is asked; the next listing continues
-    /// from there.
+    /// The state of a listed container: the cached state, otherwise the result of `inspection`, otherwise the state
+    /// that the list shows. `None` if the container no longer exists. After `until` no container is inspected; the next
+    /// listing continues from there.
     pub(super) async fn of(
         &self,
         id: &str,
         summary: &ContainerSummary,
         until: Instant,
-        question: impl Future<Output = Result<Option<ContainerState>, String>>,
+        inspection: impl Future<Output = Result<Option<ContainerState>, String>>,
     ) -> Option<ContainerState> {
         let listed = summary.state?;
         let mut pause = None;
@@ -79,7 +79,7 @@ impl States {
             }
         }
         let answer_until = Instant::now() + ANSWER_MAX;
-        let answer = timeout_at(answer_until.min(until), question).await;
+        let answer = timeout_at(answer_until.min(until), inspection).await;
         if answer.is_err() && until < answer_until {
             return Some(as_listed(listed, summary));
         }
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_container_that_hangs_counts_as_listed_and_is_seldom_asked_for() {
+    async fn a_hanging_container_gets_its_listed_state_and_is_rarely_inspected() {
         let states = States::default();
         let listed = summary(Listed::RUNNING, "Up 2 minutes");
         let started_at = Timestamp::from_second(7).unwrap();
@@ -173,11 +173,11 @@ mod tests {
         assert_eq!(states.of("a", &listed, later(), not_asked).await, running);
         tokio::time::sleep(ASK_AGAIN).await;
         let answer = async { Ok(Some(ContainerState::Created)) };
-        let told = states.of("a", &listed, later(), answer).await;
-        assert_eq!(told, Some(ContainerState::Created));
+        let result = states.of("a", &listed, later(), answer).await;
+        assert_eq!(result, Some(ContainerState::Created));
         tokio::time::sleep(2 * ASK_AGAIN).await;
         let not_asked = async { panic!("what is known is asked for again") };
-        assert_eq!(states.of("a", &listed, later(), not_asked).await, told);
+        assert_eq!(states.of("a", &listed, later(), not_asked).await, result);
     }
 
     #[tokio::test(start_paused = true)]
@@ -194,26 +194,26 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn hanging_container_is_asked_for_ever_more_seldom() {
+    async fn inspections_of_a_hanging_container_back_off() {
         let states = States::default();
         let listed = summary(Listed::RUNNING, "Up 2 minutes");
         let mut asked_at = Vec::new();
         let began = Instant::now();
         while began.elapsed() < Duration::from_hours(6) {
-            let question = async {
+            let inspection = async {
                 asked_at.push(began.elapsed().as_secs() / 60);
                 std::future::pending().await
             };
-            states.of("a", &listed, later(), question).await;
+            states.of("a", &listed, later(), inspection).await;
             tokio::time::sleep(Duration::from_secs(10)).await;
         }
         assert_eq!(asked_at, [0, 1, 3, 7, 15, 31, 63, 123, 183, 243, 303]);
     }
 
-    /// Eight at once with a second each: for 1,000 containers that would be two minutes, longer than any listing may
-    /// take.
+    /// Inspecting eight containers at a time for a second each would take two minutes for 1,000 containers, which is
+    /// longer than any listing may take.
     #[tokio::test(start_paused = true)]
-    async fn many_that_hang_keep_a_listing_for_a_few_seconds_only() {
+    async fn many_hanging_containers_delay_a_listing_by_seconds_only() {
         let states = States::default();
         let listed = summary(Listed::RUNNING, "Up 2 minutes");
         let began = Instant::now();
@@ -224,9 +224,9 @@ mod tests {
             assert!(states.of(&id, &listed, until, hangs).await.is_some());
         }
         assert_eq!(began.elapsed(), ANSWERS_MAX);
-        // The next listing begins with those that were not asked for.
+        // The next listing begins with the containers that were not inspected.
         let answer = async { Ok(Some(ContainerState::Created)) };
-        let told = states.of("999", &listed, later(), answer).await;
-        assert_eq!(told, Some(ContainerState::Created));
+        let result = states.of("999", &listed, later(), answer).await;
+        assert_eq!(result, Some(ContainerState::Created));
     }
 }

@@ -1,4 +1,4 @@
-//! What the pods' containers use, read from their cgroups: the engine's own statistics are slow.
+//! Reads the resource usage of containers from their cgroups, because the engine's own statistics are slow.
 
 use std::collections::BTreeMap;
 use std::path::Path;

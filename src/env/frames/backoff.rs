@@ -45,7 +45,7 @@ mod tests {
     use crate::env::entropy::Entropy;
 
     #[test]
-    fn doubles_with_jitter_up_to_the_bound_and_begins_anew() {
+    fn doubles_with_jitter_up_to_the_bound_and_resets() {
         let mut entropy = Entropy::from_seed(1);
         let mut backoff = Backoff::default();
         let mut ceiling = BACKOFF_MS_MIN;
@@ -63,7 +63,7 @@ mod tests {
     }
 
     #[test]
-    fn two_who_lost_the_same_peer_come_back_apart() {
+    fn two_nodes_that_lost_the_same_peer_retry_at_different_times() {
         let waits = |seed| {
             let mut entropy = Entropy::from_seed(seed);
             let mut backoff = Backoff::default();

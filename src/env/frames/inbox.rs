@@ -35,7 +35,7 @@ pub struct Inbox<R> {
     buffer: BytesMut,
     /// The most bytes of one frame.
     bytes_max: usize,
-    /// The most values of one message, if that is less than for any peer.
+    /// The most values in one message, if this peer has a lower limit than the default.
     values_max: Option<usize>,
     share: Share,
     /// The timeout for the peer's silence, kept between polls. It fires only after the runtime has checked the sockets
@@ -71,8 +71,8 @@ impl<R> Inbox<R> {
         self.bytes_max = self.bytes_max.min(bytes_max);
     }
 
-    /// Lowers the limit for the values in a message, for a peer that is not trusted but sends large frames. To decode a value
-    /// can take a microsecond.
+    /// Lowers the limit for the values in a message, for an untrusted peer that may send large frames. Decoding one
+    /// value can take a microsecond.
     pub fn limit_values(&mut self, values_max: usize) {
         self.values_max = Some(values_max);
     }

@@ -1,7 +1,7 @@
 //! [`Outbox`]: the sending half of a connection. It is a bounded queue of encoded frames, with a task that writes them.
 //!
-//! `send` never waits. If the queue is full, the message is refused: Raft can lose messages, and only their sender
-//! knows which are worth repeating. The task writes everything that is queued at once.
+//! `send` never waits. If the queue is full, the message is refused: Raft tolerates lost messages, and only the sender
+//! knows which ones are worth resending. The task writes everything that is queued in one batch.
 
 use std::cell::{Cell, RefCell};
 use std::fmt;

@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn counts_that_lie_are_refused_at_their_header() {
+    fn false_counts_are_refused_at_their_header() {
         for marker in [0xdd, 0xdf, 0xdb, 0xc6, 0xc9] {
             let mut message = vec![marker, 0xff, 0xff, 0xff, 0xff];
             message.resize(1_000, 0);

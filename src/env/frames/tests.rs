@@ -111,7 +111,7 @@ async fn a_silent_peer_is_reported_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn impatient_polling_does_not_hide_silence() {
+async fn frequent_polling_does_not_hide_silence() {
     local(async {
         let ((_outbox, mut inbox), _peer) = raw();
         let start = Instant::now();
@@ -128,7 +128,7 @@ async fn impatient_polling_does_not_hide_silence() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_busy_owner_does_not_blame_its_peer() {
+async fn a_busy_owner_does_not_report_its_peer_as_silent() {
     local(async {
         let ((_out_one, mut in_one), (out_other, _in_other)) = pair();
         let first = tokio::time::timeout(Duration::from_millis(1), in_one.next()).await;
@@ -141,7 +141,7 @@ async fn a_busy_owner_does_not_blame_its_peer() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_frame_that_trickles_in_is_no_silence() {
+async fn a_slowly_arriving_frame_does_not_count_as_silence() {
     local(async {
         let ((_outbox, mut inbox), mut peer) = raw();
         let message = "slow".repeat(5);
@@ -233,7 +233,7 @@ async fn a_peer_that_does_not_read_fills_the_outbox_and_then_counts_as_silent() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_outbox_is_bounded_in_messages_and_has_room_again() {
+async fn the_outbox_limits_messages_and_recovers() {
     local(async {
         let ((outbox, _inbox), (_out_other, mut in_other)) = pair();
         let sent = (0..).take_while(|_| outbox.send(&String::new()).is_ok());
@@ -245,7 +245,7 @@ async fn the_outbox_is_bounded_in_messages_and_has_room_again() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_message_that_never_fits_leaves_no_trace() {
+async fn an_oversized_message_leaves_the_queue_unchanged() {
     local(async {
         let ((outbox, _inbox), (_out_other, mut in_other)) = pair();
         let refused = outbox.send(&"x".repeat(FRAME_BYTES_MAX)).unwrap_err();

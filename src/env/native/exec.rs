@@ -18,7 +18,7 @@ fn engine(error: impl std::fmt::Display) -> ExecError {
     ExecError::Engine(error.to_string())
 }
 
-/// A pipe or a terminal that is read or written without a thread.
+/// Makes a pipe or a terminal non-blocking, so that it can be used without a thread.
 pub(in crate::env) fn without_thread(file: OwnedFd) -> io::Result<OwnedFd> {
     fcntl_setfl(&file, fcntl_getfl(&file)? | OFlags::NONBLOCK)?;
     Ok(file)
@@ -119,7 +119,7 @@ fn writer(file: OwnedFd) -> io::Result<Box<dyn AsyncWrite + Unpin>> {
     Ok(Box::new(writer))
 }
 
-/// What programs need to know of a terminal, as under containerd.
+/// The environment variables for a terminal, as containerd sets them.
 fn terminal_environment(has_terminal: bool) -> Vec<(String, String)> {
     let term = has_terminal.then(|| ("TERM".to_owned(), "xterm".to_owned()));
     term.into_iter().collect()
@@ -135,7 +135,7 @@ fn connect(mut command: kagero_containers::Exec, spec: &ExecSpec) -> io::Result<
         stderr: command.stderr.take().map(reader).transpose()?,
         resize: terminal.map(resizer),
     };
-    // Any file's readiness can be awaited so; it is never read.
+    // A pipe receiver can wait for the readiness of any file. This file is never read.
     let end = pipe::Receiver::from_owned_fd_unchecked(command.end().map_err(io::Error::other)?)?;
     let mut command = Command(Some(command));
     Ok(ends.connect(async move {

@@ -1,4 +1,4 @@
-//! [`Identity`]: what the runtime writes on its containers and sandboxes, to find them again after a restart.
+//! [`Identity`]: the label that the runtime sets on its containers and sandboxes, to find them again after a restart.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::agent::{ContainerSpec, PodRef, SandboxSpec};
 
-/// The label that holds all of it, as JSON.
+/// The label that holds the whole identity, as JSON.
 const LABEL: &str = "kagero.dev/identity";
 
 /// A sandbox or a container, in the agent's terms.
@@ -21,7 +21,7 @@ pub(super) struct Identity {
     pub(super) container: Option<ContainerIdentity>,
 }
 
-/// What only a container has.
+/// The fields that containers have and sandboxes do not.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ContainerIdentity {
     pub(super) name: String,

@@ -63,7 +63,7 @@ const COLLECT_INTERVAL: Duration = Duration::from_secs(300);
 /// Delay before a keeper that has ended is started again.
 const KEEPER_RETRY: Duration = Duration::from_secs(1);
 
-/// Runs containers by Kagero's own means.
+/// Runs containers with Kagero's built-in runtime.
 pub struct NativeRuntime {
     parts: Arc<Parts>,
     credentials: Credentials,
@@ -72,9 +72,9 @@ pub struct NativeRuntime {
     tasks: Vec<actix_rt::task::JoinHandle<()>>,
 }
 
-/// What blocking threads use.
+/// The state that is shared with blocking threads.
 struct Parts {
-    /// Different for each node of a machine, and the same after a restart.
+    /// An id that is different for each node of a machine, and the same after a restart.
     node: String,
     settings: Settings,
     containers: Containers,
@@ -97,13 +97,13 @@ impl Drop for NativeRuntime {
 }
 
 impl NativeRuntime {
-    /// Opens a node's containers; those that ran continue. Must be called inside an actix system.
+    /// Opens a node's containers; running ones keep running. Must be called inside an actix system.
     pub async fn open(options: RuntimeOptions, clock: Rc<dyn Clock>) -> io::Result<Self> {
         Self::open_with(std::env::current_exe()?, options, clock).await
     }
 
-    /// The same for another program that links this crate, e.g. a test: `kagero` is the program that creates its
-    /// containers.
+    /// Like [`Self::open`], for another program that links this crate, such as a test. `kagero` is the path of the
+    /// program that creates the containers.
     pub async fn open_with(
         kagero: PathBuf,
         options: RuntimeOptions,
@@ -221,7 +221,7 @@ impl Parts {
                 id: sandbox.id.clone(),
                 pod: identity.pod,
                 attempt: identity.attempt,
-                // Without an address, the node has another range now.
+                // A sandbox without an address lost it because the node has another range now.
                 running: (!ips.is_empty() || sandbox.description.host_network)
                     && sandbox.is_alive(),
                 ips,
@@ -329,7 +329,7 @@ fn pids_max() -> u64 {
     all.map_or(PIDS_MAX, |all| (all / 4).min(PIDS_MAX))
 }
 
-/// Counts `changed` up whenever a container ends. Starts the keeper again if it has ended.
+/// Increments `changed` whenever a container ends. Restarts the keeper (the containers' parent process) if it ends.
 async fn watch_ends(parts: Arc<Parts>, changed: Rc<watch::Sender<u64>>) {
     loop {
         let watching = Arc::clone(&parts);
@@ -337,18 +337,18 @@ async fn watch_ends(parts: Arc<Parts>, changed: Rc<watch::Sender<u64>>) {
             let socket = watching.containers.watch()?;
             Ok::<_, kagero_containers::Error>(socket)
         });
-        let heard = match socket.await {
-            Ok(socket) => hear(socket, &changed).await,
+        let result = match socket.await {
+            Ok(socket) => count_messages(socket, &changed).await,
             Err(error) => Err(io::Error::other(error)),
         };
-        if let Err(error) = heard {
+        if let Err(error) = result {
             warn!(%error, "the containers' keeper does not answer; starting it again");
         }
         tokio::time::sleep(KEEPER_RETRY).await;
         let parts = Arc::clone(&parts);
         let reopened = aside(move || {
             if parts.network.is_removed() {
-                return Ok(None); // it was retired, and ended the keeper itself
+                return Ok(None); // the runtime was retired, which ended the keeper
             }
             Containers::open(parts.settings.clone()).map(Some)
         });
@@ -361,8 +361,8 @@ async fn watch_ends(parts: Arc<Parts>, changed: Rc<watch::Sender<u64>>) {
     }
 }
 
-/// Counts the keeper's messages until it ends.
-async fn hear(socket: OwnedFd, changed: &watch::Sender<u64>) -> io::Result<()> {
+/// Increments `changed` for each message of the keeper, until the keeper ends.
+async fn count_messages(socket: OwnedFd, changed: &watch::Sender<u64>) -> io::Result<()> {
     let (sender, mut receiver) = mpsc::unbounded_channel();
     let read = move || {
         let mut message = [0; 256];
@@ -372,7 +372,7 @@ async fn hear(socket: OwnedFd, changed: &watch::Sender<u64>) -> io::Result<()> {
             }
         }
     };
-    // Not a thread of tokio, which would wait for it before it ends.
+    // A plain thread, because tokio would wait for one of its own blocking threads at shutdown.
     std::thread::Builder::new()
         .name("keeper".to_owned())
         .spawn(read)?;

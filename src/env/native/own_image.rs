@@ -13,8 +13,8 @@ use crate::env::volumes::aside;
 /// The label with the hash of the program and its libraries.
 const CONTENT: &str = "kagero.dev/content";
 
-/// Imports the image `name`, unless the same program was imported before. Removes the image of another program that had
-/// the name.
+/// Imports this program as the image `name`, unless the same build was imported before. Removes the image of another
+/// build that had this name.
 pub async fn import_program(
     image_dir: &Path,
     program: Program,

@@ -17,12 +17,12 @@ const HOSTNAME: &str = "hostname";
 const RESOLV_CONF: &str = "resolv.conf";
 /// Any user of the container may read them.
 const MODE: u32 = 0o644;
-/// Where systemd-resolved writes the name servers that it asks. `/etc/resolv.conf` then names only itself, at an address
-/// that a pod does not reach.
+/// The file in which systemd-resolved lists its upstream name servers. With systemd-resolved, `/etc/resolv.conf` names
+/// only a local address that pods cannot reach.
 const RESOLVED: &str = "/run/systemd/resolve/resolv.conf";
 
-/// The pod's directory that has its files. It is on disk, because containers may write to them, and a full run directory
-/// would stop the node. Earlier versions wrote them there, and their pods may still run.
+/// The pod directory that holds these files. It is on disk, because containers may write to the files, and a full run
+/// directory would stop the node. Earlier versions used the run directory, and their pods may still be running.
 pub(in crate::env) fn place(volumes: &VolumeStore, uid: &str) -> PathBuf {
     let in_memory = volumes.pod_dir(uid);
     if are_in(&in_memory) {
@@ -37,7 +37,8 @@ fn directory(pod_dir: &Path) -> PathBuf {
     pod_dir.join("etc")
 }
 
-/// Writes a pod's files. `addresses` are the pod's own; none on the host's network. `node` answers for the cluster's names.
+/// Writes a pod's files. `addresses` are the pod's own, and are empty on the host's network. `node` is the address of
+/// the cluster's DNS server.
 pub(in crate::env) fn write(
     pod_dir: &Path,
     spec: &SandboxSpec,
@@ -70,7 +71,7 @@ pub(in crate::env) fn write(
     Ok(())
 }
 
-/// The pod's host name, after its full name if it has one.
+/// The pod's fully qualified name, if it has one, followed by its host name.
 fn own_names(spec: &SandboxSpec) -> String {
     match &*spec.domain {
         "" => spec.hostname.clone(),

@@ -9,10 +9,10 @@ use super::Parts;
 use crate::env::runtime::RuntimeOptions;
 use crate::env::volumes::aside;
 
-/// Addresses for documentation (RFC 5737). A machine may have one of these ranges all the same, as some sandboxes do.
+/// Address ranges reserved for documentation (RFC 5737). Some machines, such as sandboxes, use one of them anyway.
 const RANGES: [&str; 3] = ["192.0.2.0/24", "198.51.100.0/24", "203.0.113.0/24"];
 
-/// Uses the first range that the machine does not reach elsewhere.
+/// Uses the first range that does not overlap with the machine's own networks.
 fn use_free_range(mut use_range: impl FnMut(&str) -> io::Result<()>) -> io::Result<()> {
     let overlaps = |error: &io::Error| {
         let cause = error.get_ref().and_then(|cause| cause.downcast_ref());
@@ -28,8 +28,8 @@ fn use_free_range(mut use_range: impl FnMut(&str) -> io::Result<()>) -> io::Resu
     used
 }
 
-/// Checks that this machine can run containers, by starting one that has no program: everything up to that must work.
-/// `run_dir` and `data_dir` must be empty directories; nothing is left in them.
+/// Checks that this machine can run containers. It starts a container without a program, so every step before the exec
+/// must succeed. `run_dir` and `data_dir` must be empty directories; nothing is left in them.
 pub async fn probe(options: RuntimeOptions) -> io::Result<()> {
     const ID: &str = "probe";
     aside(move || {

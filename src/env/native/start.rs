@@ -33,7 +33,7 @@ impl Parts {
         let id = sandbox_id(spec);
         // An interrupted start may have left one.
         self.remove_sandbox(&id).map_err(engine)?;
-        // It may fail, so it comes before a range of users is taken.
+        // This may fail, so it is done before a range of user ids is allocated.
         let hostname = spec.kernel_hostname().map_err(SandboxError::Engine)?;
         let description = SandboxDescription {
             first_user: self.users.take(spec.users).map_err(SandboxError::Engine)?,
@@ -117,7 +117,7 @@ impl Parts {
             started.map_err(start_error)
         });
         if started.is_err() {
-            // It only keeps the images from being removed, until the node's next start.
+            // If this fails, the images are only protected from removal until the node's next start.
             let _ = self.images.release(&self.image_user(&id));
         }
         let started_at = match started? {
@@ -142,8 +142,8 @@ impl Parts {
             let usage = self.containers.group_usage(id).unwrap_or_default();
             ResizeError::if_in_use(shared.memory_bytes, usage.memory_bytes)?;
         }
-        // With cgroup v1 a container cannot have more CPU than its pod. So a pod that grows comes first, and one that
-        // shrinks last.
+        // With cgroup v1 a container cannot have more CPU than its pod. So the pod's limit is changed first when it
+        // grows, and last when it shrinks.
         let is_first = limit_pod().is_ok();
         let resources = Resources {
             cpu_shares: Some(limits.cpu_shares),
@@ -282,7 +282,7 @@ impl Parts {
     }
 }
 
-/// What all containers of a pod may use together.
+/// The limits that all containers of a pod share.
 fn shared(limits: &SharedLimits) -> Resources {
     Resources {
         cpu_shares: Some(limits.cpu_shares),

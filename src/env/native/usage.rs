@@ -1,4 +1,4 @@
-//! What the containers use.
+//! Measures the resource and disk usage of containers.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -11,7 +11,8 @@ use crate::agent::{PodUsage, Usage};
 use crate::env::trees;
 
 impl Parts {
-    /// What the containers of these pods have written, with their logs. Those that cannot be listed now are missing.
+    /// The bytes that each container of these pods has written, including its log. Containers that cannot be listed now
+    /// are omitted.
     pub(super) fn written(&self, uids: &[String]) -> BTreeMap<String, BTreeMap<String, u64>> {
         let mut pods: BTreeMap<String, BTreeMap<String, u64>> = BTreeMap::new();
         for found in self.containers.list().unwrap_or_default() {

@@ -9,11 +9,11 @@ use crate::agent::{POD_USERS, PodUsers};
 use crate::env::machine::kernel_at_least;
 use crate::env::runtime::RuntimeOptions;
 
-/// How many pods with users of their own a node has at most; more than `--max-pods` usually is.
+/// The most pods with their own user ids on one node. This is more than the usual `--max-pods`.
 const RANGES: u32 = 256;
-/// How many nodes of a machine have different users.
+/// How many nodes of one machine can get separate user ids.
 const NODES: u32 = 250;
-/// Since this version the kernel can show files of a tmpfs with other owners, which each pod needs for its `/dev/shm`.
+/// The first kernel version with ID-mapped mounts of a tmpfs, which each pod needs for its `/dev/shm`.
 const KERNEL_MIN: (u32, u32) = (6, 3);
 
 /// The first user ids of the ranges that a node's pods have.
@@ -26,7 +26,7 @@ pub(super) struct UserRanges {
 }
 
 impl UserRanges {
-    /// The ranges of a node, some of them in use.
+    /// Creates the ranges of a node. `used` holds the ranges that are already allocated.
     pub(super) fn new(options: &RuntimeOptions, used: BTreeSet<u32>) -> Self {
         let obstacle = obstacle(Path::new("/proc"), options.oci_runtime.is_some());
         if let Some(reason) = obstacle {
@@ -37,7 +37,7 @@ impl UserRanges {
         let node = fingerprint(&options.run_dir);
         let number = u32::try_from(node % u64::from(NODES)).unwrap_or_default();
         Self {
-            // The ids below belong to the host, and to what `/etc/subuid` names.
+            // Lower ids belong to the host and to the ranges in `/etc/subuid`.
             first: (1 + number) * RANGES * POD_USERS,
             used: Mutex::new(used),
             obstacle,
@@ -96,11 +96,11 @@ mod tests {
     #[test]
     fn a_kernel_without_user_namespaces_is_noticed() {
         let proc = tempfile::tempdir().unwrap();
-        let said = || obstacle(proc.path(), false).unwrap();
-        assert!(said().contains("CONFIG_USER_NS"));
+        let reason = || obstacle(proc.path(), false).unwrap();
+        assert!(reason().contains("CONFIG_USER_NS"));
         std::fs::create_dir_all(proc.path().join("sys/user")).unwrap();
         std::fs::write(proc.path().join("sys/user/max_user_namespaces"), "0\n").unwrap();
-        assert!(said().contains("switched off"));
+        assert!(reason().contains("switched off"));
     }
 
     #[test]

@@ -19,7 +19,7 @@ fn get(url: String) -> HttpCheck {
     }
 }
 
-/// A server that answers each request with what `answer` makes of its head. Returns its address.
+/// Starts a server that passes each request's head to `answer` and sends the result. Returns its address.
 async fn server(answer: impl Fn(&str) -> String + 'static) -> String {
     let mut listener = Tcp.listen("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
@@ -75,7 +75,7 @@ async fn http_statuses_mean_what_they_mean_to_the_kubelet() {
 }
 
 #[actix::test]
-async fn a_port_where_nobody_listens_is_told_as_by_the_kubelet() {
+async fn a_closed_port_is_reported_with_the_kubelets_message() {
     let address = {
         let listener = Tcp.listen("127.0.0.1:0").await.unwrap();
         listener.local_addr().unwrap().to_string()
@@ -150,7 +150,7 @@ async fn grpc_server() -> String {
 }
 
 #[actix::test]
-async fn grpc_servers_tell_their_health() {
+async fn grpc_servers_report_their_health() {
     let address = grpc_server().await;
     let ask = async |service: &str| prober().grpc(&address, service, SOON).await;
     assert_eq!(ask("").await, Verdict::Succeeded);

@@ -1,7 +1,8 @@
 //! cgroup limits for plain processes, v1 and v2. Without write access to cgroups there are no limits.
 //!
-//! A command of `exec` enters its cgroup right after it was started, because running code between fork and exec needs `unsafe`.
-//! What it has started by then is in its process group, and enters with it. Only CPU and memory are limited.
+//! An `exec` command enters its cgroup right after it was started, because running code between fork and exec needs
+//! `unsafe`. Any processes that it has started by then are in its process group, and are moved with it. Only CPU and
+//! memory are limited.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -95,8 +96,8 @@ impl Cgroups {
         Ok(())
     }
 
-    /// Moves a process that leads its process group into the cgroup, with the rest of the group. An error is about the
-    /// process itself: others may end meanwhile.
+    /// Moves a process group into the cgroup. Only an error for the group's leader is returned, because the other
+    /// processes may end meanwhile.
     pub(super) fn enter(self, id: &str, leader: i32) -> io::Result<()> {
         let dirs = self.dirs(id);
         let enter = |pid: i32| {
@@ -119,7 +120,7 @@ impl Cgroups {
             if new.is_empty() {
                 break;
             }
-            // What these start after they have entered is in the cgroup.
+            // Children that these processes start after the move are in the cgroup automatically.
             for pid in new {
                 let _ = enter(pid);
             }

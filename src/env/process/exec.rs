@@ -1,7 +1,7 @@
-//! Further commands beside a container's process: with its user, directory and environment, and in its cgroup.
+//! Runs `exec` commands for a container: with the user, directory and environment of its process, and in its cgroup.
 //!
-//! The environment is read from `/proc`, because it is not saved. A program that overwrites its own there (as some do to
-//! show a title) gives such commands less of it.
+//! The environment is read from `/proc`, because it is not saved. Some programs overwrite their environment there to
+//! show a process title; `exec` commands then get only a part of it.
 
 use std::io;
 use std::process::Stdio;
@@ -30,7 +30,7 @@ pub(super) fn start(
     };
     let mut command = Command::new(program);
     command.args(args);
-    like(beside, &mut command).map_err(engine)?;
+    inherit_from(beside, &mut command).map_err(engine)?;
     let terminal = if spec.terminal {
         command.env("TERM", "xterm");
         let terminal = kagero_containers::give_terminal(command.as_std_mut());
@@ -51,7 +51,8 @@ pub(super) fn start(
     let started = command.spawn();
     let mut child =
         started.map_err(|error| ExecError::Command(format!("exec {program:?}: {error}")))?;
-    // Closes our copies of the terminal's other end: its end is read only when all are closed.
+    // Closes our copies of the terminal's other side, because a read only sees the end of file once all copies are
+    // closed.
     drop(command);
     let process = child.id().and_then(|pid| i32::try_from(pid).ok());
     let process = process.and_then(Process::of);
@@ -67,7 +68,7 @@ pub(super) fn start(
         child,
         ended: false,
     };
-    // A process that has ended cannot enter.
+    // A process that has already ended cannot be moved into the cgroup.
     if let Err(error) = cgroups.enter(id, process.pid)
         && process.is_alive()
     {
@@ -86,8 +87,8 @@ pub(super) fn start(
     Ok(ends.connect(running.wait()))
 }
 
-/// Gives a command what a process has.
-fn like(process: Process, command: &mut Command) -> io::Result<()> {
+/// Gives a command the user, directory and environment of a running process.
+fn inherit_from(process: Process, command: &mut Command) -> io::Result<()> {
     let process = procfs::process::Process::new(process.pid).map_err(io::Error::other)?;
     let environment = process.environ().map_err(io::Error::other)?;
     let path = std::env::var_os("PATH").unwrap_or_default();

@@ -1,5 +1,5 @@
-//! A process from its start to its saved exit. Its parent is the node's keeper, which also learns exit codes while no agent
-//! runs.
+//! The lifecycle of a process, from its start until its exit is saved. Its parent is the node's keeper, a separate
+//! process that collects exit codes even while no agent runs.
 
 use std::fs;
 use std::io;
@@ -25,17 +25,17 @@ use crate::env::image_user;
 use crate::env::runtime::StartError;
 use crate::env::volumes::aside;
 
-/// How often a process is checked whose keeper has died. Nobody reports its end.
+/// How often a process is polled after its keeper has died, because nothing reports its end then.
 const ORPHAN_POLL: Duration = Duration::from_millis(500);
 
 impl ProcessRuntime {
-    /// Says how a container's command line runs.
+    /// Builds the command that runs a container's command line.
     pub(super) fn command(
         &self,
         directory: &ContainerDirectory,
         spec: &ContainerSpec,
     ) -> Result<PlainCommand, StartError> {
-        // There is no image: without a user of its own, the container has this process's.
+        // There is no image, so a container that names no user runs as this process's user.
         let own = rustix::process::geteuid().to_string();
         let user = image_user::user(spec, &own)?;
         let user = user.as_deref().map(parse_user).transpose()?;
@@ -58,8 +58,8 @@ impl ProcessRuntime {
         })
     }
 
-    /// Makes a container's files and its cgroup, and returns its log. It is saved before it runs, so that the next agent finds
-    /// it, whenever this one is killed.
+    /// Creates a container's files and its cgroup, and returns its log. The container is saved before it runs, so that
+    /// the next agent finds it even if this agent is killed.
     pub(super) fn prepare(
         &self,
         directory: &ContainerDirectory,
@@ -110,7 +110,7 @@ impl ProcessRuntime {
         Ok(started.started_at)
     }
 
-    /// Waits in the background for the end of a process, and saves it; unless that is done already.
+    /// Waits in the background for a process to end, and saves its exit. Does nothing if it is already supervised.
     pub(super) fn supervise(&self, directory: &ContainerDirectory, process: Process) {
         let shared = Rc::clone(&self.shared);
         if directory.exit().exists() || !shared.supervised.borrow_mut().insert(directory.id.clone())
@@ -130,7 +130,7 @@ impl ProcessRuntime {
             process.signal(Signal::KILL);
             cgroups.kill(&directory.id);
             log::cut_last(&directory).await;
-            // If this fails, the next listing begins again.
+            // If this fails, the next listing tries again.
             let saved = save(&directory.exit(), &exit(&directory, cgroups, clock.wall()));
             if saved.is_err() {
                 tokio::time::sleep(ORPHAN_POLL).await;

@@ -76,12 +76,12 @@ fn below_root(path: &str) -> &Path {
 pub(super) fn read(directory: &ContainerDirectory, saved: &SavedContainer, code: i32) -> String {
     let location = saved.message.as_ref();
     // A file that was removed, is not readable, or was replaced by a link to a file of the host counts as empty.
-    let said = location.and_then(|at| open_file(&at.root, &at.path).ok());
-    let said = said
+    let content = location.and_then(|at| open_file(&at.root, &at.path).ok());
+    let content = content
         .and_then(|file| end_of_file(file).ok())
         .unwrap_or_default();
-    if !said.is_empty() || !saved.message_from_log || code == 0 {
-        return said;
+    if !content.is_empty() || !saved.message_from_log || code == 0 {
+        return content;
     }
     let log = end_of(&directory.log()).unwrap_or_default();
     let mut start = log.len().saturating_sub(LOG_BYTES_MAX);

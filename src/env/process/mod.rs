@@ -2,9 +2,11 @@
 //!
 //! A pod uses the host's network, users and files. Its image is only a name, except for [`WEB_IMAGE`]. Nothing can be
 //! mounted at an absolute path without a namespace, so volumes are linked under a directory of the container. Its path
-//! is in `CONTAINER_SANDBOX_MOUNT_POINT`, as for HostProcess containers on Windows. Published ports (a process can
-//! listen on any port), capabilities, read-only root file systems and terminals are not supported, and read-only paths
-//! of the host are refused. A container ends with its first process. Without cgroups, processes that have left its process group by then are not found.
+//! is in `CONTAINER_SANDBOX_MOUNT_POINT`, as for HostProcess containers on Windows.
+//!
+//! Published ports (a process can listen on any port), capabilities, read-only root file systems and terminals are not
+//! supported, and read-only paths of the host are refused. A container ends with its first process. Without cgroups,
+//! processes that have left its process group by then are not found.
 
 mod cgroup;
 mod exec;
@@ -70,7 +72,7 @@ pub struct ProcessRuntime {
     cgroups: Cgroups,
     clock: Rc<dyn Clock>,
     shared: Rc<Shared>,
-    /// Held while a process is prepared: others have to wait, and everything else has its turn in between.
+    /// Held while a process is prepared, so that starts run one at a time and other tasks can run between them.
     starting: tokio::sync::Mutex<()>,
 }
 
@@ -88,7 +90,8 @@ impl ProcessRuntime {
         Self::with_program(std::env::current_exe()?, run_dir, data_dir, clock)
     }
 
-    /// The same for another program that links this crate, e.g. a test: `kagero` is the program that becomes the keeper.
+    /// Like [`Self::new`], for another program that links this crate, such as a test. `kagero` is the path of the
+    /// program that runs as the keeper.
     pub fn with_program(
         kagero: PathBuf,
         run_dir: &Path,
@@ -185,8 +188,7 @@ impl ProcessRuntime {
     }
 }
 
-/// A container's process, unless its exit was saved: then its process group was killed, and another process may have
-/// the pid.
+/// A container's process; `None` once its exit is saved, because its pid may then belong to another process.
 fn unended(directory: &ContainerDirectory) -> Option<Process> {
     let started = directory.started()?;
     (!directory.exit().exists()).then_some(started.process)
@@ -235,7 +237,7 @@ impl ContainerRuntime for ProcessRuntime {
                 });
             }
             for directory in self.directories(&pod) {
-                // One that has ended while no agent ran must not be reported as running.
+                // A container that ended while no agent ran must not be reported as running.
                 let is_new = !self.shared.supervised.borrow().contains(&directory.id);
                 if is_new
                     && let Some(process) = unended(&directory)
@@ -302,7 +304,8 @@ impl ContainerRuntime for ProcessRuntime {
         let config = |error: io::Error| StartError::Config(error.to_string());
         directory.remove().await.map_err(config)?;
         self.link_volumes(&directory, spec).await.map_err(config)?;
-        // Hundreds may be due at the same moment, and each takes a millisecond of the node's only thread.
+        // Hundreds of containers may start at the same moment, and each start takes a millisecond of the node's only
+        // thread.
         let turn = self.starting.lock().await;
         tokio::task::yield_now().await;
         let log = self.prepare(&directory, spec, &command).map_err(config)?;

@@ -113,7 +113,7 @@ impl Process {
     pub(super) async fn stop(self, grace: Duration) {
         if !grace.is_zero() {
             self.signal(Signal::TERM);
-            // Both results are fine: SIGKILL follows for what is left of the group.
+            // A timeout is not an error: SIGKILL follows for the rest of the group in both cases.
             let _ = tokio::time::timeout(grace, self.ended(STOP_POLL)).await;
         }
         self.signal(Signal::KILL);

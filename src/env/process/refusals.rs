@@ -1,12 +1,12 @@
-//! What a plain process cannot have, and a pod must not run without.
+//! Refuses pods that depend on features which a plain process cannot provide.
 
 use std::path::Path;
 
 use crate::agent::{ContainerSpec, MountSource};
 use crate::env::runtime::StartError;
 
-/// Refuses a read-only path of the host, which the process could write to, the files of an image, which it does not have,
-/// and a working directory that does not exist, for which the system's error would seem to be the command's.
+/// Refuses three things. A read-only path of the host cannot be protected from writes. A volume with an image's files
+/// is not available. A missing working directory would cause an error that seems to be about the command.
 pub(super) fn refuse_unsupported(spec: &ContainerSpec) -> Result<(), StartError> {
     for mount in &spec.mounts {
         if let MountSource::Image(image) = &mount.source {

@@ -1,4 +1,4 @@
-//! What the process runtime must find again after a restart, as small JSON files in the run directory.
+//! Saves the state that the process runtime needs after a restart, as small JSON files in the run directory.
 //!
 //! `pods/<uid>/sandbox.json`, `pods/<uid>/containers/<name>.<attempt>/{state,exit}.json`, and the logs beside them.
 //! Reads and writes block; on a tmpfs they take microseconds.
@@ -108,7 +108,7 @@ impl ContainerDirectory {
         self.dir.join("exit.json")
     }
 
-    /// Where the keeper writes what it knows of the process.
+    /// The file in which the keeper records the state of the process.
     pub(super) fn kept(&self) -> PathBuf {
         self.dir.join("kept")
     }
@@ -116,7 +116,7 @@ impl ContainerDirectory {
     /// Its process, once the command was executed.
     pub(super) fn started(&self) -> Option<Started> {
         let Some((pid, start_ticks, started_at)) = PlainProcesses::started(&self.kept()) else {
-            // Versions without a keeper saved it there.
+            // Older versions, which had no keeper, saved it in the state file.
             return load(&self.state());
         };
         let process = Process { pid, start_ticks };
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_removal_that_was_interrupted_is_done_with_the_next() {
+    async fn an_interrupted_removal_is_finished_by_the_next_one() {
         let dir = tempfile::tempdir().unwrap();
         let directory = ContainerDirectory::parse(dir.path(), "uid.c.0").unwrap();
         let containers = directory.dir.parent().unwrap();

@@ -26,7 +26,7 @@ async fn connected() -> (BoxStream, BoxStream) {
 }
 
 #[tokio::test]
-async fn an_end_without_power_is_noticed() {
+async fn a_peer_that_loses_power_is_detected() {
     let listener = listen("127.0.0.1:0".parse().unwrap()).unwrap();
     let address = listener.local_addr().unwrap();
     let stream = TcpStream::connect(address).await.unwrap();
@@ -45,9 +45,9 @@ async fn bytes_pass_over_ipv4_ipv6_and_names() {
         let (mut other, from) = listener.accept().await.unwrap();
         assert!(from.address.ip().is_loopback());
         one.write_all(b"ping").await.unwrap();
-        let mut heard = [0; 4];
-        other.read_exact(&mut heard).await.unwrap();
-        assert_eq!(&heard, b"ping");
+        let mut received = [0; 4];
+        other.read_exact(&mut received).await.unwrap();
+        assert_eq!(&received, b"ping");
     }
 }
 
@@ -64,7 +64,7 @@ async fn a_restarted_node_listens_at_its_address_at_once() {
 }
 
 #[tokio::test]
-async fn addresses_that_make_no_sense_are_errors() {
+async fn invalid_addresses_are_errors() {
     for address in ["", "nowhere", "127.0.0.1", "127.0.0.1:x", "::1:80:"] {
         assert!(Tcp.listen(address).await.is_err(), "{address}");
         assert!(Tcp.connect(address).await.is_err(), "{address}");
@@ -72,7 +72,7 @@ async fn addresses_that_make_no_sense_are_errors() {
 }
 
 #[tokio::test]
-async fn a_dialled_peer_answers_after_it_has_looked() {
+async fn a_dialled_peer_answers_after_it_has_read_the_handshake() {
     local(async {
         let (mut listener, address) = listening("127.0.0.1").await;
         let answering = tokio::task::spawn_local(async move {
@@ -125,7 +125,7 @@ async fn a_killed_process_means_gone() {
 /// Without lingering, the closing side's kernel would answer unread bytes with a reset at once, and drop what is not
 /// sent yet.
 #[tokio::test]
-async fn an_orderly_end_under_full_traffic_is_no_death() {
+async fn an_orderly_close_under_full_traffic_does_not_count_as_gone() {
     local(async {
         let (one, other) = connected().await;
         let (out_one, mut in_one) = open::<String, String>(one);

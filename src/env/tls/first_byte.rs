@@ -1,4 +1,4 @@
-//! [`FirstByte`]: a stream whose first byte was read already, and is given out again.
+//! [`FirstByte`]: wraps a stream whose first byte was already read, and returns that byte again.
 
 use std::io;
 use std::pin::Pin;

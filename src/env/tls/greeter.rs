@@ -1,4 +1,5 @@
-//! [`Greeter`]: a listener that shakes hands with many clients at once, and returns those that have finished.
+//! [`Greeter`]: a listener that runs many TLS handshakes concurrently, and returns the connections that have finished
+//! theirs.
 
 use std::collections::VecDeque;
 use std::io;
@@ -24,31 +25,34 @@ use crate::env::network::{BoxStream, Certificate, Listener, Remote, Speaker};
 
 /// How long a handshake may take.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Handshakes at once. Further clients wait in the kernel's queue.
+/// The most concurrent handshakes. Further clients wait in the kernel's queue.
 const HANDSHAKES_MAX: usize = 256;
-/// An address that has more unfinished handshakes than this gives way to clients in the kernel's queue. Its newest ones stay,
-/// because behind a balancer or a worker all clients have one address. A node opens three connections at once.
+/// If an address has more unfinished handshakes than this, its oldest ones are aborted in favour of waiting clients. A
+/// few are always kept, because all clients behind a load balancer or a worker share one address, and a node opens
+/// three connections at once.
 const HANDSHAKES_KEPT: usize = 4;
-/// No handshake gives way until [`HANDSHAKES_MAX`] have had this time, so that honest clients that come at once just wait.
+/// No handshake is aborted until [`HANDSHAKES_MAX`] handshakes have had this much time. So a burst of honest clients
+/// only waits.
 const HANDSHAKE_PATIENCE: Duration = Duration::from_millis(500);
 /// The first byte of a TLS connection: a handshake's record.
 const HANDSHAKE: u8 = 0x16;
-/// How much of a request in plain HTTP is read before it is answered. If it were not read, the answer might be lost.
+/// How much of a plain HTTP request is read before it is answered. Closing with unread data could lose the response.
 const REQUEST_READ_BYTES: usize = 4_096;
 
-/// What a handshake gives: the stream in it, and who the client is: a user with this certificate, or a node.
+/// The result of a handshake: the decrypted stream, the certificate if the client is a user, and the role if it is a
+/// node.
 type Greeted = io::Result<(BoxStream, Option<Rc<Certificate>>, Speaker)>;
-/// Shakes hands with one client.
+/// Runs the handshake with one client.
 pub(super) type Greeting = Rc<dyn Fn(BoxStream) -> LocalBoxFuture<'static, Greeted>>;
 
-/// A listener over another one.
+/// Wraps another listener and adds the handshakes.
 pub(super) struct Greeter {
     listener: Box<dyn Listener>,
     greeting: Greeting,
     unfinished: FuturesUnordered<LocalBoxFuture<'static, (SocketAddr, Greeted)>>,
-    /// Counts the unfinished ones.
+    /// Counts the unfinished handshakes.
     crowd: Crowd,
-    /// When the last [`HANDSHAKES_MAX`] began.
+    /// The start times of the last [`HANDSHAKES_MAX`] handshakes.
     begun: VecDeque<Instant>,
 }
 
@@ -113,7 +117,7 @@ impl Listener for Greeter {
     }
 }
 
-/// Shakes hands with a client of the API.
+/// Runs the handshake with a client of the API.
 pub(super) async fn greet_client(
     mut stream: BoxStream,
     config: Arc<ServerConfig>,
@@ -165,7 +169,8 @@ mod tests {
 
     use super::*;
 
-    /// Has connections from these addresses, the last one first. Each sends a byte if its port is 1.
+    /// A listener with connections from these addresses, accepted in reverse order. A client sends a byte if its port
+    /// is 1.
     struct Queue(Vec<SocketAddr>, Vec<BoxStream>);
 
     #[async_trait(?Send)]
@@ -180,7 +185,7 @@ mod tests {
             };
             let (near, mut far) = duplex(1);
             if from.port() == 1 {
-                // If this gave way to other tasks, the connection could be lost.
+                // If this yielded to other tasks, the connection could be lost.
                 tokio::task::unconstrained(far.write_u8(1)).await?;
             }
             self.1.push(Box::new(far));

@@ -1,4 +1,5 @@
-//! [`Keys`]: the certificates and keys of a node's connections, made of the cluster's secret or of a worker's pass.
+//! [`Keys`]: the certificates and keys of a node's connections, built from the cluster's secret or from a worker's
+//! pass.
 
 use std::io;
 use std::rc::Rc;
@@ -16,11 +17,11 @@ use super::verifiers::{Anybody, Nodes, OneMoment};
 use super::{NODE, ServerNames, days};
 use crate::env::entropy::Entropy;
 
-/// From when to when the API's certificate is valid: clients' clocks may be wrong by weeks. Not longer, because macOS
-/// refuses more than 398 days.
+/// How long before and after its creation the API's certificate is valid. Clients' clocks may be wrong by weeks. The
+/// total cannot be longer, because macOS refuses more than 398 days.
 const API_VALID: [Duration; 2] = [days(30), days(365)];
 
-/// The certificates with which a worker proves who it is, and recognises members.
+/// A worker's credentials: its own certificate, and the authorities by which it recognises members.
 #[derive(Clone, PartialEq, Eq)]
 pub struct WorkerPass {
     /// Its certificate and key; `None` before a member has given it one.
@@ -29,11 +30,11 @@ pub struct WorkerPass {
     pub authorities: Vec<Vec<u8>>,
 }
 
-/// What connections use that begin from now on.
+/// The TLS configuration for new connections.
 pub(super) struct Keys {
     /// None on a worker.
     pub(super) secret: Option<ClusterSecret>,
-    /// That of the newest secret.
+    /// The fingerprint of the newest secret.
     pub(super) fingerprint: String,
     /// For nodes that connect to this one.
     pub(super) listening: Arc<ServerConfig>,
@@ -41,9 +42,9 @@ pub(super) struct Keys {
     pub(super) dialling: Arc<ClientConfig>,
     /// For clients of the API.
     pub(super) api: Arc<ServerConfig>,
-    /// Judges clients' certificates.
+    /// Verifies clients' certificates.
     pub(super) authorities: Rc<Authorities>,
-    /// Judges other nodes' certificates.
+    /// Verifies other nodes' certificates.
     pub(super) nodes: Arc<Nodes>,
 }
 
@@ -99,7 +100,7 @@ impl Keys {
         entropy: &Entropy,
     ) -> io::Result<Self> {
         let provider = provider();
-        // Members are judged by their secret alone: a node's clock may be wrong by years.
+        // The validity period of members' certificates is not checked, because a node's clock may be wrong by years.
         let moment = Arc::new(OneMoment);
         let listening = ServerConfig::builder_with_details(provider.clone(), moment.clone())
             .with_protocol_versions(&[&version::TLS13])
@@ -140,7 +141,7 @@ impl Keys {
     }
 }
 
-/// A secret that nobody else has, for certificates that must exist and prove nothing.
+/// A random throwaway secret, for certificates that TLS requires but that no peer trusts.
 fn worthless(entropy: &Entropy) -> io::Result<ClusterSecret> {
     ClusterSecret::parse(&ClusterSecret::generate(entropy.bytes())).map_err(io::Error::other)
 }

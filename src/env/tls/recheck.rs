@@ -1,10 +1,11 @@
-//! [`Recheck`] checks the certificate of a user or of another node again whenever this node gets new keys: with another secret,
-//! and once a day. Otherwise a stolen kubeconfig, or a stolen secret, would keep its rights as long as one connection stays open.
+//! [`Recheck`] verifies the certificate of an open connection again whenever this node gets new keys: when the secret
+//! changes, and once a day. Otherwise a stolen kubeconfig or secret would keep working as long as one connection stays
+//! open.
 //!
-//! Honest nodes lose their connections from before a new secret, too. They connect again. No write is lost, because
-//! `actors/protocol/client.rs` has moved its calls to new connections before.
+//! Honest nodes also lose the connections that they opened before a new secret, and reconnect. No write is lost,
+//! because `actors/protocol/client.rs` has already moved its calls to new connections.
 //!
-//! It wakes nobody: the connection fails before its next byte is read or written.
+//! There is no background task: the check runs before the connection's next read or write.
 
 use std::cell::RefCell;
 use std::io::{self, IoSlice};
@@ -21,17 +22,17 @@ use super::keys::Keys;
 use crate::env::clock::Clock;
 use crate::env::network::{BoxStream, Stream};
 
-/// Who is at the other end.
+/// The kind of peer at the other end.
 #[derive(Clone, Copy)]
 pub(super) enum Other {
     User,
     Node,
 }
 
-/// What one connection needs to be checked again.
+/// The state that is needed to check one connection again.
 pub(super) struct Recheck {
     keys: Rc<RefCell<Keys>>,
-    /// Stands for the keys that have accepted the connection last: new keys have a new one.
+    /// Identifies the keys that last accepted the connection. New keys have a different `Rc`.
     accepted_by: Rc<Authorities>,
     clock: Rc<dyn Clock>,
     other: Other,
@@ -48,7 +49,7 @@ impl Recheck {
         }
     }
 
-    /// The stream, which works for as long as a new handshake would accept its certificate.
+    /// Wraps the stream, so that it only works as long as a new handshake would accept its certificate.
     pub(super) fn guard<S: Stream>(self, stream: TlsStream<S>) -> BoxStream {
         Box::new(Guarded {
             stream,
@@ -69,7 +70,7 @@ impl Recheck {
                         return Err(io::Error::new(io::ErrorKind::ConnectionAborted, problem));
                     }
                 }
-                // This kind of error does not say that the other process is gone.
+                // This kind of error is not interpreted as the end of the other process.
                 Other::Node => keys
                     .nodes
                     .recognise(own, others)

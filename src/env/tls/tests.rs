@@ -36,7 +36,7 @@ async fn talk(from: &dyn Network, mut listener: Box<dyn Listener>) -> io::Result
         let mut stream = from.connect(&address).await?;
         stream.write_all(b"word").await?;
         stream.flush().await?;
-        // Until the other side has refused or read.
+        // Waits until the other side has refused the connection or read the data.
         stream.read_u8().await
     };
     let hearing = async {

@@ -1,4 +1,5 @@
-//! [`User`]: a [`Network`] for clients of the API, with a user's credentials, and for this program as a client of others.
+//! [`User`]: a [`Network`] that connects with TLS as a client. It is used for this API with a user's credentials, and
+//! for requests to other servers.
 
 use std::io;
 use std::rc::Rc;
@@ -30,8 +31,8 @@ pub struct User {
 }
 
 impl User {
-    /// All in PEM: the authorities to trust (without any, those that the machine trusts), and the user's certificate and key.
-    /// `name` is the server's in its certificate.
+    /// Creates the client from PEM data: the authorities to trust (if empty, the machine's), and the user's certificate
+    /// and key. `name` is the name that the server's certificate must have.
     pub fn new(
         network: Rc<dyn Network>,
         authorities: &[u8],
@@ -83,7 +84,7 @@ impl User {
         self
     }
 
-    /// Speaks TLS over an open connection.
+    /// Runs the TLS handshake over an open connection.
     pub async fn secure(&self, stream: BoxStream) -> io::Result<BoxStream> {
         let connector = TlsConnector::from(self.config.clone());
         let connected = connector.connect(self.name.clone(), stream).await?;

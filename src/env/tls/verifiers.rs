@@ -1,4 +1,4 @@
-//! Whose certificates are accepted in a handshake.
+//! The rustls verifiers that decide which certificates are accepted in a handshake.
 
 use std::io;
 use std::rc::Rc;
@@ -17,11 +17,11 @@ use rustls::{DigitallySignedStruct, DistinguishedName, Error, RootCertStore, Sig
 use super::crypto::provider;
 use crate::env::network::Speaker;
 
-/// The most certificates after a node's own. It has one while the secret is being replaced. rustls tries every order of
-/// them, and with 200 that takes seconds.
+/// The most intermediate certificates. A node sends one while the secret is being replaced. rustls tries every order of
+/// them, which takes seconds for 200.
 const INTERMEDIATES_MAX: usize = 2;
-/// The most bytes of all certificates that one end shows; a usual one has 500. They are parsed before anything is proven,
-/// and kept as long as the connection is open.
+/// The most bytes of all certificates that one side presents; a usual certificate has 500. They are parsed before the
+/// peer is authenticated, and stay in memory while the connection is open.
 const CHAIN_BYTES_MAX: usize = 16 << 10;
 
 fn check_size(own: &CertificateDer<'_>, others: &[CertificateDer<'_>]) -> Result<(), Error> {
@@ -33,7 +33,7 @@ fn check_size(own: &CertificateDer<'_>, others: &[CertificateDer<'_>]) -> Result
     Ok(())
 }
 
-/// A moment at which all members' certificates are valid, whatever this machine's clock says.
+/// A fixed time at which all members' certificates are valid, independent of this machine's clock.
 #[derive(Debug)]
 pub(super) struct OneMoment;
 
@@ -45,13 +45,14 @@ impl TimeProvider for OneMoment {
     }
 }
 
-/// Recognises members, and on a member also workers. Of others it says that their secret is another one.
+/// Verifies the certificates of members and, on a member, also of workers. For other certificates, the error explains
+/// that the secrets differ.
 #[derive(Debug)]
 pub(super) struct Nodes {
     members: Arc<dyn ClientCertVerifier>,
-    /// None on a worker, which hears only members.
+    /// `None` on a worker, which only accepts members.
     workers: Option<Arc<dyn ClientCertVerifier>>,
-    /// The fingerprint of the own secret.
+    /// The fingerprint of this node's secret.
     own: String,
     /// What the operator should do if the secrets differ.
     cure: &'static str,
@@ -77,7 +78,7 @@ impl Nodes {
         }))
     }
 
-    /// Checks a member's certificate, or a worker's, which may have ended.
+    /// Verifies a member's or a worker's certificate. An expired worker certificate is accepted here.
     pub(super) fn recognise(
         &self,
         own: &CertificateDer<'_>,
@@ -110,8 +111,9 @@ impl Nodes {
     }
 }
 
-/// Who showed these certificates, after a handshake in which [`Nodes`] has recognised them. So the issuer's name is true, and it tells
-/// members from workers. A worker whose certificate has ended is a stranger, who may ask for a new one.
+/// The role of the peer that presented these certificates. [`Nodes`] must have verified them, so the issuer's name can
+/// be trusted to distinguish members from workers. A worker with an expired certificate counts as unauthenticated, and
+/// may request a new certificate.
 pub(super) fn speaker(shown: Option<&[CertificateDer<'_>]>, now: SystemTime) -> Speaker {
     let own = shown.and_then(<[_]>::first);
     match own.and_then(|own| Some((issuers_realm(own)?, own))) {
@@ -161,7 +163,7 @@ impl ServerCertVerifier for Nodes {
 }
 
 impl ClientCertVerifier for Nodes {
-    /// A node that has a token and no certificate yet asks a member for one. Nobody asks a worker.
+    /// Members accept a node without a certificate, so that it can exchange its token for one. Workers do not.
     fn client_auth_mandatory(&self) -> bool {
         self.workers.is_none()
     }

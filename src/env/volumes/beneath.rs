@@ -109,7 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_link_leads_nowhere_but_within_its_volume() {
+    fn a_link_cannot_lead_out_of_its_volume() {
         let dir = tempfile::tempdir().unwrap();
         let dir = dir.path().canonicalize().unwrap();
         let (root, other) = (dir.join("volume"), dir.join("host"));

@@ -16,9 +16,9 @@ use crate::env::trees;
 /// The folder below the node's data directory that holds all of them.
 pub(super) const ALL: &str = "storage";
 
-/// Creates the folder `name` in `dir`, open to every user as k3s makes it, because only its pods reach it. One that
-/// exists stays as it is: a second attempt must not open what a database has closed. With a `size` in bytes, no more fits
-/// into it. Returns its path.
+/// Creates the folder `name` in `dir` and returns its path. As in k3s, it is open to every user, because only its pods
+/// can reach it. An existing folder is left unchanged, so that a retry does not undo stricter permissions that a
+/// database has set. `size` limits its content, in bytes.
 pub(super) fn make(
     dir: &Path,
     name: &str,
@@ -46,7 +46,7 @@ pub(super) fn remove(dir: &Path, name: &str) -> io::Result<()> {
     }
 }
 
-/// The name, if it is one and not a path. It comes from an object that a client may have written.
+/// Checks that `name` is a single path component. It comes from an object that a client may have written.
 pub(super) fn plain(name: &str) -> io::Result<&str> {
     let is_plain = !matches!(name, "" | "." | "..") && !name.contains('/');
     is_plain
@@ -54,7 +54,7 @@ pub(super) fn plain(name: &str) -> io::Result<&str> {
         .ok_or_else(|| io::ErrorKind::InvalidFilename.into())
 }
 
-/// Mounts the file system of a folder in `dir`, if it has one. Other paths are not ours to mount.
+/// Mounts the file system of a folder in `dir`, if it has one. Paths outside `dir` are ignored.
 pub(super) fn use_own(dir: &Path, path: &Path) -> io::Result<()> {
     match dir.canonicalize() {
         Ok(own) if path.parent() == Some(&own) => sized::mount(path),
@@ -62,9 +62,9 @@ pub(super) fn use_own(dir: &Path, path: &Path) -> io::Result<()> {
     }
 }
 
-/// Checks that a volume's folder is there, and gives it to the pod's `fsGroup`. It is never created here: an empty
-/// folder in place of lost data would be a surprise. If this process does not see the `whole` host, the container engine
-/// checks it.
+/// Checks that a volume's folder exists, and assigns it to the pod's `fsGroup`. It is never created here, because an
+/// empty folder would hide the loss of data. If this process does not see the `whole` host, the container engine checks
+/// that it exists.
 pub(super) fn ready(path: &Path, group: Option<u32>, whole: bool) -> io::Result<()> {
     let found = match fs::metadata(path) {
         Err(_) if !whole => return Ok(()),
@@ -94,7 +94,7 @@ pub(super) fn ready(path: &Path, group: Option<u32>, whole: bool) -> io::Result<
 const DIRECTORY: OFlags = OFlags::DIRECTORY
     .union(OFlags::NOFOLLOW)
     .union(OFlags::CLOEXEC);
-/// Deeper folders keep their group: each level holds a file open.
+/// The greatest depth at which the group is changed, because each level holds a file open.
 const DEPTH_MAX: usize = 200;
 
 /// Gives everything in a directory to a group. Never follows a symbolic link: pods may write to the volume meanwhile.
@@ -116,7 +116,7 @@ fn give_all(dir: &OwnedFd, group: Gid, depth: usize) -> Result<(), Errno> {
                     rustix::fs::fchmod(&below, Mode::from_raw_mode(mode & 0o7777))?;
                     give_all(&below, group, depth + 1)?;
                 }
-                // It has gone, or is a link now.
+                // The entry was removed, or replaced with a link.
                 Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP) => {}
                 Err(error) => return Err(error),
             }
@@ -127,8 +127,8 @@ fn give_all(dir: &OwnedFd, group: Gid, depth: usize) -> Result<(), Errno> {
     Ok(())
 }
 
-/// Lets owner and group read and write a file. It is not opened for that: a pod may have put a device in its place, and
-/// to open a watchdog restarts the machine.
+/// Lets the owner and the group read and write a file. The file is not opened, because a pod may have replaced it with
+/// a device, and opening a watchdog device restarts the machine.
 fn open_to_group(dir: &OwnedFd, name: &CStr) -> Result<(), Errno> {
     let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     let Ok(file) = openat(dir, name, flags, Mode::empty()) else {
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_taken_a_files_place_is_left_alone() {
+    fn an_entry_that_replaced_a_file_is_left_alone() {
         let dir = tempfile::tempdir().unwrap();
         let open = rustix::fs::open(dir.path(), DIRECTORY, Mode::empty()).unwrap();
         let mode_after = |name: &CStr, kind: FileType| {
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_is_given_to_the_pods_group_and_its_links_lead_nowhere() {
+    fn a_folder_is_given_to_the_pods_group_without_following_links() {
         if !rustix::process::geteuid().is_root() {
             return;
         }

@@ -12,8 +12,8 @@ use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 use super::EMPTY_MODE;
 use crate::agent::Login;
 
-/// Mounts an empty file system in memory, with room for `bytes`. Without the permission to mount, the directory stays
-/// an ordinary one in the run directory, without a limit.
+/// Mounts an empty tmpfs with a size of `bytes`. Without the permission to mount, the directory stays an ordinary one
+/// in the run directory, without a limit.
 pub(super) fn memory(path: &Path, bytes: u64) -> io::Result<()> {
     if is_mounted(path)? {
         return Ok(());
@@ -39,8 +39,8 @@ pub(super) fn nfs(path: &Path, source: &str, options: &[String]) -> io::Result<(
     run(command.arg("--").arg(source).arg(path), "mount")
 }
 
-/// Mounts the folder `//SERVER/SHARE` of an SMB server. The password is in no command line, where all users of the node
-/// could read it, but for a moment in a file beside the volume, in memory.
+/// Mounts the folder `//SERVER/SHARE` of an SMB server. The password is passed in a temporary file in memory, because
+/// all users of the node can read command lines.
 pub(super) fn smb(
     path: &Path,
     source: &str,
@@ -56,7 +56,7 @@ pub(super) fn smb(
     if let Some(login) = login {
         write_login(&file, login)?;
         options.push(format!("credentials={}", file.display()));
-    } else if !says_who(&options) {
+    } else if !names_user(&options) {
         options.push("guest".to_owned());
     }
     let mut command = Command::new("mount");
@@ -71,13 +71,13 @@ pub(super) fn smb(
     mounted
 }
 
-/// Whether the options say who asks. Without that, mount.cifs(8) asks for a password.
-fn says_who(options: &[String]) -> bool {
+/// Whether the options name a user or a way to log in. Otherwise mount.cifs(8) prompts for a password.
+fn names_user(options: &[String]) -> bool {
     let mut options = options.iter().flat_map(|some| some.split(','));
     options.any(|one| one == "guest" || one.starts_with("sec=") || one.starts_with("user"))
 }
 
-/// Writes a file as mount.cifs(8) reads it.
+/// Writes a credentials file for mount.cifs(8).
 fn write_login(file: &Path, login: &Login) -> io::Result<()> {
     let mut text = String::new();
     let domain = login.domain.as_deref();
@@ -93,7 +93,7 @@ fn write_login(file: &Path, login: &Login) -> io::Result<()> {
         }
         writeln!(text, "{name}={value}").expect("a string takes everything");
     }
-    // What an earlier process left may be open to others.
+    // A file left by an earlier process may be readable by other users.
     match fs::remove_file(file) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}
@@ -107,7 +107,7 @@ fn write_login(file: &Path, login: &Login) -> io::Result<()> {
     private.write_all(text.as_bytes())
 }
 
-/// Runs a program to its end. Its error says what the program said, or which Debian `package` has it.
+/// Runs a program to its end. The error contains the program's message, or names the Debian `package` if it is missing.
 pub(super) fn run(command: &mut Command, package: &str) -> io::Result<()> {
     let name = command.get_program().to_string_lossy().into_owned();
     let ran = command.output().map_err(|error| {
@@ -120,14 +120,17 @@ pub(super) fn run(command: &mut Command, package: &str) -> io::Result<()> {
     if ran.status.success() {
         return Ok(());
     }
-    let said = String::from_utf8_lossy(&ran.stderr);
+    let stderr_text = String::from_utf8_lossy(&ran.stderr);
     let words = command.get_args().map(|word| word.to_string_lossy());
     let words = words.collect::<Vec<_>>().join(" ");
-    Err(io::Error::other(format!("{name} {words}: {}", said.trim())))
+    Err(io::Error::other(format!(
+        "{name} {words}: {}",
+        stderr_text.trim()
+    )))
 }
 
-/// Unmounts every volume in a pod's directory. What cannot be unmounted is an error: whoever removed the directory then
-/// would delete the server's files.
+/// Unmounts every volume in a pod's directory. Fails if one cannot be unmounted, because removing the directory would
+/// then delete the server's files.
 pub(super) fn unmount_all(volumes: &Path) -> io::Result<()> {
     let entries = match fs::read_dir(volumes) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
@@ -139,7 +142,7 @@ pub(super) fn unmount_all(volumes: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Unmounts everything that is mounted on a path: somebody may have mounted over a mount.
+/// Unmounts everything that is mounted on a path. There may be several stacked mounts.
 pub(super) fn unmount_all_of(path: &Path) -> io::Result<()> {
     while is_mounted(path)? {
         unmount(path, UnmountFlags::DETACH | UnmountFlags::NOFOLLOW)?;

@@ -1,4 +1,5 @@
-//! The folder of a PersistentVolume on its way to another machine: it is packed while it is sent, and unpacked while it comes.
+//! Moves the folder of a PersistentVolume to another machine. It is packed while it is sent, and unpacked while it
+//! arrives.
 
 use std::fs;
 use std::io::{self, BufRead, BufWriter, Read, Write};
@@ -14,13 +15,13 @@ use crate::env::objects::Pieces;
 
 /// Size of the pieces between the disk and the network.
 const PIECE_BYTES: usize = 1 << 20;
-/// Pieces that wait between the disk and the network.
+/// The most pieces that are buffered between the disk and the network.
 const PIECES_MAX: usize = 8;
-/// Ends the name of a folder that is still being unpacked.
+/// The suffix of a folder that is still being unpacked.
 const UNFINISHED: &str = "~unfinished";
 
 impl VolumeStore {
-    /// Packs the folder of a PersistentVolume. Nobody may use it meanwhile.
+    /// Packs the folder of a PersistentVolume. The folder must not be in use meanwhile.
     pub fn pack_folder(&self, name: &str) -> Pieces {
         let (dir, name) = (self.data_dir.join(folder::ALL), name.to_owned());
         let (sender, receiver) = mpsc::channel(PIECES_MAX);
@@ -28,11 +29,11 @@ impl VolumeStore {
             let to = BufWriter::with_capacity(PIECE_BYTES, Sending(sender.clone()));
             let packed = folder::plain(&name).and_then(|name| {
                 let path = dir.join(name);
-                // After the machine restarted, nobody may have mounted it yet.
+                // After a reboot, the folder's file system may not be mounted yet.
                 sized::mount(&path)?;
                 pack_folder(&path, to)
             });
-            // An empty piece says that all have been sent. Nobody hears it if the rest is not wanted any more.
+            // An empty piece marks the end. Sending fails if the receiver no longer wants the rest.
             let _ = sender.blocking_send(packed.map(|()| Bytes::new()));
         }));
         let pieces = stream::unfold(Some(receiver), |receiver| async move {
@@ -47,8 +48,8 @@ impl VolumeStore {
         pieces.boxed_local()
     }
 
-    /// Makes the folder of a PersistentVolume from what [`Self::pack_folder`] packed. It exists once it is complete and on
-    /// the disk. With a `size` in bytes, no more fits into it. Returns its path.
+    /// Creates the folder of a PersistentVolume from the output of [`Self::pack_folder`], and returns its path. The
+    /// folder appears only once it is complete and synced to disk. `size` limits its content, in bytes.
     pub async fn unpack_folder(
         &self,
         name: &str,
@@ -67,9 +68,9 @@ impl VolumeStore {
         let folder = name.to_owned();
         let unpacking = aside(move || {
             let unfinished = format!("{folder}{UNFINISHED}");
-            // A full file system may need a little more room when it is written anew.
+            // The content of a full file system may need slightly more space when it is written again.
             let size = size.map(|size| size + size / 50);
-            // What a process left that ended while it unpacked.
+            // Remove what an interrupted attempt has left.
             folder::remove(&dir, &unfinished)?;
             let path = folder::make(&dir, &unfinished, parents_mode, size)?;
             let from = Arriving {
@@ -77,15 +78,15 @@ impl VolumeStore {
                 piece: Bytes::new(),
             };
             if let Err(error) = unpack_folder(from, path.as_ref(), size.is_some()) {
-                // It would take space from others. A folder that cannot be removed now is removed at the next attempt.
+                // The incomplete folder would waste space. If it cannot be removed now, the next attempt removes it.
                 let _ = folder::remove(&dir, &unfinished);
                 return Err(error);
             }
             let finished = dir.join(folder::plain(&folder)?);
-            // The folder comes last: its name says that everything is there.
+            // The folder is renamed last, because its final name shows that everything is complete.
             sized::rename(path.as_ref(), &finished)?;
             fs::rename(path, finished)?;
-            // The old copy is removed soon, so this one must have its name on the disk.
+            // The old copy is removed soon, so the rename must be durable.
             fs::File::open(&dir)?.sync_all()?;
             folder::make(&dir, &folder, parents_mode, size)
         });
@@ -101,7 +102,7 @@ impl VolumeStore {
         let (dir, begin) = (self.data_dir.join(folder::ALL), format!("{volume}_"));
         aside(move || {
             let entries = fs::read_dir(dir).into_iter().flatten().flatten();
-            // A volume with a size has a file beside its folder, which goes with the folder.
+            // A volume with a size also has an image file, which is not listed separately.
             let folders = entries.filter(|entry| entry.path().is_dir());
             let names = folders.filter_map(|entry| entry.file_name().into_string().ok());
             names.filter(|name| name.starts_with(&begin)).collect()
@@ -110,7 +111,7 @@ impl VolumeStore {
     }
 }
 
-/// Hands over what is written to it.
+/// A writer that sends its bytes to a channel.
 struct Sending(mpsc::Sender<io::Result<Bytes>>);
 
 impl Write for Sending {
@@ -127,7 +128,7 @@ impl Write for Sending {
     }
 }
 
-/// Reads what arrives.
+/// A reader that takes its bytes from a channel.
 struct Arriving {
     receiver: mpsc::Receiver<io::Result<Bytes>>,
     piece: Bytes,
@@ -173,7 +174,7 @@ mod tests {
             VolumeStore::new(place.join("run"), place.join("data"))
         });
         let from = here.make_folder("v_default_data", None).await.unwrap();
-        // It does not shrink, so that it has several pieces.
+        // The content is incompressible, so that it takes several pieces.
         let mut content = vec![0; 3 << 20];
         Entropy::from_seed(1).fill_bytes(&mut content);
         fs::write(format!("{from}/table"), &content).unwrap();
@@ -203,7 +204,7 @@ mod tests {
         );
         assert_eq!(there.folders_of("v").await, [""; 0]);
 
-        // As it is, and with a size that is enforced, which needs root.
+        // Test without a size, and with an enforced size, which needs root.
         let mut sizes = vec![None];
         if rustix::process::geteuid().is_root() {
             sizes.push(Some(16 << 20));

@@ -16,9 +16,9 @@ use rustix::fs::{FlockOperation, flock};
 use super::EMPTY_MODE;
 use super::mounted::{is_mounted, run, unmount_all_of};
 
-/// Ends the name of the file that a folder's file system is in.
+/// The suffix of the file that holds a folder's file system.
 const IMAGE: &str = ".ext4";
-/// The same until the file system is complete.
+/// The suffix of that file until the file system is complete.
 const UNFINISHED: &str = ".ext4.new";
 
 fn beside(folder: &Path, ending: &str) -> PathBuf {
@@ -39,7 +39,7 @@ pub(super) fn make(folder: &Path, bytes: u64) -> io::Result<()> {
     File::create(&new)?.set_len(bytes)?;
     let fill = || -> io::Result<()> {
         let mut make = Command::new("mkfs.ext4");
-        // Nothing is kept for root: a pod may fill its volume.
+        // No blocks are reserved for root, so a pod can fill its whole volume.
         run(make.args(["-q", "-F", "-m", "0"]).arg(&new), "e2fsprogs")?;
         mount_file(&new, folder)?;
         fs::set_permissions(folder, Permissions::from_mode(EMPTY_MODE))?;
@@ -77,7 +77,7 @@ fn mount_file(image: &Path, folder: &Path) -> io::Result<()> {
     run(mount.arg(image).arg(folder), "mount")
 }
 
-/// Unmounts the file system of a folder, if it has one, and makes it that of another folder.
+/// Unmounts the file system of a folder, if it has one, and assigns it to another folder.
 pub(super) fn rename(folder: &Path, other: &Path) -> io::Result<()> {
     let image = beside(folder, IMAGE);
     if !image.exists() {
@@ -93,7 +93,7 @@ pub(super) fn remove(folder: &Path) -> io::Result<()> {
     for ending in [IMAGE, UNFINISHED] {
         let image = beside(folder, ending);
         if image.exists() {
-            // Somebody may have removed the folder alone.
+            // The folder may have been removed without its file.
             if folder.exists() {
                 unmount_all_of(folder)?;
             }

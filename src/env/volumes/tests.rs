@@ -43,7 +43,7 @@ fn files_are_replaced_and_removed() {
 }
 
 #[test]
-fn any_user_of_a_container_may_enter_a_volume_and_none_of_the_node() {
+fn only_containers_may_enter_a_volume_and_not_other_users_of_the_node() {
     let dir = tempfile::tempdir().unwrap();
     let store = VolumeStore::new(dir.path().join("run"), dir.path().join("data"));
     let mode = |path: &Path| fs::metadata(path).unwrap().permissions().mode() & 0o777;
@@ -51,7 +51,7 @@ fn any_user_of_a_container_may_enter_a_volume_and_none_of_the_node() {
         .write_now("u", &volume(vec![file("d/b", "")]))
         .unwrap();
     let root = store.pod_dir("u").join("volumes/v");
-    // The next write sets the mode again, whoever created the directory and with whatever umask.
+    // The next write restores the mode, regardless of how the directory was created.
     fs::set_permissions(&root, fs::Permissions::from_mode(0o700)).unwrap();
     store
         .write_now("u", &volume(vec![file("d/b", "")]))
@@ -117,7 +117,7 @@ fn a_group_reads_files_and_writes_to_an_empty_directory() {
 }
 
 #[test]
-fn directories_are_made_as_deep_as_paths_go_and_no_deeper() {
+fn directories_are_created_up_to_the_path_limit() {
     let dir = tempfile::tempdir().unwrap();
     let deep = dir.path().join("a/".repeat(1_900));
     make_dirs(&deep, 0o700).unwrap();

@@ -1,4 +1,4 @@
-//! What [`Aws`] asks of EC2 Auto Scaling, whose scale sets ("Auto Scaling groups") make machines and delete them.
+//! The requests of [`Aws`] to EC2 Auto Scaling, whose scale sets ("Auto Scaling groups") create and delete machines.
 //!
 //! Sources: docs.aws.amazon.com, "SetDesiredCapacity", "DescribeScalingActivities".
 
@@ -14,7 +14,7 @@ use crate::env::cloud::{CloudError, Machine, POOL_TAG, Started};
 const SCALING: (&str, &str) = ("autoscaling", "2011-01-01");
 /// How many of a scale set's last activities are read.
 const ACTIVITIES: &str = "20";
-/// What Auto Scaling says among other things if there is no room for a machine.
+/// Parts of the messages with which Auto Scaling reports a lack of capacity.
 const NO_ROOM: [&str; 5] = [
     "InsufficientInstanceCapacity",
     "InsufficientHostCapacity",
@@ -85,7 +85,7 @@ struct Activity {
 }
 
 impl Aws {
-    /// The scale sets that a question matches.
+    /// The scale sets that match a query.
     async fn groups(&self, query: &[(&str, &str)]) -> Result<Vec<Group>, CloudError> {
         let mut groups = Vec::new();
         let mut next: Option<String> = None;
@@ -97,7 +97,7 @@ impl Aws {
                 .ask(SCALING, "DescribeAutoScalingGroups", &query)
                 .await?;
             if answer.status == StatusCode::FORBIDDEN {
-                break; // a role for single machines
+                break; // the role may only manage single machines
             }
             let described: DescribedGroups = xml(&answer.accepted()?.body)?;
             let page = described.describe_auto_scaling_groups_result;
@@ -110,7 +110,7 @@ impl Aws {
         Ok(groups)
     }
 
-    /// What the scale sets of all pools lack. `machines` are those that exist.
+    /// Placeholders for the machines that the pools' scale sets do not have yet. `machines` are the existing machines.
     pub(super) async fn places(&self, machines: &[Machine]) -> Result<Vec<Machine>, CloudError> {
         let filter = [
             ("Filters.member.1.Name", "tag-key"),
@@ -136,7 +136,7 @@ impl Aws {
         Ok(sets.flat_map(ScaleSet::places).collect())
     }
 
-    /// Gives a scale set one machine more.
+    /// Increases a scale set's size by one.
     pub(super) async fn grow(&self, set: &str) -> Result<Started, CloudError> {
         let _growing = self.growing.lock().await;
         let name = ("AutoScalingGroupName", set);
@@ -151,14 +151,14 @@ impl Aws {
         answer.accepted().map(|_| Started::Yes)
     }
 
-    /// What became of the last machine that a scale set tried to make. It goes on trying by itself.
+    /// The result of a scale set's last attempt to create a machine. The set retries automatically.
     pub(super) async fn growth(&self, set: &str) -> Result<Started, CloudError> {
         let query = [("AutoScalingGroupName", set), ("MaxRecords", ACTIVITIES)];
         let answer = self
             .ask(SCALING, "DescribeScalingActivities", &query)
             .await?;
         if answer.status == StatusCode::FORBIDDEN {
-            // The role is older than this question. The machine comes as before, only nobody learns why it is late.
+            // Older roles lack this permission. The machine is still created, but the reason for a delay is unknown.
             tracing::warn!(
                 "the role of this machine cannot ask why a scale set makes no machine; allow it autoscaling:DescribeScalingActivities"
             );
@@ -178,7 +178,7 @@ impl Aws {
         })
     }
 
-    /// Deletes a machine of a scale set, which then makes no other one in its place.
+    /// Deletes a machine of a scale set and shrinks the set, so that the machine is not replaced.
     pub(super) async fn give_up(&self, instance: &str) -> Result<(), CloudError> {
         let query = [
             ("InstanceId", instance),

@@ -1,4 +1,4 @@
-//! Logins of all three clouds, from servers that answer as the clouds' documentation says.
+//! Tests registry logins for all three clouds, against fake servers that follow the clouds' documentation.
 
 use std::rc::Rc;
 
@@ -12,7 +12,7 @@ use crate::env::cloud::{Web, aws, azure, gcp};
 
 fn answer(request: &Request<Bytes>) -> Response<Bytes> {
     let header = |name: &str| request.headers()[name].to_str().unwrap();
-    let said = match &*request.uri().to_string() {
+    let content = match &*request.uri().to_string() {
         "https://api.ecr.ap-south-1.amazonaws.com/" => {
             assert!(header("authorization").contains("/ap-south-1/ecr/aws4_request"));
             assert!(
@@ -34,7 +34,7 @@ fn answer(request: &Request<Bytes>) -> Response<Bytes> {
         }
         _ => return State::default().answer("n1", request),
     };
-    Response::new(said.to_string().into())
+    Response::new(content.to_string().into())
 }
 
 #[actix::test]
