@@ -1,4 +1,4 @@
-//! Builds one node of its parts, with the given interfaces to its environment.
+//! Assembles one node from its actors and servers, on top of the given [`Env`].
 //!
 //! The simulation builds its nodes with the same function; only their [`Env`] differs.
 
@@ -87,11 +87,12 @@ pub struct Options {
     pub memory_bytes: u64,
     /// Most pods that it runs (Kubernetes' default is 110).
     pub pods_max: u64,
-    /// The ranges out of which the nodes' pods get theirs, e.g. `10.42.0.0/16,fd00:42::/56`; the same on all nodes.
+    /// The address ranges from which each node gets its pod range, e.g. `10.42.0.0/16,fd00:42::/56`; the same on all
+    /// nodes.
     pub pod_cidr: String,
-    /// The node's addresses beside the one that peers dial, each of another family.
+    /// The node's addresses in other IP families than the address that peers dial.
     pub node_ips: Vec<std::net::IpAddr>,
-    /// Which of the cloud's machines shall run; the same on all nodes.
+    /// Which of the cloud's machines should run; the same on all nodes.
     pub machines: MachineOptions,
     /// Recover from the loss of a majority without an operator, once all missing members are proven dead.
     pub auto_recover: bool,
@@ -114,11 +115,11 @@ pub struct Options {
     pub process_memory_bytes: u64,
     /// The audit log of this node's API, if the operator wants one.
     pub audit: Option<AuditLog>,
-    /// By what people can log in, besides the cluster's own certificates and tokens.
+    /// OpenID Connect login, in addition to the cluster's own certificates and tokens.
     pub login: Option<Rc<Login>>,
-    /// Where this node serves Ingresses, if it does. Simulated nodes do not.
+    /// The settings of this node's Ingress server; `None` if it has none, as in the simulation.
     pub ingress: Option<IngressOptions>,
-    /// Where this node takes and serves pushed images, if it does. Simulated nodes do not.
+    /// The settings of this node's image registry; `None` if it has none, as in the simulation.
     pub registry: Option<RegistryOptions>,
 }
 
@@ -130,15 +131,15 @@ pub struct Node {
     pub api_address: SocketAddr,
     /// This incarnation.
     pub id: PeerId,
-    /// What the node knows of its cluster. Readiness and the simulation's checkers read it.
+    /// The node's current view of its cluster. Readiness and the simulation's checkers read it.
     pub known: watch::Receiver<Option<ClusterView>>,
     /// Its Raft metrics, as in `/metrics`.
     pub figures: RaftMetrics,
     /// Serves the API's watches.
     pub watch: Recipient<Watch>,
-    /// Why this process must end, if it must.
+    /// Set to the reason when this process must exit.
     pub ended: watch::Receiver<Option<String>>,
-    /// Knows where members are reached.
+    /// Looks up the addresses of members.
     pub replicas: Recipient<FindReplicas>,
     leave: Recipient<Leave>,
     session: Addr<LeaderSession>,
@@ -150,7 +151,7 @@ pub struct Node {
 /// Whether the cluster's state was saved when its last leader's process ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LastState {
-    /// The archive has all of it.
+    /// The complete state is in the archive.
     Kept,
     /// There is no archive.
     NoArchive,
@@ -161,8 +162,8 @@ pub enum LastState {
 }
 
 impl Node {
-    /// Announces that this machine shuts down, and waits until its pods are gone and the volumes that follow them are saved,
-    /// for `patience` at most.
+    /// Announces that this machine is shutting down, and waits until its pods are gone and the volumes that follow them
+    /// are saved. Waits for at most `patience`.
     pub async fn drain(&self, patience: Duration) {
         const LOOK: Duration = Duration::from_millis(200);
         let deadline = Instant::now() + patience;
@@ -180,8 +181,9 @@ impl Node {
         }
     }
 
-    /// Transfers leadership before the process ends. Waits until another voter leads, for `patience` at most; returns
-    /// whether this node does not lead then. Returns at once if this node does not lead, or is the only voter.
+    /// Transfers leadership before the process ends, and waits for at most `patience` until another voter leads.
+    /// Returns true if this node is not the leader afterwards. Returns at once if this node is not the leader, or is
+    /// the only voter.
     pub async fn transfer_leadership(&mut self, patience: Duration) -> bool {
         let leads = |known: &Option<ClusterView>| {
             let soft_state = known.as_ref().map(|known| &known.soft_state);
@@ -197,8 +199,8 @@ impl Node {
         timeout(patience, deposed).await.is_ok()
     }
 
-    /// Saves the state to the archive, before a leader's process ends that could not transfer leadership: what was
-    /// written since the last snapshot may be nowhere else. Takes `patience` at most.
+    /// Saves the state to the archive, within `patience`. A leader calls this before it exits if it could not transfer
+    /// leadership, because writes since the last snapshot may exist nowhere else.
     pub async fn keep_state(&self, patience: Duration) -> LastState {
         let Some(keep) = &self.keep else {
             return LastState::NoArchive;
@@ -212,7 +214,7 @@ impl Node {
         }
     }
 
-    /// Whether this node leads and is the only voter. Without it the cluster stands still until it is restored.
+    /// Whether this node is the leader and the only voter. If it stops, the cluster is down until it is restored.
     pub fn is_last_voter(&self) -> bool {
         let known = self.known.borrow();
         known
@@ -314,7 +316,7 @@ struct Parts {
     outside: Outside,
     figures: RaftMetrics,
     known: watch::Receiver<Option<ClusterView>>,
-    /// What this node knows of the cluster if it has no replica.
+    /// This node's view of the cluster's state while it has no replica.
     followed: watch::Receiver<Option<View>>,
     cluster: watch::Receiver<Option<ClusterId>>,
     ended: watch::Receiver<Option<String>>,

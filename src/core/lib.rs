@@ -1,8 +1,8 @@
-//! What decides, and does nothing itself: consensus, the replicated state, Kubernetes' objects, controllers, the scheduler
-//! and the life of a node's pods. All of it is pure: deterministic functions of (state, input, now).
+//! Kagero's decision logic, without any I/O: consensus, the replicated state, Kubernetes' objects, controllers, the
+//! scheduler and the lifecycle of a node's pods. All of it is pure: deterministic functions of (state, input, now).
 //!
-//! These rooms lie beside the others in `src`, and `kagero` has them under their own names. They are a crate of their own
-//! so that a change elsewhere does not compile them again.
+//! The source folders of these modules are directly in `src`, and `kagero` re-exports the modules under the same names.
+//! They are a separate crate so that a change elsewhere does not recompile them.
 
 #[path = "../raft/mod.rs"]
 pub mod raft;

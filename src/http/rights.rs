@@ -62,7 +62,7 @@ impl Context {
     }
 
     /// Whether a client still has a permission, and its identity is still valid.
-    async fn is_still_allowed(&self, identity: &Identity, access: &Access<'_>) -> bool {
+    async fn keeps(&self, identity: &Identity, access: &Access<'_>) -> bool {
         let Ok(view) = self.view(Consistency::AtLeast(0)).await else {
             return identity.user.is_master();
         };
@@ -184,7 +184,7 @@ pub(super) fn loss(call: &Call, verb: Verb) -> LocalBoxFuture<'static, ()> {
 /// Completes when the client loses this permission, or when the secret that signed its token is retired.
 pub(super) async fn until_lost(context: &Context, identity: &Identity, access: &Access<'_>) {
     let mut proved = None;
-    while context.is_still_allowed(identity, access).await {
+    while context.keeps(identity, access).await {
         if let Some(token) = &identity.token
             && !token.fits(context.state.signer.keys(), &mut proved)
         {

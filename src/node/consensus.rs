@@ -1,4 +1,4 @@
-//! Starts the Raft peer, the actors around it, and those that work only on the leader.
+//! Starts the Raft peer, the actors that work with it, and the actors that run only on the leader.
 //!
 //! Part of `node.rs`.
 
@@ -36,10 +36,11 @@ use crate::env::Env;
 use crate::env::signer::Signer;
 use crate::raft::PeerId;
 
-/// How often it is asked whether the cluster has another secret. Pods trust the old one's authority, too, for much longer.
+/// How often the cluster's secret is checked for a change. Pods keep trusting the old secret's authority for much
+/// longer.
 const SECRET_LOOK: Duration = Duration::from_secs(10);
 
-/// The Raft peer, with the actors that need it and that it needs.
+/// The Raft peer and the actors that work with it.
 pub(super) struct Consensus {
     pub(super) outside: Outside,
     pub(super) peer: Addr<RaftPeer>,
@@ -58,8 +59,8 @@ pub(super) struct Outside {
 }
 
 impl Consensus {
-    /// Starts the peer. The actors around it are started inside its context, because they need its address and it
-    /// theirs.
+    /// Starts the peer. The other actors are started inside its context, because they and the peer need each other's
+    /// addresses.
     pub(super) fn start(
         env: &Env,
         options: &Options,
@@ -75,16 +76,16 @@ impl Consensus {
         let kept = SnapshotMetrics::new(registry)?;
         let (figures, objects) = (RaftMetrics::new(registry)?, ClusterMetrics::new(registry)?);
         let costs = MachineMetrics::new(registry)?;
-        let (tell, known) = watch::channel(None);
+        let (sender, known) = watch::channel(None);
         let (clock, entropy) = (env.clock.clone(), env.entropy.clone());
         let mut made = None;
         let peer = RaftPeer::create(|ctx| {
             let peer = ctx.address();
-            let (told, kept_status) = watch::channel(None);
+            let (status_sender, kept_status) = watch::channel(None);
             let archive_owner =
                 keepers::archive_owner(env, options, (id, contact), &rpc_client, &peer);
             let store_service =
-                StoreService::new(id, tell, peer.clone(), rpc_client.clone(), env, voters);
+                StoreService::new(id, sender, peer.clone(), rpc_client.clone(), env, voters);
             let store_service = store_service.telling_of(kept_status, objects.usage());
             let store_service = store_service.allowing(options.pod_security).start();
             let outside = Outside::start(env, &store_service);
@@ -102,7 +103,7 @@ impl Consensus {
                 keepers::alarm(env, &submit, figures.room()),
             ];
             let keepers = archive_owner.clone().map(|archive_owner| {
-                keepers::snapshots(env, options, &submit, archive_owner, (kept, told))
+                keepers::snapshots(env, options, &submit, archive_owner, (kept, status_sender))
             });
             let (keep, keepers) = keepers.unzip();
             leader_team.extend(keepers.into_iter().flatten());
@@ -148,7 +149,7 @@ impl Outside {
     }
 }
 
-/// What a new cluster begins with.
+/// The initial settings of a new cluster.
 fn bootstrap(env: &Env, options: &Options) -> Bootstrap {
     Bootstrap {
         service_ranges: options.service_cidr.clone(),
@@ -156,7 +157,7 @@ fn bootstrap(env: &Env, options: &Options) -> Bootstrap {
     }
 }
 
-/// The authorities of the API's certificates, as the cluster's secret has them at any time.
+/// The authorities of the API's certificates. The value is updated when the cluster's secret changes.
 fn root_ca(signer: Signer) -> RootCa {
     let (tell, authorities) = watch::channel(signer.authorities());
     if authorities.borrow().is_some() {
@@ -206,7 +207,7 @@ fn informer(
     )
     .measuring(usage, outside_metrics)
     .admitting(admission, known.clone());
-    // Threads of their own, so that neither waits for clients' requests.
+    // Separate threads, so that these actors do not wait behind clients' requests.
     let own_workers = workers.apart();
     let controllers = controllers.with_workers(own_workers.clone()).start();
     let scheduler = Scheduler::new(submit, clock, entropy);

@@ -1,4 +1,4 @@
-//! What a node tells others of itself, and how it is reached.
+//! Builds the information that a node publishes about itself, including its addresses.
 //!
 //! Part of `node.rs`.
 
@@ -22,7 +22,7 @@ pub(super) fn node_info(env: &Env, options: &Options, contact: &Contact) -> Node
     let address = host.trim_start_matches('[').trim_end_matches(']').parse();
     NodeInfo {
         name: options.name.clone(),
-        // Pods are given addresses only. A host name is left out; peers resolve it themselves.
+        // Pods only get IP addresses, so a host name is left out. Peers resolve it themselves.
         addresses: address
             .into_iter()
             .chain(options.node_ips.iter().copied())
@@ -57,7 +57,7 @@ pub(super) fn address(
     })
 }
 
-/// How others reach this node: at the configured addresses, with the ports that were really bound.
+/// The addresses at which other nodes reach this node: the configured hosts, with the ports that were actually bound.
 pub(super) fn contact(options: &Options, peer: SocketAddr, api: SocketAddr) -> Contact {
     let address = options
         .advertise
@@ -87,8 +87,9 @@ pub(super) fn contact(options: &Options, peer: SocketAddr, api: SocketAddr) -> C
     }
 }
 
-/// Lets pods reach an API that listens on loopback, or in another family than that of the Service `kubernetes`, if they have a
-/// gateway and clients must authenticate. Returns whether they can.
+/// Makes the API also listen at the pods' gateway, if pods could not reach it otherwise: it listens on loopback, or in
+/// another IP family than the Service `kubernetes`. This needs a gateway, and clients must authenticate. Returns
+/// whether pods can reach the API this way.
 pub(super) fn for_pods(
     env: &Env,
     api: Box<dyn Listener>,
@@ -100,15 +101,15 @@ pub(super) fn for_pods(
         .pod_cidr
         .as_ref()
         .and_then(|text| text.parse::<Ranges>().ok());
-    let told = contact.api.parse::<SocketAddr>().ok();
+    let advertised = contact.api.parse::<SocketAddr>().ok();
     let is_other_family = pods
-        .zip(told)
-        .is_some_and(|(pods, told)| !pods.first().family().has(told.ip()));
+        .zip(advertised)
+        .is_some_and(|(pods, advertised)| !pods.first().family().has(advertised.ip()));
     let is_needed = address.ip().is_loopback() || is_other_family;
     if !is_needed || env.network.secret().is_none() || never_has_one {
         return Ok((api, false));
     }
-    // `::` takes both families at all addresses, and `0.0.0.0` takes IPv4: the gateway is among them.
+    // `::` covers all addresses of both families, and `0.0.0.0` all IPv4 addresses, including the gateway.
     let has_ipv4_gateway = pods.is_some_and(|pods| pods.first().first().is_ipv4());
     if address.ip().is_unspecified() && (address.is_ipv6() || has_ipv4_gateway) {
         return Ok((api, true));

@@ -1,6 +1,6 @@
-//! Starts those of the leader's actors that save state to the archive, apply manifests, and warn when the state is
-//! full; and those of every node that keep its volumes' folders and its pods' network, sign certificates and hear of its
-//! machine's end.
+//! Starts the background actors. On the leader they save the state to the archive, apply manifests, and warn when the
+//! state is full. On every node they manage volume folders and the pod network, sign certificates, and watch for the
+//! machine's termination notice.
 //!
 //! Part of `node.rs`.
 
@@ -41,7 +41,7 @@ use crate::env::signer::Signer;
 use crate::raft::{ClusterId, PeerId};
 use crate::store::View;
 
-/// The archive, as this node uses it, if there is one.
+/// This node's handle to the archive; `None` if there is no archive.
 pub(super) fn archive_owner(
     env: &Env,
     options: &Options,
@@ -93,7 +93,7 @@ pub(super) fn machines(
     (metrics, known): (MachineMetrics, watch::Receiver<Option<ClusterView>>),
 ) -> MachineKeeper {
     let cluster = known.clone();
-    // A node that is not a member hears a leader without knowing of elections, and leaves machines to the members.
+    // A node that is not a member does not see elections. It assumes a leader, and leaves machines to the members.
     let has_leader = move || {
         let known = cluster.borrow();
         let known = known.as_ref();
@@ -167,7 +167,7 @@ pub(super) fn folders(env: &Env, node: &str, store_service: &Addr<StoreService>)
     .start();
 }
 
-/// Starts what signs users' certificates, and the tokens in Secrets, while this node leads.
+/// Starts the actors that sign users' certificates, and the tokens in Secrets, while this node is the leader.
 pub(super) fn certificates(
     env: &Env,
     known: watch::Receiver<Option<ClusterView>>,
@@ -191,7 +191,7 @@ pub(super) fn certificates(
     tokio::task::spawn_local(signer.run());
 }
 
-/// Tells whether this node has volumes that it can save, and has not saved yet, before its machine ends.
+/// Returns a function that reports whether this node still has volumes to save before its machine ends.
 pub(super) fn saves(
     env: &Env,
     node: &str,
@@ -207,7 +207,7 @@ pub(super) fn saves(
     })
 }
 
-/// Starts the actor that hears when this machine will be taken away.
+/// Starts the actor that watches for this machine's termination notice.
 pub(super) fn watch_for_end(
     env: &Env,
     contact: &Contact,
@@ -230,7 +230,7 @@ pub(super) fn watch_for_end(
     TerminationWatcher::new(env.cloud.clone(), around).start();
 }
 
-/// Hears of the cluster as long as this node has no replica.
+/// Follows the cluster's state while this node has no replica.
 pub(super) fn follow(
     env: &Env,
     joiner: &Addr<Joiner>,
@@ -247,7 +247,7 @@ pub(super) fn follow(
     follower.start()
 }
 
-/// Starts the tasks that make Services, NetworkPolicies and the ways to other nodes' pods work for this node's pods.
+/// Starts the tasks that configure Services, NetworkPolicies and the routes to other nodes for this node's pods.
 pub(super) fn network(parts: &Parts, env: &Env, node: &str, id: PeerId) {
     let replica = || {
         let replica = Replica::new(parts.known.clone()).or(parts.followed.clone());

@@ -18,16 +18,16 @@ use crate::actors::registry::desk::ImageDesk;
 use crate::env::Env;
 use crate::http::serve_registry;
 
-/// Where a node takes pushed images, and keeps them.
+/// The settings of a node's registry for pushed images.
 #[derive(Clone, Debug)]
 pub struct RegistryOptions {
-    /// On loopback.
+    /// The port on the loopback addresses.
     pub port: u16,
-    /// For the blobs.
+    /// The directory that stores the blobs.
     pub directory: PathBuf,
 }
 
-/// Serves the registry, if the options say so. Returns what answers other nodes, which every node does.
+/// Starts the registry, if the options enable it. Returns the part that answers other nodes, which runs on every node.
 pub(super) async fn start(
     env: &Env,
     options: &Options,
@@ -52,7 +52,7 @@ pub(super) async fn start(
         clock: env.clock.clone(),
         entropy: env.entropy.clone(),
     });
-    // `localhost` means both. Any user could serve other images at one that was left free.
+    // `localhost` resolves to both addresses. If one were left free, any user could serve other images there.
     for (host, may_be_absent) in [("127.0.0.1", false), ("[::1]", true)] {
         let address = format!("{host}:{port}");
         match env.network.listen_for_clients(&address).await {
