@@ -8,7 +8,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use kagero_trust::{IssuerKeys, Unproven};
+use kagero_trust::{IssuerKeys, VerifyError};
 use reqwest::redirect::Policy;
 use reqwest::{Certificate, Client};
 use serde::Deserialize;
@@ -101,7 +101,7 @@ impl Issuer {
         let known = self.known.borrow().keys.claims(token);
         match known {
             Ok(claims) if self.is_fresh() => return Ok(claims),
-            Err(wrong) if !matches!(wrong, Unproven::UnknownKey(_)) => {
+            Err(wrong) if !matches!(wrong, VerifyError::UnknownKey(_)) => {
                 return Err(wrong.to_string());
             }
             _ => {}

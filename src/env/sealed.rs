@@ -10,7 +10,7 @@ use std::rc::Rc;
 use async_trait::async_trait;
 use bytes::{Buf, Bytes};
 use futures::stream::{self, StreamExt};
-use kagero_trust::vault::{HEAD_BYTES, PIECE_BYTES, SealedObject, TAG_BYTES, Unopened};
+use kagero_trust::vault::{HEAD_BYTES, OpenError, PIECE_BYTES, SealedObject, TAG_BYTES};
 
 use super::entropy::Entropy;
 use super::network::Network;
@@ -46,7 +46,7 @@ impl SealedObjects {
         }
     }
 
-    fn refused(&self, name: &str, reason: &Unopened) -> ObjectsError {
+    fn refused(&self, name: &str, reason: &OpenError) -> ObjectsError {
         ObjectsError {
             operation: OPEN,
             name: name.to_owned(),
@@ -92,7 +92,7 @@ impl Objects for SealedObjects {
         };
         let mut object = match SealedObject::open(&secret, name, bytes) {
             Ok(object) => object,
-            Err(Unopened::Open) if self.accepts_open => return Ok(read),
+            Err(OpenError::Open) if self.accepts_open => return Ok(read),
             Err(error) => return Err(self.refused(name, &error)),
         };
         let mut rest = bytes.slice(HEAD_BYTES..);

@@ -11,7 +11,7 @@ use crate::resource::limits::ACCEPT_BYTES_MAX;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Form {
     /// The stored object.
-    CompleteBody,
+    Object,
     /// A `meta.k8s.io/v1 Table`.
     Table,
     /// A `meta.k8s.io/v1 PartialObjectMetadata` or its list.
@@ -66,12 +66,12 @@ fn clauses(accept: &str) -> Result<impl Iterator<Item = Clause<'_>>, Status> {
 /// The form of an object, a list or a watch.
 pub(super) fn form(accept: &str) -> Result<Form, Status> {
     if accept.trim().is_empty() {
-        return Ok(Form::CompleteBody);
+        return Ok(Form::Object);
     }
     clauses(accept)?
         .filter(Clause::is_json)
         .find_map(|clause| match clause.parameter("as") {
-            "" => Some(Form::CompleteBody),
+            "" => Some(Form::Object),
             "Table" if is_meta(&clause) => Some(Form::Table),
             "PartialObjectMetadata" | "PartialObjectMetadataList" if is_meta(&clause) => {
                 Some(Form::Partial)
@@ -139,15 +139,15 @@ mod tests {
         assert_eq!(form(kubectl).unwrap(), Form::Table);
         assert_eq!(
             form("application/vnd.kubernetes.protobuf, */*").unwrap(),
-            Form::CompleteBody
+            Form::Object
         );
         assert_eq!(
             form("application/json;as=Table;v=v9;g=meta.k8s.io,application/json").unwrap(),
-            Form::CompleteBody
+            Form::Object
         );
         let partial = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1";
         assert_eq!(form(partial).unwrap(), Form::Partial);
-        assert_eq!(form("").unwrap(), Form::CompleteBody);
+        assert_eq!(form("").unwrap(), Form::Object);
     }
 
     #[test]

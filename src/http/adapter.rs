@@ -24,7 +24,7 @@ use hyper::{Request, Response, StatusCode, header};
 
 use super::answer;
 use super::connection::Limit;
-use super::connections::InWork;
+use super::connections::InProgress;
 use super::route;
 use super::upgrade::Upgrade;
 use crate::env::network::Remote;
@@ -41,13 +41,13 @@ impl<S> Application for S where
 {
 }
 
-/// Passes a request to the application. `in_work` is dropped once the whole response has been passed to the connection.
+/// Passes a request to the application. `in_progress` is dropped once the whole response has been passed to the connection.
 pub(super) async fn answer(
     application: &impl Application,
     request: Request<Incoming>,
     peer: &Remote,
     (limit, upgrade): (Limit, Upgrade),
-    in_work: InWork,
+    in_progress: InProgress,
 ) -> Response<Answer> {
     let unread = Rc::new(Cell::new(false));
     let answer = match translate(request, &unread) {
@@ -65,7 +65,7 @@ pub(super) async fn answer(
         }
         Err(status) => answer::failure(&status),
     };
-    let mut response = translate_back(answer, in_work);
+    let mut response = translate_back(answer, in_progress);
     if unread.get() {
         // hyper closes the connection if the request was not read to its end. Tell the client, so that it does not send
         // another one.
@@ -117,11 +117,11 @@ fn translate(
     Ok(request)
 }
 
-fn translate_back(answer: HttpResponse, in_work: InWork) -> Response<Answer> {
+fn translate_back(answer: HttpResponse, in_progress: InProgress) -> Response<Answer> {
     let (head, body) = answer.into_parts();
     let mut response = Response::new(Answer {
         body,
-        _in_work: in_work,
+        _in_progress: in_progress,
     });
     let same = "both versions of `http` allow the same";
     *response.status_mut() = StatusCode::from_u16(head.status().as_u16()).expect(same);
@@ -166,7 +166,7 @@ impl Stream for Chunks {
 /// An answer's body in the form that hyper reads.
 pub(super) struct Answer {
     body: BoxBody,
-    _in_work: InWork,
+    _in_progress: InProgress,
 }
 
 impl Body for Answer {

@@ -37,7 +37,7 @@ pub(super) const LARGE_BODY_BYTES: usize = 256 << 10;
 /// How many large bodies are processed at once, from parsing to the answer.
 pub(super) const LARGE_BODIES_MAX: usize = 3;
 /// How long a request waits for its permit: as long as a write may take.
-pub(super) const TURN_PATIENCE: Duration = Duration::from_secs(10);
+pub(super) const PERMIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The most objects and changes that wait to be read by clients, in all lists and watches: 13 lists of 150,000 pods at
 /// once. Each takes about 50 to 200 bytes in addition to its value, which is shared with the store.
@@ -428,13 +428,13 @@ mod tests {
     async fn a_body_that_is_being_processed_is_not_dropped() {
         pause();
         let bodies = Bodies::default();
-        let in_work = || coming(&bodies, LARGE).finish().unwrap();
-        let work: Vec<_> = (0..21).map(|_| in_work()).collect();
+        let in_progress = || coming(&bodies, LARGE).finish().unwrap();
+        let work: Vec<_> = (0..21).map(|_| in_progress()).collect();
         advance(SLOW_BODY).await;
         assert_eq!(coming(&bodies, LARGE).finish().err().unwrap().code, 429);
         assert!(work.iter().all(|body| body.len() == LARGE));
         drop(work);
-        assert_eq!(in_work().len(), LARGE);
+        assert_eq!(in_progress().len(), LARGE);
     }
 
     #[test]

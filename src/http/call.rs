@@ -25,7 +25,7 @@ pub(super) struct Call {
     /// Shared state.
     pub(super) context: web::Data<Context>,
     /// The parsed path.
-    pub(super) place: ResourcePath,
+    pub(super) path: ResourcePath,
     /// Its query.
     pub(super) query: Query,
     /// Its headers.
@@ -66,12 +66,12 @@ impl Call {
     pub(super) async fn permit(&self, kind: &str, mut options: Value) -> Result<(), Status> {
         options["apiVersion"] = "v1".into();
         options["kind"] = kind.into();
-        let (place, user) = (&self.place, &self.identity.user);
+        let (path, user) = (&self.path, &self.identity.user);
         let request = Request {
-            resource: place.kind.row().resource_name(),
-            namespace: place.namespace.clone(),
-            name: place.name.clone(),
-            subresource: place.subresource.clone(),
+            resource: path.kind.row().resource_name(),
+            namespace: path.namespace.clone(),
+            name: path.name.clone(),
+            subresource: path.subresource.clone(),
             verb: resource::Verb::Connect(options),
             options: Options::default(),
             user: user.name.clone(),
@@ -124,15 +124,15 @@ pub(super) enum Verb {
 
 impl Verb {
     /// The verb that a request's method, path and query mean.
-    pub(super) fn of(method: &Method, place: &ResourcePath, query: &Query) -> Result<Self, Status> {
-        let named = place.name.is_some();
-        let is_proxy = place.subresource.as_deref() == Some("proxy");
+    pub(super) fn of(method: &Method, path: &ResourcePath, query: &Query) -> Result<Self, Status> {
+        let named = path.name.is_some();
+        let is_proxy = path.subresource.as_deref() == Some("proxy");
         match *method {
             Method::HEAD | Method::OPTIONS if is_proxy => Ok(Self::Get),
             Method::GET if named => Ok(Self::Get),
             Method::GET if query.flag("watch") => Ok(Self::Watch),
             Method::GET => Ok(Self::List),
-            Method::POST if !named || place.subresource.is_some() => Ok(Self::Create),
+            Method::POST if !named || path.subresource.is_some() => Ok(Self::Create),
             Method::PUT if named => Ok(Self::Update),
             Method::PATCH if named => Ok(Self::Patch),
             Method::DELETE if named => Ok(Self::Delete),
@@ -167,13 +167,13 @@ impl Verb {
 
     /// Checks that the kind supports this verb. Objects of a namespaced kind can only be created, or deleted as a
     /// collection, in a namespace.
-    pub(super) fn check(self, place: &ResourcePath) -> Result<(), Status> {
-        let kind = place.kind.row();
-        let verbs = match &place.subresource {
+    pub(super) fn check(self, path: &ResourcePath) -> Result<(), Status> {
+        let kind = path.kind.row();
+        let verbs = match &path.subresource {
             None => kind.verbs,
             Some(name) => kind.subresource(name).map_or(&[][..], |sub| sub.verbs),
         };
-        let nowhere = kind.namespaced && place.namespace.is_none();
+        let nowhere = kind.namespaced && path.namespace.is_none();
         let writes_nowhere = nowhere && matches!(self, Self::Create | Self::DeleteCollection);
         if writes_nowhere || !verbs.contains(&self.name()) {
             return Err(Status::method_not_allowed());

@@ -21,7 +21,7 @@ use crate::env::network::BoxStream;
 
 /// How long a client may read nothing from a list or a watch before its connection is closed. The unread data may keep
 /// a whole old state in memory. The client can list again, or resume the watch from the last change that it saw.
-pub(super) const READ_PATIENCE: Duration = Duration::from_secs(30);
+pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The most bytes in one read. While a request is in progress, hyper reads once more to detect a disconnect, so this is
 /// also the most that hyper buffers of the following requests.
@@ -41,7 +41,7 @@ pub(super) struct Limit(Rc<Cell<WriteTimeout>>);
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 enum WriteTimeout {
-    /// [`READ_PATIENCE`] after the client last read something.
+    /// [`READ_TIMEOUT`] after the client last read something.
     #[default]
     Usual,
     /// Until this time.
@@ -68,9 +68,9 @@ impl Limit {
 pub(super) struct LimitGuard(Limit);
 
 impl LimitGuard {
-    /// Called when something was written: the client gets [`READ_PATIENCE`] again, but not beyond `end`.
+    /// Called when something was written: the client gets [`READ_TIMEOUT`] again, but not beyond `end`.
     pub(super) fn extend(&self, end: Option<Instant>) {
-        let soon = Instant::now() + READ_PATIENCE;
+        let soon = Instant::now() + READ_TIMEOUT;
         let until = end.map_or(soon, |end| end.min(soon));
         self.0.0.set(WriteTimeout::Until(until));
     }
@@ -148,7 +148,7 @@ impl Connection {
             (self.alarm, self.stalled_until) = (None, None);
             return written;
         }
-        let usual = || Instant::now() + READ_PATIENCE;
+        let usual = || Instant::now() + READ_TIMEOUT;
         let until = match patience {
             WriteTimeout::Until(until) => until,
             _ => *self.stalled_until.get_or_insert_with(usual),
@@ -201,7 +201,7 @@ impl Connection {
         }
         // The read-ahead buffer is full, so a disconnect can no longer be detected. Clients that pipeline requests get
         // a response, or read a part of one, within this time.
-        let ahead_full = || Box::pin(sleep(READ_PATIENCE));
+        let ahead_full = || Box::pin(sleep(READ_TIMEOUT));
         match self
             .ahead_full
             .get_or_insert_with(ahead_full)
@@ -242,7 +242,7 @@ impl AsyncRead for Connection {
         if self.ahead.is_empty() {
             // A body may follow directly after a short head, and must not count as part of it.
             let limit = match self.head.free() as u64 {
-                free @ 1.. if !self.activity.is_in_work() => free,
+                free @ 1.. if !self.activity.is_in_progress() => free,
                 _ => READ_BYTES_MAX,
             };
             self.stream.set_limit(limit);
@@ -256,7 +256,7 @@ impl AsyncRead for Connection {
             self.ahead_full = None;
         }
         let read = into.filled().len() - before;
-        if !self.activity.is_in_work() && !self.head.add(read) {
+        if !self.activity.is_in_progress() && !self.head.add(read) {
             let why = "this node has too many unfinished requests, and this one has a long head";
             return Poll::Ready(Err(io::Error::other(why)));
         }
@@ -293,7 +293,7 @@ impl AsyncWrite for Connection {
             self.activity.set_stalled(false);
         }
         ready!(self.limited(flushed, cx))?;
-        if self.activity.is_in_work() {
+        if self.activity.is_in_progress() {
             self.look_for_end(cx)?;
         }
         Poll::Ready(Ok(()))
@@ -324,16 +324,16 @@ mod tests {
         let head = Heads::default().begin();
         let mut connection = Connection::new(Box::new(near), slot.activity(), head);
         let reads_a_log = connection.limit().lift();
-        let waits = timeout(2 * READ_PATIENCE, connection.write_all(b"more than fits"));
+        let waits = timeout(2 * READ_TIMEOUT, connection.write_all(b"more than fits"));
         assert!(waits.await.is_err(), "it waits for ever");
         assert!(!slot.activity().is_stalled());
         drop(reads_a_log);
         let began = Instant::now();
         let error = connection.write_all(b"x").await.unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::TimedOut);
-        assert!(began.elapsed() >= READ_PATIENCE);
+        assert!(began.elapsed() >= READ_TIMEOUT);
         assert!(slot.activity().is_stalled());
-        advance(READ_PATIENCE).await;
+        advance(READ_TIMEOUT).await;
     }
 
     /// A head that arrives until the limit is reached.
@@ -354,7 +354,7 @@ mod tests {
         far.write_all(&vec![b'x'; 20 << 10]).await.unwrap();
         let mut bytes = [0; 16 << 10];
         let read = connection.read(&mut bytes).await.unwrap();
-        let _in_work = slot.activity().begin();
+        let _in_progress = slot.activity().begin();
         connection.read_exact(&mut bytes[read..]).await.unwrap();
     }
 
@@ -365,18 +365,18 @@ mod tests {
         let (slot, _) = Connections::new(1).enter([127, 0, 0, 1].into());
         let head = Heads::default().begin();
         let mut connection = Connection::new(Box::new(near), slot.activity(), head);
-        let in_work = slot.activity().begin();
+        let in_progress = slot.activity().begin();
         far.write_all(&[b'x'; AHEAD_BYTES_MAX]).await.unwrap();
         connection.flush().await.unwrap();
-        advance(READ_PATIENCE / 2).await;
+        advance(READ_TIMEOUT / 2).await;
         connection.write_all(b"an event").await.unwrap();
         connection.flush().await.unwrap();
-        advance(READ_PATIENCE / 2).await;
+        advance(READ_TIMEOUT / 2).await;
         connection.flush().await.unwrap();
-        advance(READ_PATIENCE).await;
+        advance(READ_TIMEOUT).await;
         let error = connection.flush().await.unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::TimedOut);
-        drop(in_work);
+        drop(in_progress);
         let mut bytes = [0; AHEAD_BYTES_MAX];
         connection.read_exact(&mut bytes).await.unwrap();
         assert_eq!(bytes, [b'x'; AHEAD_BYTES_MAX], "nothing is lost");

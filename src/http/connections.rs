@@ -57,7 +57,7 @@ pub(super) struct ConnectionSlot {
 
 /// What a connection is doing.
 pub(super) struct Activity {
-    is_in_work: Cell<bool>,
+    is_in_progress: Cell<bool>,
     /// When the request in progress began, or when the last one ended.
     since: Cell<Instant>,
     /// Whether a request has begun since the last call of [`Activity::has_begun_request`].
@@ -69,7 +69,7 @@ pub(super) struct Activity {
 }
 
 /// A request is in progress until this is dropped.
-pub(super) struct InWork(Rc<Activity>);
+pub(super) struct InProgress(Rc<Activity>);
 
 impl Connections {
     /// Creates an empty set that holds at most `most` connections.
@@ -93,7 +93,7 @@ impl Connections {
         let siblings = open.addresses.entry(from).or_default().clone();
         siblings.set(siblings.get() + 1);
         let activity = Rc::new(Activity {
-            is_in_work: Cell::new(false),
+            is_in_progress: Cell::new(false),
             since: Cell::new(Instant::now()),
             has_begun: Cell::new(false),
             may_begin: Cell::new(true),
@@ -151,10 +151,12 @@ impl Open {
         let entries = self.entries.iter();
         let missed_least = entries.min_by_key(|(_, entry)| {
             let Activity {
-                is_in_work, since, ..
+                is_in_progress,
+                since,
+                ..
             } = &*entry.activity;
             let most_first = usize::MAX - entry.siblings.get();
-            let is_busy = is_in_work.get() || since.get().elapsed() < IDLE_MIN;
+            let is_busy = is_in_progress.get() || since.get().elapsed() < IDLE_MIN;
             (most_first, is_busy, since.get())
         });
         if let Some((&number, entry)) = missed_least {
@@ -190,16 +192,16 @@ impl Drop for ConnectionSlot {
 
 impl Activity {
     /// Called when a request begins.
-    pub(super) fn begin(self: &Rc<Self>) -> InWork {
-        self.is_in_work.set(true);
+    pub(super) fn begin(self: &Rc<Self>) -> InProgress {
+        self.is_in_progress.set(true);
         self.has_begun.set(true);
         self.since.set(Instant::now());
-        InWork(self.clone())
+        InProgress(self.clone())
     }
 
     /// Whether a request is in progress.
-    pub(super) fn is_in_work(&self) -> bool {
-        self.is_in_work.get()
+    pub(super) fn is_in_progress(&self) -> bool {
+        self.is_in_progress.get()
     }
 
     /// Whether a request has begun since the last call.
@@ -231,9 +233,9 @@ impl Activity {
     }
 }
 
-impl Drop for InWork {
+impl Drop for InProgress {
     fn drop(&mut self) {
-        self.0.is_in_work.set(false);
+        self.0.is_in_progress.set(false);
         self.0.since.set(Instant::now());
     }
 }

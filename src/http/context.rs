@@ -7,7 +7,7 @@ use actix::{Message, Recipient};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::budget::{
-    Answers, Bodies, DECODED_AT_ONCE_MAX, LARGE_BODIES_MAX, LOGS_MAX, TURN_PATIENCE,
+    Answers, Bodies, DECODED_AT_ONCE_MAX, LARGE_BODIES_MAX, LOGS_MAX, PERMIT_TIMEOUT,
 };
 use super::connections::Connections;
 use super::continuation::Views;
@@ -202,7 +202,7 @@ pub(super) struct Turns<'a> {
 }
 
 async fn turn<'a>(turns: &'a Semaphore, why: &str) -> Result<SemaphorePermit<'a>, Status> {
-    let turn = tokio::time::timeout(TURN_PATIENCE, turns.acquire()).await;
+    let turn = tokio::time::timeout(PERMIT_TIMEOUT, turns.acquire()).await;
     let refused = || Status::too_many_requests(why, 1);
     turn.ok().and_then(Result::ok).ok_or_else(refused)
 }

@@ -83,7 +83,7 @@ async fn all_groups(
         }
         list.to_string().into_bytes()
     };
-    let body = context.of_all(view, form, others, make).await?;
+    let body = context.cached_response(view, form, others, make).await?;
     Ok(response(accepted, body))
 }
 
@@ -149,7 +149,7 @@ impl Context {
     /// Returns the response that `make` builds from all custom resources and from `others`, the groups of extension API
     /// servers. There may be thousands of definitions with a hundred megabytes. So the response is built on another
     /// thread, for one client at a time, and is cached until a definition or `others` changes.
-    pub(super) async fn of_all(
+    pub(super) async fn cached_response(
         &self,
         view: View,
         form: &'static str,

@@ -25,7 +25,7 @@ use super::logs;
 use super::metrics::Label;
 use super::query::Query;
 use super::read;
-use super::upgrade::{HEARTBEAT, LINGER, Wanted, required};
+use super::upgrade::{HEARTBEAT, LINGER, UpgradeRequest, required};
 use super::websocket::{Incoming, Reader, Writer};
 use crate::actors::api::ports::open;
 use crate::actors::protocol::messages::Consistency;
@@ -66,10 +66,10 @@ pub(super) async fn connect(call: Call) -> Result<HttpResponse, Status> {
     let container = logs::container(&pod, call.query.text("container"))?;
     let target = target(&call, container)?;
     let open = open(&pod, target)?;
-    let wanted = Wanted::of(&call.headers).ok_or_else(required)?;
+    let wanted = UpgradeRequest::of(&call.headers).ok_or_else(required)?;
     let protocol = match wanted {
-        Wanted::WebSocket { .. } => wanted.choose(&PROTOCOLS)?,
-        Wanted::Spdy { .. } => wanted.choose(&[by_spdy::PROTOCOL])?,
+        UpgradeRequest::WebSocket { .. } => wanted.choose(&PROTOCOLS)?,
+        UpgradeRequest::Spdy { .. } => wanted.choose(&[by_spdy::PROTOCOL])?,
     };
     let options = options(&call.query, &open.target);
     let kind = match open.target {
@@ -82,7 +82,7 @@ pub(super) async fn connect(call: Call) -> Result<HttpResponse, Status> {
     let [_, _, stderr, tty] = flags;
     let wanted_streams =
         1 + flags.iter().filter(|flag| **flag).count() - usize::from(stderr && tty);
-    let is_spdy = matches!(wanted, Wanted::Spdy { .. });
+    let is_spdy = matches!(wanted, UpgradeRequest::Spdy { .. });
     let held = call.context.answers.hold_stream()?;
     let guard = call.context.metrics.stream(Label {
         verb: "CONNECT",
@@ -105,14 +105,14 @@ pub(super) async fn connect(call: Call) -> Result<HttpResponse, Status> {
 /// The pod that a request names.
 pub(super) async fn pod(call: &Call) -> Result<Value, Status> {
     let view = call.context.view(Consistency::Linearizable).await?;
-    let record = read::find(&view, &call.place)?;
+    let record = read::find(&view, &call.path)?;
     read::decode(call, record).await
 }
 
 fn target(call: &Call, container: String) -> Result<StreamTarget, Status> {
     let query: &Query = &call.query;
     let (stdin, terminal) = (query.flag("stdin"), query.flag("tty"));
-    if call.place.subresource.as_deref() == Some("attach") {
+    if call.path.subresource.as_deref() == Some("attach") {
         return Ok(StreamTarget::Attach { container, stdin });
     }
     let command: Vec<String> = query.all("command").map(str::to_owned).collect();

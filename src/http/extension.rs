@@ -8,7 +8,7 @@
 //! WebSockets are not supported. Each request opens its own connection to the extension server.
 
 mod lists;
-mod wanted;
+mod request_info;
 
 use std::io;
 use std::time::Duration;
@@ -23,7 +23,7 @@ use hyper::{HeaderMap, StatusCode};
 
 pub(super) use lists::aggregated;
 
-use self::wanted::Wanted;
+use self::request_info::RequestInfo;
 use super::budget::CompleteBody;
 use super::connection::Limit;
 use super::context::Context;
@@ -63,13 +63,13 @@ pub(super) async fn pass_on(
     // Uses the normalised URI, so that the extension server sees the same path that is authorized here.
     let uri = request.uri();
     let query = Query::parse(uri.query().unwrap_or_default())?;
-    let wanted = Wanted::of(request.method(), request.match_info().as_str(), &query)?;
+    let info = RequestInfo::of(request.method(), request.match_info().as_str(), &query)?;
     context
-        .enter(&identity, request, &wanted.access())
+        .enter(&identity, request, &info.access())
         .await?
         .leave();
     let label = Label {
-        verb: wanted.label(request.method()),
+        verb: info.label(request.method()),
         resource: "extensions",
     };
     request.extensions_mut().insert(label);
@@ -95,14 +95,14 @@ pub(super) async fn pass_on(
     }
     let limit = request.extensions().get::<Limit>().cloned();
     // A watch may be idle for hours.
-    let patience = limit.filter(|_| wanted.lasts()).map(|limit| limit.lift());
+    let patience = limit.filter(|_| info.lasts()).map(|limit| limit.lift());
     let guards = (call, context.metrics.stream(label), patience);
     let response = proxy::response(answer, &target, guards).await;
     let response = response.map_err(|error| failed(&error.to_string()))?;
     let loss = Box::pin(async move {
-        let access = wanted.access();
+        let access = info.access();
         let lost = rights::until_lost(&context, &identity, &access);
-        if wanted.lasts() {
+        if info.lasts() {
             lost.await;
         } else {
             // The response ends at the timeout, or when the user loses the permission.

@@ -279,7 +279,8 @@ pub(super) fn impersonations(user: &User) -> Vec<Access<'_>> {
     }];
     // These two groups are added automatically, and need no permission.
     let given = |group: &&String| ![AUTHENTICATED, UNAUTHENTICATED].contains(&group.as_str());
-    let own = service_account(&user.name).map(|(place, name)| User::service_account(place, name));
+    let own =
+        service_account(&user.name).map(|(namespace, name)| User::service_account(namespace, name));
     let own = own.map(|own| own.groups).unwrap_or_default();
     for group in user.groups.iter().filter(given) {
         if !own.contains(group) {

@@ -18,7 +18,7 @@ use super::accept;
 use super::answer;
 use super::budget::Reservation;
 use super::call::Call;
-use super::connection::{LimitGuard, READ_PATIENCE};
+use super::connection::{LimitGuard, READ_TIMEOUT};
 use super::context::Context;
 use super::continuation::Token;
 use super::convert::convert;
@@ -43,8 +43,8 @@ const TOO_OLD: &str = "The provided continue parameter is too old to display a c
 /// Answers a list request.
 pub(super) async fn list(call: &Call) -> Result<HttpResponse, Status> {
     let form = accept::form(call.accept())?;
-    let renderer = Renderer::new(&call.place.kind, form, &call.query)?;
-    let selection = Arc::new(Selection::new(&call.place, &call.query)?);
+    let renderer = Renderer::new(&call.path.kind, form, &call.query)?;
+    let selection = Arc::new(Selection::new(&call.path, &call.query)?);
     let limit = call.query.number("limit")?.filter(|limit| *limit > 0);
     let (view, start) = match start(call, &selection).await? {
         Start::At(view, key) => (view, key),
@@ -334,7 +334,7 @@ async fn respond(call: &Call, mut writer: Writer, head: String) -> Result<HttpRe
     if writer.tail.is_none() {
         return Ok(answer::in_pieces(first));
     }
-    writer.limit = Some(call.limit.set(Instant::now() + READ_PATIENCE));
+    writer.limit = Some(call.limit.set(Instant::now() + READ_TIMEOUT));
     let pieces = stream::unfold((first, writer), |(mut chunk, mut writer)| async move {
         let piece = writer.piece(&mut chunk).await.transpose()?;
         Some((piece.map_err(ErrorInternalServerError), (chunk, writer)))

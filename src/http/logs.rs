@@ -17,7 +17,7 @@ use super::context::ask;
 use super::metrics::Label;
 use super::query::Query;
 use super::read;
-use super::upgrade::Wanted;
+use super::upgrade::UpgradeRequest;
 use crate::actors::protocol::messages::{Consistency, LogOptions, LogStream, OpenLog};
 use crate::resource::Status;
 use crate::resource::limits::shown;
@@ -28,7 +28,7 @@ type LogPiece = Result<Bytes, Status>;
 pub(super) async fn logs(call: Call) -> Result<HttpResponse, Status> {
     let options = options(&call.query, call.context.wall())?;
     let view = call.context.view(Consistency::Linearizable).await?;
-    let record = read::find(&view, &call.place)?;
+    let record = read::find(&view, &call.path)?;
     let pod = read::decode(&call, record).await?;
     let container = container(&pod, call.query.text("container"))?;
     let Some(node) = pod["spec"]["nodeName"].as_str() else {
@@ -36,8 +36,8 @@ pub(super) async fn logs(call: Call) -> Result<HttpResponse, Status> {
         return Ok(super::answer::text(Bytes::new()));
     };
     check_started(&pod, &container, options.previous)?;
-    let wanted = Wanted::of(&call.headers);
-    let wanted = wanted.filter(|wanted| matches!(wanted, Wanted::WebSocket { .. }));
+    let wanted = UpgradeRequest::of(&call.headers);
+    let wanted = wanted.filter(|wanted| matches!(wanted, UpgradeRequest::WebSocket { .. }));
     let protocol = wanted
         .as_ref()
         .map(|wanted| wanted.choose(&by_websocket::PROTOCOLS));

@@ -25,16 +25,16 @@ pub(super) async fn bind(mut call: Call, body: CompleteBody) -> Result<HttpRespo
     };
     let missing = || Status::bad_request("metadata.name: Required value: the name of the pod");
     let pods = registry::find("", "v1", "pods").expect("the registry has pods");
-    call.place.name = Some(name.ok_or_else(missing)?);
-    call.place.kind = AnyKind::BuiltIn(pods);
-    call.place.subresource = Some("binding".to_owned());
+    call.path.name = Some(name.ok_or_else(missing)?);
+    call.path.kind = AnyKind::BuiltIn(pods);
+    call.path.subresource = Some("binding".to_owned());
     write::write(call, Verb::Create, body).await
 }
 
 /// Answers `kubectl get componentstatuses`, for all or for one.
 pub(super) async fn components(call: &Call) -> Result<HttpResponse, Status> {
-    let (kind, query, now) = (call.place.kind.row(), &call.query, call.context.wall());
-    let renderer = Renderer::new(&call.place.kind, accept::form(call.accept())?, query)?;
+    let (kind, query, now) = (call.path.kind.row(), &call.query, call.context.wall());
+    let renderer = Renderer::new(&call.path.kind, accept::form(call.accept())?, query)?;
     let (status, message) = match call.view(Consistency::Linearizable).await {
         Ok(_) => ("True", "ok"),
         Err(_) => ("False", "the leader does not answer: see `kagero status`"),
@@ -44,7 +44,7 @@ pub(super) async fn components(call: &Call) -> Result<HttpResponse, Status> {
             "conditions": [{"type": "Healthy", "status": status, "message": message}]})
     };
     let mut out = Text::default();
-    if let Some(name) = call.place.name.as_deref() {
+    if let Some(name) = call.path.name.as_deref() {
         if !COMPONENTS.contains(&name) {
             return Err(Status::not_found(&kind, name));
         }

@@ -41,7 +41,9 @@ async fn answer_v2(request: &HttpRequest, context: &Context) -> Result<HttpRespo
     let served = documents::served();
     let make = move |custom: &[Resource], _| openapi::v2::hashed(&served, custom, is_protobuf);
     let view = context.definitions().await?;
-    let mut hash = context.of_all(view, form, Vec::new(), make).await?;
+    let mut hash = context
+        .cached_response(view, form, Vec::new(), make)
+        .await?;
     let body = hash.split_off(openapi::v2::HASH_BYTES);
     let hash = String::from_utf8_lossy(&hash);
     let tag = quoted(&hash);
@@ -80,7 +82,7 @@ pub(super) async fn index(context: web::Data<Context>) -> HttpResponse {
             .iter()
             .map(|one| format!("apis/{}", one.group_version()));
         let paths = paths.map(Value::from).collect();
-        context.of_all(view, "openapi", paths, make).await
+        context.cached_response(view, "openapi", paths, make).await
     };
     match whole.await {
         Ok(index) => answer::json(index),
@@ -139,8 +141,8 @@ async fn built_in_document(
         return Ok((document, hash));
     }
     let unknown = Status::unknown_resource(&format!("/openapi/v3/{path}"));
-    let place = path.to_owned();
-    let describe = move || documents::make(&place);
+    let owned_path = path.to_owned();
+    let describe = move || documents::make(&owned_path);
     let made = context.state.workers.run(LONG_BYTES_MIN, describe).await?;
     Ok((context.documents.keep(path, made.ok_or(unknown)?), hash))
 }

@@ -21,7 +21,7 @@ use super::context::ask;
 use super::exec::pod;
 use super::metrics::Label;
 use super::query::Query;
-use super::upgrade::{HEARTBEAT, Wanted, required};
+use super::upgrade::{HEARTBEAT, UpgradeRequest, required};
 use super::websocket::{self, Incoming};
 use crate::actors::api::ports::open;
 use crate::actors::protocol::streams::{OpenStream, StreamTarget};
@@ -52,10 +52,10 @@ pub(super) async fn connect(call: Call) -> Result<HttpResponse, Status> {
         );
         return Err(Status::bad_request(message));
     }
-    let wanted = Wanted::of(&call.headers).ok_or_else(required)?;
+    let wanted = UpgradeRequest::of(&call.headers).ok_or_else(required)?;
     let protocol = match wanted {
-        Wanted::WebSocket { .. } => wanted.choose(&[SPDY_IN_WEBSOCKET, CHANNELS])?,
-        Wanted::Spdy { .. } => wanted.choose(&[SPDY])?,
+        UpgradeRequest::WebSocket { .. } => wanted.choose(&[SPDY_IN_WEBSOCKET, CHANNELS])?,
+        UpgradeRequest::Spdy { .. } => wanted.choose(&[SPDY])?,
     };
     let ports = match protocol {
         CHANNELS => ports(&call.query)?,

@@ -97,17 +97,17 @@ pub(super) async fn pass_on(
     let target = Target::of(uri);
     if target.rest.is_none() && [Method::GET, Method::HEAD].contains(method) {
         // Without a slash at the end, the page's relative links would lead to the wrong place.
-        let place = format!("{}{}", target.prefix, target.path_and_query());
+        let location = format!("{}{}", target.prefix, target.path_and_query());
         let mut answer = HttpResponse::MovedPermanently();
-        return Ok(answer.insert_header((header::LOCATION, place)).finish());
+        return Ok(answer.insert_header((header::LOCATION, location)).finish());
     }
     let view = call.context.view(Consistency::Linearizable).await?;
     let server = Server::find(
         &view,
-        &call.place,
+        &call.path,
         call.context.now().subsec_nanos() as usize,
     )?;
-    let kind = match call.place.kind.row().kind {
+    let kind = match call.path.kind.row().kind {
         "Service" => "ServiceProxyOptions",
         _ => "PodProxyOptions",
     };
@@ -201,8 +201,8 @@ pub(super) async fn response<G: 'static>(
             continue;
         };
         if name == header::LOCATION {
-            let place = value.to_str().unwrap_or_default();
-            response.append_header((name, links::through(place, &target.prefix)));
+            let location = value.to_str().unwrap_or_default();
+            response.append_header((name, links::through(location, &target.prefix)));
         } else if !NOT_FORWARDED.contains(&name) {
             response.append_header((name, value));
         }

@@ -19,14 +19,14 @@ use crate::store::{Record, Revision, View};
 pub(super) async fn get(call: &Call) -> Result<HttpResponse, Status> {
     let form = accept::form(call.accept())?;
     let view = call.view(consistency(&call.query)?).await?;
-    let record = find(&view, &call.place)?;
+    let record = find(&view, &call.path)?;
     let value = std::iter::once(record.value.clone());
-    convert(&call.context, &call.flow, &call.place.kind, value).await?;
-    if call.place.subresource.as_deref() == Some("scale") {
+    convert(&call.context, &call.flow, &call.path.kind, value).await?;
+    if call.path.subresource.as_deref() == Some("scale") {
         let object = decode(call, record).await?;
-        return Ok(answer::value(&scale_of(&call.place.kind.row(), &object)));
+        return Ok(answer::value(&scale_of(&call.path.kind.row(), &object)));
     }
-    let renderer = Renderer::new(&call.place.kind, form, &call.query)?;
+    let renderer = Renderer::new(&call.path.kind, form, &call.query)?;
     let (value, revision) = (record.value.clone(), record.mod_revision);
     let work = if renderer.decodes() { value.len() } else { 0 };
     let (columns, now) = (form == Form::Table, call.context.wall());
@@ -56,16 +56,16 @@ pub(super) fn revision(query: &Query) -> Result<Option<Revision>, Status> {
 /// Decodes a record; a large one on another thread.
 pub(super) async fn decode(call: &Call, record: &Record) -> Result<Value, Status> {
     let (value, revision) = (record.value.clone(), record.mod_revision);
-    let kind = call.place.kind.clone();
+    let kind = call.path.kind.clone();
     let decode = move || render::decode(&kind, &value, revision);
     let workers = &call.context.state.workers;
     Ok(workers.run(record.value.len(), decode).await?)
 }
 
 /// Finds the record of a named object.
-pub(super) fn find<'a>(view: &'a View, place: &ResourcePath) -> Result<&'a Record, Status> {
-    let name = place.name.as_deref().unwrap_or_default();
-    let kind = place.kind.row();
-    let key = kind.key(place.namespace.as_deref(), name);
+pub(super) fn find<'a>(view: &'a View, path: &ResourcePath) -> Result<&'a Record, Status> {
+    let name = path.name.as_deref().unwrap_or_default();
+    let kind = path.kind.row();
+    let key = kind.key(path.namespace.as_deref(), name);
     view.get(&key).ok_or_else(|| Status::not_found(&kind, name))
 }

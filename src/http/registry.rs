@@ -50,14 +50,14 @@ pub async fn serve_registry(mut listener: Box<dyn Listener>, registry: Rc<Regist
         };
         let client = LocalClient::of(from.address, to).await;
         let is_stranger = client == LocalClient::Stranger;
-        let place = is_stranger.then(|| strangers.clone().try_acquire_owned());
-        let Ok(place) = place.transpose() else {
+        let permit = is_stranger.then(|| strangers.clone().try_acquire_owned());
+        let Ok(permit) = permit.transpose() else {
             continue;
         };
         let registry = Rc::clone(&registry);
         let service = service_fn(move |request| respond(Rc::clone(&registry), client, request));
         tokio::task::spawn_local(async move {
-            let _place = place;
+            let _place = permit;
             let mut server = http1::Builder::new();
             // Setting a timer makes hyper close a connection that sends no request for 30 s.
             server.timer(TokioTimer::new()).keep_alive(!is_stranger);

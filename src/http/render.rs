@@ -44,7 +44,7 @@ impl Renderer {
             AnyKind::BuiltIn(kind) => kind.translation().is_none(),
             AnyKind::Custom(_) => false,
         };
-        self.form != Form::CompleteBody || !is_stored
+        self.form != Form::Object || !is_stored
     }
 
     /// Appends items of a list, each with its revision. `started` says whether other items come before them.
@@ -73,10 +73,10 @@ impl Renderer {
         now: jiff::Timestamp,
     ) {
         match (self.form, &self.kind) {
-            (Form::CompleteBody, AnyKind::BuiltIn(kind)) if kind.translation().is_none() => {
+            (Form::Object, AnyKind::BuiltIn(kind)) if kind.translation().is_none() => {
                 out.put_object(value, revision);
             }
-            (Form::CompleteBody, _) => {
+            (Form::Object, _) => {
                 let mut object = decode(&self.kind, value, revision);
                 if let Some(translate) = self.kind.row().translation() {
                     translate(&mut object);
@@ -128,7 +128,7 @@ impl Renderer {
     pub(super) fn frame(&self, metadata: &Value) -> (String, &'static str) {
         let row = self.kind.row();
         let (kind, api_version, items) = match self.form {
-            Form::CompleteBody => (row.list_kind(), row.api_version(), "\"items\":[".to_owned()),
+            Form::Object => (row.list_kind(), row.api_version(), "\"items\":[".to_owned()),
             Form::Partial => (
                 "PartialObjectMetadataList".to_owned(),
                 "meta.k8s.io/v1".to_owned(),

@@ -67,8 +67,8 @@ async fn dispatch(
     if let Some(found) = find_extension(path, view.as_ref())? {
         return extension::pass_on(context, identity, request, body, found).await;
     }
-    let mut place = match route::parse(path, view.as_ref())? {
-        Route::ResourcePath(place) => place,
+    let mut parsed = match route::parse(path, view.as_ref())? {
+        Route::ResourcePath(parsed) => parsed,
         Route::Group(group) => {
             context.check_path(&identity, request, path).await?;
             return discovery::group(&context, request.method(), view, group, None).await;
@@ -80,30 +80,30 @@ async fn dispatch(
         }
         Route::Usage(asked) => return usage::get(&context, &identity, request, asked).await,
     };
-    let mut query = match place.subresource.as_deref() {
+    let mut query = match parsed.subresource.as_deref() {
         // The query belongs to the program in the pod.
         Some("proxy") => Query::default(),
         _ => Query::parse(request.query_string())?,
     };
     if watched.is_some() {
-        watch_by_path(request, &mut place, &mut query)?;
+        watch_by_path(request, &mut parsed, &mut query)?;
     }
-    let verb = Verb::of(request.method(), &place, &query)?;
+    let verb = Verb::of(request.method(), &parsed, &query)?;
     let label = Label {
         verb: verb.label(request.method()),
-        resource: match &place.kind {
+        resource: match &parsed.kind {
             AnyKind::BuiltIn(kind) => kind.plural,
             AnyKind::Custom(_) => "customresources",
         },
     };
     request.extensions_mut().insert(label);
-    verb.check(&place)?;
-    let access = rights::access(verb, &place, query.text("fieldSelector"));
+    verb.check(&parsed)?;
+    let access = rights::access(verb, &parsed, query.text("fieldSelector"));
     let flow = context.enter(&identity, request, &access).await?;
-    prepare(&context, &place.kind).await?;
+    prepare(&context, &parsed.kind).await?;
     let call = Call {
         context,
-        place,
+        path: parsed,
         query,
         headers: request.headers().clone(),
         from: request
@@ -121,17 +121,17 @@ async fn dispatch(
 /// Converts a deprecated `/watch/` path to the equivalent request with `?watch=true`.
 fn watch_by_path(
     request: &HttpRequest,
-    place: &mut ResourcePath,
+    parsed: &mut ResourcePath,
     query: &mut Query,
 ) -> Result<(), Status> {
-    if place.subresource.is_some() {
+    if parsed.subresource.is_some() {
         return Err(Status::unknown_resource(request.path()));
     }
     if request.method() != Method::GET {
         return Err(Status::method_not_allowed());
     }
     query.set("watch", "true".to_owned());
-    if let Some(name) = place.name.take() {
+    if let Some(name) = parsed.name.take() {
         query.set("fieldSelector", format!("metadata.name={name}"));
     }
     Ok(())
@@ -165,7 +165,7 @@ async fn serve(
     request: &HttpRequest,
     body: CompleteBody,
 ) -> Result<HttpResponse, Status> {
-    let lasts = match call.place.subresource.as_deref() {
+    let lasts = match call.path.subresource.as_deref() {
         Some(part) => ["attach", "exec", "log", "portforward", "proxy"].contains(&part),
         None => matches!(verb, Verb::Watch),
     };
@@ -190,14 +190,14 @@ async fn respond(
     request: &HttpRequest,
     body: CompleteBody,
 ) -> Result<HttpResponse, Status> {
-    if matches!(&call.place.kind, AnyKind::BuiltIn(kind) if registry::is_unstored(kind)) {
-        return match call.place.kind.row().plural {
+    if matches!(&call.path.kind, AnyKind::BuiltIn(kind) if registry::is_unstored(kind)) {
+        return match call.path.kind.row().plural {
             "bindings" => Box::pin(old_kinds::bind(call, body)).await,
             "componentstatuses" => old_kinds::components(&call).await,
             _ => reviews::answer(&call, &body).await,
         };
     }
-    match call.place.subresource.as_deref() {
+    match call.path.subresource.as_deref() {
         Some("exec" | "attach") => return exec::connect(call).await,
         Some("portforward") => return port_forward::connect(call).await,
         Some("proxy") => return pass_on(call, request, body).await,
@@ -205,7 +205,7 @@ async fn respond(
         _ => {}
     }
     match verb {
-        Verb::Get => match call.place.subresource.as_deref() {
+        Verb::Get => match call.path.subresource.as_deref() {
             Some("log") => logs::logs(call).await,
             _ => read::get(&call).await,
         },

@@ -19,7 +19,7 @@ pub(super) async fn answer(call: &Call, body: &CompleteBody) -> Result<HttpRespo
     accept::json(call.accept())?;
     let mut held = None;
     let mut review = body::object(call, body, &mut held).await?.value;
-    let kind = call.place.kind.row();
+    let kind = call.path.kind.row();
     review["apiVersion"] = kind.api_version().into();
     review["kind"] = kind.kind.into();
     review["metadata"]["creationTimestamp"] = Value::Null;
@@ -41,7 +41,7 @@ pub(super) async fn answer(call: &Call, body: &CompleteBody) -> Result<HttpRespo
             let paths = spec.non_resource_attributes.as_ref();
             decide(&policy, user, spec.resource_attributes.as_ref(), paths)?
         }
-        _ => about_others(&policy, spec, call.place.namespace.as_deref())?,
+        _ => about_others(&policy, spec, call.path.namespace.as_deref())?,
     };
     Ok(HttpResponse::build(StatusCode::CREATED)
         .content_type("application/json")
@@ -53,7 +53,11 @@ fn read<T: DeserializeOwned>(spec: &Value) -> Result<T, Status> {
 }
 
 /// `SubjectAccessReview`, or in a namespace `LocalSubjectAccessReview`.
-fn about_others(policy: &Policy, spec: &Value, place: Option<&str>) -> Result<Value, Status> {
+fn about_others(
+    policy: &Policy,
+    spec: &Value,
+    path_namespace: Option<&str>,
+) -> Result<Value, Status> {
     let spec: SubjectAccessReviewSpec = read(spec)?;
     let user = User {
         name: spec.user.unwrap_or_default(),
@@ -66,13 +70,13 @@ fn about_others(policy: &Policy, spec: &Value, place: Option<&str>) -> Result<Va
         return Err(Status::bad_request(why));
     }
     let resource = spec.resource_attributes;
-    if let Some(place) = place {
+    if let Some(path_namespace) = path_namespace {
         let asked = resource
             .as_ref()
             .and_then(|asked| asked.namespace.as_deref());
-        if asked != Some(place) {
+        if asked != Some(path_namespace) {
             let why = format!(
-                "spec.resourceAttributes.namespace: Invalid value: {:?}: must match metadata.namespace {place:?}",
+                "spec.resourceAttributes.namespace: Invalid value: {:?}: must match metadata.namespace {path_namespace:?}",
                 asked.unwrap_or_default()
             );
             return Err(Status::bad_request(why));

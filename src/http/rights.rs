@@ -169,14 +169,14 @@ async fn identify(context: &Context, request: &ServiceRequest) -> Result<Identit
 
 /// Completes when the client loses the permission for its request, or is revoked.
 pub(super) fn loss(call: &Call, verb: Verb) -> LocalBoxFuture<'static, ()> {
-    let (context, identity, place) = (
+    let (context, identity, path) = (
         call.context.clone(),
         call.identity.clone(),
-        call.place.clone(),
+        call.path.clone(),
     );
     let fields = call.query.text("fieldSelector").to_owned();
     Box::pin(async move {
-        let access = access(verb, &place, &fields);
+        let access = access(verb, &path, &fields);
         until_lost(&context, &identity, &access).await;
     })
 }
@@ -219,8 +219,8 @@ impl MessageBody for WhileAllowed {
 }
 
 /// The access that a request for a resource needs, as roles describe it. `fields` is its field selector.
-pub(super) fn access<'a>(verb: Verb, place: &'a ResourcePath, fields: &'a str) -> Access<'a> {
-    let subresource = place.subresource.as_deref().unwrap_or_default();
+pub(super) fn access<'a>(verb: Verb, path: &'a ResourcePath, fields: &'a str) -> Access<'a> {
+    let subresource = path.subresource.as_deref().unwrap_or_default();
     let verb = match (verb, subresource) {
         // With WebSocket these requests are GETs, but the right to read must not be enough to run commands.
         (_, "exec" | "attach" | "portforward") => Verb::Create,
@@ -229,20 +229,20 @@ pub(super) fn access<'a>(verb: Verb, place: &'a ResourcePath, fields: &'a str) -
     let name = match verb {
         // A client that may read only one object may also list and watch that one.
         Verb::List | Verb::Watch => selection::required_name(fields),
-        _ => place.name.as_deref(),
+        _ => path.name.as_deref(),
     };
     let name = name.unwrap_or_default();
     // A Namespace belongs to itself, so that a RoleBinding in it is enough to read it.
-    let kind = place.kind.row();
+    let kind = path.kind.row();
     let is_namespace = kind.group.is_empty() && kind.plural == "namespaces";
-    let own = place.name.as_deref().filter(|_| is_namespace);
+    let own = path.name.as_deref().filter(|_| is_namespace);
     Access {
         verb: verb.name(),
         target: Target::Resource {
             group: kind.group,
             resource: kind.plural,
             subresource,
-            namespace: own.or(place.namespace.as_deref()).unwrap_or_default(),
+            namespace: own.or(path.namespace.as_deref()).unwrap_or_default(),
             name,
         },
     }

@@ -5,7 +5,7 @@
 
 use actix_web::http::Uri;
 
-use super::usage::{self, Measured};
+use super::usage::{self, UsageTarget};
 use crate::resource::Status;
 use crate::resource::discovery::{extensions, measured};
 use crate::resource::kinds::registry::{AnyKind, find_served};
@@ -37,7 +37,7 @@ pub(super) enum Route<'a> {
     /// `/api/v1`, `/apis/<group>/<version>`.
     Version(&'a str, &'a str),
     /// The resource usage of nodes or pods (`metrics.k8s.io`).
-    Usage(Measured),
+    Usage(UsageTarget),
     /// A collection, an object or a subresource.
     ResourcePath(ResourcePath),
 }

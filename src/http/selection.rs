@@ -32,11 +32,11 @@ pub(super) struct Selection {
 
 impl Selection {
     /// The part of a collection that a query selects.
-    pub(super) fn new(place: &ResourcePath, query: &Query) -> Result<Self, Status> {
+    pub(super) fn new(path: &ResourcePath, query: &Query) -> Result<Self, Status> {
         let fields = query.text("fieldSelector");
-        let kind = place.kind.row();
+        let kind = path.kind.row();
         let selector = Selector::parse(&kind, query.text("labelSelector"), fields)?;
-        let namespace = place.namespace.as_deref();
+        let namespace = path.namespace.as_deref();
         let key_names_object = !kind.namespaced || namespace.is_some();
         let only = required_name(fields)
             .filter(|_| key_names_object)
@@ -46,7 +46,7 @@ impl Selection {
         Ok(Self {
             prefix: kind.key_prefix(namespace),
             only,
-            kind: place.kind.clone(),
+            kind: path.kind.clone(),
             selector: (!selector.is_everything() && !key_decides).then_some(selector),
         })
     }

@@ -151,12 +151,12 @@ async fn serve_requests(
     let (limit, upgrade) = (stream.limit(), Upgrade::default());
     let place = Cell::new(place);
     let service = service_fn(|request| {
-        let in_work = activity.begin();
+        let in_progress = activity.begin();
         let (application, activity, peer, place) = (&application, &activity, &peer, &place);
         let shared = (limit.clone(), upgrade.clone());
         async move {
             activity.turn().await;
-            let answer = adapter::answer(&**application, request, peer, shared, in_work).await;
+            let answer = adapter::answer(&**application, request, peer, shared, in_progress).await;
             if proves_authentication(&answer) {
                 place.set(None);
             }
@@ -174,7 +174,7 @@ async fn serve_requests(
         let mut stream = parts.io.into_inner();
         match upgrade.take() {
             Some(next) => {
-                let _in_work = activity.begin();
+                let _in_progress = activity.begin();
                 next(stream.into_inner(parts.read_buf)).await;
             }
             // An error means that the client has gone already.

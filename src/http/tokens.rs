@@ -85,18 +85,18 @@ pub(super) async fn make(call: &Call, body: &CompleteBody) -> Result<HttpRespons
             (text(to.kind), text(to.name), text(to.uid))
         }),
     };
-    let place = call.place.namespace.as_deref().unwrap_or_default();
-    let account = call.place.name.as_deref().unwrap_or_default();
+    let namespace = call.path.namespace.as_deref().unwrap_or_default();
+    let account = call.path.name.as_deref().unwrap_or_default();
     let view = call.context.view(Consistency::Linearizable).await?;
     let mut entropy = call.context.state.entropy.clone();
     let now = call.context.wall();
-    let claims = Claims::new(&view, (place, account), wanted, now, &mut entropy)?;
+    let claims = Claims::new(&view, (namespace, account), wanted, now, &mut entropy)?;
     let text = serde_json::to_vec(&claims).expect("claims serialise into memory");
     let end = Timestamp::from_second(claims.exp).unwrap_or(Timestamp::MAX);
     request["apiVersion"] = "authentication.k8s.io/v1".into();
     request["kind"] = "TokenRequest".into();
     request["metadata"] =
-        json!({"name": account, "namespace": place, "creationTimestamp": time::text(now)});
+        json!({"name": account, "namespace": namespace, "creationTimestamp": time::text(now)});
     request["spec"]["expirationSeconds"] = seconds.into();
     request["spec"]["audiences"] = json!(claims.all_audiences());
     request["status"] = json!({"token": keys.sign(&text), "expirationTimestamp": time::text(end)});

@@ -38,7 +38,7 @@ pub(super) struct Upgrade(Rc<RefCell<Option<Next>>>);
 
 /// The protocol that a client wants.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Wanted {
+pub(super) enum UpgradeRequest {
     /// WebSocket with one of these subprotocols, and the value for the `Sec-WebSocket-Accept` header.
     WebSocket {
         offered: Vec<String>,
@@ -48,7 +48,7 @@ pub(super) enum Wanted {
     Spdy { offered: Vec<String> },
 }
 
-impl Wanted {
+impl UpgradeRequest {
     /// Reads a request's headers; `None` if it does not ask for another protocol.
     pub(super) fn of(headers: &HeaderMap) -> Option<Self> {
         let list = |name: header::HeaderName| {
@@ -115,7 +115,7 @@ impl Upgrade {
     /// Builds the response that switches to `protocol`. `next` receives the connection afterwards.
     pub(super) fn accept<F: Future<Output = ()> + 'static>(
         &self,
-        wanted: &Wanted,
+        wanted: &UpgradeRequest,
         protocol: &str,
         next: impl FnOnce(BoxStream) -> F + 'static,
     ) -> HttpResponse {
@@ -124,14 +124,14 @@ impl Upgrade {
         let mut answer = HttpResponse::build(StatusCode::SWITCHING_PROTOCOLS);
         answer.insert_header((header::CONNECTION, "Upgrade"));
         match wanted {
-            Wanted::WebSocket { accept, .. } => {
+            UpgradeRequest::WebSocket { accept, .. } => {
                 answer.insert_header((header::UPGRADE, "websocket"));
                 answer.insert_header((header::SEC_WEBSOCKET_ACCEPT, accept.as_str()));
                 if wanted.has_offered(protocol) {
                     answer.insert_header((header::SEC_WEBSOCKET_PROTOCOL, protocol));
                 }
             }
-            Wanted::Spdy { .. } => {
+            UpgradeRequest::Spdy { .. } => {
                 answer.insert_header((header::UPGRADE, "SPDY/3.1"));
                 answer.insert_header((STREAM_PROTOCOL, protocol));
             }
@@ -192,20 +192,23 @@ mod tests {
             ("Sec-WebSocket-Key", "dGhlIHNhbXBsZSBub25jZQ=="),
             ("Sec-WebSocket-Protocol", "v9.x, v4.x"),
         ]);
-        let wanted = Wanted::of(&asked).unwrap();
-        let Wanted::WebSocket { accept, .. } = &wanted else {
+        let wanted = UpgradeRequest::of(&asked).unwrap();
+        let UpgradeRequest::WebSocket { accept, .. } = &wanted else {
             panic!("{wanted:?}")
         };
         assert_eq!(accept, "s3pPLMBiTxaQ9kYGzzhZRbK+xOo=");
         assert_eq!(wanted.choose(&["v5.x", "v4.x", "x"]).unwrap(), "v4.x");
         assert_eq!(wanted.choose(&["v5.x"]).unwrap_err().code, 400);
-        assert_eq!(Wanted::of(&headers(&[("Upgrade", "websocket")])), None);
+        assert_eq!(
+            UpgradeRequest::of(&headers(&[("Upgrade", "websocket")])),
+            None
+        );
     }
 
     #[test]
     fn a_client_without_a_protocol_gets_the_oldest() {
         let asked = headers(&[("Connection", "upgrade"), ("Upgrade", "SPDY/3.1")]);
-        let wanted = Wanted::of(&asked).unwrap();
+        let wanted = UpgradeRequest::of(&asked).unwrap();
         assert_eq!(wanted.choose(&["v2", "v1"]).unwrap(), "v1");
     }
 }

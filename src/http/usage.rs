@@ -28,7 +28,7 @@ use crate::store::View;
 
 /// The nodes or pods whose usage a request asks for.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Measured {
+pub(super) enum UsageTarget {
     /// One node, or all.
     Nodes(Option<String>),
     /// A namespace and a pod name; `None` means all.
@@ -58,7 +58,7 @@ struct Spec {
     node_name: Option<String>,
 }
 
-impl Measured {
+impl UsageTarget {
     /// The permission that a client needs for this request.
     pub(super) fn access(&self) -> Access<'_> {
         let (resource, namespace, name) = match self {
@@ -73,15 +73,15 @@ impl Measured {
 }
 
 /// Parses what follows `/apis/metrics.k8s.io/v1beta1/`.
-pub(super) fn route(rest: &[&str]) -> Option<Measured> {
+pub(super) fn route(rest: &[&str]) -> Option<UsageTarget> {
     let text = |text: &str| Some(text.to_owned()).filter(|text| !text.is_empty());
     Some(match *rest {
-        ["nodes"] => Measured::Nodes(None),
-        ["nodes", name] => Measured::Nodes(Some(text(name)?)),
-        ["pods"] => Measured::Pods(None, None),
-        ["namespaces", namespace, "pods"] => Measured::Pods(Some(text(namespace)?), None),
+        ["nodes"] => UsageTarget::Nodes(None),
+        ["nodes", name] => UsageTarget::Nodes(Some(text(name)?)),
+        ["pods"] => UsageTarget::Pods(None, None),
+        ["namespaces", namespace, "pods"] => UsageTarget::Pods(Some(text(namespace)?), None),
         ["namespaces", namespace, "pods", name] => {
-            Measured::Pods(Some(text(namespace)?), Some(text(name)?))
+            UsageTarget::Pods(Some(text(namespace)?), Some(text(name)?))
         }
         _ => return None,
     })
@@ -92,7 +92,7 @@ pub(super) async fn get(
     context: &web::Data<Context>,
     identity: &Identity,
     request: &HttpRequest,
-    asked: Measured,
+    asked: UsageTarget,
 ) -> Result<HttpResponse, Status> {
     let _flow = context.enter(identity, request, &asked.access()).await?;
     let query = Query::parse(request.query_string())?;
@@ -108,12 +108,12 @@ pub(super) async fn get(
     let usage = ask(&context.state.usage, MeasureCluster).await??;
     let view = context.view(Consistency::AtLeast(0)).await?;
     let work = match &asked {
-        Measured::Pods(_, None) => view.value_bytes() as usize,
+        UsageTarget::Pods(_, None) => view.value_bytes() as usize,
         _ => 0,
     };
     let find = move || match asked {
-        Measured::Nodes(name) => nodes(&view, &usage, name.as_deref(), &labels),
-        Measured::Pods(namespace, name) => pods(
+        UsageTarget::Nodes(name) => nodes(&view, &usage, name.as_deref(), &labels),
+        UsageTarget::Pods(namespace, name) => pods(
             &view,
             &usage,
             namespace.as_deref(),
@@ -229,13 +229,16 @@ mod tests {
     fn paths_name_nodes_and_pods() {
         let some = |text: &str| Some(text.to_owned());
         for (path, expected) in [
-            ("nodes", Some(Measured::Nodes(None))),
-            ("nodes/n1", Some(Measured::Nodes(some("n1")))),
-            ("pods", Some(Measured::Pods(None, None))),
-            ("namespaces/a/pods", Some(Measured::Pods(some("a"), None))),
+            ("nodes", Some(UsageTarget::Nodes(None))),
+            ("nodes/n1", Some(UsageTarget::Nodes(some("n1")))),
+            ("pods", Some(UsageTarget::Pods(None, None))),
+            (
+                "namespaces/a/pods",
+                Some(UsageTarget::Pods(some("a"), None)),
+            ),
             (
                 "namespaces/a/pods/p",
-                Some(Measured::Pods(some("a"), some("p"))),
+                Some(UsageTarget::Pods(some("a"), some("p"))),
             ),
             ("pods/p", None),
             ("namespaces//pods", None),

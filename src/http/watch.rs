@@ -60,8 +60,8 @@ const PAUSE_MIN: Duration = Duration::from_millis(2);
 /// Answers a watch request.
 pub(super) async fn watch(call: Call) -> Result<HttpResponse, Status> {
     let form = accept::form(call.accept())?;
-    let renderer = Renderer::new(&call.place.kind, form, &call.query)?;
-    let selection = Arc::new(Selection::new(&call.place, &call.query)?);
+    let renderer = Renderer::new(&call.path.kind, form, &call.query)?;
+    let selection = Arc::new(Selection::new(&call.path, &call.query)?);
     selection.check_watched()?;
     let lasts = duration(&call)?;
     let plan = Plan::of(&call)?;

@@ -39,7 +39,7 @@ pub(super) async fn write(
     let mut warnings = Vec::new();
     let is_whole = !matches!(verb, Verb::Patch);
     let mut checked = |document: Document, options: &Options| {
-        warnings = duplicates(&call.place, &document, is_whole, options)?;
+        warnings = duplicates(&call.path, &document, is_whole, options)?;
         Ok::<_, Status>(document.value)
     };
     let verb = match verb {
@@ -68,7 +68,7 @@ pub(super) async fn write(
         }
         Verb::Get | Verb::List | Verb::Watch => unreachable!("reads are dispatched elsewhere"),
     };
-    let translate = call.place.kind.row().translation();
+    let translate = call.path.kind.row().translation();
     let is_audited = context.state.audit.is_some();
     let mut reply = context
         .submit(request(call, verb, options), turns, &wait)
@@ -91,14 +91,12 @@ pub(super) async fn write(
 
 /// The write that a client asked for.
 fn request(call: Call, verb: resource::Verb, options: Options) -> Request {
-    let Call {
-        place, identity, ..
-    } = call;
+    let Call { path, identity, .. } = call;
     Request {
-        resource: place.kind.row().resource_name(),
-        namespace: place.namespace,
-        name: place.name,
-        subresource: place.subresource,
+        resource: path.kind.row().resource_name(),
+        namespace: path.namespace,
+        name: path.name,
+        subresource: path.subresource,
         verb,
         options,
         user: identity.user.name,
@@ -146,7 +144,7 @@ fn whole_collection(call: &Call, deletion: Deletion) -> Result<resource::Verb, S
 /// Handles duplicate keys according to `fieldValidation`: returns an error, warnings, or nothing. The error also lists
 /// the unknown fields of a whole object, because the request fails before the later check for them.
 fn duplicates(
-    place: &ResourcePath,
+    path: &ResourcePath,
     document: &Document,
     is_whole: bool,
     options: &Options,
@@ -159,7 +157,7 @@ fn duplicates(
     match options.field_validation.as_str() {
         "Ignore" => Ok(Vec::new()),
         "Strict" if !messages.is_empty() => {
-            let row = place.kind.row();
+            let row = path.kind.row();
             let (kind, version) = (row.kind, row.version);
             let schema = schema::root(&row.api_version(), kind).filter(|_| is_whole);
             let problems = schema.map(|schema| strict::check(&document.value, schema));

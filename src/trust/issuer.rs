@@ -17,7 +17,7 @@ pub struct IssuerKeys(Vec<Key>);
 
 /// Why a token could not be verified.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Unproven {
+pub enum VerifyError {
     /// The text does not have the form of a token.
     #[error("this is no token")]
     Malformed,
@@ -77,31 +77,31 @@ impl IssuerKeys {
 
     /// Returns a token's claims, if one of these keys has signed it. The caller must check that the token has not
     /// expired.
-    pub fn claims(&self, token: &str) -> Result<Vec<u8>, Unproven> {
+    pub fn claims(&self, token: &str) -> Result<Vec<u8>, VerifyError> {
         if token.len() > TOKEN_BYTES_MAX {
-            return Err(Unproven::Malformed);
+            return Err(VerifyError::Malformed);
         }
-        let (text, proof) = token.rsplit_once('.').ok_or(Unproven::Malformed)?;
-        let (header, claims) = text.split_once('.').ok_or(Unproven::Malformed)?;
-        let decode = |part: &str| BASE64.decode(part).map_err(|_| Unproven::Malformed);
+        let (text, proof) = token.rsplit_once('.').ok_or(VerifyError::Malformed)?;
+        let (header, claims) = text.split_once('.').ok_or(VerifyError::Malformed)?;
+        let decode = |part: &str| BASE64.decode(part).map_err(|_| VerifyError::Malformed);
         let header: Header =
-            serde_json::from_slice(&decode(header)?).map_err(|_| Unproven::Malformed)?;
+            serde_json::from_slice(&decode(header)?).map_err(|_| VerifyError::Malformed)?;
         let keys = self.0.iter();
         let named = keys.filter(|key| header.kid.is_empty() || key.kid == header.kid);
         let named: Vec<_> = named.collect();
         if named.is_empty() {
-            return Err(Unproven::UnknownKey(header.kid));
+            return Err(VerifyError::UnknownKey(header.kid));
         }
         let fits = named.iter().filter(|key| key.is_for(&header.alg));
         let fits: Vec<_> = fits.collect();
         if fits.is_empty() {
-            return Err(Unproven::Algorithm(header.alg));
+            return Err(VerifyError::Algorithm(header.alg));
         }
         let (claims, proof) = (decode(claims)?, decode(proof)?);
         let is_signed = fits
             .iter()
             .any(|key| key.has_signed(&header.alg, text.as_bytes(), &proof));
-        is_signed.then_some(claims).ok_or(Unproven::Forged)
+        is_signed.then_some(claims).ok_or(VerifyError::Forged)
     }
 }
 
@@ -184,17 +184,17 @@ mod tests {
             let token = [&BASE64.encode(header), claims, proof].join(".");
             keys().claims(&token).unwrap_err()
         };
-        let algorithm = |name: &str| Unproven::Algorithm(name.to_owned());
+        let algorithm = |name: &str| VerifyError::Algorithm(name.to_owned());
         assert_eq!(with(r#"{"alg":"none","kid":"rsa"}"#), algorithm("none"));
         assert_eq!(with(r#"{"alg":"HS256","kid":"rsa"}"#), algorithm("HS256"));
         assert_eq!(with(r#"{"alg":"RS256","kid":"p256"}"#), algorithm("RS256"));
-        assert_eq!(with(r#"{"alg":"PS256","kid":"rsa"}"#), Unproven::Forged);
+        assert_eq!(with(r#"{"alg":"PS256","kid":"rsa"}"#), VerifyError::Forged);
         assert_eq!(
             with(r#"{"alg":"RS256","kid":"later"}"#),
-            Unproven::UnknownKey("later".to_owned())
+            VerifyError::UnknownKey("later".to_owned())
         );
         for wrong in ["", "a.b", "a.b.c"] {
-            assert_eq!(keys().claims(wrong), Err(Unproven::Malformed), "{wrong}");
+            assert_eq!(keys().claims(wrong), Err(VerifyError::Malformed), "{wrong}");
         }
     }
 }

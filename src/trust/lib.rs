@@ -19,7 +19,7 @@ mod worker;
 
 pub use authority::{Authorities, Leaf, Pair, Realm, Uses};
 pub use client::{ClientCertificate, issuers_fingerprint, issuers_realm};
-pub use issuer::{IssuerKeys, Unproven};
+pub use issuer::{IssuerKeys, VerifyError};
 pub use jwt::{PublicKey, TokenKeys, signers_fingerprint};
 pub use pod_key::PodKey;
 pub use request::{CertificateRequest, RequestError};

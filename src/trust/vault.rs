@@ -33,7 +33,7 @@ pub struct SealedObject {
 
 /// Why an object cannot be opened.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Unopened {
+pub enum OpenError {
     /// The object is not encrypted, so its origin cannot be verified.
     #[error("it is not encrypted, so anybody may have written it")]
     Open,
@@ -54,15 +54,15 @@ impl SealedObject {
     }
 
     /// Opens an object that begins with these bytes.
-    pub fn open(secret: &ClusterSecret, path: &str, begin: &[u8]) -> Result<Self, Unopened> {
-        let rest = begin.strip_prefix(MAGIC).ok_or(Unopened::Open)?;
+    pub fn open(secret: &ClusterSecret, path: &str, begin: &[u8]) -> Result<Self, OpenError> {
+        let rest = begin.strip_prefix(MAGIC).ok_or(OpenError::Open)?;
         let (name, rest) = rest
             .split_at_checked(FINGERPRINT_BYTES)
-            .ok_or(Unopened::Changed)?;
-        let salt = rest.get(..SALT_BYTES).ok_or(Unopened::Changed)?;
+            .ok_or(OpenError::Changed)?;
+        let salt = rest.get(..SALT_BYTES).ok_or(OpenError::Changed)?;
         let mut all = secret.all();
         let secret = all.find(|secret| fingerprint(secret).as_bytes() == name);
-        let other = || Unopened::Secret(String::from_utf8_lossy(name).into_owned());
+        let other = || OpenError::Secret(String::from_utf8_lossy(name).into_owned());
         Ok(Self::new(secret.ok_or_else(other)?, path, salt))
     }
 
@@ -100,10 +100,10 @@ impl SealedObject {
         &mut self,
         piece: &'a mut [u8],
         is_last: bool,
-    ) -> Result<&'a [u8], Unopened> {
+    ) -> Result<&'a [u8], OpenError> {
         let nonce = self.nonce(is_last);
         let opened = self.key.open_in_place(nonce, Aad::from(&self.path), piece);
-        opened.map(|piece| &*piece).map_err(|_| Unopened::Changed)
+        opened.map(|piece| &*piece).map_err(|_| OpenError::Changed)
     }
 }
 
@@ -131,7 +131,7 @@ mod tests {
         secret: &ClusterSecret,
         path: &str,
         (head, pieces): &(Vec<u8>, Vec<Vec<u8>>),
-    ) -> Result<Vec<u8>, Unopened> {
+    ) -> Result<Vec<u8>, OpenError> {
         let mut object = SealedObject::open(secret, path, head)?;
         let mut content = Vec::new();
         for (index, piece) in pieces.iter().enumerate() {
@@ -162,14 +162,14 @@ mod tests {
             vec![one, Vec::new()],
         ] {
             let opened = open(&both, "a", &(head.clone(), changed));
-            assert_eq!(opened, Err(Unopened::Changed));
+            assert_eq!(opened, Err(OpenError::Changed));
         }
-        assert_eq!(open(&both, "b", &sealed), Err(Unopened::Changed));
+        assert_eq!(open(&both, "b", &sealed), Err(OpenError::Changed));
         let plain = (b"{}".to_vec(), Vec::new());
-        assert_eq!(open(&both, "a", &plain), Err(Unopened::Open));
+        assert_eq!(open(&both, "a", &plain), Err(OpenError::Open));
         assert_eq!(
             open(&both, "a", &(head[..20].to_vec(), Vec::new())),
-            Err(Unopened::Changed)
+            Err(OpenError::Changed)
         );
     }
 }

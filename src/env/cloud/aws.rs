@@ -35,7 +35,7 @@ const SCHEME: &str = "aws:///";
 /// The lifetime of a session with the metadata service: six hours, the maximum.
 const SESSION_SECONDS: &str = "21600";
 /// Credentials are renewed this long before they expire. AWS provides new ones five minutes ahead.
-const CREDENTIALS_SPARE: Duration = Duration::from_secs(240);
+const CREDENTIALS_RENEWAL_MARGIN: Duration = Duration::from_secs(240);
 /// EC2's API: its name and version.
 const EC2: (&str, &str) = ("ec2", "2016-11-15");
 /// The tag with which EC2 marks the machines of a scale set.
@@ -45,14 +45,14 @@ const PAGES_MAX: usize = 10;
 
 /// The URLs of the metadata service and the API.
 #[derive(Clone, Debug)]
-pub struct Places {
+pub struct Urls {
     /// The metadata service, by IPv4 and by IPv6. The first that answers is used.
     pub metadata: Vec<String>,
     /// The URL of the APIs. If it is empty, the endpoints of the machine's region are used.
     pub api: String,
 }
 
-impl Default for Places {
+impl Default for Urls {
     fn default() -> Self {
         let metadata = ["http://169.254.169.254", "http://[fd00:ec2::254]"];
         Self {
@@ -205,19 +205,15 @@ pub struct Aws {
 
 impl Aws {
     /// Creates the client, and reads this machine's identity from the metadata service.
-    pub async fn connect(
-        web: Web,
-        places: Places,
-        clock: Rc<dyn Clock>,
-    ) -> Result<Self, CloudError> {
+    pub async fn connect(web: Web, urls: Urls, clock: Rc<dyn Clock>) -> Result<Self, CloudError> {
         let mut problem = CloudError("no address of the metadata service".to_owned());
-        for metadata in places.metadata {
+        for metadata in urls.metadata {
             match session(&web, &metadata).await {
                 Ok(session) => {
                     let mut aws = Self {
                         web,
                         metadata,
-                        api: places.api,
+                        api: urls.api,
                         own: Identity {
                             instance_id: String::new(),
                             region: String::new(),
@@ -287,7 +283,7 @@ impl Aws {
         let known = self.role.borrow().clone();
         let lasts = |role: &Rc<Role>| {
             let left = role.expiration.duration_since(now);
-            Duration::try_from(left).is_ok_and(|left| left > CREDENTIALS_SPARE)
+            Duration::try_from(left).is_ok_and(|left| left > CREDENTIALS_RENEWAL_MARGIN)
         };
         if let Some(role) = known.filter(lasts) {
             return Ok(role);
@@ -474,8 +470,8 @@ impl Cloud for Aws {
             })
         });
         let mut machines: Vec<_> = machines.collect();
-        let places = self.places(&machines).await?;
-        machines.extend(places);
+        let placeholders = self.placeholders(&machines).await?;
+        machines.extend(placeholders);
         Ok(Some(machines))
     }
 

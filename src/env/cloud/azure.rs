@@ -34,14 +34,14 @@ const API_VERSION: &str = "api-version=2022-03-01";
 /// The first request enables Scheduled Events, which may take two minutes.
 const FIRST_EVENTS: Duration = Duration::from_secs(130);
 /// A token is renewed this long before it expires.
-const TOKEN_SPARE: Duration = Duration::from_secs(300);
+const TOKEN_RENEWAL_MARGIN: Duration = Duration::from_secs(300);
 /// The timeout for the outcome of a start, and the polling interval. Azure reports a lack of capacity within seconds.
 const STARTING: Duration = Duration::from_secs(60);
 const STARTING_LOOK: Duration = Duration::from_secs(3);
 /// The most pages of a list that are read; each has several hundred machines.
 const PAGES_MAX: usize = 20;
 /// Error codes with which Azure refuses a start for lack of capacity.
-const NO_ROOM: [&str; 5] = [
+const NO_CAPACITY: [&str; 5] = [
     "AllocationFailed",
     "ZonalAllocationFailed",
     "OverconstrainedAllocationRequest",
@@ -51,14 +51,14 @@ const NO_ROOM: [&str; 5] = [
 
 /// The URLs of the metadata service and the API.
 #[derive(Clone, Debug)]
-pub struct Places {
+pub struct Urls {
     /// The metadata service.
     pub metadata: String,
     /// The URL of the API. If it is empty, the endpoint of the machine's own Azure cloud is used.
     pub api: String,
 }
 
-impl Default for Places {
+impl Default for Urls {
     fn default() -> Self {
         Self {
             metadata: "http://169.254.169.254".to_owned(),
@@ -182,7 +182,7 @@ struct Page {
 /// The Azure client of this machine.
 pub struct Azure {
     web: Web,
-    places: Places,
+    urls: Urls,
     own: Compute,
     clock: Rc<dyn Clock>,
     /// Whether Scheduled Events have answered once.
@@ -199,22 +199,22 @@ impl Azure {
     /// Creates the client, and reads this machine's identity from the metadata service.
     pub async fn connect(
         web: Web,
-        mut places: Places,
+        mut urls: Urls,
         clock: Rc<dyn Clock>,
     ) -> Result<Self, CloudError> {
-        let asked = metadata(web.get(&format!("{}{IDENTITY}", places.metadata)));
+        let asked = metadata(web.get(&format!("{}{IDENTITY}", urls.metadata)));
         let own: Compute = web.send(asked, METADATA).await?.accepted()?.json()?;
-        if places.api.is_empty() {
+        if urls.api.is_empty() {
             let api = match own.az_environment.as_str() {
                 "AzureChinaCloud" => "https://management.chinacloudapi.cn",
                 "AzureUSGovernmentCloud" => "https://management.usgovcloudapi.net",
                 _ => "https://management.azure.com",
             };
-            api.clone_into(&mut places.api);
+            api.clone_into(&mut urls.api);
         }
         Ok(Self {
             web,
-            places,
+            urls,
             own,
             clock,
             events_work: Cell::new(false),
@@ -235,10 +235,10 @@ impl Azure {
         if let Some((token, _)) = known.filter(|(_, until)| now < *until) {
             return Ok(token);
         }
-        let token = self.new_token(&format!("{}/", self.places.api)).await?;
+        let token = self.new_token(&format!("{}/", self.urls.api)).await?;
         let ends = token.expires_on.parse().ok();
         let ends = ends.and_then(|seconds| Timestamp::from_second(seconds).ok());
-        let until = ends.and_then(|ends| ends.checked_sub(TOKEN_SPARE).ok());
+        let until = ends.and_then(|ends| ends.checked_sub(TOKEN_RENEWAL_MARGIN).ok());
         let kept = (token.access_token.clone(), until.unwrap_or(now));
         *self.token.borrow_mut() = Some(kept);
         Ok(token.access_token)
@@ -246,7 +246,7 @@ impl Azure {
 
     /// Fetches a token that is valid for only one of Azure's services.
     async fn new_token(&self, service: &str) -> Result<Token, CloudError> {
-        let url = format!("{}{TOKEN}&resource={service}", self.places.metadata);
+        let url = format!("{}{TOKEN}&resource={service}", self.urls.metadata);
         let answer = self
             .web
             .send(metadata(self.web.get(&url)), METADATA)
@@ -286,7 +286,7 @@ impl Azure {
     /// The API's URL of a machine's subresource. The machine's id must begin with [`SCHEME`] and a slash.
     fn resource(&self, machine: &str, part: &str) -> String {
         let resource = machine.trim_start_matches(SCHEME);
-        format!("{}{resource}/{part}?{API_VERSION}", self.places.api)
+        format!("{}{resource}/{part}?{API_VERSION}", self.urls.api)
     }
 
     /// The codes of a machine's state; `None` if it is deleted.
@@ -304,7 +304,7 @@ impl Azure {
 
     /// All items of a list; `None` if this machine may not ask for them.
     async fn list(&self, url: String) -> Result<Option<Vec<Listed>>, CloudError> {
-        let api = &self.places.api;
+        let api = &self.urls.api;
         let mut next = Some(url);
         let mut listed = Vec::new();
         for _ in 0..PAGES_MAX {
@@ -323,7 +323,7 @@ impl Azure {
     /// Increases a scale set's size by `more`. Azure responds before it has checked for capacity.
     async fn resize(&self, set: &str, more: u64) -> Result<web::Answer, CloudError> {
         let _growing = self.growing.lock().await;
-        let url = format!("{}{set}?{API_VERSION}", self.places.api);
+        let url = format!("{}{set}?{API_VERSION}", self.urls.api);
         let now: Listed = self.ask(self.web.get(&url)).await?.accepted()?.json()?;
         let mut sku = now.sku;
         sku["capacity"] = json!(sku["capacity"].as_u64().unwrap_or_default() + more);
@@ -340,7 +340,7 @@ impl Azure {
         let operation = answer.headers.get("azure-asyncoperation");
         let operation = operation.and_then(|operation| operation.to_str().ok());
         // The token must not be sent to any other host than the API.
-        let operation = operation.filter(|operation| operation.starts_with(&self.places.api));
+        let operation = operation.filter(|operation| operation.starts_with(&self.urls.api));
         let Some(operation) = operation else {
             return accepted(answer);
         };
@@ -411,7 +411,7 @@ fn refused(error: &Value) -> Result<Started, CloudError> {
     let message = error["message"].as_str().unwrap_or_default();
     let text = format!("{code}: {message}");
     match code {
-        _ if NO_ROOM.contains(&code) => Ok(Started::NoCapacity(text)),
+        _ if NO_CAPACITY.contains(&code) => Ok(Started::NoCapacity(text)),
         // A later change of the same scale set includes this one.
         "OperationPreempted" => Ok(Started::Yes),
         _ => Err(CloudError(text)),
@@ -431,7 +431,7 @@ impl Cloud for Azure {
             return Ok(None);
         }
         // Use a token for registries only, because the usual token could also start and stop machines.
-        let at = &self.places.metadata;
+        let at = &self.urls.metadata;
         let url = format!("{at}{TOKEN}&resource=https://containerregistry.azure.net");
         let answer = self
             .web
@@ -452,7 +452,7 @@ impl Cloud for Azure {
         } else {
             FIRST_EVENTS
         };
-        let asked = metadata(self.web.get(&format!("{}{EVENTS}", self.places.metadata)));
+        let asked = metadata(self.web.get(&format!("{}{EVENTS}", self.urls.metadata)));
         let events: Events = self.web.send(asked, patience).await?.accepted()?.json()?;
         self.events_work.set(true);
         let now = self.clock.wall();
@@ -484,7 +484,7 @@ impl Cloud for Azure {
         }
         let starts = events.iter().map(|id| json!({ "EventId": id }));
         let body = json!({ "StartRequests": starts.collect::<Vec<_>>() });
-        let url = format!("{}{EVENTS}", self.places.metadata);
+        let url = format!("{}{EVENTS}", self.urls.metadata);
         let asked = metadata(self.web.post(&url)).body(body.to_string());
         self.web.send(asked, METADATA).await?.accepted().map(drop)
     }
@@ -511,7 +511,7 @@ impl Cloud for Azure {
         } = &self.own;
         let compute = format!(
             "{}/subscriptions/{subscription_id}/resourceGroups/{resource_group_name}/providers/Microsoft.Compute",
-            self.places.api
+            self.urls.api
         );
         let sets = self.list(format!("{compute}/virtualMachineScaleSets?{API_VERSION}"));
         // In a cluster without scale sets, the identity need not have permission to list them.
@@ -535,10 +535,7 @@ impl Cloud for Azure {
         for set in &sets {
             let pool = set.pool().unwrap_or_default();
             if set.properties["orchestrationMode"] != "Flexible" {
-                let url = format!(
-                    "{}{}/virtualMachines?{API_VERSION}",
-                    self.places.api, set.id
-                );
+                let url = format!("{}{}/virtualMachines?{API_VERSION}", self.urls.api, set.id);
                 let machines = self.list(url).await?.into_iter().flatten();
                 found.extend(machines.map(|one| (pool.to_owned(), Some(set.id.clone()), one)));
             }
@@ -563,8 +560,8 @@ impl Cloud for Azure {
         let machines = try_join_all(machines).await?;
         let mut machines: Vec<_> = machines.into_iter().flatten().collect();
         let sets = sets.into_iter().map(|set| set.as_set(&machines));
-        let places: Vec<_> = sets.flat_map(ScaleSet::places).collect();
-        machines.extend(places);
+        let placeholders: Vec<_> = sets.flat_map(ScaleSet::placeholders).collect();
+        machines.extend(placeholders);
         Ok(Some(machines))
     }
 

@@ -74,17 +74,17 @@ pub async fn connect_by(
 ) -> Result<Connected, CloudError> {
     Ok(match provider {
         Provider::Azure => {
-            let azure = Azure::connect(web, azure::Places::default(), clock).await?;
+            let azure = Azure::connect(web, azure::Urls::default(), clock).await?;
             let id = azure.machine_id();
             (Rc::new(azure), id)
         }
         Provider::Aws => {
-            let aws = Aws::connect(web, aws::Places::default(), clock).await?;
+            let aws = Aws::connect(web, aws::Urls::default(), clock).await?;
             let id = aws.machine_id();
             (Rc::new(aws), id)
         }
         Provider::Gcp => {
-            let gcp = Gcp::connect(web, gcp::Places::default()).await?;
+            let gcp = Gcp::connect(web, gcp::Urls::default()).await?;
             let id = gcp.machine_id();
             (Rc::new(gcp), id)
         }

@@ -28,7 +28,7 @@ const SCHEME: &str = "gce://";
 /// metadata server does not report that setting.
 const NOTICE: Duration = Duration::from_secs(30);
 /// A token is renewed this long before it expires, as the metadata server itself does.
-const TOKEN_SPARE: Duration = Duration::from_secs(240);
+const TOKEN_RENEWAL_MARGIN: Duration = Duration::from_secs(240);
 /// The timeout for the outcome of a start, and the polling interval.
 const STARTING: Duration = Duration::from_secs(60);
 const STARTING_LOOK: Duration = Duration::from_secs(3);
@@ -37,7 +37,7 @@ const PAGES_MAX: usize = 20;
 /// Google's scale sets, as its API calls them.
 const GROUPS: &str = "instanceGroupManagers";
 /// Error codes with which Google refuses a start for lack of capacity.
-const NO_ROOM: [&str; 3] = [
+const NO_CAPACITY: [&str; 3] = [
     "ZONE_RESOURCE_POOL_EXHAUSTED",
     "ZONE_RESOURCE_POOL_EXHAUSTED_WITH_DETAILS",
     "STOCKOUT",
@@ -45,14 +45,14 @@ const NO_ROOM: [&str; 3] = [
 
 /// The URLs of the metadata server and the API.
 #[derive(Clone, Debug)]
-pub struct Places {
+pub struct Urls {
     /// The metadata server. On IPv6-only machines its name resolves to an IPv6 address.
     pub metadata: String,
     /// The Compute API.
     pub api: String,
 }
 
-impl Default for Places {
+impl Default for Urls {
     fn default() -> Self {
         Self {
             metadata: "http://metadata.google.internal".to_owned(),
@@ -147,7 +147,7 @@ struct Page {
 /// The Google Cloud client of this machine.
 pub struct Gcp {
     web: Web,
-    places: Places,
+    urls: Urls,
     project: String,
     zone: String,
     name: String,
@@ -161,8 +161,8 @@ pub struct Gcp {
 
 impl Gcp {
     /// Creates the client, and reads this machine's identity from the metadata server.
-    pub async fn connect(web: Web, places: Places) -> Result<Self, CloudError> {
-        let ask = async |path: &str| metadata(&web, &places, path).await;
+    pub async fn connect(web: Web, urls: Urls) -> Result<Self, CloudError> {
+        let ask = async |path: &str| metadata(&web, &urls, path).await;
         let zone = ask("instance/zone").await?;
         Ok(Self {
             project: ask("project/project-id").await?,
@@ -172,7 +172,7 @@ impl Gcp {
             token: RefCell::default(),
             growing: Mutex::default(),
             web,
-            places,
+            urls,
         })
     }
 
@@ -187,13 +187,13 @@ impl Gcp {
             return Ok(token);
         }
         let path = "instance/service-accounts/default/token";
-        let answer = metadata(&self.web, &self.places, path).await;
+        let answer = metadata(&self.web, &self.urls, path).await;
         let answer = answer.map_err(|CloudError(why)| {
             CloudError(format!("this machine has no service account: {why}"))
         })?;
         let token: Token = serde_json::from_str(&answer)
             .map_err(|error| CloudError(format!("a token cannot be read: {error}")))?;
-        let lasts = Duration::from_secs(token.expires_in).saturating_sub(TOKEN_SPARE);
+        let lasts = Duration::from_secs(token.expires_in).saturating_sub(TOKEN_RENEWAL_MARGIN);
         let kept = (token.access_token.clone(), Instant::now() + lasts);
         *self.token.borrow_mut() = Some(kept);
         Ok(token.access_token)
@@ -215,7 +215,7 @@ impl Gcp {
     fn resource(&self, machine: &str) -> Option<String> {
         let mut parts = machine.strip_prefix(SCHEME)?.splitn(3, '/');
         let (project, zone, name) = (parts.next()?, parts.next()?, parts.next()?);
-        let api = &self.places.api;
+        let api = &self.urls.api;
         Some(format!(
             "{api}/compute/v1/projects/{project}/zones/{zone}/instances/{name}"
         ))
@@ -223,7 +223,7 @@ impl Gcp {
 
     /// Lists a collection in all zones of the project. `query` is empty or begins with `&`.
     async fn list(&self, collection: &str, query: &str) -> Result<Vec<Zone>, CloudError> {
-        let (api, project) = (&self.places.api, &self.project);
+        let (api, project) = (&self.urls.api, &self.project);
         let url = format!(
             "{api}/compute/v1/projects/{project}/aggregated/{collection}?maxResults=500{query}"
         );
@@ -247,7 +247,7 @@ impl Gcp {
     }
 
     /// Placeholders for the machines that the pools' scale sets do not have yet. `machines` are the existing machines.
-    async fn places_left(&self, machines: &[Machine]) -> Result<Vec<Machine>, CloudError> {
+    async fn placeholders(&self, machines: &[Machine]) -> Result<Vec<Machine>, CloudError> {
         let zones = self.list(GROUPS, "").await?;
         let groups = zones
             .into_iter()
@@ -272,12 +272,12 @@ impl Gcp {
                 id,
             })
         });
-        Ok(sets.flat_map(ScaleSet::places).collect())
+        Ok(sets.flat_map(ScaleSet::placeholders).collect())
     }
 
     /// The API's address of a scale set.
     fn group(&self, set: &str) -> String {
-        let (api, project) = (&self.places.api, &self.project);
+        let (api, project) = (&self.urls.api, &self.project);
         format!("{api}/compute/v1/projects/{project}/zones/{set}")
     }
 
@@ -317,9 +317,9 @@ impl Gcp {
 
 /// Reads from the metadata server. The request needs the header `Metadata-Flavor`, and the same header in the response
 /// shows that no other server has answered.
-async fn metadata(web: &Web, places: &Places, path: &str) -> Result<String, CloudError> {
+async fn metadata(web: &Web, urls: &Urls, path: &str) -> Result<String, CloudError> {
     const FLAVOR: &str = "Metadata-Flavor";
-    let url = format!("{}/computeMetadata/v1/{path}", places.metadata);
+    let url = format!("{}/computeMetadata/v1/{path}", urls.metadata);
     let asked = web.get(&url).header(FLAVOR, "Google");
     let answer = web.send(asked, METADATA).await?.accepted()?;
     if answer
@@ -346,7 +346,7 @@ fn refused(error: &Value) -> Result<Started, CloudError> {
         .as_str()
         .or_else(|| error["message"].as_str());
     let text = format!("{code}: {}", message.unwrap_or_default());
-    if NO_ROOM.contains(&code) {
+    if NO_CAPACITY.contains(&code) {
         Ok(Started::NoCapacity(text))
     } else {
         Err(CloudError(text))
@@ -363,14 +363,14 @@ impl Cloud for Gcp {
     }
 
     async fn notice(&self) -> Result<Option<Notice>, CloudError> {
-        if metadata(&self.web, &self.places, "instance/preempted").await? == "TRUE" {
+        if metadata(&self.web, &self.urls, "instance/preempted").await? == "TRUE" {
             let since = self.preempted.get().unwrap_or_else(Instant::now);
             self.preempted.set(Some(since));
             let within = NOTICE.saturating_sub(since.elapsed());
             return Ok(Some(Notice::Ends { within }));
         }
         self.preempted.set(None);
-        let maintenance = metadata(&self.web, &self.places, "instance/maintenance-event").await?;
+        let maintenance = metadata(&self.web, &self.urls, "instance/maintenance-event").await?;
         Ok(match maintenance.as_str() {
             // An hour ahead for most machines; Google gives no time here.
             "TERMINATE_ON_HOST_MAINTENANCE" | "MIGRATE_ON_HOST_MAINTENANCE" => Some(Notice::AtRisk),
@@ -411,8 +411,8 @@ impl Cloud for Gcp {
             })
         });
         let mut machines: Vec<_> = machines.collect();
-        let places = self.places_left(&machines).await?;
-        machines.extend(places);
+        let placeholders = self.placeholders(&machines).await?;
+        machines.extend(placeholders);
         Ok(Some(machines))
     }
 
@@ -438,7 +438,7 @@ impl Cloud for Gcp {
             // Google uses two host names in its links; the path is the same.
             let path = link.split_once("/compute/v1/").map(|(_, path)| path);
             let Some(path) = path else { break };
-            let url = format!("{}/compute/v1/{path}", self.places.api);
+            let url = format!("{}/compute/v1/{path}", self.urls.api);
             operation = self.ask(self.web.get(&url)).await?.accepted()?.json()?;
         }
         match operation.get("error") {

@@ -7,7 +7,7 @@
 use super::{Machine, Power};
 
 /// The most machines that are added to a set before the cloud is queried again.
-const PLACES_MAX: usize = 20;
+const PLACEHOLDERS_MAX: usize = 20;
 
 /// A scale set of a pool.
 #[derive(Clone, Debug)]
@@ -30,8 +30,8 @@ pub(super) struct ScaleSet {
 
 impl ScaleSet {
     /// Placeholders for the machines that the set is about to create, and for those that it could add.
-    pub(super) fn places(self) -> impl Iterator<Item = Machine> {
-        let last = self.most.min(self.wanted.saturating_add(PLACES_MAX));
+    pub(super) fn placeholders(self) -> impl Iterator<Item = Machine> {
+        let last = self.most.min(self.wanted.saturating_add(PLACEHOLDERS_MAX));
         (self.has + 1..=last).map(move |number| Machine {
             id: format!("{}#{number}", self.id),
             name: format!("{} (number {number})", self.name),

@@ -17,34 +17,34 @@ use super::{Cloud, InstanceStatus, Machine, Notice, Power, Started, Web};
 use crate::env::clock::{Clock, SystemClock};
 
 async fn azure(fake: &Server) -> Azure {
-    let places = azure::Places {
+    let urls = azure::Urls {
         metadata: fake.url.clone(),
         api: fake.url.clone(),
     };
     let clock = Rc::new(SystemClock::new());
-    Azure::connect(Web::new().unwrap(), places, clock)
+    Azure::connect(Web::new().unwrap(), urls, clock)
         .await
         .unwrap()
 }
 
 async fn aws(fake: &Server) -> Aws {
     // Nothing listens at the first address, as on a machine without IPv4.
-    let places = aws::Places {
+    let urls = aws::Urls {
         metadata: vec!["http://127.0.0.1:1".to_owned(), fake.url.clone()],
         api: fake.url.clone(),
     };
     let clock = Rc::new(SystemClock::new());
-    Aws::connect(Web::new().unwrap(), places, clock)
+    Aws::connect(Web::new().unwrap(), urls, clock)
         .await
         .unwrap()
 }
 
 async fn gcp(fake: &Server) -> Gcp {
-    let places = gcp::Places {
+    let urls = gcp::Urls {
         metadata: fake.url.clone(),
         api: fake.url.clone(),
     };
-    Gcp::connect(Web::new().unwrap(), places).await.unwrap()
+    Gcp::connect(Web::new().unwrap(), urls).await.unwrap()
 }
 
 /// The seconds until the machine's end.

@@ -153,8 +153,8 @@ impl Vault {
 
     async fn ask_azure(&self, new: Option<&str>) -> Result<Answer, CloudError> {
         let VaultAddress { place, name, .. } = &self.address;
-        let places = azure::Places::default();
-        let azure = Azure::connect(self.web.clone(), places, self.clock.clone()).await?;
+        let urls = azure::Urls::default();
+        let azure = Azure::connect(self.web.clone(), urls, self.clock.clone()).await?;
         let (domain, token) = azure.vault_access().await?;
         let url = format!("https://{place}.{domain}/secrets/{name}?api-version=7.4");
         let request = match new {
@@ -166,8 +166,8 @@ impl Vault {
 
     async fn ask_aws(&self, new: Option<&str>) -> Result<Answer, CloudError> {
         let VaultAddress { place, name, .. } = &self.address;
-        let places = aws::Places::default();
-        let aws = Aws::connect(self.web.clone(), places, self.clock.clone()).await?;
+        let urls = aws::Urls::default();
+        let aws = Aws::connect(self.web.clone(), urls, self.clock.clone()).await?;
         let (action, body) = match new {
             None => ("secretsmanager.GetSecretValue", json!({ "SecretId": name })),
             Some(text) => {
@@ -187,7 +187,7 @@ impl Vault {
 
     async fn ask_gcp(&self, new: Option<&str>) -> Result<Answer, CloudError> {
         let VaultAddress { place, name, .. } = &self.address;
-        let gcp = Gcp::connect(self.web.clone(), gcp::Places::default()).await?;
+        let gcp = Gcp::connect(self.web.clone(), gcp::Urls::default()).await?;
         let url =
             format!("https://secretmanager.googleapis.com/v1/projects/{place}/secrets/{name}");
         let request = match new {

@@ -25,9 +25,9 @@ impl Default for Creations {
 
 /// A creation in progress, which ends when this is dropped.
 #[derive(Debug)]
-pub(super) struct UnderWay(watch::Sender<usize>);
+pub(super) struct CreationGuard(watch::Sender<usize>);
 
-impl Drop for UnderWay {
+impl Drop for CreationGuard {
     fn drop(&mut self) {
         self.0.send_modify(|count| *count -= 1);
     }
@@ -35,12 +35,12 @@ impl Drop for UnderWay {
 
 impl Creations {
     /// Begins a creation; `None` if `close` was called.
-    pub(super) fn begin(&self) -> Option<UnderWay> {
+    pub(super) fn begin(&self) -> Option<CreationGuard> {
         if self.closed.get() {
             return None;
         }
         self.under_way.send_modify(|count| *count += 1);
-        Some(UnderWay(self.under_way.clone()))
+        Some(CreationGuard(self.under_way.clone()))
     }
 
     /// Refuses new creations, and waits for those in progress.

@@ -19,7 +19,7 @@ fn engine(error: impl std::fmt::Display) -> ExecError {
 }
 
 /// Makes a pipe or a terminal non-blocking, so that it can be used without a thread.
-pub(in crate::env) fn without_thread(file: OwnedFd) -> io::Result<OwnedFd> {
+pub(in crate::env) fn non_blocking(file: OwnedFd) -> io::Result<OwnedFd> {
     fcntl_setfl(&file, fcntl_getfl(&file)? | OFlags::NONBLOCK)?;
     Ok(file)
 }
@@ -110,12 +110,12 @@ pub(in crate::env) fn opened(stream: std::net::TcpStream) -> Result<Exec, ExecEr
 }
 
 fn reader(file: OwnedFd) -> io::Result<Box<dyn AsyncRead + Unpin>> {
-    let reader = pipe::Receiver::from_owned_fd_unchecked(without_thread(file)?)?;
+    let reader = pipe::Receiver::from_owned_fd_unchecked(non_blocking(file)?)?;
     Ok(Box::new(reader))
 }
 
 fn writer(file: OwnedFd) -> io::Result<Box<dyn AsyncWrite + Unpin>> {
-    let writer = pipe::Sender::from_owned_fd_unchecked(without_thread(file)?)?;
+    let writer = pipe::Sender::from_owned_fd_unchecked(non_blocking(file)?)?;
     Ok(Box::new(writer))
 }
 

@@ -46,7 +46,7 @@ use crate::agent::{
     PodFiles, PodRef, PodUsage, SandboxRecord, SandboxSpec, SharedLimits, Supply, Volume,
 };
 
-pub(super) use exec::{dial, opened, resizer, without_thread};
+pub(super) use exec::{dial, non_blocking, opened, resizer};
 pub use own_image::import_program;
 pub use probe::probe;
 

@@ -13,7 +13,7 @@ use tokio::process::{Child, Command};
 use super::cgroup::Cgroups;
 use super::proc::{Process, exit_code};
 use crate::env::exec::{Ends, Exec, ExecError, ExecSpec};
-use crate::env::native::{resizer, without_thread};
+use crate::env::native::{non_blocking, resizer};
 
 fn engine(error: impl std::fmt::Display) -> ExecError {
     ExecError::Engine(error.to_string())
@@ -34,7 +34,7 @@ pub(super) fn start(
     let terminal = if spec.terminal {
         command.env("TERM", "xterm");
         let terminal = kagero_containers::give_terminal(command.as_std_mut());
-        Some(terminal.and_then(without_thread).map_err(engine)?)
+        Some(terminal.and_then(non_blocking).map_err(engine)?)
     } else {
         let stdin = if spec.stdin {
             Stdio::piped()

@@ -47,7 +47,7 @@ impl Streams {
             match reader.next().await? {
                 Some(Frame::Open { stream, headers }) => {
                     let kind = headers.get("streamtype").map(String::as_str);
-                    let place = match kind.unwrap_or_default() {
+                    let slot = match kind.unwrap_or_default() {
                         "error" => &mut all.error,
                         "stdin" => &mut all.stdin,
                         "stdout" => &mut all.stdout,
@@ -58,7 +58,7 @@ impl Streams {
                             return Err(io::Error::new(io::ErrorKind::InvalidData, text));
                         }
                     };
-                    *place = Some(stream);
+                    *slot = Some(stream);
                     count += 1;
                     writer.reply(stream).await?;
                 }

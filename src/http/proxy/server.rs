@@ -19,13 +19,13 @@ pub(super) struct Server {
 }
 
 /// The parts of `[https:|http:]NAME[:PORT]`.
-struct Wanted<'a> {
+struct ProxyName<'a> {
     has_tls: bool,
     name: &'a str,
     port: &'a str,
 }
 
-impl<'a> Wanted<'a> {
+impl<'a> ProxyName<'a> {
     fn parse(text: &'a str) -> Option<Self> {
         let parts: Vec<&str> = text.split(':').collect();
         let (scheme, name, port) = match parts[..] {
@@ -45,13 +45,13 @@ impl<'a> Wanted<'a> {
 
 impl Server {
     /// Finds the named pod, or one of the pods behind a Service. `turn` selects among a Service's pods.
-    pub(super) fn find(view: &View, place: &ResourcePath, turn: usize) -> Result<Self, Status> {
-        let text = place.name.as_deref().unwrap_or_default();
-        let namespace = place.namespace.as_deref().unwrap_or_default();
-        let wanted = Wanted::parse(text);
+    pub(super) fn find(view: &View, path: &ResourcePath, turn: usize) -> Result<Self, Status> {
+        let text = path.name.as_deref().unwrap_or_default();
+        let namespace = path.namespace.as_deref().unwrap_or_default();
+        let wanted = ProxyName::parse(text);
         let wanted =
             wanted.ok_or_else(|| Status::bad_request(format!("invalid request {text:?}")))?;
-        let kind = place.kind.row();
+        let kind = path.kind.row();
         let open = if kind.plural == "services" {
             match behind(view, namespace, wanted.name, wanted.port, turn)? {
                 Listening::Pod(open) => open,

@@ -15,7 +15,7 @@ const SCALING: (&str, &str) = ("autoscaling", "2011-01-01");
 /// How many of a scale set's last activities are read.
 const ACTIVITIES: &str = "20";
 /// Parts of the messages with which Auto Scaling reports a lack of capacity.
-const NO_ROOM: [&str; 5] = [
+const NO_CAPACITY: [&str; 5] = [
     "InsufficientInstanceCapacity",
     "InsufficientHostCapacity",
     "UnfulfillableCapacity",
@@ -111,7 +111,10 @@ impl Aws {
     }
 
     /// Placeholders for the machines that the pools' scale sets do not have yet. `machines` are the existing machines.
-    pub(super) async fn places(&self, machines: &[Machine]) -> Result<Vec<Machine>, CloudError> {
+    pub(super) async fn placeholders(
+        &self,
+        machines: &[Machine],
+    ) -> Result<Vec<Machine>, CloudError> {
         let filter = [
             ("Filters.member.1.Name", "tag-key"),
             ("Filters.member.1.Values.member.1", POOL_TAG),
@@ -133,7 +136,7 @@ impl Aws {
                 most: group.max_size,
             })
         });
-        Ok(sets.flat_map(ScaleSet::places).collect())
+        Ok(sets.flat_map(ScaleSet::placeholders).collect())
     }
 
     /// Increases a scale set's size by one.
@@ -173,7 +176,9 @@ impl Aws {
         let why = failed.map(|failed| failed.status_message);
         Ok(match why.filter(|why| !why.is_empty()) {
             None => Started::Yes,
-            Some(why) if NO_ROOM.iter().any(|part| why.contains(part)) => Started::NoCapacity(why),
+            Some(why) if NO_CAPACITY.iter().any(|part| why.contains(part)) => {
+                Started::NoCapacity(why)
+            }
             Some(why) => Started::Failed(why),
         })
     }

@@ -41,9 +41,9 @@ fn answer(request: &Request<Bytes>) -> Response<Bytes> {
 async fn each_cloud_gives_a_login_to_its_own_registry_and_to_no_other() {
     let web = Web::without_network(Rc::new(|request| Box::pin(async move { answer(&request) })));
     let (web, clock) = (web.unwrap(), Rc::new(SystemClock::new()));
-    let aws = aws::Aws::connect(web.clone(), aws::Places::default(), clock.clone()).await;
-    let azure = azure::Azure::connect(web.clone(), azure::Places::default(), clock).await;
-    let gcp = gcp::Gcp::connect(web, gcp::Places::default()).await;
+    let aws = aws::Aws::connect(web.clone(), aws::Urls::default(), clock.clone()).await;
+    let azure = azure::Azure::connect(web.clone(), azure::Urls::default(), clock).await;
+    let gcp = gcp::Gcp::connect(web, gcp::Urls::default()).await;
     let all: [(&dyn Cloud, _, _); 3] = [
         (&aws.unwrap(), "1.dkr.ecr.ap-south-1.amazonaws.com", "ecr"),
         (&azure.unwrap(), "shop.azurecr.io", "acr"),

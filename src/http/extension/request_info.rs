@@ -1,4 +1,4 @@
-//! [`Wanted`]: the verb and resource of a request for an extension API server. The path is parsed by the same rules
+//! [`RequestInfo`]: the verb and resource of a request for an extension API server. The path is parsed by the same rules
 //! that such servers use (`k8s.io/apiserver/pkg/endpoints/request/requestinfo.go`).
 
 use actix_web::http::Method;
@@ -11,7 +11,7 @@ use crate::resource::rbac::{Access, Target};
 
 /// The parsed verb and target of a request.
 #[derive(Debug, Default)]
-pub(super) struct Wanted {
+pub(super) struct RequestInfo {
     verb: String,
     /// The path of a non-resource request.
     path: String,
@@ -23,7 +23,7 @@ pub(super) struct Wanted {
     name: String,
 }
 
-impl Wanted {
+impl RequestInfo {
     /// Parses a path. The path of a resource starts with `/apis/GROUP/VERSION`.
     pub(super) fn of(method: &Method, path: &str, query: &Query) -> Result<Self, Status> {
         let parts: Vec<&str> = path.trim_matches('/').split('/').collect();
@@ -130,19 +130,16 @@ mod tests {
     fn read(method: &Method, path: &str) -> Result<String, Status> {
         let (path, query) = path.split_once('?').unwrap_or((path, ""));
         let query = Query::parse(query).unwrap();
-        let wanted = Wanted::of(method, &format!("/apis/g/v1{path}"), &query)?;
-        Ok(match wanted.access().target {
-            Target::Path(path) => format!("{} {path}", wanted.verb),
+        let info = RequestInfo::of(method, &format!("/apis/g/v1{path}"), &query)?;
+        Ok(match info.access().target {
+            Target::Path(path) => format!("{} {path}", info.verb),
             Target::Resource {
                 resource,
                 subresource,
                 namespace,
                 name,
                 ..
-            } => format!(
-                "{} {resource}/{subresource} {namespace}/{name}",
-                wanted.verb
-            ),
+            } => format!("{} {resource}/{subresource} {namespace}/{name}", info.verb),
         })
     }
 
@@ -198,8 +195,8 @@ mod tests {
     #[test]
     fn logs_may_be_followed_for_hours() {
         let lasts = |path: &str| {
-            let wanted = Wanted::of(&Method::GET, path, &Query::default());
-            wanted.unwrap().lasts()
+            let info = RequestInfo::of(&Method::GET, path, &Query::default());
+            info.unwrap().lasts()
         };
         assert!(lasts("/apis/g/v1/namespaces/a/frogs/b/log"));
         assert!(!lasts("/apis/g/v1/namespaces/a/frogs/b"));
