@@ -28,7 +28,7 @@ pub use crate::control::machines::{Machine, Power, Started};
 /// The tag (Google: label) of a machine that names its pool.
 pub const POOL_TAG: &str = "kagero-pool";
 
-/// What the cloud announces about this machine.
+/// A notice from the cloud about this machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Notice {
     /// The machine will be terminated.
@@ -40,7 +40,7 @@ pub enum Notice {
     AtRisk,
 }
 
-/// What the cloud knows about another machine.
+/// The status of another machine, according to the cloud.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum InstanceStatus {
     /// The cloud does not know. This proves nothing.
@@ -77,7 +77,7 @@ pub struct CloudError(pub String);
 /// Asks the cloud that this machine belongs to. Implementations must have their own timeouts.
 #[async_trait(?Send)]
 pub trait Cloud {
-    /// What is announced about this machine, if anything. Called every second.
+    /// The current notice about this machine, if there is one. Called every second.
     async fn notice(&self) -> Result<Option<Notice>, CloudError>;
     /// The status of one boot of a machine, identified by the ids that its node was started with. No supported cloud
     /// distinguishes boots, so a machine that was stopped and started again counts as `There`.

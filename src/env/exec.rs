@@ -56,7 +56,7 @@ pub struct TerminalSize {
 /// The client's side of a running command, of an attached container, or of a connection to a pod's port.
 #[derive(Debug)]
 pub struct Exec {
-    /// What the command reads. Dropping it ends the input, but not a terminal's.
+    /// The command's standard input. Dropping it closes the input, unless the command has a terminal.
     pub stdin: Option<mpsc::Sender<Bytes>>,
     /// The terminal's size, if the command has one.
     pub size: Option<watch::Sender<TerminalSize>>,

@@ -28,8 +28,8 @@ const FILE: &str = "pod-range";
 /// How often the host's firewall is checked: other programs may have removed the pods' rules.
 const REPAIR_INTERVAL: Duration = Duration::from_secs(2);
 
-/// What a user other than root needs for the pods' network: to change routes and rules, to find and enter a pod's namespace, to
-/// serve at ports 53, 80 and 443, and to run `iptables-legacy`.
+/// The capabilities that a user other than root needs for the pod network: to change routes and rules, to find and
+/// enter a pod's namespace, to listen on ports 53, 80 and 443, and to run `iptables-legacy`.
 pub(crate) const RIGHTS: CapabilitySet = CapabilitySet::NET_ADMIN
     .union(CapabilitySet::SYS_PTRACE)
     .union(CapabilitySet::SYS_ADMIN)

@@ -319,7 +319,7 @@ pub enum ResizeError {
     InUse {
         /// The new limit in bytes.
         limit: u64,
-        /// What it uses in bytes.
+        /// The container's memory usage in bytes.
         usage: u64,
     },
     /// The container engine or the kernel returned an error.

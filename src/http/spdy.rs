@@ -55,7 +55,7 @@ static DICTIONARY: LazyLock<Vec<u8>> = LazyLock::new(|| {
     all
 });
 
-/// What a client sends.
+/// A frame from a client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Frame {
     /// The client opens a stream.

@@ -25,7 +25,7 @@ pub(super) const HEARTBEAT: Duration = Duration::from_secs(15);
 /// How long a client may take to close its side.
 pub(super) const LINGER: Duration = Duration::from_secs(5);
 
-/// What WebSocket clients expect to be hashed with their key (RFC 6455, 1.3).
+/// The constant that is hashed with the client's key in the WebSocket handshake (RFC 6455, 1.3).
 const WEBSOCKET_GUID: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 /// The header in which older clients of Kubernetes offer their protocols for SPDY.
 const STREAM_PROTOCOL: &str = "X-Stream-Protocol-Version";

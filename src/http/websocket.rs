@@ -23,7 +23,7 @@ const MASKED: u8 = 0x80;
 /// "Normal closure".
 const CLOSE_NORMAL: u16 = 1_000;
 
-/// What a client sends.
+/// A piece of data or a ping from a client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Incoming {
     /// A piece of a message. Text is treated like bytes.
@@ -256,7 +256,7 @@ mod tests {
         frame
     }
 
-    /// What is read if the bytes arrive in parts of this length.
+    /// Reads `sent`, delivered in parts of `part` bytes.
     async fn read(sent: &[u8], part: usize) -> io::Result<Vec<Incoming>> {
         let (mut near, far) = tokio::io::duplex(part);
         let sending = async move {

@@ -38,7 +38,7 @@ const ALWAYS: [Duration; 2] = [
     Duration::from_secs(4_733_510_400),
 ];
 
-/// What certificates are for.
+/// The purpose of a certificate authority.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Realm {
     /// The API: its servers and its users.

@@ -13,7 +13,7 @@ use ring::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 
 use crate::secret::{ClusterSecret, derive, fingerprint};
 
-/// What every sealed object begins with.
+/// The first bytes of every sealed object.
 const MAGIC: &[u8; 16] = b"kagero sealed 1\n";
 const FINGERPRINT_BYTES: usize = 8;
 const SALT_BYTES: usize = 32;

@@ -20,7 +20,7 @@ use crate::authority::{Authorities, Leaf, Realm, Uses, pkcs8, public, secret_key
 use crate::secret::ClusterSecret;
 use crate::subject::{COMMON_NAME, ORGANISATION, texts};
 
-/// What every token begins with, so that people see what it is.
+/// The prefix of every token, which makes it recognisable.
 const PREFIX: &str = "kagero-join";
 /// The longest token that is read, in bytes. A usual one has 700.
 const TOKEN_BYTES_MAX: usize = 16 << 10;

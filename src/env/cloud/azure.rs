@@ -102,7 +102,7 @@ struct Event {
 }
 
 impl Event {
-    /// What it means for this machine.
+    /// The notice that this event means for this machine, if any.
     fn notice(&self, now: Timestamp) -> Option<Notice> {
         match self.event_type.as_str() {
             "Preempt" | "Terminate" | "Reboot" | "Redeploy" => Some(Notice::Ends {
@@ -405,7 +405,7 @@ fn accepted(answer: &web::Answer) -> Result<Started, CloudError> {
     refused(&error["error"]).map_err(|_| answer.refusal())
 }
 
-/// What an error of the API means for a start.
+/// Interprets an API error in response to a start.
 fn refused(error: &Value) -> Result<Started, CloudError> {
     let code = error["code"].as_str().unwrap_or_default();
     let message = error["message"].as_str().unwrap_or_default();

@@ -337,7 +337,7 @@ fn last(path: &str) -> &str {
     path.rsplit('/').next().unwrap_or_default()
 }
 
-/// What an error of the API means for a start.
+/// Interprets an API error in response to a start.
 fn refused(error: &Value) -> Result<Started, CloudError> {
     let first = &error["errors"][0];
     let code = first["code"].as_str().or_else(|| first["reason"].as_str());

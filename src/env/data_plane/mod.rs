@@ -35,7 +35,8 @@ pub type Machines = PeerRanges;
 /// The allowed incoming and outgoing connections of each pod on this machine. A pod that is not listed has no
 /// connections.
 pub type PodPolicies = BTreeMap<IpAddr, PodPolicy>;
-/// The present problems by the affected part: `services`, `ports`, `names`, `machines`, `policies` or `firewall`. Each text says what to do.
+/// The current problems, by the affected part: `services`, `ports`, `names`, `machines`, `policies` or `firewall`. Each
+/// message tells the operator what to do.
 pub type Problems = BTreeMap<&'static str, String>;
 
 /// Carries the traffic of a node's pods. Each method returns once its change is applied or has failed. Failures are
@@ -58,7 +59,7 @@ pub trait DataPlane {
     /// unprotected.
     async fn wait_for_policies(&self);
 
-    /// What other nodes must know to reach this one's pods. It never changes.
+    /// The settings that other nodes need to reach this node's pods. They never change.
     fn info(&self) -> PodNetworkInfo {
         PodNetworkInfo::default()
     }
