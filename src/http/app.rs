@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use actix_web::body::{BoxBody, MessageBody};
 use actix_web::dev::{ServiceFactory, ServiceRequest, ServiceResponse};
-use actix_web::http::Uri;
 use actix_web::middleware::{Next, NormalizePath, TrailingSlash, from_fn};
 use actix_web::{
     App, Error, FromRequest, Handler, HttpMessage, HttpRequest, HttpResponse, Responder, web,
@@ -13,6 +12,7 @@ use actix_web::{
 use super::context::Context;
 use super::identity::Identity;
 use super::metrics::Label;
+use super::route::OriginalUri;
 use super::state::State;
 use super::{
     answer, audit, discovery, eviction, flow, health, openapi, recovery, resources, rights, tokens,
@@ -49,22 +49,18 @@ pub(super) fn application(
     App::new()
         .app_data(context)
         .configure(routes)
-        .default_service(web::to(nowhere))
+        .default_service(web::to(not_found))
         .wrap(from_fn(rights::admit))
         .wrap(from_fn(observe))
         .wrap(NormalizePath::new(TrailingSlash::Trim))
         .wrap(from_fn(keep_target))
 }
 
-/// A request's target as the client wrote it. Programs in pods may tell `/a` from `/a/`.
-#[derive(Clone)]
-pub(super) struct Target(pub(super) Uri);
-
 async fn keep_target<B: MessageBody>(
     request: ServiceRequest,
     next: Next<B>,
 ) -> Result<ServiceResponse<B>, Error> {
-    let target = Target(request.uri().clone());
+    let target = OriginalUri(request.uri().clone());
     request.extensions_mut().insert(target);
     next.call(request).await
 }
@@ -72,7 +68,7 @@ async fn keep_target<B: MessageBody>(
 fn routes(config: &mut web::ServiceConfig) {
     config
         .service(get("/version", discovery::version))
-        // Load balancers and monitors may ask by HEAD.
+        // Load balancers and monitors may send HEAD requests.
         .service(get("/healthz", health::live).route(web::head().to(health::live)))
         .service(get("/livez", health::live).route(web::head().to(health::live)))
         .service(get("/readyz", health::ready).route(web::head().to(health::ready)))
@@ -115,7 +111,7 @@ async fn not_allowed() -> HttpResponse {
     answer::failure(&Status::method_not_allowed())
 }
 
-async fn nowhere(request: HttpRequest) -> HttpResponse {
+async fn not_found(request: HttpRequest) -> HttpResponse {
     answer::failure(&Status::unknown_resource(request.path()))
 }
 
@@ -138,7 +134,7 @@ async fn observe<B: MessageBody>(
     Ok(response)
 }
 
-/// Logs who did what, but never what was sent or read.
+/// Logs the user and the action of a request, but never the request or response body.
 fn log(request: &HttpRequest, code: u16, took: Duration) {
     let extensions = request.extensions();
     let identity = extensions.get::<Identity>();

@@ -25,7 +25,7 @@ pub(super) struct Call {
     /// Shared state.
     pub(super) context: web::Data<Context>,
     /// The parsed path.
-    pub(super) place: ResourcePath,
+    pub(super) path: ResourcePath,
     /// Its query.
     pub(super) query: Query,
     /// Its headers.
@@ -34,13 +34,13 @@ pub(super) struct Call {
     pub(super) from: IpAddr,
     /// The user.
     pub(super) identity: Identity,
-    /// Its seat.
+    /// The request's seat in API Priority and Fairness.
     pub(super) flow: Flow,
     /// Its labels in the metrics.
     pub(super) label: Label,
-    /// How long the client may keep the answer from being sent.
+    /// The timeout for a client that does not read the response.
     pub(super) limit: Limit,
-    /// What the connection may become after the answer.
+    /// Lets the handler switch the connection to another protocol after the response.
     pub(super) upgrade: Upgrade,
 }
 
@@ -50,7 +50,8 @@ impl Call {
         header(&self.headers, name)
     }
 
-    /// A view that is as new as the client wants. A client may name a revision that never comes, so no seat waits for it.
+    /// Returns a view that is as new as the client requires. A client may name a revision that never comes, so the
+    /// request releases its seat while it waits for a future revision.
     pub(super) async fn view(&self, consistency: Consistency) -> Result<View, Status> {
         let view = self.context.view(consistency);
         match consistency {
@@ -61,16 +62,16 @@ impl Call {
         }
     }
 
-    /// Asks the webhooks whether the client may be connected to a program. `kind` is the kind of the options.
+    /// Asks the admission webhooks whether the client may connect to a pod. `kind` is the Kubernetes kind of `options`.
     pub(super) async fn permit(&self, kind: &str, mut options: Value) -> Result<(), Status> {
         options["apiVersion"] = "v1".into();
         options["kind"] = kind.into();
-        let (place, user) = (&self.place, &self.identity.user);
+        let (path, user) = (&self.path, &self.identity.user);
         let request = Request {
-            resource: place.kind.row().resource_name(),
-            namespace: place.namespace.clone(),
-            name: place.name.clone(),
-            subresource: place.subresource.clone(),
+            resource: path.kind.row().resource_name(),
+            namespace: path.namespace.clone(),
+            name: path.name.clone(),
+            subresource: path.subresource.clone(),
             verb: resource::Verb::Connect(options),
             options: Options::default(),
             user: user.name.clone(),
@@ -123,15 +124,15 @@ pub(super) enum Verb {
 
 impl Verb {
     /// The verb that a request's method, path and query mean.
-    pub(super) fn of(method: &Method, place: &ResourcePath, query: &Query) -> Result<Self, Status> {
-        let named = place.name.is_some();
-        let is_proxy = place.subresource.as_deref() == Some("proxy");
+    pub(super) fn of(method: &Method, path: &ResourcePath, query: &Query) -> Result<Self, Status> {
+        let named = path.name.is_some();
+        let is_proxy = path.subresource.as_deref() == Some("proxy");
         match *method {
             Method::HEAD | Method::OPTIONS if is_proxy => Ok(Self::Get),
             Method::GET if named => Ok(Self::Get),
             Method::GET if query.flag("watch") => Ok(Self::Watch),
             Method::GET => Ok(Self::List),
-            Method::POST if !named || place.subresource.is_some() => Ok(Self::Create),
+            Method::POST if !named || path.subresource.is_some() => Ok(Self::Create),
             Method::PUT if named => Ok(Self::Update),
             Method::PATCH if named => Ok(Self::Patch),
             Method::DELETE if named => Ok(Self::Delete),
@@ -166,13 +167,13 @@ impl Verb {
 
     /// Checks that the kind supports this verb. Objects of a namespaced kind can only be created, or deleted as a
     /// collection, in a namespace.
-    pub(super) fn check(self, place: &ResourcePath) -> Result<(), Status> {
-        let kind = place.kind.row();
-        let verbs = match &place.subresource {
+    pub(super) fn check(self, path: &ResourcePath) -> Result<(), Status> {
+        let kind = path.kind.row();
+        let verbs = match &path.subresource {
             None => kind.verbs,
             Some(name) => kind.subresource(name).map_or(&[][..], |sub| sub.verbs),
         };
-        let nowhere = kind.namespaced && place.namespace.is_none();
+        let nowhere = kind.namespaced && path.namespace.is_none();
         let writes_nowhere = nowhere && matches!(self, Self::Create | Self::DeleteCollection);
         if writes_nowhere || !verbs.contains(&self.name()) {
             return Err(Status::method_not_allowed());

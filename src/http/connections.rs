@@ -1,4 +1,4 @@
-//! [`Connections`]: limits the number of connections, and decides which one is closed for a new one.
+//! [`Connections`]: limits the number of connections, and decides which one to close when a new one arrives.
 //!
 //! A client that opens many connections must not shut out others. So a new connection is always accepted; if there are
 //! too many, the least needed one is closed. Its client can connect again, and continue a watch from the last change
@@ -16,9 +16,9 @@ use tokio::time::Instant;
 
 use crate::store::View;
 
-/// A stalled answer ends when this many bytes of the state have changed since it stalled. Answers share the values of
-/// the state that they show, so this limits how much old state all of them together keep in memory. A client that reads
-/// 100 MB/s can list 1 GB while everything else changes at 25 MB/s.
+/// A stalled response is aborted when this many bytes of the state have changed since it stalled. Responses share their
+/// values with the state that they were read from, so this limits how much old state they keep in memory together. A
+/// client that reads 100 MB/s can list 1 GB while the state changes at 25 MB/s.
 const OLD_BYTES_MAX: u64 = 256 << 20;
 
 /// A connection without a request only counts as idle after this time. A client that has just connected, or has just
@@ -57,7 +57,7 @@ pub(super) struct ConnectionSlot {
 
 /// What a connection is doing.
 pub(super) struct Activity {
-    is_in_work: Cell<bool>,
+    is_in_progress: Cell<bool>,
     /// When the request in progress began, or when the last one ended.
     since: Cell<Instant>,
     /// Whether a request has begun since the last call of [`Activity::has_begun_request`].
@@ -69,10 +69,10 @@ pub(super) struct Activity {
 }
 
 /// A request is in progress until this is dropped.
-pub(super) struct InWork(Rc<Activity>);
+pub(super) struct InProgress(Rc<Activity>);
 
 impl Connections {
-    /// No connections yet, and at most `most` at once.
+    /// Creates an empty set that holds at most `most` connections.
     pub(super) fn new(most: usize) -> Self {
         Self(Rc::new(RefCell::new(Open {
             most,
@@ -93,7 +93,7 @@ impl Connections {
         let siblings = open.addresses.entry(from).or_default().clone();
         siblings.set(siblings.get() + 1);
         let activity = Rc::new(Activity {
-            is_in_work: Cell::new(false),
+            is_in_progress: Cell::new(false),
             since: Cell::new(Instant::now()),
             has_begun: Cell::new(false),
             may_begin: Cell::new(true),
@@ -118,7 +118,7 @@ impl Connections {
         (slot, registration)
     }
 
-    /// Whether any client keeps an answer from being sent.
+    /// Whether any response is blocked because its client does not read.
     pub(super) fn is_any_stalled(&self) -> bool {
         let open = self.0.borrow();
         open.entries
@@ -144,17 +144,19 @@ impl Connections {
 }
 
 impl Open {
-    /// Closes a connection from the address that has the most: the one that has been idle for the longest time,
-    /// otherwise the one with the oldest request, which is a watch. Clients that connect at the same time do not close
-    /// each other.
+    /// Closes one connection from the address that has the most connections. It chooses the one that has been idle
+    /// longest, or else the one with the oldest request, which is a watch. Clients that connect at the same time do not
+    /// close each other's connections.
     fn close_one(&mut self) {
         let entries = self.entries.iter();
         let missed_least = entries.min_by_key(|(_, entry)| {
             let Activity {
-                is_in_work, since, ..
+                is_in_progress,
+                since,
+                ..
             } = &*entry.activity;
             let most_first = usize::MAX - entry.siblings.get();
-            let is_busy = is_in_work.get() || since.get().elapsed() < IDLE_MIN;
+            let is_busy = is_in_progress.get() || since.get().elapsed() < IDLE_MIN;
             (most_first, is_busy, since.get())
         });
         if let Some((&number, entry)) = missed_least {
@@ -190,16 +192,16 @@ impl Drop for ConnectionSlot {
 
 impl Activity {
     /// Called when a request begins.
-    pub(super) fn begin(self: &Rc<Self>) -> InWork {
-        self.is_in_work.set(true);
+    pub(super) fn begin(self: &Rc<Self>) -> InProgress {
+        self.is_in_progress.set(true);
         self.has_begun.set(true);
         self.since.set(Instant::now());
-        InWork(self.clone())
+        InProgress(self.clone())
     }
 
     /// Whether a request is in progress.
-    pub(super) fn is_in_work(&self) -> bool {
-        self.is_in_work.get()
+    pub(super) fn is_in_progress(&self) -> bool {
+        self.is_in_progress.get()
     }
 
     /// Whether a request has begun since the last call.
@@ -222,8 +224,8 @@ impl Activity {
         self.may_begin.set(true);
     }
 
-    /// Waits until the task is polled again if a request has already begun in this poll. A client may send thousands of
-    /// requests at once; so other tasks run between them, also those that wait for the network.
+    /// Yields if a request has already begun in this poll of the task. A client may pipeline thousands of requests, and
+    /// other tasks must run between them, including tasks that wait for the network.
     pub(super) async fn turn(&self) {
         while !self.may_begin.replace(false) {
             yield_now().await;
@@ -231,9 +233,9 @@ impl Activity {
     }
 }
 
-impl Drop for InWork {
+impl Drop for InProgress {
     fn drop(&mut self) {
-        self.0.is_in_work.set(false);
+        self.0.is_in_progress.set(false);
         self.0.since.set(Instant::now());
     }
 }
@@ -259,7 +261,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_one_that_is_missed_least_gives_way() {
+    async fn the_least_needed_connection_is_closed() {
         pause();
         let connections = Connections::new(3);
         let mut slots = Vec::new();
@@ -301,7 +303,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn client_with_most_connections_gives_way_to_others() {
+    async fn client_with_most_connections_loses_one_first() {
         pause();
         let connections = Connections::new(3);
         let first = enter(&connections, OTHER).await;

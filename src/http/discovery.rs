@@ -7,7 +7,6 @@ use actix_web::http::header::ACCEPT;
 use actix_web::{HttpRequest, HttpResponse, web};
 use bytes::Bytes;
 use serde_json::{Value, json};
-use tokio::sync::Mutex;
 
 use super::accept::{self, Discovery};
 use super::answer;
@@ -19,7 +18,7 @@ use crate::resource::Status;
 use crate::resource::custom::{self, Resource};
 use crate::resource::discovery::extensions::{self, Extension};
 use crate::resource::discovery::{self, KUBERNETES_MINOR};
-use crate::store::{Revision, View};
+use crate::store::View;
 
 /// `/version`. Clients compare it with their own version; Google's kubectl selects its binary by it.
 pub(super) async fn version() -> HttpResponse {
@@ -48,7 +47,7 @@ pub(super) async fn core(request: HttpRequest, context: web::Data<Context>) -> H
         Ok(Discovery::Legacy) => answer::value(&legacy()),
         Ok(accepted @ Discovery::Aggregated(version)) => {
             let list = groups_aggregated(true, &[], version);
-            answered(accepted, list.to_string().into())
+            response(accepted, list.to_string().into())
         }
         Err(status) => answer::failure(&status),
     }
@@ -84,8 +83,8 @@ async fn all_groups(
         }
         list.to_string().into_bytes()
     };
-    let body = context.of_all(view, form, others, make).await?;
-    Ok(answered(accepted, body))
+    let body = context.cached_response(view, form, others, make).await?;
+    Ok(response(accepted, body))
 }
 
 fn groups_aggregated(core: bool, custom: &[Resource], version: &str) -> Value {
@@ -94,7 +93,7 @@ fn groups_aggregated(core: bool, custom: &[Resource], version: &str) -> Value {
     list
 }
 
-fn answered(accepted: Discovery, body: Bytes) -> HttpResponse {
+fn response(accepted: Discovery, body: Bytes) -> HttpResponse {
     let Discovery::Aggregated(version) = accepted else {
         return answer::json(body);
     };
@@ -103,7 +102,8 @@ fn answered(accepted: Discovery, body: Bytes) -> HttpResponse {
     HttpResponse::Ok().content_type(content_type).body(body)
 }
 
-/// `/apis/<group>`, `/api/v1`, `/apis/<group>/<version>`. `view` has the definitions of custom resources, if they may matter.
+/// `/apis/<group>`, `/api/v1`, `/apis/<group>/<version>`. `view` holds the definitions of custom resources; it is
+/// `None` if they are not needed.
 pub(super) async fn group(
     context: &Context,
     method: &Method,
@@ -111,7 +111,7 @@ pub(super) async fn group(
     group: &str,
     version: Option<&str>,
 ) -> Result<HttpResponse, Status> {
-    let what = match version {
+    let requested = match version {
         Some(version) => format!("{group}/{version}"),
         None => group.to_owned(),
     };
@@ -138,27 +138,18 @@ pub(super) async fn group(
         found.map(|found| found.to_string())
     };
     let found = context.state.workers.run(bytes, make).await?;
-    let found = found.ok_or_else(|| Status::unknown_resource(what.trim_start_matches('/')))?;
+    let found = found.ok_or_else(|| Status::unknown_resource(requested.trim_start_matches('/')))?;
     if method != Method::GET {
         return Err(Status::method_not_allowed());
     }
     Ok(answer::json(found))
 }
 
-/// What was said of all custom resources since the definitions changed last.
-#[derive(Default)]
-pub(super) struct Said(Mutex<Option<(Stamp, Forms)>>);
-
-/// What was said of other API servers, and the whole text, by its form.
-type Forms = BTreeMap<&'static str, (Vec<Value>, Bytes)>;
-
-/// See [`custom::stamp`].
-type Stamp = (usize, Revision);
-
 impl Context {
-    /// What `make` says of all custom resources and of `others`. It is made on another thread, for one client at a
-    /// time, and again only after a definition or `others` have changed: there may be thousands, with a hundred megabytes.
-    pub(super) async fn of_all(
+    /// Returns the response that `make` builds from all custom resources and from `others`, the groups of extension API
+    /// servers. There may be thousands of definitions with a hundred megabytes. So the response is built on another
+    /// thread, for one client at a time, and is cached until a definition or `others` changes.
+    pub(super) async fn cached_response(
         &self,
         view: View,
         form: &'static str,
@@ -166,9 +157,9 @@ impl Context {
         make: impl FnOnce(&[Resource], Vec<Value>) -> Vec<u8> + Send + 'static,
     ) -> Result<Bytes, Status> {
         let stamp = custom::stamp(&view);
-        let mut said = self.said.0.lock().await;
-        let known = said.take().filter(|(known, _)| *known == stamp);
-        let (_, forms) = said.insert(known.unwrap_or_else(|| (stamp, BTreeMap::new())));
+        let mut cache = self.custom_discovery.0.lock().await;
+        let known = cache.take().filter(|(known, _)| *known == stamp);
+        let (_, forms) = cache.insert(known.unwrap_or_else(|| (stamp, BTreeMap::new())));
         if let Some((known, body)) = forms.get(form)
             && *known == others
         {

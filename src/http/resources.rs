@@ -6,7 +6,6 @@ use actix_web::body::MessageBody;
 use actix_web::http::Method;
 use actix_web::{HttpMessage, HttpRequest, HttpResponse, web};
 
-use super::app::Target;
 use super::audit::Unanswered;
 use super::budget::CompleteBody;
 use super::call::{Call, Verb};
@@ -16,7 +15,7 @@ use super::identity::Identity;
 use super::metrics::Label;
 use super::query::Query;
 use super::rights::WhileAllowed;
-use super::route::{self, ResourcePath, Route};
+use super::route::{self, OriginalUri, ResourcePath, Route};
 use super::{
     answer, body, discovery, exec, extension, list, logs, old_kinds, port_forward, proxy, read,
     reviews, rights, tokens, usage, watch, write,
@@ -65,11 +64,11 @@ async fn dispatch(
     } else {
         Some(context.definitions().await?)
     };
-    if let Some(found) = elsewhere(path, view.as_ref())? {
+    if let Some(found) = find_extension(path, view.as_ref())? {
         return extension::pass_on(context, identity, request, body, found).await;
     }
-    let mut place = match route::parse(path, view.as_ref())? {
-        Route::ResourcePath(place) => place,
+    let mut parsed = match route::parse(path, view.as_ref())? {
+        Route::ResourcePath(parsed) => parsed,
         Route::Group(group) => {
             context.check_path(&identity, request, path).await?;
             return discovery::group(&context, request.method(), view, group, None).await;
@@ -81,30 +80,30 @@ async fn dispatch(
         }
         Route::Usage(asked) => return usage::get(&context, &identity, request, asked).await,
     };
-    let mut query = match place.subresource.as_deref() {
+    let mut query = match parsed.subresource.as_deref() {
         // The query belongs to the program in the pod.
         Some("proxy") => Query::default(),
         _ => Query::parse(request.query_string())?,
     };
     if watched.is_some() {
-        watch_by_path(request, &mut place, &mut query)?;
+        watch_by_path(request, &mut parsed, &mut query)?;
     }
-    let verb = Verb::of(request.method(), &place, &query)?;
+    let verb = Verb::of(request.method(), &parsed, &query)?;
     let label = Label {
         verb: verb.label(request.method()),
-        resource: match &place.kind {
+        resource: match &parsed.kind {
             AnyKind::BuiltIn(kind) => kind.plural,
             AnyKind::Custom(_) => "customresources",
         },
     };
     request.extensions_mut().insert(label);
-    verb.check(&place)?;
-    let access = rights::access(verb, &place, query.text("fieldSelector"));
+    verb.check(&parsed)?;
+    let access = rights::access(verb, &parsed, query.text("fieldSelector"));
     let flow = context.enter(&identity, request, &access).await?;
-    prepare(&context, &place.kind).await?;
+    prepare(&context, &parsed.kind).await?;
     let call = Call {
         context,
-        place,
+        path: parsed,
         query,
         headers: request.headers().clone(),
         from: request
@@ -119,33 +118,33 @@ async fn dispatch(
     serve(call, verb, request, body).await
 }
 
-/// Makes of an old path of a watch what new clients send.
+/// Converts a deprecated `/watch/` path to the equivalent request with `?watch=true`.
 fn watch_by_path(
     request: &HttpRequest,
-    place: &mut ResourcePath,
+    parsed: &mut ResourcePath,
     query: &mut Query,
 ) -> Result<(), Status> {
-    if place.subresource.is_some() {
+    if parsed.subresource.is_some() {
         return Err(Status::unknown_resource(request.path()));
     }
     if request.method() != Method::GET {
         return Err(Status::method_not_allowed());
     }
     query.set("watch", "true".to_owned());
-    if let Some(name) = place.name.take() {
+    if let Some(name) = parsed.name.take() {
         query.set("fieldSelector", format!("metadata.name={name}"));
     }
     Ok(())
 }
 
-/// The other API server that has what is at a path, if one has it, and the view with its Service.
-fn elsewhere(path: &str, view: Option<&View>) -> Result<Option<(View, Extension)>, Status> {
+/// The extension API server that serves a path, if there is one, and the view in which to look up its Service.
+fn find_extension(path: &str, view: Option<&View>) -> Result<Option<(View, Extension)>, Status> {
     route::check_length(path)?;
     let found = view.and_then(|view| Some((view.clone(), Extension::at(view, path)?)));
     Ok(found)
 }
 
-/// Reads a custom resource's schema on another thread, unless it is known.
+/// Parses a custom resource's schema on another thread, unless it is already cached.
 async fn prepare(context: &Context, kind: &AnyKind) -> Result<(), Status> {
     if let AnyKind::Custom(resource) = kind
         && !resource.is_ready()
@@ -159,14 +158,14 @@ async fn prepare(context: &Context, kind: &AnyKind) -> Result<(), Status> {
     Ok(())
 }
 
-/// Answers a request that its client may send. A watch or a connection ends when the client loses the right to it.
+/// Answers an authorized request. A watch or a connection ends when the client loses the permission for it.
 async fn serve(
     call: Call,
     verb: Verb,
     request: &HttpRequest,
     body: CompleteBody,
 ) -> Result<HttpResponse, Status> {
-    let lasts = match call.place.subresource.as_deref() {
+    let lasts = match call.path.subresource.as_deref() {
         Some(part) => ["attach", "exec", "log", "portforward", "proxy"].contains(&part),
         None => matches!(verb, Verb::Watch),
     };
@@ -174,7 +173,7 @@ async fn serve(
         return respond(call, verb, request, body).await;
     }
     if verb != Verb::Watch {
-        // It waits for a pod.
+        // Release the seat, because the request waits for a pod.
         call.flow.leave();
     }
     let (loss, upgrade) = (rights::loss(&call, verb), call.upgrade.clone());
@@ -191,14 +190,14 @@ async fn respond(
     request: &HttpRequest,
     body: CompleteBody,
 ) -> Result<HttpResponse, Status> {
-    if matches!(&call.place.kind, AnyKind::BuiltIn(kind) if registry::is_unstored(kind)) {
-        return match call.place.kind.row().plural {
+    if matches!(&call.path.kind, AnyKind::BuiltIn(kind) if registry::is_unstored(kind)) {
+        return match call.path.kind.row().plural {
             "bindings" => Box::pin(old_kinds::bind(call, body)).await,
             "componentstatuses" => old_kinds::components(&call).await,
             _ => reviews::answer(&call, &body).await,
         };
     }
-    match call.place.subresource.as_deref() {
+    match call.path.subresource.as_deref() {
         Some("exec" | "attach") => return exec::connect(call).await,
         Some("portforward") => return port_forward::connect(call).await,
         Some("proxy") => return pass_on(call, request, body).await,
@@ -206,7 +205,7 @@ async fn respond(
         _ => {}
     }
     match verb {
-        Verb::Get => match call.place.subresource.as_deref() {
+        Verb::Get => match call.path.subresource.as_deref() {
             Some("log") => logs::logs(call).await,
             _ => read::get(&call).await,
         },
@@ -216,13 +215,13 @@ async fn respond(
     }
 }
 
-/// Passes a request on to a program in a pod, with the path that the client wrote.
+/// Forwards a request to a server in a pod, with the path that the client sent.
 async fn pass_on(
     call: Call,
     request: &HttpRequest,
     body: CompleteBody,
 ) -> Result<HttpResponse, Status> {
-    let asked = request.extensions().get::<Target>().cloned();
-    let uri = asked.map_or_else(|| request.uri().clone(), |Target(uri)| uri);
+    let asked = request.extensions().get::<OriginalUri>().cloned();
+    let uri = asked.map_or_else(|| request.uri().clone(), |OriginalUri(uri)| uri);
     proxy::pass_on(call, request.method(), &uri, body).await
 }

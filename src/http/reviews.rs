@@ -1,4 +1,4 @@
-//! Answers reviews: who am I (`kubectl auth whoami`), and who may do what (`kubectl auth can-i`).
+//! Answers the reviews behind `kubectl auth whoami` and `kubectl auth can-i`: a user's identity and permissions.
 
 use actix_web::HttpResponse;
 use actix_web::http::StatusCode;
@@ -19,7 +19,7 @@ pub(super) async fn answer(call: &Call, body: &CompleteBody) -> Result<HttpRespo
     accept::json(call.accept())?;
     let mut held = None;
     let mut review = body::object(call, body, &mut held).await?.value;
-    let kind = call.place.kind.row();
+    let kind = call.path.kind.row();
     review["apiVersion"] = kind.api_version().into();
     review["kind"] = kind.kind.into();
     review["metadata"]["creationTimestamp"] = Value::Null;
@@ -27,7 +27,7 @@ pub(super) async fn answer(call: &Call, body: &CompleteBody) -> Result<HttpRespo
     let policy = call.context.policy().await?;
     let spec = &review["spec"];
     review["status"] = match kind.kind {
-        "SelfSubjectReview" => json!({"userInfo": user_info(user)}),
+        "SelfSubjectReview" => json!({"userInfo": tokens::user_info(user)}),
         "TokenReview" => tokens::review(&call.context, spec).await?,
         "SelfSubjectRulesReview" => {
             let namespace = spec["namespace"].as_str().unwrap_or_default();
@@ -41,7 +41,7 @@ pub(super) async fn answer(call: &Call, body: &CompleteBody) -> Result<HttpRespo
             let paths = spec.non_resource_attributes.as_ref();
             decide(&policy, user, spec.resource_attributes.as_ref(), paths)?
         }
-        _ => about_others(&policy, spec, call.place.namespace.as_deref())?,
+        _ => about_others(&policy, spec, call.path.namespace.as_deref())?,
     };
     Ok(HttpResponse::build(StatusCode::CREATED)
         .content_type("application/json")
@@ -53,7 +53,11 @@ fn read<T: DeserializeOwned>(spec: &Value) -> Result<T, Status> {
 }
 
 /// `SubjectAccessReview`, or in a namespace `LocalSubjectAccessReview`.
-fn about_others(policy: &Policy, spec: &Value, place: Option<&str>) -> Result<Value, Status> {
+fn about_others(
+    policy: &Policy,
+    spec: &Value,
+    path_namespace: Option<&str>,
+) -> Result<Value, Status> {
     let spec: SubjectAccessReviewSpec = read(spec)?;
     let user = User {
         name: spec.user.unwrap_or_default(),
@@ -66,13 +70,13 @@ fn about_others(policy: &Policy, spec: &Value, place: Option<&str>) -> Result<Va
         return Err(Status::bad_request(why));
     }
     let resource = spec.resource_attributes;
-    if let Some(place) = place {
+    if let Some(path_namespace) = path_namespace {
         let asked = resource
             .as_ref()
             .and_then(|asked| asked.namespace.as_deref());
-        if asked != Some(place) {
+        if asked != Some(path_namespace) {
             let why = format!(
-                "spec.resourceAttributes.namespace: Invalid value: {:?}: must match metadata.namespace {place:?}",
+                "spec.resourceAttributes.namespace: Invalid value: {:?}: must match metadata.namespace {path_namespace:?}",
                 asked.unwrap_or_default()
             );
             return Err(Status::bad_request(why));
@@ -121,7 +125,7 @@ fn decide(
     })
 }
 
-/// All that somebody may do in a namespace.
+/// All rules that apply to a user in a namespace.
 fn rules(policy: &Policy, user: &User, namespace: &str) -> Value {
     let everything = Rule::everything();
     let mut rules: Vec<&Rule> = if user.is_master() {
@@ -130,22 +134,10 @@ fn rules(policy: &Policy, user: &User, namespace: &str) -> Value {
         let grants = policy.grants(user, namespace);
         grants.map(|grant| grant.rule).collect()
     };
-    // The same rule may come by several bindings.
+    // Several bindings may grant the same rule.
     rules.sort();
     rules.dedup();
     let (paths, resources): (Vec<&Rule>, Vec<&Rule>) =
         rules.into_iter().partition(|rule| !rule.urls.is_empty());
     json!({"resourceRules": resources, "nonResourceRules": paths, "incomplete": false})
-}
-
-/// `authentication.k8s.io/v1 UserInfo`.
-pub(super) fn user_info(user: &User) -> Value {
-    let mut info = json!({"username": user.name, "groups": user.groups});
-    if !user.uid.is_empty() {
-        info["uid"] = user.uid.clone().into();
-    }
-    if !user.extra.is_empty() {
-        info["extra"] = json!(user.extra);
-    }
-    info
 }

@@ -1,13 +1,9 @@
 //! [`admit`]: authenticates the sender of each request, and refuses the request if RBAC does not allow it.
 //!
-//! Paths that are not resources are checked here, before their handlers. What is below `/api/` and `/apis/` is checked in
-//! `resources.rs`, by what its handler will do and not by its text. The program's own components write through actors
-//! and never pass here.
-//!
-//! [`Rights`] keeps the cluster's policy, from this node's own copy of the state, and brings it up to date at each
-//! question. So a right counts as soon as its binding can be read, and a question needs no other node.
+//! Non-resource paths are checked here, before their handlers run. Requests below `/api/` and `/apis/` are checked in
+//! `resources.rs` after they are parsed, so that the check matches what the handler will do. Kagero's own components
+//! write through actors and are never checked here.
 
-use std::cell::RefCell;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{self, Poll};
@@ -24,74 +20,20 @@ use futures::future::LocalBoxFuture;
 use super::answer;
 use super::call::{Call, Verb};
 use super::context::Context;
-use super::flow::{Flow, Flows};
+use super::flow::Flow;
 use super::identity::{self, Identity};
 use super::route::ResourcePath;
 use super::selection;
 use crate::actors::protocol::messages::Consistency;
 use crate::env::network::Certificate;
-use crate::resource::rbac::{Access, GROUP, Policy, REVOKED, Target};
-use crate::resource::{Status, flow};
-use crate::store::{Revision, View};
+use crate::resource::Status;
+use crate::resource::rbac::{Access, Policy, Target};
 
 /// Paths that need no authentication, so that load balancers can find a healthy node and clients the server's version.
 const PUBLIC: [&str; 4] = ["/healthz", "/livez", "/readyz", "/version"];
 
-/// How often it is checked whether the client of an open watch, log, command or port still has his rights.
+/// How often the permissions of an open watch, log, command or forwarded port are checked again.
 const LOOK: Duration = Duration::from_secs(4);
-
-/// Who may do what, and who goes first.
-pub(super) struct Rights {
-    /// The newest policy, and the state from which it is.
-    known: RefCell<Option<(View, Rc<Policy>)>>,
-    /// Follows the same state, so that its changes are searched only once.
-    flows: Rc<Flows>,
-}
-
-impl Rights {
-    pub(super) fn new(flows: Rc<Flows>) -> Self {
-        let known = RefCell::default();
-        Self { known, flows }
-    }
-
-    /// The revision of the state that is kept, or 0.
-    pub(super) fn revision(&self) -> Revision {
-        self.known
-            .borrow()
-            .as_ref()
-            .map_or(0, |(view, _)| view.revision())
-    }
-
-    /// Whether a state is kept. Then [`Self::at`] must be called from time to time, to let go of it.
-    pub(super) fn is_known(&self) -> bool {
-        self.known.borrow().is_some()
-    }
-
-    /// The policy of a state.
-    pub(super) fn at(&self, view: View) -> Rc<Policy> {
-        let mut known = self.known.borrow_mut();
-        let mut has_new_flows = known.is_none();
-        let policy = match known.take() {
-            None => Rc::new(Policy::of(&view)),
-            Some((seen, policy)) if seen.revision() == view.revision() => policy,
-            Some((seen, mut policy)) => {
-                for (key, record) in view.changes_since(&seen) {
-                    let kind = key.split('/').next().unwrap_or_default();
-                    has_new_flows |= kind.ends_with(flow::GROUP);
-                    if kind.ends_with(GROUP) || key == REVOKED {
-                        Rc::make_mut(&mut policy).update(key, record.map(|record| &*record.value));
-                    }
-                }
-                policy
-            }
-        };
-        if has_new_flows {
-            self.flows.read(&view);
-        }
-        *known = Some((view, policy.clone()));
-        policy
-    }
-}
 
 impl Context {
     /// The newest policy that this node knows.
@@ -119,7 +61,7 @@ impl Context {
         Err(policy.refusal(&identity.user, access))
     }
 
-    /// Whether a client still has a right that he has used, and may still be the user who has it.
+    /// Whether a client still has a permission, and its identity is still valid.
     async fn keeps(&self, identity: &Identity, access: &Access<'_>) -> bool {
         let Ok(view) = self.view(Consistency::AtLeast(0)).await else {
             return identity.user.is_master();
@@ -155,7 +97,8 @@ impl Context {
             .await
     }
 
-    /// The same for a path that is not a resource. It frees its seat at once, because some wait for other API servers.
+    /// Like [`Self::enter`], for a non-resource path. The seat is released at once, because some of these requests wait
+    /// for extension API servers.
     pub(super) async fn check_path(
         &self,
         identity: &Identity,
@@ -170,13 +113,13 @@ impl Context {
     }
 }
 
-/// Lets a request pass to its handler, with its [`Identity`], or refuses it.
+/// Authenticates a request and passes it to its handler with its [`Identity`], or refuses it.
 pub(super) async fn admit(
     context: web::Data<Context>,
     request: ServiceRequest,
     next: Next<BoxBody>,
 ) -> Result<ServiceResponse<BoxBody>, Error> {
-    let is_friend = context.state.signer.keys().is_none() || has_certificate(&request);
+    let is_trusted = context.state.signer.keys().is_none() || has_certificate(&request);
     let (mut answer, is_unknown) = match identify(&context, &request).await {
         Ok(identity) => {
             let is_unknown = identity == Identity::anybody();
@@ -188,8 +131,8 @@ pub(super) async fn admit(
             status.code == 401,
         ),
     };
-    if is_unknown && !is_friend {
-        // Otherwise a stranger could send thousands of requests at once, and be answered before others.
+    if is_unknown && !is_trusted {
+        // Otherwise an unauthenticated client could pipeline thousands of requests and delay other clients.
         let close = HeaderValue::from_static("close");
         answer.headers_mut().insert(CONNECTION, close);
     }
@@ -224,21 +167,21 @@ async fn identify(context: &Context, request: &ServiceRequest) -> Result<Identit
     Ok(identity)
 }
 
-/// Ends when a client may do no longer what he began, or was revoked.
+/// Completes when the client loses the permission for its request, or is revoked.
 pub(super) fn loss(call: &Call, verb: Verb) -> LocalBoxFuture<'static, ()> {
-    let (context, identity, place) = (
+    let (context, identity, path) = (
         call.context.clone(),
         call.identity.clone(),
-        call.place.clone(),
+        call.path.clone(),
     );
     let fields = call.query.text("fieldSelector").to_owned();
     Box::pin(async move {
-        let access = access(verb, &place, &fields);
+        let access = access(verb, &path, &fields);
         until_lost(&context, &identity, &access).await;
     })
 }
 
-/// Ends when a client has no longer this right, or when the secret of his token is gone.
+/// Completes when the client loses this permission, or when the secret that signed its token is retired.
 pub(super) async fn until_lost(context: &Context, identity: &Identity, access: &Access<'_>) {
     let mut proved = None;
     while context.keeps(identity, access).await {
@@ -251,7 +194,7 @@ pub(super) async fn until_lost(context: &Context, identity: &Identity, access: &
     }
 }
 
-/// An answer that ends with its client's right to it.
+/// A response body that ends when the client loses its permission.
 pub(super) struct WhileAllowed {
     pub(super) body: BoxBody,
     pub(super) loss: LocalBoxFuture<'static, ()>,
@@ -276,8 +219,8 @@ impl MessageBody for WhileAllowed {
 }
 
 /// The access that a request for a resource needs, as roles describe it. `fields` is its field selector.
-pub(super) fn access<'a>(verb: Verb, place: &'a ResourcePath, fields: &'a str) -> Access<'a> {
-    let subresource = place.subresource.as_deref().unwrap_or_default();
+pub(super) fn access<'a>(verb: Verb, path: &'a ResourcePath, fields: &'a str) -> Access<'a> {
+    let subresource = path.subresource.as_deref().unwrap_or_default();
     let verb = match (verb, subresource) {
         // With WebSocket these requests are GETs, but the right to read must not be enough to run commands.
         (_, "exec" | "attach" | "portforward") => Verb::Create,
@@ -286,20 +229,20 @@ pub(super) fn access<'a>(verb: Verb, place: &'a ResourcePath, fields: &'a str) -
     let name = match verb {
         // A client that may read only one object may also list and watch that one.
         Verb::List | Verb::Watch => selection::required_name(fields),
-        _ => place.name.as_deref(),
+        _ => path.name.as_deref(),
     };
     let name = name.unwrap_or_default();
     // A Namespace belongs to itself, so that a RoleBinding in it is enough to read it.
-    let kind = place.kind.row();
+    let kind = path.kind.row();
     let is_namespace = kind.group.is_empty() && kind.plural == "namespaces";
-    let own = place.name.as_deref().filter(|_| is_namespace);
+    let own = path.name.as_deref().filter(|_| is_namespace);
     Access {
         verb: verb.name(),
         target: Target::Resource {
             group: kind.group,
             resource: kind.plural,
             subresource,
-            namespace: own.or(place.namespace.as_deref()).unwrap_or_default(),
+            namespace: own.or(path.namespace.as_deref()).unwrap_or_default(),
             name,
         },
     }

@@ -11,7 +11,7 @@ use crate::resource::limits::SELECTOR_VALUES_MAX;
 use crate::resource::selector::Selector;
 use crate::store::{Record, View};
 
-/// The longest name of any object, in bytes. A longer name in a selector is ignored as a key: it matches nothing, and
+/// The longest name of any object, in bytes. A longer name in a selector is not used as a key. It matches nothing, and
 /// thousands of watches would each store it and compare it with each change.
 const NAME_BYTES_MAX: usize = 253;
 /// How many records are checked before other tasks run.
@@ -32,11 +32,11 @@ pub(super) struct Selection {
 
 impl Selection {
     /// The part of a collection that a query selects.
-    pub(super) fn new(place: &ResourcePath, query: &Query) -> Result<Self, Status> {
+    pub(super) fn new(path: &ResourcePath, query: &Query) -> Result<Self, Status> {
         let fields = query.text("fieldSelector");
-        let kind = place.kind.row();
+        let kind = path.kind.row();
         let selector = Selector::parse(&kind, query.text("labelSelector"), fields)?;
-        let namespace = place.namespace.as_deref();
+        let namespace = path.namespace.as_deref();
         let key_names_object = !kind.namespaced || namespace.is_some();
         let only = required_name(fields)
             .filter(|_| key_names_object)
@@ -46,7 +46,7 @@ impl Selection {
         Ok(Self {
             prefix: kind.key_prefix(namespace),
             only,
-            kind: place.kind.clone(),
+            kind: path.kind.clone(),
             selector: (!selector.is_everything() && !key_decides).then_some(selector),
         })
     }
@@ -62,7 +62,7 @@ impl Selection {
         Ok(())
     }
 
-    /// What it selects from.
+    /// The kind of the collection.
     pub(super) fn kind(&self) -> &AnyKind {
         &self.kind
     }

@@ -1,7 +1,7 @@
-//! Tokens of ServiceAccounts: made when somebody asks (`kubectl create token`), reviewed for other programs, and the keys
-//! with which anybody can check them.
+//! ServiceAccount tokens: issues them (`kubectl create token`), reviews them for other programs, and publishes the
+//! public keys that verify them.
 //!
-//! What a token says is decided in `resource/account_token.rs`, and signed by a key that is computed from the cluster's secret.
+//! `resource/account_token.rs` decides the claims of a token. The signing key is derived from the cluster's secret.
 
 use std::rc::Rc;
 
@@ -16,7 +16,6 @@ use serde_json::{Value, json};
 use super::budget::CompleteBody;
 use super::call::Call;
 use super::context::Context;
-use super::reviews::user_info;
 use super::{accept, answer, body};
 use crate::actors::protocol::messages::Consistency;
 use crate::resource::Status;
@@ -24,15 +23,15 @@ use crate::resource::account_token::{Claims, ISSUER, SECONDS_DEFAULT, Wanted, co
 use crate::resource::rbac::User;
 use crate::resource::request::time;
 
-/// Where the keys are, below the issuer.
+/// The path of the public keys, relative to the issuer's URL.
 const KEYS: &str = "/openid/v1/jwks";
 
 impl Context {
-    /// The user whom a bearer token names, the audiences that are common to the token and `wanted`, and its claims if
-    /// it is a ServiceAccount's.
+    /// Authenticates a bearer token. Returns the user, the audiences that are in both the token and `wanted`, and the
+    /// claims if it is a ServiceAccount's token.
     ///
     /// # Errors
-    /// Why nobody is, as a sentence without a full stop.
+    /// Returns the reason why the token is refused, as a sentence without a full stop.
     pub(super) async fn bearer(
         &self,
         token: &str,
@@ -41,7 +40,7 @@ impl Context {
         if let Some(login) = &self.state.login
             && let Some(user) = login.user(token, self.wall().as_second()).await
         {
-            // Such a token opens the API and nothing else.
+            // Such a token is only valid for this API.
             let audiences = common_audiences(&[ISSUER.to_owned()], wanted);
             if audiences.is_empty() {
                 return Err("this token is for somebody else".to_owned());
@@ -86,18 +85,18 @@ pub(super) async fn make(call: &Call, body: &CompleteBody) -> Result<HttpRespons
             (text(to.kind), text(to.name), text(to.uid))
         }),
     };
-    let place = call.place.namespace.as_deref().unwrap_or_default();
-    let account = call.place.name.as_deref().unwrap_or_default();
+    let namespace = call.path.namespace.as_deref().unwrap_or_default();
+    let account = call.path.name.as_deref().unwrap_or_default();
     let view = call.context.view(Consistency::Linearizable).await?;
     let mut entropy = call.context.state.entropy.clone();
     let now = call.context.wall();
-    let claims = Claims::new(&view, (place, account), wanted, now, &mut entropy)?;
+    let claims = Claims::new(&view, (namespace, account), wanted, now, &mut entropy)?;
     let text = serde_json::to_vec(&claims).expect("claims serialise into memory");
     let end = Timestamp::from_second(claims.exp).unwrap_or(Timestamp::MAX);
     request["apiVersion"] = "authentication.k8s.io/v1".into();
     request["kind"] = "TokenRequest".into();
     request["metadata"] =
-        json!({"name": account, "namespace": place, "creationTimestamp": time::text(now)});
+        json!({"name": account, "namespace": namespace, "creationTimestamp": time::text(now)});
     request["spec"]["expirationSeconds"] = seconds.into();
     request["spec"]["audiences"] = json!(claims.all_audiences());
     request["status"] = json!({"token": keys.sign(&text), "expirationTimestamp": time::text(end)});
@@ -152,4 +151,16 @@ pub(super) async fn keys(context: web::Data<Context>) -> HttpResponse {
     HttpResponse::Ok()
         .content_type("application/jwk-set+json")
         .body(set.to_string())
+}
+
+/// `authentication.k8s.io/v1 UserInfo`.
+pub(super) fn user_info(user: &User) -> Value {
+    let mut info = json!({"username": user.name, "groups": user.groups});
+    if !user.uid.is_empty() {
+        info["uid"] = user.uid.clone().into();
+    }
+    if !user.extra.is_empty() {
+        info["extra"] = json!(user.extra);
+    }
+    info
 }

@@ -1,11 +1,12 @@
-//! Turns a client's connection into one for another protocol: WebSocket, or SPDY for older clients.
+//! Upgrades a client's connection to another protocol: WebSocket, or SPDY for older clients.
 //!
-//! The handler answers 101 and leaves here what shall happen next. `server.rs` then takes the connection out of hyper's
-//! hands.
+//! The handler responds with 101 and stores a function here that will use the connection. `server.rs` then takes the
+//! connection from hyper and calls that function.
 
 use std::cell::RefCell;
 use std::future::Future;
 use std::rc::Rc;
+use std::time::Duration;
 
 use actix_web::HttpResponse;
 use actix_web::http::StatusCode;
@@ -18,21 +19,27 @@ use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use crate::env::network::BoxStream;
 use crate::resource::Status;
 
-/// What WebSocket clients expect to be hashed with their key (RFC 6455, 1.3).
+/// How often the server sends a keep-alive to the client. While a command reads no input, the client's pings are not
+/// read and not answered, and kubectl would give up after 60 s.
+pub(super) const HEARTBEAT: Duration = Duration::from_secs(15);
+/// How long a client may take to close its side.
+pub(super) const LINGER: Duration = Duration::from_secs(5);
+
+/// The constant that is hashed with the client's key in the WebSocket handshake (RFC 6455, 1.3).
 const WEBSOCKET_GUID: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 /// The header in which older clients of Kubernetes offer their protocols for SPDY.
 const STREAM_PROTOCOL: &str = "X-Stream-Protocol-Version";
 
 type Next = Box<dyn FnOnce(BoxStream) -> LocalBoxFuture<'static, ()>>;
 
-/// What a connection is used for after the present request. Shared by a connection and its handlers.
+/// The function that takes over a connection after the current request. Shared by a connection and its handlers.
 #[derive(Clone, Default)]
 pub(super) struct Upgrade(Rc<RefCell<Option<Next>>>);
 
 /// The protocol that a client wants.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Wanted {
-    /// WebSocket with one of these subprotocols, and the text that proves that this server understood it.
+pub(super) enum UpgradeRequest {
+    /// WebSocket with one of these subprotocols, and the value for the `Sec-WebSocket-Accept` header.
     WebSocket {
         offered: Vec<String>,
         accept: String,
@@ -41,7 +48,7 @@ pub(super) enum Wanted {
     Spdy { offered: Vec<String> },
 }
 
-impl Wanted {
+impl UpgradeRequest {
     /// Reads a request's headers; `None` if it does not ask for another protocol.
     pub(super) fn of(headers: &HeaderMap) -> Option<Self> {
         let list = |name: header::HeaderName| {
@@ -105,10 +112,10 @@ impl Wanted {
 }
 
 impl Upgrade {
-    /// Answers that the connection changes to `protocol`. Then `next` gets it.
+    /// Builds the response that switches to `protocol`. `next` receives the connection afterwards.
     pub(super) fn accept<F: Future<Output = ()> + 'static>(
         &self,
-        wanted: &Wanted,
+        wanted: &UpgradeRequest,
         protocol: &str,
         next: impl FnOnce(BoxStream) -> F + 'static,
     ) -> HttpResponse {
@@ -117,14 +124,14 @@ impl Upgrade {
         let mut answer = HttpResponse::build(StatusCode::SWITCHING_PROTOCOLS);
         answer.insert_header((header::CONNECTION, "Upgrade"));
         match wanted {
-            Wanted::WebSocket { accept, .. } => {
+            UpgradeRequest::WebSocket { accept, .. } => {
                 answer.insert_header((header::UPGRADE, "websocket"));
                 answer.insert_header((header::SEC_WEBSOCKET_ACCEPT, accept.as_str()));
                 if wanted.has_offered(protocol) {
                     answer.insert_header((header::SEC_WEBSOCKET_PROTOCOL, protocol));
                 }
             }
-            Wanted::Spdy { .. } => {
+            UpgradeRequest::Spdy { .. } => {
                 answer.insert_header((header::UPGRADE, "SPDY/3.1"));
                 answer.insert_header((STREAM_PROTOCOL, protocol));
             }
@@ -132,8 +139,8 @@ impl Upgrade {
         answer.finish()
     }
 
-    /// Makes the connection's next use, which a handler has set, end when `end` does. Returns `end` if no handler has
-    /// set one.
+    /// If a handler has accepted an upgrade, makes the upgraded connection end when `end` completes. Otherwise returns
+    /// `end`.
     pub(super) fn until(
         &self,
         end: LocalBoxFuture<'static, ()>,
@@ -153,13 +160,13 @@ impl Upgrade {
         None
     }
 
-    /// The connection's next use, if a handler has set one.
+    /// Takes the function that will use the connection, if a handler has accepted an upgrade.
     pub(super) fn take(&self) -> Option<Next> {
         self.0.take()
     }
 }
 
-/// The refusal of a request that must ask for another protocol.
+/// The error for a request that needs an upgrade but did not ask for one.
 pub(super) fn required() -> Status {
     Status::bad_request("Upgrade request required")
 }
@@ -185,20 +192,23 @@ mod tests {
             ("Sec-WebSocket-Key", "dGhlIHNhbXBsZSBub25jZQ=="),
             ("Sec-WebSocket-Protocol", "v9.x, v4.x"),
         ]);
-        let wanted = Wanted::of(&asked).unwrap();
-        let Wanted::WebSocket { accept, .. } = &wanted else {
+        let wanted = UpgradeRequest::of(&asked).unwrap();
+        let UpgradeRequest::WebSocket { accept, .. } = &wanted else {
             panic!("{wanted:?}")
         };
         assert_eq!(accept, "s3pPLMBiTxaQ9kYGzzhZRbK+xOo=");
         assert_eq!(wanted.choose(&["v5.x", "v4.x", "x"]).unwrap(), "v4.x");
         assert_eq!(wanted.choose(&["v5.x"]).unwrap_err().code, 400);
-        assert_eq!(Wanted::of(&headers(&[("Upgrade", "websocket")])), None);
+        assert_eq!(
+            UpgradeRequest::of(&headers(&[("Upgrade", "websocket")])),
+            None
+        );
     }
 
     #[test]
     fn a_client_without_a_protocol_gets_the_oldest() {
         let asked = headers(&[("Connection", "upgrade"), ("Upgrade", "SPDY/3.1")]);
-        let wanted = Wanted::of(&asked).unwrap();
+        let wanted = UpgradeRequest::of(&asked).unwrap();
         assert_eq!(wanted.choose(&["v2", "v1"]).unwrap(), "v1");
     }
 }

@@ -1,6 +1,7 @@
-//! `metrics.k8s.io/v1beta1`: what nodes and pods use now, for `kubectl top`. Kubernetes has a server of its own for it.
+//! `metrics.k8s.io/v1beta1`: the current resource usage of nodes and pods, for `kubectl top`. Kubernetes needs
+//! metrics-server for this.
 //!
-//! Nothing of it is stored: the leader hears it from the nodes all the time.
+//! The figures are not stored. The nodes report them to the leader continuously.
 
 use std::collections::BTreeMap;
 
@@ -27,14 +28,14 @@ use crate::store::View;
 
 /// The nodes or pods whose usage a request asks for.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Measured {
+pub(super) enum UsageTarget {
     /// One node, or all.
     Nodes(Option<String>),
-    /// The pods of a namespace, or of all; one of them, or all.
+    /// A namespace and a pod name; `None` means all.
     Pods(Option<String>, Option<String>),
 }
 
-/// The parts of a Node or Pod that matter here. Pods may have a megabyte of others.
+/// The fields of a Node or Pod that are needed here. The other fields of a pod may have a megabyte.
 #[derive(Deserialize)]
 struct Object {
     metadata: Metadata,
@@ -57,8 +58,8 @@ struct Spec {
     node_name: Option<String>,
 }
 
-impl Measured {
-    /// The right that a client needs to read it.
+impl UsageTarget {
+    /// The permission that a client needs for this request.
     pub(super) fn access(&self) -> Access<'_> {
         let (resource, namespace, name) = match self {
             Self::Nodes(name) => ("nodes", None, name),
@@ -72,26 +73,26 @@ impl Measured {
 }
 
 /// Parses what follows `/apis/metrics.k8s.io/v1beta1/`.
-pub(super) fn route(rest: &[&str]) -> Option<Measured> {
+pub(super) fn route(rest: &[&str]) -> Option<UsageTarget> {
     let text = |text: &str| Some(text.to_owned()).filter(|text| !text.is_empty());
     Some(match *rest {
-        ["nodes"] => Measured::Nodes(None),
-        ["nodes", name] => Measured::Nodes(Some(text(name)?)),
-        ["pods"] => Measured::Pods(None, None),
-        ["namespaces", namespace, "pods"] => Measured::Pods(Some(text(namespace)?), None),
+        ["nodes"] => UsageTarget::Nodes(None),
+        ["nodes", name] => UsageTarget::Nodes(Some(text(name)?)),
+        ["pods"] => UsageTarget::Pods(None, None),
+        ["namespaces", namespace, "pods"] => UsageTarget::Pods(Some(text(namespace)?), None),
         ["namespaces", namespace, "pods", name] => {
-            Measured::Pods(Some(text(namespace)?), Some(text(name)?))
+            UsageTarget::Pods(Some(text(namespace)?), Some(text(name)?))
         }
         _ => return None,
     })
 }
 
-/// Answers a request about what is used.
+/// Answers a request for resource usage.
 pub(super) async fn get(
     context: &web::Data<Context>,
     identity: &Identity,
     request: &HttpRequest,
-    asked: Measured,
+    asked: UsageTarget,
 ) -> Result<HttpResponse, Status> {
     let _flow = context.enter(identity, request, &asked.access()).await?;
     let query = Query::parse(request.query_string())?;
@@ -107,12 +108,12 @@ pub(super) async fn get(
     let usage = ask(&context.state.usage, MeasureCluster).await??;
     let view = context.view(Consistency::AtLeast(0)).await?;
     let work = match &asked {
-        Measured::Pods(_, None) => view.value_bytes() as usize,
+        UsageTarget::Pods(_, None) => view.value_bytes() as usize,
         _ => 0,
     };
     let find = move || match asked {
-        Measured::Nodes(name) => nodes(&view, &usage, name.as_deref(), &labels),
-        Measured::Pods(namespace, name) => pods(
+        UsageTarget::Nodes(name) => nodes(&view, &usage, name.as_deref(), &labels),
+        UsageTarget::Pods(namespace, name) => pods(
             &view,
             &usage,
             namespace.as_deref(),
@@ -228,13 +229,16 @@ mod tests {
     fn paths_name_nodes_and_pods() {
         let some = |text: &str| Some(text.to_owned());
         for (path, expected) in [
-            ("nodes", Some(Measured::Nodes(None))),
-            ("nodes/n1", Some(Measured::Nodes(some("n1")))),
-            ("pods", Some(Measured::Pods(None, None))),
-            ("namespaces/a/pods", Some(Measured::Pods(some("a"), None))),
+            ("nodes", Some(UsageTarget::Nodes(None))),
+            ("nodes/n1", Some(UsageTarget::Nodes(some("n1")))),
+            ("pods", Some(UsageTarget::Pods(None, None))),
+            (
+                "namespaces/a/pods",
+                Some(UsageTarget::Pods(some("a"), None)),
+            ),
             (
                 "namespaces/a/pods/p",
-                Some(Measured::Pods(some("a"), some("p"))),
+                Some(UsageTarget::Pods(some("a"), some("p"))),
             ),
             ("pods/p", None),
             ("namespaces//pods", None),

@@ -39,7 +39,7 @@ pub(super) async fn write(
     let mut warnings = Vec::new();
     let is_whole = !matches!(verb, Verb::Patch);
     let mut checked = |document: Document, options: &Options| {
-        warnings = duplicates(&call.place, &document, is_whole, options)?;
+        warnings = duplicates(&call.path, &document, is_whole, options)?;
         Ok::<_, Status>(document.value)
     };
     let verb = match verb {
@@ -52,9 +52,9 @@ pub(super) async fn write(
             resource::Verb::Update(checked(object, &options)?)
         }
         Verb::Patch => {
-            let (how, document) = body::patch(&call, &body, &mut held).await?;
-            call.query.check_patch(how)?;
-            resource::Verb::Patch(how, checked(document, &options)?)
+            let (patch_type, document) = body::patch(&call, &body, &mut held).await?;
+            call.query.check_patch(patch_type)?;
+            resource::Verb::Patch(patch_type, checked(document, &options)?)
         }
         Verb::Delete | Verb::DeleteCollection => {
             let deletion = body::deletion(&call, &body).await?;
@@ -68,7 +68,7 @@ pub(super) async fn write(
         }
         Verb::Get | Verb::List | Verb::Watch => unreachable!("reads are dispatched elsewhere"),
     };
-    let translate = call.place.kind.row().translation();
+    let translate = call.path.kind.row().translation();
     let is_audited = context.state.audit.is_some();
     let mut reply = context
         .submit(request(call, verb, options), turns, &wait)
@@ -91,14 +91,12 @@ pub(super) async fn write(
 
 /// The write that a client asked for.
 fn request(call: Call, verb: resource::Verb, options: Options) -> Request {
-    let Call {
-        place, identity, ..
-    } = call;
+    let Call { path, identity, .. } = call;
     Request {
-        resource: place.kind.row().resource_name(),
-        namespace: place.namespace,
-        name: place.name,
-        subresource: place.subresource,
+        resource: path.kind.row().resource_name(),
+        namespace: path.namespace,
+        name: path.name,
+        subresource: path.subresource,
         verb,
         options,
         user: identity.user.name,
@@ -106,7 +104,7 @@ fn request(call: Call, verb: resource::Verb, options: Options) -> Request {
     }
 }
 
-/// An answer for another version of the API than the stored one. A `Status` stays as it is.
+/// Converts a response body from the stored API version to the requested one. A `Status` is left unchanged.
 fn translated(body: Bytes, translate: Option<fn(&mut Value)>) -> Bytes {
     let Some(translate) = translate else {
         return body;
@@ -120,7 +118,8 @@ fn translated(body: Bytes, translate: Option<fn(&mut Value)>) -> Bytes {
     }
 }
 
-/// An answer as `PartialObjectMetadata`. What has no name, as a `Status` or a list, stays as it is.
+/// Converts a response body to `PartialObjectMetadata`. A body without a name, such as a `Status` or a list, is left
+/// unchanged.
 fn metadata_only(body: Bytes) -> Bytes {
     match serde_json::from_slice::<Value>(&body) {
         Ok(object) if object["metadata"]["name"].is_string() => partial(object).to_string().into(),
@@ -142,23 +141,23 @@ fn whole_collection(call: &Call, deletion: Deletion) -> Result<resource::Verb, S
     })
 }
 
-/// Handles keys that occur twice, by `fieldValidation`: returns an error, warnings, or nothing. An error also names the
-/// unknown fields of a whole object, because nobody looks for them after it.
+/// Handles duplicate keys according to `fieldValidation`: returns an error, warnings, or nothing. The error also lists
+/// the unknown fields of a whole object, because the request fails before the later check for them.
 fn duplicates(
-    place: &ResourcePath,
+    path: &ResourcePath,
     document: &Document,
     is_whole: bool,
     options: &Options,
 ) -> Result<Vec<String>, Status> {
-    let told: Vec<String> = document
+    let messages: Vec<String> = document
         .duplicates
         .iter()
         .map(|path| format!("duplicate field {path:?}"))
         .collect();
     match options.field_validation.as_str() {
         "Ignore" => Ok(Vec::new()),
-        "Strict" if !told.is_empty() => {
-            let row = place.kind.row();
+        "Strict" if !messages.is_empty() => {
+            let row = path.kind.row();
             let (kind, version) = (row.kind, row.version);
             let schema = schema::root(&row.api_version(), kind).filter(|_| is_whole);
             let problems = schema.map(|schema| strict::check(&document.value, schema));
@@ -166,12 +165,12 @@ fn duplicates(
                 .into_iter()
                 .flatten()
                 .map(|problem| problem.message);
-            let told: Vec<String> = unknown.chain(told).collect();
+            let messages: Vec<String> = unknown.chain(messages).collect();
             Err(Status::bad_request(format!(
                 "{kind} in version {version:?} cannot be handled as a {kind}: strict decoding error: {}",
-                told.join(", ")
+                messages.join(", ")
             )))
         }
-        _ => Ok(told),
+        _ => Ok(messages),
     }
 }

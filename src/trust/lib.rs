@@ -3,7 +3,7 @@
 //! Equal secrets give equal authorities, byte for byte, so they need not be stored. A cluster that lost all machines at
 //! once gets the same authorities again, and earlier kubeconfigs still work.
 //!
-//! This room is pure: the time and fresh random bytes are arguments. TLS itself is in `env/tls`.
+//! This crate is pure: the time and fresh random bytes are arguments. TLS itself is in `env/tls`.
 
 mod authority;
 mod client;
@@ -13,12 +13,13 @@ mod pod_key;
 mod request;
 mod seal;
 mod secret;
+mod subject;
 pub mod vault;
 mod worker;
 
 pub use authority::{Authorities, Leaf, Pair, Realm, Uses};
 pub use client::{ClientCertificate, issuers_fingerprint, issuers_realm};
-pub use issuer::{IssuerKeys, Unproven};
+pub use issuer::{IssuerKeys, VerifyError};
 pub use jwt::{PublicKey, TokenKeys, signers_fingerprint};
 pub use pod_key::PodKey;
 pub use request::{CertificateRequest, RequestError};

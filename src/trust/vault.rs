@@ -1,9 +1,9 @@
-//! [`SealedObject`]: encrypts what is kept outside of the cluster, so that nobody who reads it learns its content, and nobody who
-//! writes there can forge it.
+//! [`SealedObject`]: authenticated encryption for objects that are stored outside the cluster. Without the secret they
+//! can be neither read nor forged.
 //!
-//! AES-256-GCM in pieces, with a key of its own for each object: derived from the secret and from random bytes in the object's
-//! head. A piece's number and whether it is the last one are in its nonce, and the object's path is authenticated: so pieces can
-//! be neither left out nor exchanged, and no object can take another's place.
+//! An object is encrypted in pieces with AES-256-GCM. Its key is derived from the secret and from random bytes in the
+//! object's head. The nonce holds a piece's number and whether it is the last piece, and the object's path is
+//! authenticated. So pieces cannot be removed or reordered, and one object cannot replace another.
 //!
 //! ```text
 //! "kagero sealed 1\n"   fingerprint of the secret (8)   random bytes (32)   piece   piece   …   last piece
@@ -13,7 +13,7 @@ use ring::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 
 use crate::secret::{ClusterSecret, derive, fingerprint};
 
-/// What every sealed object begins with.
+/// The first bytes of every sealed object.
 const MAGIC: &[u8; 16] = b"kagero sealed 1\n";
 const FINGERPRINT_BYTES: usize = 8;
 const SALT_BYTES: usize = 32;
@@ -33,20 +33,20 @@ pub struct SealedObject {
 
 /// Why an object cannot be opened.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Unopened {
-    /// It is not encrypted. Anybody could have written it.
+pub enum OpenError {
+    /// The object is not encrypted, so its origin cannot be verified.
     #[error("it is not encrypted, so anybody may have written it")]
     Open,
     /// It was sealed with a secret that this node does not have.
     #[error("it was encrypted with another cluster secret ({0})")]
     Secret(String),
-    /// Its content was changed, or it is another object's.
+    /// The content was changed, or belongs to an object with another path.
     #[error("it was changed, cut off or renamed")]
     Changed,
 }
 
 impl SealedObject {
-    /// Begins a new object. Returns its head, too. `salt` is fresh random bytes.
+    /// Starts a new object, and also returns its head. `salt` must be fresh random bytes.
     pub fn create(secret: &ClusterSecret, path: &str, salt: [u8; SALT_BYTES]) -> (Vec<u8>, Self) {
         let newest = secret.all().next().expect("there is one");
         let head = [&MAGIC[..], fingerprint(newest).as_bytes(), &salt].concat();
@@ -54,15 +54,15 @@ impl SealedObject {
     }
 
     /// Opens an object that begins with these bytes.
-    pub fn open(secret: &ClusterSecret, path: &str, begin: &[u8]) -> Result<Self, Unopened> {
-        let rest = begin.strip_prefix(MAGIC).ok_or(Unopened::Open)?;
+    pub fn open(secret: &ClusterSecret, path: &str, begin: &[u8]) -> Result<Self, OpenError> {
+        let rest = begin.strip_prefix(MAGIC).ok_or(OpenError::Open)?;
         let (name, rest) = rest
             .split_at_checked(FINGERPRINT_BYTES)
-            .ok_or(Unopened::Changed)?;
-        let salt = rest.get(..SALT_BYTES).ok_or(Unopened::Changed)?;
+            .ok_or(OpenError::Changed)?;
+        let salt = rest.get(..SALT_BYTES).ok_or(OpenError::Changed)?;
         let mut all = secret.all();
         let secret = all.find(|secret| fingerprint(secret).as_bytes() == name);
-        let other = || Unopened::Secret(String::from_utf8_lossy(name).into_owned());
+        let other = || OpenError::Secret(String::from_utf8_lossy(name).into_owned());
         Ok(Self::new(secret.ok_or_else(other)?, path, salt))
     }
 
@@ -77,7 +77,7 @@ impl SealedObject {
         }
     }
 
-    /// Each number is used once, and no other object has this key.
+    /// The nonce of the next piece. It is unique, because each number is used once and no other object has this key.
     fn nonce(&mut self, is_last: bool) -> Nonce {
         let mut nonce = [0; 12];
         nonce[..4].copy_from_slice(&self.pieces.to_be_bytes());
@@ -100,10 +100,10 @@ impl SealedObject {
         &mut self,
         piece: &'a mut [u8],
         is_last: bool,
-    ) -> Result<&'a [u8], Unopened> {
+    ) -> Result<&'a [u8], OpenError> {
         let nonce = self.nonce(is_last);
         let opened = self.key.open_in_place(nonce, Aad::from(&self.path), piece);
-        opened.map(|piece| &*piece).map_err(|_| Unopened::Changed)
+        opened.map(|piece| &*piece).map_err(|_| OpenError::Changed)
     }
 }
 
@@ -131,7 +131,7 @@ mod tests {
         secret: &ClusterSecret,
         path: &str,
         (head, pieces): &(Vec<u8>, Vec<Vec<u8>>),
-    ) -> Result<Vec<u8>, Unopened> {
+    ) -> Result<Vec<u8>, OpenError> {
         let mut object = SealedObject::open(secret, path, head)?;
         let mut content = Vec::new();
         for (index, piece) in pieces.iter().enumerate() {
@@ -162,14 +162,14 @@ mod tests {
             vec![one, Vec::new()],
         ] {
             let opened = open(&both, "a", &(head.clone(), changed));
-            assert_eq!(opened, Err(Unopened::Changed));
+            assert_eq!(opened, Err(OpenError::Changed));
         }
-        assert_eq!(open(&both, "b", &sealed), Err(Unopened::Changed));
+        assert_eq!(open(&both, "b", &sealed), Err(OpenError::Changed));
         let plain = (b"{}".to_vec(), Vec::new());
-        assert_eq!(open(&both, "a", &plain), Err(Unopened::Open));
+        assert_eq!(open(&both, "a", &plain), Err(OpenError::Open));
         assert_eq!(
             open(&both, "a", &(head[..20].to_vec(), Vec::new())),
-            Err(Unopened::Changed)
+            Err(OpenError::Changed)
         );
     }
 }

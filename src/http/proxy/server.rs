@@ -8,24 +8,24 @@ use crate::http::route::ResourcePath;
 use crate::resource::Status;
 use crate::store::View;
 
-/// The port of a pod that names none.
+/// The default port, for a pod that declares no ports.
 const HTTP: u16 = 80;
 
-/// A program that answers HTTP.
+/// An HTTP server in a pod.
 #[derive(Debug)]
 pub(super) struct Server {
     pub(super) open: OpenStream,
     pub(super) has_tls: bool,
 }
 
-/// The name of an object or port, split.
-struct Wanted<'a> {
+/// The parts of `[https:|http:]NAME[:PORT]`.
+struct ProxyName<'a> {
     has_tls: bool,
     name: &'a str,
     port: &'a str,
 }
 
-impl<'a> Wanted<'a> {
+impl<'a> ProxyName<'a> {
     fn parse(text: &'a str) -> Option<Self> {
         let parts: Vec<&str> = text.split(':').collect();
         let (scheme, name, port) = match parts[..] {
@@ -44,14 +44,14 @@ impl<'a> Wanted<'a> {
 }
 
 impl Server {
-    /// Finds the pod, or one of those behind a Service. `turn` decides which one.
-    pub(super) fn find(view: &View, place: &ResourcePath, turn: usize) -> Result<Self, Status> {
-        let text = place.name.as_deref().unwrap_or_default();
-        let namespace = place.namespace.as_deref().unwrap_or_default();
-        let wanted = Wanted::parse(text);
+    /// Finds the named pod, or one of the pods behind a Service. `turn` selects among a Service's pods.
+    pub(super) fn find(view: &View, path: &ResourcePath, turn: usize) -> Result<Self, Status> {
+        let text = path.name.as_deref().unwrap_or_default();
+        let namespace = path.namespace.as_deref().unwrap_or_default();
+        let wanted = ProxyName::parse(text);
         let wanted =
             wanted.ok_or_else(|| Status::bad_request(format!("invalid request {text:?}")))?;
-        let kind = place.kind.row();
+        let kind = path.kind.row();
         let open = if kind.plural == "services" {
             match behind(view, namespace, wanted.name, wanted.port, turn)? {
                 Listening::Pod(open) => open,

@@ -1,4 +1,4 @@
-//! Logins of all three clouds, from servers that answer as the clouds' documentation says.
+//! Tests registry logins for all three clouds, against fake servers that follow the clouds' documentation.
 
 use std::rc::Rc;
 
@@ -12,7 +12,7 @@ use crate::env::cloud::{Web, aws, azure, gcp};
 
 fn answer(request: &Request<Bytes>) -> Response<Bytes> {
     let header = |name: &str| request.headers()[name].to_str().unwrap();
-    let said = match &*request.uri().to_string() {
+    let content = match &*request.uri().to_string() {
         "https://api.ecr.ap-south-1.amazonaws.com/" => {
             assert!(header("authorization").contains("/ap-south-1/ecr/aws4_request"));
             assert!(
@@ -34,16 +34,16 @@ fn answer(request: &Request<Bytes>) -> Response<Bytes> {
         }
         _ => return State::default().answer("n1", request),
     };
-    Response::new(said.to_string().into())
+    Response::new(content.to_string().into())
 }
 
 #[actix::test]
 async fn each_cloud_gives_a_login_to_its_own_registry_and_to_no_other() {
     let web = Web::without_network(Rc::new(|request| Box::pin(async move { answer(&request) })));
     let (web, clock) = (web.unwrap(), Rc::new(SystemClock::new()));
-    let aws = aws::Aws::connect(web.clone(), aws::Places::default(), clock.clone()).await;
-    let azure = azure::Azure::connect(web.clone(), azure::Places::default(), clock).await;
-    let gcp = gcp::Gcp::connect(web, gcp::Places::default()).await;
+    let aws = aws::Aws::connect(web.clone(), aws::Urls::default(), clock.clone()).await;
+    let azure = azure::Azure::connect(web.clone(), azure::Urls::default(), clock).await;
+    let gcp = gcp::Gcp::connect(web, gcp::Urls::default()).await;
     let all: [(&dyn Cloud, _, _); 3] = [
         (&aws.unwrap(), "1.dkr.ecr.ap-south-1.amazonaws.com", "ecr"),
         (&azure.unwrap(), "shop.azurecr.io", "acr"),

@@ -1,5 +1,5 @@
-//! [`Wanted`]: what a request for another API server wants to do, by the rules with which such servers read it themselves
-//! (`k8s.io/apiserver/pkg/endpoints/request/requestinfo.go`).
+//! [`RequestInfo`]: the verb and resource of a request for an extension API server. The path is parsed by the same rules
+//! that such servers use (`k8s.io/apiserver/pkg/endpoints/request/requestinfo.go`).
 
 use actix_web::http::Method;
 
@@ -9,25 +9,25 @@ use super::super::selection::required_name;
 use crate::resource::Status;
 use crate::resource::rbac::{Access, Target};
 
-/// What a request wants.
+/// The parsed verb and target of a request.
 #[derive(Debug, Default)]
-pub(super) struct Wanted {
+pub(super) struct RequestInfo {
     verb: String,
-    /// If it is no resource.
+    /// The path of a non-resource request.
     path: String,
     group: String,
-    /// "" for a path.
+    /// "" for a non-resource request.
     resource: String,
     subresource: String,
     namespace: String,
     name: String,
 }
 
-impl Wanted {
-    /// Reads a path, which starts with `/apis/GROUP/VERSION` unless it is no resource.
+impl RequestInfo {
+    /// Parses a path. The path of a resource starts with `/apis/GROUP/VERSION`.
     pub(super) fn of(method: &Method, path: &str, query: &Query) -> Result<Self, Status> {
         let parts: Vec<&str> = path.trim_matches('/').split('/').collect();
-        // What is still encoded here may be another path for the other server.
+        // The extension server might decode remaining escapes, and so see a different path.
         let is_unclear =
             |part: &&str| part.is_empty() || part.contains('%') || [".", ".."].contains(part);
         if parts.iter().any(is_unclear) {
@@ -69,8 +69,8 @@ impl Wanted {
             _ => return Err(Status::method_not_allowed()),
         };
         let name = match verb {
-            // A client that may read only one object may also list and watch that one. The right to create or delete
-            // one must not be enough for others.
+            // A client that may read only one object may also list and watch that object. But permission to create or
+            // delete one object must not extend to other objects.
             "list" | "watch" => required_name(query.text("fieldSelector"))
                 .unwrap_or_default()
                 .to_owned(),
@@ -87,7 +87,7 @@ impl Wanted {
         })
     }
 
-    /// The right that it needs.
+    /// The permission that the request needs.
     pub(super) fn access(&self) -> Access<'_> {
         let target = if self.resource.is_empty() {
             Target::Path(&self.path)
@@ -106,7 +106,7 @@ impl Wanted {
         }
     }
 
-    /// Whether the answer may go on for as long as the client wants. Kubernetes sets no time limit for the same ones.
+    /// Whether this is a long-running request, which has no timeout. Kubernetes exempts the same requests.
     pub(super) fn lasts(&self) -> bool {
         const PARTS: [&str; 5] = ["attach", "exec", "log", "portforward", "proxy"];
         ["watch", "proxy"].contains(&self.verb.as_str())
@@ -130,24 +130,21 @@ mod tests {
     fn read(method: &Method, path: &str) -> Result<String, Status> {
         let (path, query) = path.split_once('?').unwrap_or((path, ""));
         let query = Query::parse(query).unwrap();
-        let wanted = Wanted::of(method, &format!("/apis/g/v1{path}"), &query)?;
-        Ok(match wanted.access().target {
-            Target::Path(path) => format!("{} {path}", wanted.verb),
+        let info = RequestInfo::of(method, &format!("/apis/g/v1{path}"), &query)?;
+        Ok(match info.access().target {
+            Target::Path(path) => format!("{} {path}", info.verb),
             Target::Resource {
                 resource,
                 subresource,
                 namespace,
                 name,
                 ..
-            } => format!(
-                "{} {resource}/{subresource} {namespace}/{name}",
-                wanted.verb
-            ),
+            } => format!("{} {resource}/{subresource} {namespace}/{name}", info.verb),
         })
     }
 
     #[test]
-    fn paths_say_what_is_wanted() {
+    fn verb_and_resource_are_parsed_from_the_path() {
         let cases = [
             (Method::GET, "", "get /apis/g/v1"),
             (Method::GET, "/frogs", "list frogs/ /"),
@@ -198,15 +195,15 @@ mod tests {
     #[test]
     fn logs_may_be_followed_for_hours() {
         let lasts = |path: &str| {
-            let wanted = Wanted::of(&Method::GET, path, &Query::default());
-            wanted.unwrap().lasts()
+            let info = RequestInfo::of(&Method::GET, path, &Query::default());
+            info.unwrap().lasts()
         };
         assert!(lasts("/apis/g/v1/namespaces/a/frogs/b/log"));
         assert!(!lasts("/apis/g/v1/namespaces/a/frogs/b"));
     }
 
     #[test]
-    fn a_path_that_another_server_may_read_otherwise_is_refused() {
+    fn an_ambiguous_path_is_refused() {
         for path in [
             "/namespaces/a/../b/frogs",
             "/frogs/./b",
