@@ -69,7 +69,7 @@ pub enum Answer {
     Conflict,
     /// The revision of the list; then name, revision and content of each object.
     Listed(Revision, Vec<(String, Revision, Content)>),
-    /// No answer: the request may have been carried out, may still be, or not.
+    /// No answer: the request may have taken effect, may take effect later, or may never do so.
     Unknown,
 }
 
@@ -97,7 +97,7 @@ pub struct Operation {
 pub enum Line {
     /// ADDED: the object's name, revision and content.
     Added(String, Revision, Content),
-    /// MODIFIED: the same.
+    /// MODIFIED: the object's name, revision and content.
     Modified(String, Revision, Content),
     /// DELETED: the object's name, the revision of its deletion, and its last content.
     Deleted(String, Revision, Content),
@@ -131,7 +131,7 @@ pub struct Chain {
     pub legs: Vec<Leg>,
 }
 
-/// How far a watcher has come.
+/// The progress of a watcher.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Position {
     /// The label by which it selects objects, if it does.
@@ -148,7 +148,7 @@ pub struct History {
     pub operations: Vec<Operation>,
     /// Watches that have ended, with the run or with a 410.
     pub chains: Vec<Chain>,
-    /// How far each watcher has come.
+    /// The progress of each watcher.
     pub positions: BTreeMap<usize, Position>,
 }
 

@@ -1,4 +1,4 @@
-//! [`World`]: what scenarios, clients and checkers share in one run, which are the machines, the nodes' published
+//! [`World`]: the state that scenarios, clients and checkers share in one run: the machines, the nodes' published
 //! state, the histories and the counters.
 //!
 //! It cannot stop or start a host, because only turmoil's owner can: scenarios ask for a fault with [`World::inflict`],
@@ -83,9 +83,9 @@ struct Inner {
     coverage: RefCell<Coverage>,
     raft: RefCell<Since>,
     history: RefCell<History>,
-    truth: RefCell<AppliedHistory>,
+    applied_history: RefCell<AppliedHistory>,
     elapsed: Cell<Duration>,
-    calm: RefCell<QuietPeriod>,
+    quiet_period: RefCell<QuietPeriod>,
     meter: RefCell<Meter>,
 }
 
@@ -98,7 +98,7 @@ pub(crate) enum Storm {
     /// The schedule begins with the next step.
     Asked,
     /// Faults are being injected.
-    Raging,
+    Active,
     /// All faults have ended.
     Over,
 }
@@ -116,7 +116,7 @@ impl World {
             processes: RefCell::default(),
             cuts: Cuts::default(),
             clients: OnceCell::new(),
-            cloud: SimCloud::new(plan.seed, plan.names(), plan.cloud_tells),
+            cloud: SimCloud::new(plan.seed, plan.names(), plan.cloud_reports_state),
             bucket: Bucket::default(),
             faults: RefCell::default(),
             chance: RefCell::new(StdRng::seed_from_u64(plan.seed ^ SCENARIO_STREAM)),
@@ -132,9 +132,9 @@ impl World {
             coverage: RefCell::default(),
             raft: RefCell::default(),
             history: RefCell::default(),
-            truth: RefCell::default(),
+            applied_history: RefCell::default(),
             elapsed: Cell::default(),
-            calm: RefCell::default(),
+            quiet_period: RefCell::default(),
             meter: RefCell::default(),
         };
         Self {
@@ -203,11 +203,11 @@ impl World {
             .collect()
     }
 
-    /// Calls `look` with each running node's published state, without copying it.
-    pub(crate) fn for_each_known(&self, mut look: impl FnMut(&str, &ClusterView, &Process)) {
+    /// Calls `visit` with each running node's published state, without copying it.
+    pub(crate) fn for_each_known(&self, mut visit: impl FnMut(&str, &ClusterView, &Process)) {
         for (name, process) in self.inner.processes.borrow().iter() {
             if let Some(known) = process.known.borrow().as_ref() {
-                look(name, known, process);
+                visit(name, known, process);
             }
         }
     }
@@ -314,18 +314,18 @@ impl World {
     }
 
     /// Writes a line into the trace.
-    pub fn note(&self, what: &str) {
-        self.inner.trace.note(what);
+    pub fn note(&self, text: &str) {
+        self.inner.trace.note(text);
     }
 
     /// Writes a line into the trace at a given time; for the driver, which runs outside of simulated time.
-    pub(crate) fn note_at(&self, at: Duration, what: &str) {
-        self.inner.trace.note_at(at, what);
+    pub(crate) fn note_at(&self, at: Duration, text: &str) {
+        self.inner.trace.note_at(at, text);
     }
 
     /// Adds to a coverage counter.
-    pub fn count(&self, what: &str, times: u64) {
-        self.inner.coverage.borrow_mut().add(what, times);
+    pub fn count(&self, text: &str, times: u64) {
+        self.inner.coverage.borrow_mut().add(text, times);
     }
 
     /// The coverage counters so far.
@@ -339,8 +339,8 @@ impl World {
     }
 
     /// What the replicas applied.
-    pub(crate) fn truth(&self) -> std::cell::RefMut<'_, AppliedHistory> {
-        self.inner.truth.borrow_mut()
+    pub(crate) fn applied_history(&self) -> std::cell::RefMut<'_, AppliedHistory> {
+        self.inner.applied_history.borrow_mut()
     }
 
     /// Tells the meter that a process started, or that the previous one died.
@@ -362,7 +362,7 @@ impl World {
         }
         let alive = self.incarnations().into_values().collect();
         let (now, voters) = (self.elapsed(), self.plan().voters);
-        self.with_seen(|meter, seen| meter.look(now, seen, &alive, voters));
+        self.with_seen(|meter, seen| meter.observe(now, seen, &alive, voters));
     }
 
     fn with_seen(&self, f: impl FnOnce(&mut Meter, &[Seen<'_>])) {
@@ -378,7 +378,7 @@ impl World {
     /// Notes that a client's write was acknowledged.
     pub(crate) fn measure_write(&self, revision: u64) {
         let now = turmoil::sim_elapsed().unwrap_or_default();
-        self.inner.calm.borrow_mut().on_served(now);
+        self.inner.quiet_period.borrow_mut().on_served(now);
         self.inner.meter.borrow_mut().on_acknowledged(now, revision);
     }
 
@@ -392,18 +392,18 @@ impl World {
         self.inner.meter.borrow_mut().on_disaster(self.elapsed());
     }
 
-    /// Starts to measure a recovery: everything that it needs is there, the operator's command included. It ends with
-    /// the first write that is acknowledged in the new epoch.
+    /// Starts to measure a recovery. Call it when all preconditions are met, including the operator's command. The
+    /// measurement ends with the first write that is acknowledged in the new epoch.
     pub fn measure_recovery(&self) {
         let now = self.elapsed();
-        self.inner.calm.borrow_mut().enable(now);
+        self.inner.quiet_period.borrow_mut().enable(now);
         self.with_seen(|meter, seen| meter.on_recovery(now, seen));
     }
 
     /// Notes that nothing prevents the cluster from serving any more, e.g. that the snapshot store has failed for the
     /// last time.
     pub fn note_can_serve(&self) {
-        self.inner.calm.borrow_mut().enable(self.elapsed());
+        self.inner.quiet_period.borrow_mut().enable(self.elapsed());
     }
 
     /// Reports the acknowledged writes that are missing at the end.
@@ -448,16 +448,16 @@ impl World {
 
     /// Notes that a fault began or ended; the quiet period begins after the last one.
     pub(crate) fn note_fault(&self, now: Duration, fault: &DriverAction) {
-        self.inner.calm.borrow_mut().on_fault(now, fault);
+        self.inner.quiet_period.borrow_mut().on_fault(now, fault);
     }
 
     /// The active faults, and when the last one began or ended.
-    pub(crate) fn calm(&self) -> Ref<'_, QuietPeriod> {
-        self.inner.calm.borrow()
+    pub(crate) fn quiet_period(&self) -> Ref<'_, QuietPeriod> {
+        self.inner.quiet_period.borrow()
     }
 
     /// Gives the trace each node's role, term and indexes.
-    pub(crate) fn tell_trace(&self) {
+    pub(crate) fn update_trace_columns(&self) {
         let trace = &self.inner.trace;
         if !trace.is_recording() {
             return;
@@ -475,8 +475,8 @@ impl World {
     }
 
     /// Notes what the scenario waits for, for the error of a run that reaches its time limit.
-    pub(crate) fn wait_for(&self, what: &str) {
-        what.clone_into(&mut self.inner.waiting.borrow_mut());
+    pub(crate) fn wait_for(&self, text: &str) {
+        text.clone_into(&mut self.inner.waiting.borrow_mut());
     }
 
     /// What the scenario waits for.
@@ -485,8 +485,8 @@ impl World {
     }
 
     /// Reports that a client saw a property violated; the run fails at the next step.
-    pub fn report_broken(&self, what: String) {
-        self.inner.broken.borrow_mut().get_or_insert(what);
+    pub fn report_broken(&self, text: String) {
+        self.inner.broken.borrow_mut().get_or_insert(text);
     }
 
     /// The first violation that a client reported, if any.
@@ -522,7 +522,7 @@ impl World {
     /// Allows containers on this machine to end because of its faults, until some time after the last of them is over.
     pub fn allow_container_ends(&self, machine: &str) {
         let now = turmoil::sim_elapsed().unwrap_or_else(|| self.elapsed());
-        self.inner.calm.borrow_mut().disturb(now, machine);
+        self.inner.quiet_period.borrow_mut().disturb(now, machine);
     }
 
     /// Allows containers to end on any machine from now on, because a client changes the workload.
@@ -532,8 +532,8 @@ impl World {
 
     /// Whether a container on this machine may end; `started` is when it was started.
     pub(crate) fn may_stop(&self, machine: &str, started: Duration) -> bool {
-        let (now, calm) = (self.elapsed(), self.calm());
-        let may = calm.may_stop(now, machine) || calm.may_be_too_many(now, started);
+        let (now, quiet_period) = (self.elapsed(), self.quiet_period());
+        let may = quiet_period.may_stop(now, machine) || quiet_period.may_be_too_many(now, started);
         self.inner.workload_changes.get() || may
     }
 

@@ -5,21 +5,21 @@ use sim::run::scenarios::find;
 use sim::world::faults::{Fault, Schedule};
 
 /// Kinds of faults that were added after these seeds had failed.
-const YOUNGER: [Fault; 2] = [Fault::Split, Fault::Link];
+const ADDED_LATER: [Fault; 2] = [Fault::Split, Fault::Link];
 
 /// Plays a seed without the faults that were added later.
 fn holds(name: &str, seed: u64) {
-    holds_without(&YOUNGER, name, seed);
+    holds_without(&ADDED_LATER, name, seed);
 }
 
 /// Plays a seed without the given kinds of faults, because they did not exist when it failed.
-fn holds_without(younger: &[Fault], name: &str, seed: u64) {
+fn holds_without(added_later: &[Fault], name: &str, seed: u64) {
     let scenario = find(name).expect("a scenario of that name");
     let drawn = scenario.plan(seed).schedule;
     let faults = drawn.faults().iter().copied();
     let then = Schedule::new(
         faults
-            .filter(|planned| !younger.contains(&planned.fault))
+            .filter(|planned| !added_later.contains(&planned.fault))
             .collect(),
     );
     if let Some(failure) = play_with(scenario, seed, Some(&then), true).failure {
@@ -66,14 +66,14 @@ fn each_object_of_a_deleted_collection_has_a_revision() {
     holds("spot_storm", 57);
 }
 
-/// Deleting a collection was planned again after a conflict, and deleted an object again that had been created anew.
+/// The deletion of a collection was planned again after a conflict, and deleted an object that had been re-created.
 #[test]
 fn deleting_a_collection_spares_objects_created_later() {
     holds("spot_storm", 36);
 }
 
-/// The session of a node's earlier process was the last to write that the node was silent, and the next process stayed
-/// NotReady for ever.
+/// The session of a node's previous process marked the node as silent after the next process had connected, and the
+/// node stayed NotReady forever.
 #[test]
 fn a_node_that_answers_becomes_ready() {
     holds("noticed_storm", 60_021);
@@ -98,13 +98,13 @@ fn a_worker_finds_the_api_without_seeds() {
     holds("noticed_storm", 70_001);
 }
 
-/// A pod was deleted after the snapshot from which a cluster was restored. It was neither started again nor given up.
+/// A pod was deleted after the snapshot from which a cluster was restored. It was neither started again nor removed.
 #[test]
 fn a_pod_whose_deletion_was_lost_starts_again() {
     holds("unique_over", 4);
 }
 
-/// The scenario expected that epoch 1 begins, but the store had made that claim and reported an error.
+/// The scenario expected epoch 1, but the object store had saved the claim for that epoch and reported an error.
 #[test]
 fn an_epoch_whose_claim_reported_an_error_is_skipped() {
     holds("late_survivor", 800_039);

@@ -9,7 +9,7 @@ fn two_processes_give_the_same_traces() {
         .args(["repeat", "--scenario", "partition", "--seeds", "20"])
         .output()
         .unwrap();
-    let said = String::from_utf8_lossy(&output.stdout);
-    assert!(output.status.success(), "{said}");
-    assert_eq!(said.lines().count(), 21, "{said}");
+    let stdout_text = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success(), "{stdout_text}");
+    assert_eq!(stdout_text.lines().count(), 21, "{stdout_text}");
 }

@@ -20,9 +20,9 @@ fn play_and_pass(name: &str, seed: u64) -> Vec<String> {
     played.lines
 }
 
-fn assert_saw(lines: &[String], what: &str) {
-    let saw = lines.iter().any(|line| line.contains(what));
-    assert!(saw, "the trace has no {what:?}");
+fn assert_saw(lines: &[String], expected: &str) {
+    let saw = lines.iter().any(|line| line.contains(expected));
+    assert!(saw, "the trace has no {expected:?}");
 }
 
 #[test]
@@ -49,7 +49,7 @@ fn a_rollout_continues_while_a_machine_vanishes() {
 }
 
 #[test]
-fn a_service_leads_to_living_pods_while_a_machine_vanishes() {
+fn a_service_forwards_to_running_pods_while_a_machine_vanishes() {
     play_and_pass("services", SEED);
 }
 
@@ -144,7 +144,7 @@ fn the_same_seed_gives_the_same_trace_and_another_seed_another() {
 }
 
 #[test]
-fn a_storm_with_real_tls_repeats_and_the_leader_sees_the_lies() {
+fn a_storm_with_real_tls_repeats_and_the_leader_gets_forged_reports() {
     let [first, second] = [SEED; 2].map(|seed| play_and_pass("tls_storm", seed));
     assert_saw(&first, "a worker spoke of pods that it does not have");
     assert_eq!(divergence(&first, &second), None);

@@ -11,11 +11,11 @@ use super::testbed::Testbed;
 use crate::clients::Environment;
 use crate::world::faults::Target;
 
-/// How long a complete cluster is left alone before the next kill.
-const CALM_MS: (u64, u64) = (300, 1_300);
+/// How long the cluster runs with all its members before the next kill.
+const PAUSE_MS: (u64, u64) = (300, 1_300);
 /// The run fails if writes are not served again within this time, which is enough for many elections.
 const SERVED_MAX: Duration = Duration::from_secs(30);
-const LOOK: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Kills this many leaders.
 pub(super) async fn kill_leaders(
@@ -25,9 +25,9 @@ pub(super) async fn kill_leaders(
 ) -> Result<()> {
     for _ in 0..times {
         until_whole(testbed, status_probe).await?;
-        testbed.sleep_random(CALM_MS.0..=CALM_MS.1).await;
-        testbed.revive()?;
-        let survey = status_probe.look(testbed, &[].into()).await?;
+        testbed.sleep_random(PAUSE_MS.0..=PAUSE_MS.1).await;
+        testbed.restart_exited()?;
+        let survey = status_probe.take_survey(testbed, &[].into()).await?;
         let leader = survey.and_then(|survey| survey.find(Target::Leader));
         let Some(leader) = leader else {
             // The leader has stepped down meanwhile; the next round finds the new one.
@@ -44,7 +44,7 @@ pub(super) async fn kill_leaders(
             if testbed.elapsed() > killed + SERVED_MAX {
                 bail!("no write was served within {SERVED_MAX:?} of the death of {leader}");
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         // The new process proves that the old one is dead. Start it only now, so that it takes no CPU time from the
         // election.

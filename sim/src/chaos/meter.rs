@@ -15,11 +15,11 @@ use crate::measure::figures::{Figure, Figures};
 pub(super) struct Meter {
     figures: Figures,
     outages: u64,
-    /// When the leader died, while no write has been served since.
+    /// When the leader died; `None` once a write has been served again.
     outage: Option<Duration>,
     /// The voter that died, and when.
     lost: Option<(String, Duration)>,
-    /// When the lost voter's machine had a process again, which proves the death.
+    /// When a new process started on the lost voter's machine. This proves that the voter is dead.
     proof: Option<Duration>,
     /// The voters and the leader, as last reported.
     voters: BTreeSet<String>,
@@ -57,7 +57,7 @@ impl Meter {
     }
 
     /// Notes the leader and the voters that a leader reported, when not all voters run.
-    pub(super) fn on_told(&mut self, leader: &str, voters: BTreeSet<String>) {
+    pub(super) fn on_status(&mut self, leader: &str, voters: BTreeSet<String>) {
         leader.clone_into(&mut self.leader);
         self.voters = voters;
     }
@@ -138,7 +138,7 @@ mod tests {
         meter.on_death("n3", at(100));
         meter.on_start("n5", at(200));
         meter.on_start("n3", at(1_100));
-        meter.on_told("n1", names(&["n1", "n2", "n3"]));
+        meter.on_status("n1", names(&["n1", "n2", "n3"]));
         meter.on_whole("n1", names(&["n1", "n2", "n4"]), at(2_500));
         let both = [
             (Figure::FullRedundancy, 2_400),

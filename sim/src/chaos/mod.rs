@@ -86,9 +86,9 @@ pub struct ChaosArgs {
 
 /// The result of one run.
 #[derive(Debug, Default, Serialize, Deserialize)]
-struct Ran {
+struct RunResult {
     failure: Option<String>,
-    /// How slow and lossy lines were made.
+    /// The tools that were used to slow down links and drop packets.
     fault_tools: String,
     coverage: Coverage,
     figures: Figures,
@@ -99,8 +99,8 @@ struct Ran {
 pub fn run(args: &ChaosArgs) -> Result<bool> {
     let kagero = kagero(args.kagero.as_deref())?;
     if args.inside {
-        let ran = run::run(args, &kagero)?;
-        println!("{}", serde_json::to_string(&ran)?);
+        let result = run::run(args, &kagero)?;
+        println!("{}", serde_json::to_string(&result)?);
         return Ok(true);
     }
     ensure!(
@@ -117,27 +117,27 @@ pub fn run(args: &ChaosArgs) -> Result<bool> {
             "missing: {tool}; on Debian: apt-get install {package}"
         );
     }
-    let mut sum = Ran::default();
+    let mut sum = RunResult::default();
     let mut failed = 0_u64;
     for seed in args.seed..args.seed.saturating_add(args.seeds) {
-        let ran = run_seed(args, seed, &kagero)?;
-        tell(args, seed, &kagero, &ran)?;
-        failed += u64::from(ran.failure.is_some());
-        sum.coverage.merge(&ran.coverage);
-        sum.figures.merge(&ran.figures);
-        sum.took += ran.took;
-        sum.fault_tools = ran.fault_tools;
+        let result = run_seed(args, seed, &kagero)?;
+        print_seed(args, seed, &kagero, &result)?;
+        failed += u64::from(result.failure.is_some());
+        sum.coverage.merge(&result.coverage);
+        sum.figures.merge(&result.figures);
+        sum.took += result.took;
+        sum.fault_tools = result.fault_tools;
     }
-    conclude(args, &kagero, &sum, failed)?;
+    print_summary(args, &kagero, &sum, failed)?;
     Ok(failed == 0)
 }
 
 /// The program to test, as an absolute path.
-fn kagero(said: Option<&Path>) -> Result<PathBuf> {
+fn kagero(requested: Option<&Path>) -> Result<PathBuf> {
     let here = std::env::current_exe()?;
     let folder = here.parent().context("a program is in a folder")?;
-    let candidates = match said {
-        Some(said) => vec![said.to_owned()],
+    let candidates = match requested {
+        Some(requested) => vec![requested.to_owned()],
         None => vec![folder.join("kagero"), folder.join("../debug/kagero")],
     };
     let found = candidates.iter().find(|path| path.is_file());
@@ -147,8 +147,8 @@ fn kagero(said: Option<&Path>) -> Result<PathBuf> {
     found.canonicalize().context("its path")
 }
 
-/// Makes one run, in namespaces of its own.
-fn run_seed(args: &ChaosArgs, seed: u64, kagero: &Path) -> Result<Ran> {
+/// Runs one seed in new namespaces.
+fn run_seed(args: &ChaosArgs, seed: u64, kagero: &Path) -> Result<RunResult> {
     let scenario = args.scenario.to_possible_value();
     let scenario = scenario.context("a scenario has a name")?;
     let mut child = Command::new("unshare")
@@ -172,9 +172,9 @@ fn run_seed(args: &ChaosArgs, seed: u64, kagero: &Path) -> Result<Ran> {
     let output = child.wait_with_output()?;
     drop(held_open);
     if !output.status.success() {
-        return Ok(Ran {
+        return Ok(RunResult {
             failure: Some(format!("the run itself ended with {}", output.status)),
-            ..Ran::default()
+            ..RunResult::default()
         });
     }
     serde_json::from_slice(&output.stdout).context("a run prints its result as JSON")
@@ -185,17 +185,17 @@ fn logs(args: &ChaosArgs, seed: u64) -> PathBuf {
 }
 
 /// Prints the result of one seed.
-fn tell(args: &ChaosArgs, seed: u64, kagero: &Path, ran: &Ran) -> Result<()> {
+fn print_seed(args: &ChaosArgs, seed: u64, kagero: &Path, result: &RunResult) -> Result<()> {
     let mut out = std::io::stderr().lock();
-    let seconds = ran.took.as_secs();
-    let faults = ran.coverage.sum("fault");
-    let Some(failure) = &ran.failure else {
+    let seconds = result.took.as_secs();
+    let faults = result.coverage.sum("fault");
+    let Some(failure) = &result.failure else {
         writeln!(out, "chaos {seed}: held ({faults} faults, {seconds} s)")?;
         return Ok(());
     };
     writeln!(out, "chaos {seed}: FAILED after {seconds} s: {failure}")?;
     writeln!(out, "logs and timeline: {}", logs(args, seed).display())?;
-    let how = match args.scenario {
+    let options = match args.scenario {
         Scenario::Storm => format!("storm --seconds {}", args.seconds),
         Scenario::LeaderKills => format!("leader-kills --times {}", args.times),
     };
@@ -203,13 +203,13 @@ fn tell(args: &ChaosArgs, seed: u64, kagero: &Path, ran: &Ran) -> Result<()> {
     writeln!(
         out,
         "the same schedule, not the same run, because time is real: \
-         target/sim/sim chaos --seed {seed} --scenario {how} --kagero {kagero}"
+         target/sim/sim chaos --seed {seed} --scenario {options} --kagero {kagero}"
     )?;
     Ok(())
 }
 
 /// Prints the results of all seeds; `tests/run` parses the last line.
-fn conclude(args: &ChaosArgs, kagero: &Path, sum: &Ran, failed: u64) -> Result<()> {
+fn print_summary(args: &ChaosArgs, kagero: &Path, sum: &RunResult, failed: u64) -> Result<()> {
     let mut out = std::io::stdout().lock();
     let distributions = sum.figures.distributions();
     if args.json {

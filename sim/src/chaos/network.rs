@@ -2,8 +2,8 @@
 //! network faults.
 //!
 //! Everything lives in the network and mount namespaces of the run's first process (`mod.rs`), so the host sees nothing
-//! of it, and it disappears with that process. Partitions are nftables rules inside a machine. Slow and lossy lines use
-//! `tc netem` at both ends of the veth pair. Without netem in the kernel, a slow line gets a low bandwidth (`tc tbf`:
+//! of it, and it disappears with that process. Partitions are nftables rules inside a machine. Slow and lossy links use
+//! `tc netem` at both ends of the veth pair. Without netem in the kernel, a slow link gets a low bandwidth (`tc tbf`:
 //! packets wait in its queue for the fault's latency at most, and are dropped if it is full), and nftables drops random
 //! packets.
 
@@ -18,17 +18,17 @@ use tokio::process::Command;
 const CLIENTS: &str = "10.77.0.254/24";
 /// Addresses of the machines, without that of the clients.
 const MACHINES: &str = "10.77.0.1-10.77.0.99";
-/// Bandwidth of a slow line without netem. A leader sends several times as much.
+/// Bandwidth of a slow link without netem. A leader sends several times as much.
 const THIN_RATE: &str = "256kbit";
-/// Burst size of such a line; a packet must fit into it.
+/// Burst size of such a link; a packet must fit into it.
 const THIN_BURST: &str = "4k";
 /// netem varies each delay by a quarter of it; this is the divisor.
 const JITTER_PART: u32 = 4;
 
-/// The faults of a machine's network line.
+/// The faults of a machine's network link.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Line {
-    /// Nothing passes.
+    /// All packets are dropped.
     pub(super) dead: bool,
     /// Packets of this machine do not reach other machines.
     pub(super) mute: bool,
@@ -56,26 +56,27 @@ pub(super) fn namespace(number: usize) -> String {
     format!("n{number}")
 }
 
-fn cable(number: usize) -> String {
+fn veth_name(number: usize) -> String {
     format!("cable{number}")
 }
 
 impl Network {
     /// Creates the network for this many machines.
     pub(super) async fn create(machines: usize) -> Result<Self> {
-        let ip = |words: String| async move { run("ip", &words).await };
+        let ip = |arguments: String| async move { run("ip", &arguments).await };
         ip("link set lo up".to_owned()).await?;
         ip("link add hub type bridge".to_owned()).await?;
         ip(format!("address add {CLIENTS} dev hub")).await?;
         ip("link set hub up".to_owned()).await?;
         for number in 1..=machines {
-            let (space, cable, address) = (namespace(number), cable(number), address(number));
+            let (space, veth_name, address) =
+                (namespace(number), veth_name(number), address(number));
             ip(format!("netns add {space}")).await?;
             ip(format!(
-                "link add {cable} type veth peer name eth0 netns {space}"
+                "link add {veth_name} type veth peer name eth0 netns {space}"
             ))
             .await?;
-            ip(format!("link set {cable} master hub up")).await?;
+            ip(format!("link set {veth_name} master hub up")).await?;
             ip(format!("-n {space} address add {address}/24 dev eth0")).await?;
             ip(format!("-n {space} link set eth0 up")).await?;
             ip(format!("-n {space} link set lo up")).await?;
@@ -88,7 +89,7 @@ impl Network {
         Ok(Self { has_netem })
     }
 
-    /// How slow and lossy lines are made on this kernel.
+    /// The tools that slow down links and drop packets on this kernel.
     pub(super) fn fault_tools(self) -> &'static str {
         if self.has_netem {
             "tc netem"
@@ -97,22 +98,25 @@ impl Network {
         }
     }
 
-    /// Applies these faults to a machine's line.
+    /// Applies these faults to a machine's link.
     pub(super) async fn set(self, number: usize, line: Line) -> Result<()> {
         let state = if line.dead { "down" } else { "up" };
-        run("ip", &format!("link set {} {state}", cable(number))).await?;
+        run("ip", &format!("link set {} {state}", veth_name(number))).await?;
         if line.dead {
             return Ok(());
         }
         let loss = if self.has_netem { 0 } else { line.loss_percent };
         nft(number, &rules(line, loss)).await?;
-        let how = self.discipline(line).unwrap_or_else(|| "pfifo".to_owned());
+        let qdisc = self.discipline(line).unwrap_or_else(|| "pfifo".to_owned());
         let ends = [
-            format!("qdisc replace dev {} root {how}", cable(number)),
-            format!("-n {} qdisc replace dev eth0 root {how}", namespace(number)),
+            format!("qdisc replace dev {} root {qdisc}", veth_name(number)),
+            format!(
+                "-n {} qdisc replace dev eth0 root {qdisc}",
+                namespace(number)
+            ),
         ];
-        for words in ends {
-            run("tc", &words).await?;
+        for arguments in ends {
+            run("tc", &arguments).await?;
         }
         Ok(())
     }
@@ -138,16 +142,16 @@ impl Network {
     }
 }
 
-/// The nftables rules of a machine whose line has these faults.
+/// The nftables rules of a machine whose link has these faults.
 fn rules(line: Line, loss_percent: u32) -> String {
     let mut rules = String::from("flush ruleset\ntable inet chaos {\n");
-    for (hook, own, whom, silent) in [
+    for (hook, own, address_match, silent) in [
         ("input", "iifname", "ip saddr", line.deaf),
         ("output", "oifname", "ip daddr", line.mute),
     ] {
         let mut chain = format!("type filter hook {hook} priority 0; {own} lo accept;");
         if silent {
-            write!(chain, " {whom} {MACHINES} drop;").expect("a String takes all");
+            write!(chain, " {address_match} {MACHINES} drop;").expect("a String takes all");
         }
         if loss_percent > 0 {
             write!(chain, " numgen random mod 100 < {loss_percent} drop;")
@@ -160,13 +164,13 @@ fn rules(line: Line, loss_percent: u32) -> String {
 }
 
 /// Runs a command, which must succeed.
-async fn run(program: &str, words: &str) -> Result<()> {
+async fn run(program: &str, arguments: &str) -> Result<()> {
     let mut command = Command::new(program);
-    command.args(words.split(' '));
+    command.args(arguments.split(' '));
     let output = command.stdin(Stdio::null()).output().await;
     let output = output.with_context(|| format!("cannot run {program}"))?;
     let errors = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success(), "{program} {words}: {errors}");
+    ensure!(output.status.success(), "{program} {arguments}: {errors}");
     Ok(())
 }
 
@@ -201,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_are_made_by_netem_where_the_kernel_has_it() {
+    fn link_faults_use_netem_if_the_kernel_has_it() {
         let line = Line {
             slow_ms: 100,
             loss_percent: 7,

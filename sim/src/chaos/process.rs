@@ -19,7 +19,7 @@ pub(super) const SECRET: &str = "secret";
 /// The log line that contains the Raft identity.
 const STARTS: &str = "incarnation starts";
 
-/// A process that was started and not seen dead yet.
+/// A process that was started and is not known to have exited.
 #[derive(Debug)]
 pub(super) struct Process {
     child: Child,

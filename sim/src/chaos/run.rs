@@ -19,7 +19,7 @@ use super::status_probe::{StatusProbe, follow};
 use super::storm::Storm;
 use super::testbed::Testbed;
 use super::witness::Witnesses;
-use super::{ChaosArgs, Ran, Scenario};
+use super::{ChaosArgs, RunResult, Scenario};
 use crate::clients::{self, Environment};
 
 /// Number of machines: three voters and two standbys.
@@ -28,7 +28,7 @@ const MACHINES: usize = 5;
 const FILES: &str = "/run/chaos";
 
 /// Runs one seed. An error means that the run itself did not work; violations by the cluster are in the result.
-pub(super) fn run(args: &ChaosArgs, kagero: &Path) -> Result<Ran> {
+pub(super) fn run(args: &ChaosArgs, kagero: &Path) -> Result<RunResult> {
     ensure!(
         std::process::id() == 1,
         "--inside is for the process that `sim chaos` starts"
@@ -38,14 +38,14 @@ pub(super) fn run(args: &ChaosArgs, kagero: &Path) -> Result<Ran> {
         .build()?;
     LocalSet::new().block_on(&runtime, async {
         tokio::select! {
-            ran = play(args, kagero) => ran,
-            gone = starter_is_gone() => Err(gone),
+            result = play(args, kagero) => result,
+            gone = parent_exited() => Err(gone),
         }
     })
 }
 
 /// Waits until the process that started this one has ended.
-async fn starter_is_gone() -> anyhow::Error {
+async fn parent_exited() -> anyhow::Error {
     let watched = async {
         let stdin = std::io::stdin().as_fd().try_clone_to_owned()?;
         let mut pipe = tokio::net::unix::pipe::Receiver::from_owned_fd(stdin)?;
@@ -57,7 +57,7 @@ async fn starter_is_gone() -> anyhow::Error {
     }
 }
 
-async fn play(args: &ChaosArgs, kagero: &Path) -> Result<Ran> {
+async fn play(args: &ChaosArgs, kagero: &Path) -> Result<RunResult> {
     // Named network namespaces need files in /run; mount a private one to hide them from the host.
     let mut mount = Command::new("mount");
     let mounted = mount
@@ -76,7 +76,7 @@ async fn play(args: &ChaosArgs, kagero: &Path) -> Result<Ran> {
             .context("the failed run's logs cannot be kept")?;
     }
     let figures = testbed.meter().figures().clone();
-    Ok(Ran {
+    Ok(RunResult {
         failure,
         fault_tools: network.fault_tools().to_owned(),
         coverage: testbed.coverage(),
@@ -108,7 +108,7 @@ async fn chaos(args: &ChaosArgs, testbed: &Testbed) -> Result<()> {
             let machines = u8::try_from(MACHINES).context("a handful of machines")?;
             let schedule = draw(args.seed, machines, args.seconds);
             Storm::new(testbed, &mut status_probe, schedule, args.seconds)
-                .rage()
+                .inject_all()
                 .await?;
         }
         Scenario::LeaderKills => kill_leaders(testbed, &mut status_probe, args.times).await?,

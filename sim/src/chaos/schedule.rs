@@ -1,8 +1,8 @@
 //! Draws the faults for real processes from a seed: what happens, when and to which machine.
 //!
 //! Each kind of fault comes once before any comes again, so a run that completes its first round has seen all kinds. It
-//! does not use the simulation's `faults::Schedule`, because that leaves out faults that are not safe in time, which
-//! must not happen in the first round. Besides, real networks lose packets; turmoil's does not.
+//! does not use the simulation's `faults::Schedule`, because that skips a fault that does not become safe soon enough,
+//! and the first round must skip none. Also, real networks lose packets, while turmoil's network does not.
 
 use std::fmt;
 
@@ -18,7 +18,7 @@ const STREAM: u64 = 0xfa17_5c4e_d01e_0003;
 const PAUSE_MS: (u64, u64) = (500, 3_500);
 /// Duration of a fault: from less than an election to more than the 10 s after which a silent voter is replaced.
 const LAST_MS: (u64, u64) = (200, 12_000);
-/// Added latency of a slow line, each way: from another continent's up to half an election timeout.
+/// Added one-way latency of a slow link: from an intercontinental latency up to half an election timeout.
 const SLOW_MS: (u32, u32) = (20, 200);
 /// Percentage of packets lost, each way. TCP turns these losses into delays.
 const LOSS_PERCENT: (u32, u32) = (5, 30);
@@ -26,7 +26,7 @@ const LOSS_PERCENT: (u32, u32) = (5, 30);
 /// A kind of fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Kind {
-    /// The machine's line is cut, then its process is killed (SIGKILL). It returns empty, as another boot.
+    /// The machine's link is cut, then its process is killed (SIGKILL). It returns empty, with a new boot id.
     Lose,
     /// The process is killed (SIGKILL) and started again at once. The kernel closes its connections.
     Restart,
@@ -68,7 +68,7 @@ pub(super) const KINDS: [&str; 9] = [
     "lose", "restart", "stop", "pause", "slow", "lossy", "cut-off", "mute", "deaf",
 ];
 
-/// The shortest duration in which the first round certainly fits.
+/// The shortest storm, in seconds, that always has time for the first round.
 pub(super) const SECONDS_MIN: u64 = (KINDS.len() as u64 * PAUSE_MS.1).div_ceil(1_000);
 
 /// A single fault.
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn a_seed_gives_its_schedule_and_a_longer_storm_begins_alike() {
+    fn a_seed_determines_the_schedule_and_a_longer_storm_extends_it() {
         assert_eq!(draw(7, 5, 60), draw(7, 5, 60));
         assert_ne!(draw(7, 5, 60), draw(8, 5, 60));
         let (short, long) = (draw(7, 5, 60), draw(7, 5, 600));

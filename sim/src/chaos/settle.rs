@@ -1,7 +1,7 @@
 //! The end of every run with real processes: the cluster must become complete in time, all acknowledged writes must
 //! exist, and the clients' histories must be correct.
 //!
-//! It corresponds to the simulation's `run/settle.rs`, with what can be known from outside.
+//! It corresponds to the simulation's `run/settle.rs`, but checks only what is visible from outside the processes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -21,7 +21,7 @@ use crate::run::scenarios::steps::ready_nodes;
 
 /// Members of a complete cluster of five machines: three voters and the two standbys that it keeps (`raft::Limits`).
 const MEMBERS: usize = 5;
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Watchers and witnesses must have received the last change within this time; they reconnect every few seconds.
 const CAUGHT_UP_MAX: Duration = Duration::from_secs(40);
 /// Attempts at the last write, because a client may still have a broken connection to a complete cluster.
@@ -32,11 +32,11 @@ pub(super) async fn until_whole(testbed: &Testbed, status_probe: &mut StatusProb
     let began = testbed.elapsed();
     let mut last = String::from("no leader answers");
     loop {
-        testbed.revive()?;
+        testbed.restart_exited()?;
         if let Some(broken) = testbed.broken() {
             bail!("{broken}");
         }
-        if let Some(survey) = status_probe.look(testbed, &BTreeSet::new()).await? {
+        if let Some(survey) = status_probe.take_survey(testbed, &BTreeSet::new()).await? {
             let ready = ready_nodes(&testbed.client(&survey.status.leader)).await;
             if survey.is_whole(MEMBERS) && ready.len() == testbed.len() {
                 let (leader, voters) = (&survey.status.leader, survey.voters());
@@ -51,7 +51,7 @@ pub(super) async fn until_whole(testbed: &Testbed, status_probe: &mut StatusProb
         if testbed.elapsed() > began + WHOLE_MAX {
             bail!("the cluster is not complete after {WHOLE_MAX:?}: {last}");
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -71,16 +71,16 @@ pub(super) async fn settle(
     status_probe: &mut StatusProbe,
     clients: Clients,
 ) -> Result<()> {
-    let calm = testbed.elapsed();
+    let faults_ended = testbed.elapsed();
     until_whole(testbed, status_probe).await?;
-    liveness::check(Some(calm), testbed.elapsed())?;
+    liveness::check(Some(faults_ended), testbed.elapsed())?;
     testbed.note("whole again");
     testbed.stop_writing();
     for writer in clients.writers {
         writer.await.context("a client panicked")?;
     }
     let last = last_write(testbed).await?;
-    testbed.truth().note_revision(last);
+    testbed.applied_history().note_revision(last);
     let began = testbed.elapsed();
     while !(clients.witnesses.have_seen(last) && have_caught_up(testbed)) {
         if testbed.elapsed() > began + CAUGHT_UP_MAX {
@@ -91,7 +91,7 @@ pub(super) async fn settle(
             };
             bail!("{what} within {CAUGHT_UP_MAX:?} of the last write");
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     testbed.stop_watching();
     for watcher in clients.watchers {
@@ -102,10 +102,12 @@ pub(super) async fn settle(
         bail!("{broken}");
     }
     testbed.check_panics()?;
-    look_everywhere(testbed).await?;
-    let (truth, history) = (testbed.truth(), testbed.history());
-    judge_history(&history, &truth, |what, times| testbed.count(what, times))
-        .map_err(|broken| anyhow!("{broken}"))?;
+    check_all_machines(testbed).await?;
+    let (applied_history, history) = (testbed.applied_history(), testbed.history());
+    judge_history(&history, &applied_history, |what, times| {
+        testbed.count(what, times)
+    })
+    .map_err(|broken| anyhow!("{broken}"))?;
     testbed.count(
         "judged: acknowledged writes",
         testbed.acknowledged().len() as u64,
@@ -132,18 +134,18 @@ async fn last_write(testbed: &Testbed) -> Result<u64> {
             }
             Err(error) => why = Some(error),
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     Err(anyhow!("a complete cluster accepts no write: {why:?}"))
 }
 
 fn have_caught_up(testbed: &Testbed) -> bool {
-    let (truth, history) = (testbed.truth(), testbed.history());
-    watches::have_caught_up(&truth, &history.positions)
+    let (applied_history, history) = (testbed.applied_history(), testbed.history());
+    watches::have_caught_up(&applied_history, &history.positions)
 }
 
 /// Checks that every machine has all acknowledged writes, and exactly the objects that the witnesses saw.
-async fn look_everywhere(testbed: &Testbed) -> Result<()> {
+async fn check_all_machines(testbed: &Testbed) -> Result<()> {
     for name in testbed.machines() {
         let list = testbed.client(&name).get(CONFIG_MAPS).await;
         let list = list.with_context(|| format!("{name} of a complete cluster does not answer"))?;
@@ -162,7 +164,7 @@ async fn look_everywhere(testbed: &Testbed) -> Result<()> {
             gone.is_none(),
             "{name} does not list {gone:?}, which no witness saw deleted"
         );
-        testbed.truth().note_revision(revision);
+        testbed.applied_history().note_revision(revision);
     }
     Ok(())
 }
@@ -170,7 +172,7 @@ async fn look_everywhere(testbed: &Testbed) -> Result<()> {
 /// The objects that exist at the end, according to the witnesses.
 fn objects_at_end(testbed: &Testbed) -> BTreeMap<String, State> {
     let mut objects = BTreeMap::new();
-    for change in testbed.truth().all() {
+    for change in testbed.applied_history().all() {
         match &change.current {
             Some(state) => objects.insert(change.name.clone(), state.clone()),
             None => objects.remove(&change.name),

@@ -37,13 +37,13 @@ pub(super) struct ClusterSurvey {
 
 /// The cluster's status from one machine, if it answers in time.
 pub(super) async fn status(client: &Client) -> Option<ClusterStatus> {
-    let told = client.clone().with_deadline(DEADLINE).get(STATUS).await;
-    serde_json::from_value(told.ok()?).ok()
+    let reported = client.clone().with_deadline(DEADLINE).get(STATUS).await;
+    serde_json::from_value(reported.ok()?).ok()
 }
 
 impl StatusProbe {
-    /// Asks all machines without a fault.
-    pub(super) async fn look(
+    /// Requests the status from all machines that have no fault.
+    pub(super) async fn take_survey(
         &mut self,
         testbed: &Testbed,
         hampered: &BTreeSet<String>,
@@ -51,9 +51,9 @@ impl StatusProbe {
         let asked = testbed.running().into_iter();
         let asked = asked.filter(|name| !hampered.contains(name));
         let clients: Vec<Client> = asked.map(|name| testbed.client(&name)).collect();
-        let told = join_all(clients.iter().map(status)).await;
+        let reported = join_all(clients.iter().map(status)).await;
         let mut newest: Option<ClusterStatus> = None;
-        for status in told.into_iter().flatten() {
+        for status in reported.into_iter().flatten() {
             self.check(&status)?;
             let leader_term = |of: &ClusterStatus| (of.epoch, of.term);
             if newest
@@ -67,7 +67,7 @@ impl StatusProbe {
         let survey = newest.map(|status| ClusterSurvey { status, running });
         if let Some(survey) = &survey {
             let (leader, voters) = (&survey.status.leader, survey.voters());
-            testbed.meter().on_told(leader, voters);
+            testbed.meter().on_status(leader, voters);
         }
         Ok(survey)
     }
@@ -117,14 +117,14 @@ impl ClusterSurvey {
         voters.len() == self.status.voters_wanted && voters.iter().all(|member| self.runs(member))
     }
 
-    /// Whether, in addition, there are this many members, and all of them run.
+    /// Whether [`Self::is_full`] holds, the cluster has this many members, and all of them run.
     pub(super) fn is_whole(&self, members: usize) -> bool {
         let all = &self.status.members;
         self.is_full() && all.len() == members && all.iter().all(|member| self.runs(member))
     }
 
-    /// Whether a machine may have a fault too: at most one of all voters may be unable to work. In a joint
-    /// configuration incoming and outgoing voters count together, so that each half keeps a majority, however the
+    /// Whether a fault may be injected into this machine too: at most one voter may be unable to work. In a joint
+    /// configuration, incoming and outgoing voters count together, so that each half keeps a majority however the
     /// change ends.
     pub(super) fn is_safe(&self, machine: &str, hampered: &BTreeSet<String>) -> bool {
         let members = &self.status.members;
@@ -136,19 +136,19 @@ impl ClusterSurvey {
         voters.len() >= self.status.voters_wanted && unable <= 1
     }
 
-    /// The machine that a target means now.
+    /// Resolves a target to the machine that currently has its role or number.
     pub(super) fn find(&self, target: Target) -> Option<String> {
         let members = &self.status.members;
-        let those = |wanted: &dyn Fn(&MemberStatus) -> bool| -> Vec<String> {
+        let names_where = |wanted: &dyn Fn(&MemberStatus) -> bool| -> Vec<String> {
             let running = members.iter().filter(|member| self.runs(member));
             let wanted = running.filter(|member| wanted(member));
             wanted.map(|member| member.name.clone()).collect()
         };
         let (all, number) = match target {
-            Target::Leader => (those(&|member| member.role == "leader"), 0),
-            Target::Follower(number) => (those(&|member| member.role == "voter"), number),
+            Target::Leader => (names_where(&|member| member.role == "leader"), 0),
+            Target::Follower(number) => (names_where(&|member| member.role == "voter"), number),
             Target::Learner(number) | Target::Worker(number) => {
-                (those(&|member| member.role == "learner"), number)
+                (names_where(&|member| member.role == "learner"), number)
             }
             Target::Machine(number) => {
                 let wanted = format!("n{number}");
@@ -163,8 +163,8 @@ impl ClusterSurvey {
     }
 }
 
-/// Tells the meter when a lost voter has been replaced; never returns. Each machine has a task of its own, so that one
-/// that does not answer does not delay the others.
+/// Polls a machine's status and reports it to the meter, which detects when a lost voter has been replaced. Never
+/// returns. Each machine has its own task, so that a machine that does not answer does not delay the others.
 pub(super) async fn follow(testbed: Testbed, name: String) {
     const ROUND: Duration = Duration::from_millis(50);
     let client = testbed.client(&name);

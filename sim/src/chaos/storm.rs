@@ -1,7 +1,8 @@
 //! [`Storm`]: injects the faults of a schedule into real machines, and ends them.
 //!
-//! A fault that is not safe yet waits: the first of each kind until it is safe, others for some seconds. What is safe
-//! follows from a leader's recent report (`status_probe.rs`). A machine has at most one fault at a time.
+//! A fault that is not safe yet is delayed. The first fault of each kind waits until it is safe; others wait a few
+//! seconds at most. Safety is decided from a leader's recent status (`status_probe.rs`). A machine has at most one
+//! fault at a time.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -17,8 +18,8 @@ use crate::clients::Environment;
 const TICK: Duration = Duration::from_millis(20);
 /// A fault that is not the first of its kind is left out after this time.
 const WAIT: Duration = Duration::from_secs(8);
-/// How much longer than planned the storm may last, while first faults wait: a silent voter is replaced after 10 s, and
-/// this may happen to three in turn.
+/// How much longer than planned the storm may last while the first faults of their kinds wait. A silent voter is
+/// replaced after 10 s, and this may happen to three voters in a row.
 const OVERTIME: Duration = Duration::from_secs(90);
 
 /// A fault that has begun and not ended.
@@ -61,10 +62,10 @@ impl<'a> Storm<'a> {
     }
 
     /// Injects faults until all of them have ended.
-    pub(super) async fn rage(mut self) -> Result<()> {
+    pub(super) async fn inject_all(mut self) -> Result<()> {
         let over = Duration::from_secs(self.seconds);
         loop {
-            self.testbed.revive()?;
+            self.testbed.restart_exited()?;
             if let Some(broken) = self.testbed.broken() {
                 bail!("{broken}");
             }
@@ -114,7 +115,11 @@ impl<'a> Storm<'a> {
     /// Begins the first waiting fault that is safe, if there is one.
     async fn begin_one(&mut self) -> Result<()> {
         let hampered = self.hampered();
-        let Some(survey) = self.status_probe.look(self.testbed, &hampered).await? else {
+        let Some(survey) = self
+            .status_probe
+            .take_survey(self.testbed, &hampered)
+            .await?
+        else {
             return Ok(());
         };
         let victim = |planned: &Planned, survey: &ClusterSurvey| {

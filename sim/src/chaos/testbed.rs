@@ -1,4 +1,4 @@
-//! [`Testbed`]: the shared state of a run with real machines, i.e. their processes, network lines, histories and
+//! [`Testbed`]: the shared state of a run with real machines, i.e. their processes, network links, histories and
 //! counters. Clients and fault injection use it.
 //!
 //! It corresponds to the simulation's `world.rs`. `storm.rs` decides which faults are safe.
@@ -33,9 +33,9 @@ use crate::world::API_PORT;
 /// A process must stop within this time after SIGTERM: it transfers its leadership and stops its container runtime
 /// first.
 const STOP_MAX: Duration = Duration::from_secs(15);
-/// How often to check whether it has stopped.
-const LOOK: Duration = Duration::from_millis(20);
-/// The cluster's secret. The machines' network ends with the run, so everybody may know it.
+/// How often to check whether the process has stopped.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// The cluster's secret. It need not be confidential, because the machines' network exists only during the run.
 const SECRET_TEXT: &str = "machines that share one machine have no secrets";
 /// File name of the timeline, which is stored beside the processes' logs.
 const TIMELINE: &str = "timeline.txt";
@@ -58,7 +58,7 @@ struct Inner {
     chance: RefCell<StdRng>,
     coverage: RefCell<Coverage>,
     history: RefCell<History>,
-    truth: RefCell<AppliedHistory>,
+    applied_history: RefCell<AppliedHistory>,
     acknowledged: RefCell<Acknowledged>,
     meter: RefCell<Meter>,
     writing: Cell<bool>,
@@ -98,7 +98,7 @@ impl Testbed {
             chance: RefCell::new(StdRng::seed_from_u64(seed)),
             coverage: RefCell::default(),
             history: RefCell::default(),
-            truth: RefCell::default(),
+            applied_history: RefCell::default(),
             acknowledged: RefCell::default(),
             meter: RefCell::default(),
             writing: Cell::new(true),
@@ -134,8 +134,8 @@ impl Testbed {
     }
 
     /// The changes that the witnesses received.
-    pub(super) fn truth(&self) -> RefMut<'_, AppliedHistory> {
-        self.inner.truth.borrow_mut()
+    pub(super) fn applied_history(&self) -> RefMut<'_, AppliedHistory> {
+        self.inner.applied_history.borrow_mut()
     }
 
     /// The coverage counters so far.
@@ -188,7 +188,7 @@ impl Testbed {
 
     /// Loses a machine, which counts as another boot when it returns.
     pub(super) async fn lose(&self, number: usize) -> Result<()> {
-        // Cut the line first: the peers of a lost machine must see silence, not closed connections.
+        // Cut the link first: the peers of a lost machine must see silence, not closed connections.
         self.set_line(number, |line| line.dead = true).await?;
         self.kill(number)?;
         let mut machines = self.inner.machines.borrow_mut();
@@ -212,7 +212,7 @@ impl Testbed {
                     namespace(number)
                 );
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         };
         self.meter().on_end(&namespace(number), self.elapsed());
         let took = asked.elapsed();
@@ -234,7 +234,7 @@ impl Testbed {
         process.context("it does not run")?.signal(signal)
     }
 
-    /// Changes the state of a machine's network line.
+    /// Changes the faults of a machine's network link.
     pub(super) async fn set_line(
         &self,
         number: usize,
@@ -250,7 +250,7 @@ impl Testbed {
     }
 
     /// Restarts processes that ended by themselves, as a service manager does. A panic is an error.
-    pub(super) fn revive(&self) -> Result<()> {
+    pub(super) fn restart_exited(&self) -> Result<()> {
         let mut ended = Vec::new();
         for (number, machine) in self.inner.machines.borrow_mut().iter_mut() {
             let Some(process) = &mut machine.process else {
@@ -270,9 +270,12 @@ impl Testbed {
             machine.process = None;
             ended.push((*number, format!("{status}: {last}")));
         }
-        for (number, how) in ended {
+        for (number, exit_status) in ended {
             self.meter().on_end(&namespace(number), self.elapsed());
-            self.note(&format!("{} ended by itself, {how}", namespace(number)));
+            self.note(&format!(
+                "{} ended by itself, {exit_status}",
+                namespace(number)
+            ));
             self.count("process: ended by itself", 1);
             self.start(number)?;
         }
@@ -334,7 +337,7 @@ impl Testbed {
     }
 }
 
-/// Finds a panic in a log: its place and message.
+/// Finds a panic in a log and returns its location and message.
 fn panic(log: &str) -> Option<String> {
     let mut lines = log.lines().skip_while(|line| !line.contains("panicked at"));
     let (place, why) = (lines.next()?, lines.next().unwrap_or_default());
@@ -388,7 +391,7 @@ impl Environment for Testbed {
     }
 
     fn measure_write(&self, _revision: u64) {
-        // This request may have been sent before the leader died. Only the probe knows when it sent its own.
+        // This request may have been sent before the leader died. Only the probe client records when it sent a request.
     }
 
     fn outage(&self) -> Option<u64> {
@@ -411,8 +414,8 @@ mod tests {
     fn a_panic_is_reported_with_place_and_message() {
         let log = "INFO starting\n\nthread 'main' (38) panicked at src/raft/snapshot.rs:42:9:\n\
                    nobody has applied what is not committed\nstack backtrace:\n";
-        let told = panic(log).unwrap();
-        assert!(told.ends_with("snapshot.rs:42:9: nobody has applied what is not committed"));
+        let found = panic(log).unwrap();
+        assert!(found.ends_with("snapshot.rs:42:9: nobody has applied what is not committed"));
         assert_eq!(panic("INFO starting\nINFO stopping\n"), None);
     }
 }

@@ -1,11 +1,15 @@
 //! [`Witnesses`]: some watchers that receive all changes of ConfigMaps, from before the first write until after the
 //! last. Together they give the history with which the other clients' histories are compared.
 //!
-//! In the simulation that history is read below HTTP (`history/applied.rs`), but the inside of real processes is not
-//! visible. So there are other checks: every witness must receive the same changes, from whichever machine it asks
-//! (`AppliedHistory` compares them); the watch checker judges witnesses like any watcher; at least one must have no
-//! gap; and the last list must match the end of the history. An error remains undetected if all machines omit the same
-//! change from every watch, but from no list and no answer.
+//! In the simulation that history is read directly from the replicas (`history/applied.rs`), which is not possible with
+//! real processes. Instead, the witnesses are checked in four ways:
+//!
+//! - All witnesses must receive the same changes, whichever machine they ask (`AppliedHistory` compares them).
+//! - The watch checker checks witnesses like any other watcher.
+//! - At least one witness must have no gap.
+//! - The last list must match the end of the history.
+//!
+//! A bug remains undetected if all machines omit the same change from every watch, but from no list and no response.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -27,10 +31,10 @@ use crate::history::{Chain, Leg, Line};
 
 /// Number of witnesses; each begins at another machine.
 const WITNESSES: usize = 3;
-/// Number of the first witness, which separates them from the other watchers.
+/// The watcher number of the first witness. It is high so that witnesses and other watchers have different numbers.
 const FIRST_NUMBER: usize = 100;
 /// How often to check whether witnesses should end.
-const LOOK: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// A connection that was silent for this long may be dead; the witness then asks another machine.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
 /// Pause between two connections.
@@ -120,7 +124,7 @@ impl Witness {
                 previous: None,
                 current: Some(state.clone()),
             };
-            self.tell(change);
+            self.record_change(change);
         }
         self.seen = objects;
         self.position.set(revision);
@@ -161,7 +165,7 @@ impl Witness {
         leg
     }
 
-    /// This machine's history begins later; another machine may still have the changes.
+    /// Handles a rejected watch: this machine's history begins later, but another machine may still have the changes.
     fn refused(&self, code: Option<u16>) {
         if code == Some(410) {
             self.testbed.count("witness: 410 Gone", 1);
@@ -169,11 +173,11 @@ impl Witness {
     }
 
     async fn read(&mut self, mut lines: Lines, leg: &mut Leg) {
-        let mut heard = Instant::now();
+        let mut last_received = Instant::now();
         while self.testbed.watching() {
-            match lines.next(LOOK).await {
+            match lines.next(POLL_INTERVAL).await {
                 Ok(Some(event)) => {
-                    heard = Instant::now();
+                    last_received = Instant::now();
                     if event["type"] == "ERROR" {
                         let code = event["object"]["code"].as_u64();
                         return self.refused(code.and_then(|code| code.try_into().ok()));
@@ -185,7 +189,7 @@ impl Witness {
                     self.take(&line);
                     leg.lines.push(line);
                 }
-                Err(ClientError::Deadline { .. }) if heard.elapsed() < SILENCE_MAX => {}
+                Err(ClientError::Deadline { .. }) if last_received.elapsed() < SILENCE_MAX => {}
                 Ok(None) | Err(_) => return,
             }
         }
@@ -210,7 +214,7 @@ impl Witness {
             None => self.seen.remove(name),
         };
         self.position.set(revision);
-        self.tell(Change {
+        self.record_change(Change {
             revision,
             name: name.clone(),
             previous,
@@ -218,9 +222,9 @@ impl Witness {
         });
     }
 
-    fn tell(&self, change: Change) {
+    fn record_change(&self, change: Change) {
         let node = format!("witness {}", self.number);
-        if let Err(differs) = self.testbed.truth().add_shown(&node, change) {
+        if let Err(differs) = self.testbed.applied_history().add_shown(&node, change) {
             self.testbed.report_broken(differs.to_string());
         }
     }
@@ -255,10 +259,10 @@ mod tests {
 
     #[test]
     fn witnesses_that_contradict_each_other_are_found() {
-        let mut truth = AppliedHistory::default();
-        assert_eq!(truth.add_shown("0", written(4, "x")), Ok(true));
-        assert_eq!(truth.add_shown("1", written(4, "x")), Ok(false));
-        assert!(truth.add_shown("1", written(4, "y")).is_err());
+        let mut applied_history = AppliedHistory::default();
+        assert_eq!(applied_history.add_shown("0", written(4, "x")), Ok(true));
+        assert_eq!(applied_history.add_shown("1", written(4, "x")), Ok(false));
+        assert!(applied_history.add_shown("1", written(4, "y")).is_err());
     }
 
     #[test]
@@ -274,14 +278,14 @@ mod tests {
             },
             answer: Answer::Written(revision, content(mark)),
         };
-        let mut truth = AppliedHistory::default();
-        truth.add_shown("0", written(4, "x")).unwrap();
-        truth.note_revision(9);
+        let mut applied_history = AppliedHistory::default();
+        applied_history.add_shown("0", written(4, "x")).unwrap();
+        applied_history.note_revision(9);
         let mut history = History::default();
         history.operations.push(create(4, "x"));
-        judge_history(&history, &truth, |_, _| {}).unwrap();
+        judge_history(&history, &applied_history, |_, _| {}).unwrap();
         history.operations[0] = create(5, "y");
-        let broken = judge_history(&history, &truth, |_, _| {}).unwrap_err();
+        let broken = judge_history(&history, &applied_history, |_, _| {}).unwrap_err();
         let why = "an acknowledged write is not in the replicas' history";
         assert!(broken.to_string().contains(why), "{broken}");
     }

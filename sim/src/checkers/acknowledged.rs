@@ -7,14 +7,14 @@ use serde_json::Value;
 
 /// Names of objects whose creation was acknowledged, by revision.
 #[derive(Debug, Default)]
-pub struct Acknowledged(BTreeMap<Revision, String>, Forgiven);
+pub struct Acknowledged(BTreeMap<Revision, String>, Excused);
 
 /// Objects that may be lost according to a restore's record.
-type Forgiven = BTreeMap<Revision, String>;
+type Excused = BTreeMap<Revision, String>;
 
-/// An acknowledgement that was not true.
+/// A violation of durability.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Unkept {
+pub enum DurabilityError {
     /// Acknowledged objects do not exist.
     #[error("{} acknowledged writes are lost: {names:?}", names.len())]
     Lost {
@@ -41,14 +41,14 @@ pub enum Unkept {
 
 impl Acknowledged {
     /// Adds an acknowledged write.
-    pub fn add(&mut self, name: &str, revision: Option<Revision>) -> Result<(), Unkept> {
+    pub fn add(&mut self, name: &str, revision: Option<Revision>) -> Result<(), DurabilityError> {
         let Some(revision) = revision else {
             let name = name.to_owned();
-            return Err(Unkept::Unversioned { name });
+            return Err(DurabilityError::Unversioned { name });
         };
         match self.0.insert(revision, name.to_owned()) {
             None => Ok(()),
-            Some(first) => Err(Unkept::Shared {
+            Some(first) => Err(DurabilityError::Shared {
                 revision,
                 first,
                 second: name.to_owned(),
@@ -58,14 +58,14 @@ impl Acknowledged {
 
     /// Excuses the writes between two revisions, because a restore's record says that they may be lost. Returns their
     /// number.
-    pub fn forgive(&mut self, after: Revision, before: Revision) -> usize {
+    pub fn excuse(&mut self, after: Revision, before: Revision) -> usize {
         let may_be_lost = |at: &Revision| *at > after && *at < before;
-        let (forgiven, kept): (Forgiven, Forgiven) = std::mem::take(&mut self.0)
+        let (excused, kept): (Excused, Excused) = std::mem::take(&mut self.0)
             .into_iter()
             .partition(|(at, _)| may_be_lost(at));
         self.0 = kept;
-        let count = forgiven.len();
-        self.1.extend(forgiven);
+        let count = excused.len();
+        self.1.extend(excused);
         count
     }
 
@@ -93,7 +93,7 @@ impl Acknowledged {
 }
 
 /// Checks that a list from the API contains all acknowledged writes.
-pub fn check(acknowledged: &Acknowledged, list: &Value) -> Result<(), Unkept> {
+pub fn check(acknowledged: &Acknowledged, list: &Value) -> Result<(), DurabilityError> {
     let missing = acknowledged.missing(list);
     let names = missing
         .iter()
@@ -102,7 +102,7 @@ pub fn check(acknowledged: &Acknowledged, list: &Value) -> Result<(), Unkept> {
     if names.is_empty() {
         return Ok(());
     }
-    Err(Unkept::Lost { names })
+    Err(DurabilityError::Lost { names })
 }
 
 #[cfg(test)]
@@ -118,15 +118,21 @@ mod tests {
         assert_eq!(acknowledged.add("b", Some(5)), Ok(()));
         let list = json!({ "items": [{ "metadata": { "name": "a" } }] });
         let names = vec!["b".to_owned()];
-        assert_eq!(check(&acknowledged, &list), Err(Unkept::Lost { names }));
+        assert_eq!(
+            check(&acknowledged, &list),
+            Err(DurabilityError::Lost { names })
+        );
         assert!(acknowledged.add("c", Some(5)).is_err());
-        assert_eq!(acknowledged.forgive(3, 5), 1, "a, at 4");
+        assert_eq!(acknowledged.excuse(3, 5), 1, "a, at 4");
         let nothing = json!({ "items": [] });
         assert_eq!(acknowledged.missing(&nothing), [5, 4]);
         let names = vec!["c".to_owned()];
-        assert_eq!(check(&acknowledged, &nothing), Err(Unkept::Lost { names }));
         assert_eq!(
-            acknowledged.forgive(5, 9),
+            check(&acknowledged, &nothing),
+            Err(DurabilityError::Lost { names })
+        );
+        assert_eq!(
+            acknowledged.excuse(5, 9),
             0,
             "what is in the snapshot is promised"
         );

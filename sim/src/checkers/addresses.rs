@@ -1,14 +1,14 @@
-//! No two pods have the same address, on whatever machines they are.
+//! No two pods have the same address, on the same machine or on different ones.
 //!
-//! Only while the cluster is in its first epoch. A later one may begin without the last registrations, and a range that is lost
-//! so may be given to another node before the one whose pods still use it is heard.
+//! This is checked only in the cluster's first epoch. A later epoch may have lost the newest node registrations. It can
+//! then assign an address range to a second node before the node that still uses the range has reconnected.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use crate::world::World;
 
-/// Looks only when the machines' pods have changed, because each step asks.
+/// The checker's state. It is called after every step, so it skips the check if no machine's pods have changed.
 #[derive(Debug, Default)]
 pub struct Addresses {
     last: BTreeMap<String, Vec<IpAddr>>,
@@ -20,15 +20,15 @@ pub struct Addresses {
 pub struct SharedAddress {
     /// The address.
     pub address: IpAddr,
-    /// A machine.
+    /// The machine of the first pod.
     pub first: String,
-    /// The other one, or the same.
+    /// The machine of the second pod; it may be the same machine.
     pub second: String,
 }
 
 impl Addresses {
-    /// Checks all pods that run. Returns how many there were, if they have changed and are on several machines.
-    pub fn look(&mut self, world: &World) -> Result<u64, SharedAddress> {
+    /// Checks all running pods. Returns their number if they have changed and are on several machines, otherwise 0.
+    pub fn observe(&mut self, world: &World) -> Result<u64, SharedAddress> {
         let machines = world.machines();
         let now = machines.map(|name| (name.to_owned(), world.machine(name).addresses()));
         let now: BTreeMap<_, _> = now.filter(|(_, pods)| !pods.is_empty()).collect();
@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_is_one_pods() {
+    fn two_pods_with_the_same_address_are_found() {
         let address = |last: u8| IpAddr::from([10, 42, 0, last]);
         let of = |name: &str, pods: &[u8]| {
             let pods: Vec<_> = pods.iter().copied().map(address).collect();

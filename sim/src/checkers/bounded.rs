@@ -16,16 +16,16 @@ const ENTRY_OVERHEAD_BYTES: usize = 64;
 const PAYLOAD_BYTES_MIN: usize = 256;
 /// Size of an object in a snapshot, beside its value: its key and three numbers.
 const RECORD_OVERHEAD_BYTES: u64 = 256;
-/// A snapshot also contains the outcomes of the newest proposals, some numbers each. There is at most one per revision,
-/// and as many of proposals that changed nothing.
+/// A snapshot also contains the outcomes of the newest proposals, a few numbers each. There is at most one outcome per
+/// revision, plus the same number for proposals that changed nothing.
 const OUTCOMES_BYTES_A_REVISION: u64 = 128;
 
 /// The maximum sizes of a node's memory, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Bounds {
-    /// Of the watch history.
+    /// The maximum size of the watch history.
     pub history: u64,
-    /// Of the log.
+    /// The maximum size of the log.
     pub log: u64,
 }
 
@@ -39,8 +39,8 @@ impl Bounds {
         Self::of_config(&plan.consensus, plan.watch_history, leads)
     }
 
-    /// Computes the bounds from the configuration. `leads` is the maximum size of a leader's snapshot: a leader keeps
-    /// as much additional log, so that the snapshot's receiver can continue from it.
+    /// Computes the bounds from the configuration. For a leader, `leads` is the maximum size of its snapshot. A leader
+    /// keeps that many additional bytes of log, so that a member can continue from the log after it got the snapshot.
     fn of_config(config: &Config, history: HistoryBounds, leads: Option<u64>) -> Self {
         let kept = leads.map_or(config.log_bytes_kept as u64, |snapshot| {
             (KEPT_FOR_LAGGARDS * config.log_bytes_kept) as u64 + snapshot
@@ -60,7 +60,7 @@ impl Bounds {
 pub struct TooMuch {
     /// The node.
     pub node: String,
-    /// The bound.
+    /// The name of the bound.
     pub what: &'static str,
     /// The actual size.
     pub bytes: u64,
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_keeps_more_for_those_that_lag() {
+    fn a_leader_keeps_more_log_for_lagging_members() {
         let leader = bounds(Some(500));
         assert_eq!(check("n1", (0, 5_268), &leader), Ok(()));
         assert!(check("n1", (0, 5_269), &leader).is_err());

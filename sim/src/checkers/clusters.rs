@@ -1,4 +1,4 @@
-//! One cluster: seeds that return empty must not bootstrap a second one while the first lives.
+//! There is only one cluster: seed nodes that restart empty must not bootstrap a second one while the first is running.
 
 use kagero::actors::raft::cluster_view::ClusterView;
 
@@ -20,7 +20,7 @@ pub struct SecondCluster {
 
 impl Clusters {
     /// Checks which cluster a node belongs to.
-    pub fn look(&mut self, node: &str, known: &ClusterView) -> Result<(), SecondCluster> {
+    pub fn observe(&mut self, node: &str, known: &ClusterView) -> Result<(), SecondCluster> {
         self.add(node, known.soft_state.cluster.id)
     }
 

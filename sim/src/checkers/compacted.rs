@@ -1,8 +1,9 @@
-//! A server may answer a watch with 410 Gone only if it cannot have all changes since then: a later epoch has begun,
-//! the replica received a snapshot, or the changes exceed what the product keeps (`HistoryBounds`).
+//! A server may answer a watch with 410 Gone only if it cannot have all changes after the requested revision. There are
+//! three valid reasons: a later epoch has begun, the replica received a snapshot, or the changes exceed the limits of
+//! the watch history (`HistoryBounds`).
 //!
-//! The answer names the revision after which the server has every change, and that revision must have one of these
-//! reasons. It can be another node's, because a node without a replica forwards requests.
+//! The response names the revision after which the server has every change, and one of these reasons must explain that
+//! revision. The revision may come from another node, because a node without a replica forwards requests.
 
 use kagero::store::{HistoryBounds, Revision};
 
@@ -45,13 +46,13 @@ pub struct Excused {
 /// Checks all refusals, given the product's bounds.
 pub fn check(
     chains: &[Chain],
-    truth: &AppliedHistory,
+    applied_history: &AppliedHistory,
     kept: HistoryBounds,
 ) -> Result<Excused, Refused> {
     let mut excused = Excused::default();
     let legs = chains.iter().flat_map(|chain| &chain.legs);
     for (leg, floor) in legs.filter_map(|leg| Some((leg, leg.gone?))) {
-        judge(leg, floor, truth, kept, &mut excused)?;
+        judge(leg, floor, applied_history, kept, &mut excused)?;
     }
     Ok(excused)
 }
@@ -59,11 +60,11 @@ pub fn check(
 fn judge(
     leg: &Leg,
     floor: Revision,
-    truth: &AppliedHistory,
+    applied_history: &AppliedHistory,
     kept: HistoryBounds,
     excused: &mut Excused,
 ) -> Result<(), Refused> {
-    let weight = truth.weight_since(leg.after.unwrap_or_default());
+    let weight = applied_history.weight_since(leg.after.unwrap_or_default());
     let refused = |why| Refused {
         node: leg.node.clone(),
         after: leg.after,
@@ -78,9 +79,9 @@ fn judge(
         return Err(refused("the server had all changes that were asked for"));
     }
     let begun = first_revision(epoch_of(floor));
-    if floor == begun && truth.initial_states().contains_key(&begun) {
+    if floor == begun && applied_history.initial_states().contains_key(&begun) {
         excused.by_epoch += 1;
-    } else if truth.floors().contains(&floor) {
+    } else if applied_history.floors().contains(&floor) {
         excused.by_snapshot += 1;
     } else if weight.events * 100 > kept.events_max * MARGIN_PERCENT
         || weight.bytes * 100 > kept.bytes_max * MARGIN_PERCENT
@@ -96,7 +97,7 @@ fn judge(
 
 #[cfg(test)]
 mod tests {
-    use super::super::made::{initial_state, made};
+    use super::super::fixtures::{initial_state, made};
     use super::*;
 
     const BEGUN: Revision = 1 << 40;
@@ -105,14 +106,14 @@ mod tests {
         bytes_max: 1 << 20,
     };
 
-    fn truth() -> AppliedHistory {
-        let mut truth = made(&[
+    fn applied_history() -> AppliedHistory {
+        let mut applied_history = made(&[
             (2, "a", None, Some("1")),
             (3, "b", None, Some("2")),
             (4, "a", Some((2, "1")), Some("3")),
         ]);
-        truth.add_floor(3);
-        truth
+        applied_history.add_floor(3);
+        applied_history
     }
 
     fn expired_chain(after: Option<Revision>, floor: Revision) -> Vec<Chain> {
@@ -131,23 +132,24 @@ mod tests {
 
     #[test]
     fn a_410_needs_a_later_snapshot_or_epoch() {
-        let why = |after, floor, truth: &AppliedHistory| {
-            check(&expired_chain(after, floor), truth, KEPT).map_err(|refused| refused.why)
+        let why = |after, floor, applied_history: &AppliedHistory| {
+            check(&expired_chain(after, floor), applied_history, KEPT)
+                .map_err(|refused| refused.why)
         };
         let by_snapshot = Excused {
             by_snapshot: 1,
             ..Excused::default()
         };
-        assert_eq!(why(Some(2), 3, &truth()), Ok(by_snapshot));
+        assert_eq!(why(Some(2), 3, &applied_history()), Ok(by_snapshot));
         let later = "the server had all changes that were asked for";
-        assert_eq!(why(Some(3), 3, &truth()), Err(later));
-        assert_eq!(why(Some(4), 3, &truth()), Err(later));
+        assert_eq!(why(Some(3), 3, &applied_history()), Err(later));
+        assert_eq!(why(Some(4), 3, &applied_history()), Err(later));
         let room = "no replica's history begins there, and the history was not full";
-        assert_eq!(why(Some(2), 4, &truth()), Err(room));
+        assert_eq!(why(Some(2), 4, &applied_history()), Err(room));
         let initial = "a watch from the current state needs no history";
-        assert_eq!(why(None, 3, &truth()), Err(initial));
-        assert_eq!(why(Some(4), BEGUN, &truth()), Err(room));
-        let mut later = truth();
+        assert_eq!(why(None, 3, &applied_history()), Err(initial));
+        assert_eq!(why(Some(4), BEGUN, &applied_history()), Err(room));
+        let mut later = applied_history();
         assert_eq!(
             later.add_initial_state("n1", BEGUN, initial_state(&[])),
             Ok(true)
@@ -166,7 +168,7 @@ mod tests {
         // Each object contains its mark twice.
         let mark = "x".repeat(bytes / 4);
         let mark = mark.as_str();
-        let truth = made(&[
+        let applied_history = made(&[
             (2, "a", None, Some(mark)),
             (3, "a", Some((2, mark)), Some(mark)),
             (4, "a", Some((3, mark)), Some("small")),
@@ -177,11 +179,11 @@ mod tests {
             ..Excused::default()
         };
         assert_eq!(
-            check(&expired_chain(Some(2), 3), &truth, KEPT),
+            check(&expired_chain(Some(2), 3), &applied_history, KEPT),
             Ok(by_bounds)
         );
         assert!(
-            check(&expired_chain(Some(3), 4), &truth, KEPT).is_err(),
+            check(&expired_chain(Some(3), 4), &applied_history, KEPT).is_err(),
             "half as much"
         );
     }

@@ -75,7 +75,7 @@ mod tests {
     use kagero::agent::PodRef;
     use serde_json::json;
 
-    use super::super::made::{known, store};
+    use super::super::fixtures::{known, store};
     use super::*;
 
     fn stop(uid: &str) -> Stop {
@@ -92,7 +92,7 @@ mod tests {
     }
 
     /// The published state of three nodes, of which n1 leads, with a pod of this status and deletion time.
-    fn knowing(phase: &str, deletion: Value) -> BTreeMap<String, ClusterView> {
+    fn views_with_pod(phase: &str, deletion: Value) -> BTreeMap<String, ClusterView> {
         let pod = json!({
             "metadata": { "uid": "1", "deletionTimestamp": deletion },
             "status": { "phase": phase },
@@ -112,7 +112,7 @@ mod tests {
 
     #[test]
     fn ending_a_wanted_container_or_one_without_a_fault_is_found() {
-        let wanted = knowing("Running", Value::Null);
+        let wanted = views_with_pod("Running", Value::Null);
         let quiet = "although that machine had no fault";
         assert_eq!(why(&stop("1"), false, &wanted), quiet);
         assert_eq!(
@@ -125,7 +125,7 @@ mod tests {
 
     #[test]
     fn a_leader_of_an_earlier_term_does_not_count() {
-        let mut wanted = knowing("Running", Value::Null);
+        let mut wanted = views_with_pod("Running", Value::Null);
         let follows = known(3, (8, false), &store(&[]));
         wanted.insert("n3".to_owned(), follows);
         assert_eq!(why(&stop("1"), true, &wanted), "");
@@ -133,8 +133,8 @@ mod tests {
 
     #[test]
     fn an_unwanted_container_may_end_where_a_fault_was() {
-        let deleted = knowing("Running", json!("2026-11-22T00:00:00Z"));
-        let failed = knowing("Failed", Value::Null);
+        let deleted = views_with_pod("Running", json!("2026-11-22T00:00:00Z"));
+        let failed = views_with_pod("Failed", Value::Null);
         for known in [deleted, failed, BTreeMap::new()] {
             assert_eq!(why(&stop("1"), true, &known), "");
         }

@@ -1,8 +1,8 @@
-//! A process may end itself only if its epoch can never live, if the cluster continued in a later epoch without it, or
-//! if it had promised a recovery to leave its epoch. Otherwise a supervisor's restart would hide that the product gave
-//! up.
+//! A process may exit by itself only if its epoch can never elect a leader, if the cluster continued in a later epoch
+//! without it, or if it had promised to leave its epoch during a recovery. Without this check, the supervisor's restart
+//! would hide an unjustified exit.
 //!
-//! The process must state one of the reasons that the product knows, and the reason must be true.
+//! The process must report one of the known reasons, and the reason must be true.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,7 +23,7 @@ pub struct Ends {
 pub enum Reason {
     /// The first voters of its cluster died before there was a leader (`joiner/bootstrap.rs`).
     Stillborn,
-    /// It promised to join a later epoch, but another one was begun, or its own continues (`joiner.rs`).
+    /// It promised to join a later epoch, but a different epoch began, or its own epoch continues (`joiner.rs`).
     Overtaken,
     /// A later process took its node's name (`admission.rs`).
     Superseded,
@@ -38,8 +38,8 @@ const REASONS: [(&str, Reason); 3] = [
 
 impl Reason {
     /// Finds the reason in the product's message.
-    pub fn of(said: &str) -> Option<Self> {
-        let known = REASONS.iter().find(|(words, _)| said.contains(words));
+    pub fn of(message: &str) -> Option<Self> {
+        let known = REASONS.iter().find(|(phrase, _)| message.contains(phrase));
         known.map(|(_, reason)| *reason)
     }
 
@@ -53,7 +53,7 @@ impl Reason {
     }
 }
 
-/// A process ended itself although its cluster lives.
+/// A process exited by itself although its cluster is running.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the process on {node} ended itself in epoch {epoch}, {why}: {reason}")]
 pub struct GaveUp {
@@ -69,7 +69,7 @@ pub struct GaveUp {
 
 impl Ends {
     /// Notes a node's epoch, and whether it leads.
-    pub fn look(&mut self, known: &ClusterView) {
+    pub fn observe(&mut self, known: &ClusterView) {
         let soft_state = &known.soft_state;
         self.add(soft_state.id, soft_state.cluster.epoch, soft_state.leads);
     }
@@ -82,7 +82,7 @@ impl Ends {
     }
 
     /// Notes a running process, which may have no replica.
-    pub fn look_at_process(&mut self, id: PeerId) {
+    pub fn observe_process(&mut self, id: PeerId) {
         let newest = self.newest().unwrap_or_default();
         self.belongs.entry(id).or_insert(newest);
     }
@@ -140,7 +140,7 @@ mod tests {
     fn each_epoch_is_judged_by_itself() {
         let mut ends = Ends::default();
         ends.add(ONE, 0, true);
-        ends.look_at_process(OTHER);
+        ends.observe_process(OTHER);
         ends.add(PeerId(3), 1, false);
         assert!(ends.check("n1", ONE, SUPERSEDED).is_err(), "nobody led");
         ends.add(PeerId(3), 1, true);
@@ -152,9 +152,9 @@ mod tests {
             ends.check("n1", ONE, SUPERSEDED).is_err(),
             "it went on there"
         );
-        ends.look_at_process(PeerId(4));
+        ends.observe_process(PeerId(4));
         assert!(ends.check("n4", PeerId(4), SUPERSEDED).is_err());
-        ends.look_at_process(OTHER);
+        ends.observe_process(OTHER);
         assert!(ends.check("n2", OTHER, SUPERSEDED).is_ok(), "as it was");
     }
 }

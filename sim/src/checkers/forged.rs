@@ -1,10 +1,10 @@
-//! No worker's word changes another node's pod: nothing that `world/edges/forger.rs` made up is ever stored.
+//! A worker cannot change another node's pod: no status or Event that `world/edges/forger.rs` forged is ever stored.
 
 use kagero::store::View;
 
 use crate::world::edges::FORGED;
 
-/// The leader believed a worker.
+/// The leader stored data that a worker forged.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0} contains what a worker said about another node's pod")]
 pub struct Believed(String);

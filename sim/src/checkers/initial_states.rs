@@ -2,12 +2,15 @@
 //!
 //! **A restore** promises the state at the record's revision.
 //!
-//! **A recovery** promises the state after the winner's log. This begins with every change that a replica was seen
-//! applying, up to the record's last entry: a log whose last term is at least a change's term contains that change.
-//! Then comes the rest of the log. It may contain changes that other nodes committed, in order, although the winner did
-//! not know that yet. After them there may be changes that were never committed, and take effect now. Among these, an
-//! object of the clients must have a content that a client asked for. For other keys the history does not show who
-//! asked; there only the number of changes is limited, by the number of entries.
+//! **A recovery** promises the state after the log of the winner, the survivor whose log was chosen. That log has up to
+//! three parts:
+//!
+//! 1. Every change that a replica was seen applying, up to the record's last entry. (A log whose last term is at least
+//!    a change's term contains that change.)
+//! 2. Changes that other nodes committed, in order, although the winner did not know that yet.
+//! 3. Changes that were never committed and take effect now. If such a change writes one of the clients' objects, a
+//!    client must have requested that content. For other keys the history has no requests, so the checker only limits
+//!    the number of changes to the number of log entries.
 
 use std::collections::BTreeSet;
 
@@ -54,15 +57,18 @@ pub enum Begun {
 }
 
 /// Checks the initial state of all later epochs; returns how each began.
-pub fn check(truth: &AppliedHistory, operations: &[Operation]) -> Result<Vec<Begun>, Wrong> {
-    let beginnings = truth.beginnings().iter();
+pub fn check(
+    applied_history: &AppliedHistory,
+    operations: &[Operation],
+) -> Result<Vec<Begun>, Wrong> {
+    let beginnings = applied_history.beginnings().iter();
     let judged = beginnings.map(|(begun, beginning)| {
         let judge = Judge {
-            truth,
+            applied_history,
             operations,
             epoch: epoch_of(*begun),
             beginning,
-            base: base(truth, *begun, beginning)?,
+            base: base(applied_history, *begun, beginning)?,
         };
         judge.check()
     });
@@ -70,12 +76,16 @@ pub fn check(truth: &AppliedHistory, operations: &[Operation]) -> Result<Vec<Beg
 }
 
 /// The revision up to which the newest epoch must have kept all changes.
-pub fn kept_up_to(truth: &AppliedHistory) -> Option<Result<Revision, Wrong>> {
-    let (begun, beginning) = truth.beginnings().last_key_value()?;
-    Some(base(truth, *begun, beginning).map(|base| base.revision))
+pub fn kept_up_to(applied_history: &AppliedHistory) -> Option<Result<Revision, Wrong>> {
+    let (begun, beginning) = applied_history.beginnings().last_key_value()?;
+    Some(base(applied_history, *begun, beginning).map(|base| base.revision))
 }
 
-fn base(truth: &AppliedHistory, begun: Revision, beginning: &EpochStart) -> Result<Base, Wrong> {
+fn base(
+    applied_history: &AppliedHistory,
+    begun: Revision,
+    beginning: &EpochStart,
+) -> Result<Base, Wrong> {
     let wrong = |why| Wrong {
         epoch: epoch_of(begun),
         why,
@@ -92,10 +102,10 @@ fn base(truth: &AppliedHistory, begun: Revision, beginning: &EpochStart) -> Resu
             let committed =
                 committed.ok_or_else(|| wrong("its record does not say what was committed"))?;
             let from = record.from_epoch;
-            if committed < truth.newest_revision(from, winner(record)) {
+            if committed < applied_history.newest_revision(from, winner(record)) {
                 return Err(wrong("its winner had applied more than the record says"));
             }
-            (recovered(truth, record, committed), from)
+            (recovered(applied_history, record, committed), from)
         }
         _ => return Err(wrong("it must have exactly one record")),
     };
@@ -113,9 +123,13 @@ fn winner(record: &RecoveryRecord) -> &str {
     won.map_or("", |winner| winner.incarnation.as_str())
 }
 
-fn recovered(truth: &AppliedHistory, record: &RecoveryRecord, committed: Revision) -> Base {
+fn recovered(
+    applied_history: &AppliedHistory,
+    record: &RecoveryRecord,
+    committed: Revision,
+) -> Base {
     let (from, last) = (record.from_epoch, record.last_index);
-    let reached = truth.last_applied(from, record.last_term, last);
+    let reached = applied_history.last_applied(from, record.last_term, last);
     let (index, revision) = reached.unwrap_or((0, first_revision(from)));
     let survivors = record.members.iter().filter(|of| of.dead.is_empty());
     // A lone survivor's commit index is the newest known; with several survivors another may have had a higher one.
@@ -128,7 +142,7 @@ fn recovered(truth: &AppliedHistory, record: &RecoveryRecord, committed: Revisio
 }
 
 struct Judge<'a> {
-    truth: &'a AppliedHistory,
+    applied_history: &'a AppliedHistory,
     operations: &'a [Operation],
     epoch: u64,
     beginning: &'a EpochStart,
@@ -153,11 +167,11 @@ impl Judge<'_> {
                 return Err(self.wrong("this key must not change when an epoch begins", key));
             }
         }
-        let mut held = self.truth.whole_at(revision);
+        let mut held = self.applied_history.whole_at(revision);
         let mut first = None;
         // The rest of the log may begin with entries that other nodes committed, so try each revision in the tail.
         for up_to in revision..=revision + tail {
-            if up_to > revision && !self.truth.advance(&mut held, up_to) {
+            if up_to > revision && !self.applied_history.advance(&mut held, up_to) {
                 break;
             }
             match self.compare(&held, up_to) {
@@ -245,7 +259,7 @@ impl Judge<'_> {
             return state.content.data.get("number").map(String::as_str) == number;
         }
         let mut bases: Vec<Content> = Vec::new();
-        if let Some(was) = self.truth.at(up_to).get(name) {
+        if let Some(was) = self.applied_history.at(up_to).get(name) {
             bases.push((*was.content).clone());
         }
         bases.extend(self.requests_for(name).filter_map(|of| match &of.request {
@@ -277,7 +291,7 @@ impl Judge<'_> {
         let Some(name) = key.strip_prefix(WATCHED) else {
             return true;
         };
-        let there = self.truth.at(up_to);
+        let there = self.applied_history.at(up_to);
         let labels = there.get(name).map(|state| &state.content.labels);
         let deletes = |of: &Operation| match &of.request {
             Request::Delete => true,
@@ -286,7 +300,7 @@ impl Judge<'_> {
             }
             _ => false,
         };
-        // A successful answer counts too, because the new epoch may have given it.
+        // A successful response counts too, because it may have come from the new epoch.
         let done = |of: &Operation| matches!(of.answer, Answer::Unknown | Answer::Deleted);
         self.requests_for(name).any(|of| deletes(of) && done(of))
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use kagero::actors::protocol::messages::{RecoveryMember, RestoreRecord};
 use kagero::raft::PeerId;
 
-use super::super::made::{content, initial_state, made, operation, record};
+use super::super::fixtures::{content, initial_state, made, operation, record};
 use super::*;
 use crate::history::epochs::Reach;
 
@@ -16,22 +16,22 @@ const EMPTY: u64 = 10;
 type Objects<'a> = &'a [(&'a str, Revision, &'a str)];
 
 /// `a` is created at revision 2 and replaced at 4, `b` is created at 3 and deleted at 5; all in term 2.
-fn truth() -> AppliedHistory {
-    let mut truth = made(&[
+fn applied_history() -> AppliedHistory {
+    let mut applied_history = made(&[
         (2, "a", None, Some("1")),
         (3, "b", None, Some("2")),
         (4, "a", Some((2, "1")), Some("3")),
         (5, "b", Some((3, "2")), None),
     ]);
     for revision in 1..=5 {
-        truth.reach(Reach {
+        applied_history.reach(Reach {
             epoch: 0,
             term: 2,
             applied: EMPTY + revision,
             revision,
         });
     }
-    truth
+    applied_history
 }
 
 fn restore(revision: Revision) -> Origin {
@@ -96,23 +96,33 @@ fn beginning(origin: Origin, objects: Objects<'_>) -> EpochStart {
 }
 
 fn judge(
-    truth: AppliedHistory,
+    applied_history: AppliedHistory,
     operations: &[Operation],
     beginning: EpochStart,
 ) -> Result<Begun, String> {
-    let mut truth = truth;
-    truth.begin("n1", BEGUN, beginning).expect("the first");
-    let judged = check(&truth, operations).map_err(|wrong| wrong.why.to_owned())?;
+    let mut applied_history = applied_history;
+    applied_history
+        .begin("n1", BEGUN, beginning)
+        .expect("the first");
+    let judged = check(&applied_history, operations).map_err(|wrong| wrong.why.to_owned())?;
     Ok(judged[0])
 }
 
 fn restored(revision: Revision, objects: Objects<'_>) -> Result<Begun, String> {
-    judge(truth(), &[], beginning(restore(revision), objects))
+    judge(
+        applied_history(),
+        &[],
+        beginning(restore(revision), objects),
+    )
 }
 
 fn recovered(last: (u64, u64), asked: &[Operation], objects: Objects<'_>) -> Result<Begun, String> {
     let (term, index) = last;
-    judge(truth(), asked, beginning(recovery(term, index), objects))
+    judge(
+        applied_history(),
+        asked,
+        beginning(recovery(term, index), objects),
+    )
 }
 
 fn why(why: &str) -> Result<Begun, String> {
@@ -120,7 +130,7 @@ fn why(why: &str) -> Result<Begun, String> {
 }
 
 #[test]
-fn a_restore_has_what_its_record_says_and_nothing_else() {
+fn a_restored_state_must_match_its_record_exactly() {
     let (a, b) = (("a", 4, "3"), ("b", 3, "2"));
     assert_eq!(restored(4, &[a, b]), Ok(Begun::Restored));
     assert_eq!(restored(5, &[a]), Ok(Begun::Restored));
@@ -145,31 +155,31 @@ fn a_restore_has_what_its_record_says_and_nothing_else() {
 }
 
 #[test]
-fn an_epoch_has_one_record_and_it_is_true() {
+fn an_epoch_must_have_exactly_one_correct_record() {
     let mut none = beginning(restore(4), &[("a", 4, "3"), ("b", 3, "2")]);
     none.origins.clear();
     let wrong = why("it must have exactly one record");
-    assert_eq!(judge(truth(), &[], none), wrong);
+    assert_eq!(judge(applied_history(), &[], none), wrong);
     let future = restored(BEGUN + 4, &[]);
     let other = "its record's revision does not belong to the previous epoch";
     assert_eq!(future, why(other));
     let mut silent = beginning(recovery(2, EMPTY + 5), &[("a", 4, "3")]);
     silent.committed = None;
     let wrong = why("its record does not say what was committed");
-    assert_eq!(judge(truth(), &[], silent), wrong);
-    let mut knew_more = truth();
+    assert_eq!(judge(applied_history(), &[], silent), wrong);
+    let mut knew_more = applied_history();
     knew_more.hold(PeerId(2), 5);
     let good = beginning(recovery(2, EMPTY + 5), &[("a", 4, "3")]);
     let judged = judge(knew_more, &[], good.clone());
     assert_eq!(judged, Ok(Begun::Recovered), "another knew more");
-    let mut knew_more = truth();
+    let mut knew_more = applied_history();
     knew_more.hold(PeerId(1), 5);
     let wrong = why("its winner had applied more than the record says");
     assert_eq!(judge(knew_more, &[], good), wrong);
 }
 
 #[test]
-fn a_recovery_has_all_that_was_committed_in_its_log() {
+fn a_recovery_must_keep_all_committed_entries_of_its_log() {
     let (a, b) = (("a", 4, "3"), ("b", 3, "2"));
     let all = (2, EMPTY + 5);
     assert_eq!(recovered(all, &[], &[a]), Ok(Begun::Recovered));
@@ -203,9 +213,9 @@ fn uncommitted_changes_were_requested_and_fit_into_the_log() {
     let with = [a, ("c", 6, "9")];
     let true_now = recovered(tail, &[create("c")], &with);
     assert_eq!(true_now, Ok(Begun::RecoveredMore));
-    let nobody = why("no client asked for this write");
-    assert_eq!(recovered(tail, &[], &with), nobody);
-    assert_eq!(recovered(tail, &[create("d")], &with), nobody);
+    let not_requested = why("no client asked for this write");
+    assert_eq!(recovered(tail, &[], &with), not_requested);
+    assert_eq!(recovered(tail, &[create("d")], &with), not_requested);
     let later = [a, ("c", 8, "9")];
     assert_eq!(
         recovered(tail, &[create("c")], &later),

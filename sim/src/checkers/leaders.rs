@@ -25,7 +25,7 @@ pub struct TwoLeaders {
 
 impl Leaders {
     /// Checks a node that leads now.
-    pub fn look(&mut self, known: &ClusterView) -> Result<(), TwoLeaders> {
+    pub fn observe(&mut self, known: &ClusterView) -> Result<(), TwoLeaders> {
         let soft_state = &known.soft_state;
         if soft_state.role == Role::Leader {
             self.add(soft_state.cluster.epoch, soft_state.term, soft_state.id)?;
@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_second_leader_of_a_term_is_found_however_late() {
+    fn a_second_leader_of_a_term_is_found_even_much_later() {
         let mut leaders = Leaders::default();
         assert_eq!(leaders.add(0, 1, PeerId(1)), Ok(()));
         assert_eq!(leaders.add(0, 2, PeerId(2)), Ok(()));

@@ -41,17 +41,20 @@ struct Point {
 }
 
 /// All states of one object, in order.
-type Life = Vec<Point>;
+type StateHistory = Vec<Point>;
 
 /// Checks all requests.
-pub fn check(operations: &[Operation], truth: &AppliedHistory) -> Result<(), Wrong> {
-    let lives = lives(truth);
+pub fn check(operations: &[Operation], applied_history: &AppliedHistory) -> Result<(), Wrong> {
+    let state_histories = state_histories(applied_history);
     let bounds = Bounds::new(operations);
-    let judge = Judge { lives, truth };
+    let judge = Judge {
+        state_histories,
+        applied_history,
+    };
     let mut claimed = BTreeSet::new();
     let mut deletions: BTreeMap<&str, Vec<(Revision, Revision, &Operation)>> = BTreeMap::new();
     for operation in operations {
-        let (floor, ceiling) = bounds.of(operation, truth.newest());
+        let (floor, ceiling) = bounds.of(operation, applied_history.newest());
         let wrong = |why| Wrong {
             why,
             operation: Box::new(operation.clone()),
@@ -77,27 +80,27 @@ pub fn check(operations: &[Operation], truth: &AppliedHistory) -> Result<(), Wro
 }
 
 /// The states of each object, in order.
-fn lives(truth: &AppliedHistory) -> BTreeMap<String, Life> {
-    let mut lives: BTreeMap<String, Life> = BTreeMap::new();
-    for change in truth.all() {
+fn state_histories(applied_history: &AppliedHistory) -> BTreeMap<String, StateHistory> {
+    let mut state_histories: BTreeMap<String, StateHistory> = BTreeMap::new();
+    for change in applied_history.all() {
         let content = change.current.as_ref().map(|state| state.content.clone());
-        let life = lives.entry(change.name.clone()).or_default();
-        life.push(Point {
+        let states = state_histories.entry(change.name.clone()).or_default();
+        states.push(Point {
             at: change.revision,
             changed: change.revision,
             content,
         });
     }
-    for (begun, initial_state) in truth.initial_states() {
+    for (begun, initial_state) in applied_history.initial_states() {
         for name in initial_state.keys() {
-            lives.entry(name.clone()).or_default();
+            state_histories.entry(name.clone()).or_default();
         }
-        for (name, life) in &mut lives {
+        for (name, states) in &mut state_histories {
             let state = initial_state.get(name);
-            let next = life.partition_point(|point| point.at <= *begun);
+            let next = states.partition_point(|point| point.at <= *begun);
             let was = next
                 .checked_sub(1)
-                .and_then(|last| life[last].content.as_ref());
+                .and_then(|last| states[last].content.as_ref());
             if was.is_none() && state.is_none() {
                 continue;
             }
@@ -106,23 +109,23 @@ fn lives(truth: &AppliedHistory) -> BTreeMap<String, Life> {
                 changed: state.map_or(*begun, |state| state.revision),
                 content: state.map(|state| state.content.clone()),
             };
-            life.insert(next, point);
+            states.insert(next, point);
         }
     }
-    lives
+    state_histories
 }
 
 /// The revisions between which each request took effect.
 struct Bounds {
     /// For each time of an answer, in order: the newest revision that any client knew by then.
-    told: Vec<(Moment, Revision)>,
+    answered: Vec<(Moment, Revision)>,
     /// For each time at which a write was sent, in order: the oldest revision of all writes sent then or later.
     later: Vec<(Moment, Revision)>,
 }
 
 impl Bounds {
     fn new(operations: &[Operation]) -> Self {
-        let mut told: Vec<(Moment, Revision)> = operations
+        let mut answered: Vec<(Moment, Revision)> = operations
             .iter()
             .filter_map(|operation| match &operation.answer {
                 Answer::Written(revision, _)
@@ -131,9 +134,9 @@ impl Bounds {
                 _ => None,
             })
             .collect();
-        told.sort_unstable();
+        answered.sort_unstable();
         let mut newest = 0;
-        for (_, revision) in &mut told {
+        for (_, revision) in &mut answered {
             newest = newest.max(*revision);
             *revision = newest;
         }
@@ -150,12 +153,16 @@ impl Bounds {
             oldest = oldest.min(*revision);
             *revision = oldest;
         }
-        Self { told, later }
+        Self { answered, later }
     }
 
     fn of(&self, operation: &Operation, newest: Revision) -> (Revision, Revision) {
-        let before = self.told.partition_point(|(at, _)| *at < operation.called);
-        let floor = before.checked_sub(1).map_or(0, |last| self.told[last].1);
+        let before = self
+            .answered
+            .partition_point(|(at, _)| *at < operation.called);
+        let floor = before
+            .checked_sub(1)
+            .map_or(0, |last| self.answered[last].1);
         let after = self
             .later
             .partition_point(|(at, _)| *at < operation.returned);
@@ -165,28 +172,28 @@ impl Bounds {
 }
 
 struct Judge<'a> {
-    lives: BTreeMap<String, Life>,
-    truth: &'a AppliedHistory,
+    state_histories: BTreeMap<String, StateHistory>,
+    applied_history: &'a AppliedHistory,
 }
 
 impl Judge<'_> {
-    fn life(&self, name: &str) -> &[Point] {
-        self.lives.get(name).map_or(&[], Vec::as_slice)
+    fn states_of(&self, name: &str) -> &[Point] {
+        self.state_histories.get(name).map_or(&[], Vec::as_slice)
     }
 
     /// The state of an object at a revision, and the revision of its last change.
     fn at(&self, name: &str, revision: Revision) -> (Revision, Option<&Content>) {
-        let life = self.life(name);
-        let after = life.partition_point(|point| point.at <= revision);
-        let last = after.checked_sub(1).map(|last| &life[last]);
+        let states = self.states_of(name);
+        let after = states.partition_point(|point| point.at <= revision);
+        let last = after.checked_sub(1).map(|last| &states[last]);
         last.map_or((0, None), |point| (point.changed, point.content.as_deref()))
     }
 
-    /// Whether an epoch began with this state of an object. No replica may have been seen applying it, because a
-    /// survivor's log can have entries beyond those known to be committed, and they take effect too.
-    fn founded(&self, name: &str, changed: Revision, content: &Content) -> bool {
+    /// Whether an epoch began with this state of an object. It is possible that no replica was seen applying this
+    /// state: a survivor's log can have entries beyond those known to be committed, and they take effect too.
+    fn is_initial_state(&self, name: &str, changed: Revision, content: &Content) -> bool {
         let is = |state: &State| state.revision == changed && *state.content == *content;
-        let mut initial_states = self.truth.initial_states().values();
+        let mut initial_states = self.applied_history.initial_states().values();
         initial_states.any(|initial_state| initial_state.get(name).is_some_and(is))
     }
 
@@ -200,7 +207,7 @@ impl Judge<'_> {
     ) -> bool {
         let (changed, content) = self.at(name, floor);
         let mut within = self
-            .life(name)
+            .states_of(name)
             .iter()
             .filter(|point| point.at > floor && point.at <= ceiling);
         held(changed, content) || within.any(|point| held(point.changed, point.content.as_deref()))
@@ -225,7 +232,7 @@ impl Judge<'_> {
             (Answer::Found(revision, content), _) => {
                 let (changed, held) = self.at(name, *revision);
                 let was = changed == *revision && held == Some(content);
-                if !was && !self.founded(name, *revision, content) {
+                if !was && !self.is_initial_state(name, *revision, content) {
                     return Err("the object never had the content that was read");
                 }
                 if *revision > ceiling {
@@ -322,7 +329,7 @@ impl Judge<'_> {
             .map(|(name, changed, content)| (name.as_str(), (*changed, content)))
             .collect();
         let held: BTreeMap<&str, (Revision, &Content)> = self
-            .lives
+            .state_histories
             .keys()
             .filter_map(|name| {
                 let (changed, content) = self.at(name, revision);
@@ -335,8 +342,8 @@ impl Judge<'_> {
             .ok_or("a list differs from the store at its revision")
     }
 
-    /// Checks that each acknowledged deletion has a removal of its own within its time. Deletions whose time ends first
-    /// take the earliest removals.
+    /// Checks that each acknowledged deletion matches a separate removal between its request and its response.
+    /// Deletions that were answered first are matched with the earliest removals.
     fn check_deletions(
         &self,
         name: &str,
@@ -344,11 +351,16 @@ impl Judge<'_> {
     ) -> Result<(), Wrong> {
         asked.sort_by_key(|(ceiling, floor, _)| (*ceiling, *floor));
         let mut removals: BTreeSet<Revision> = self
-            .life(name)
+            .states_of(name)
             .iter()
             .filter(|point| point.content.is_none())
             // An object that is missing at the begin of an epoch was not deleted.
-            .filter(|point| !self.truth.initial_states().contains_key(&point.at))
+            .filter(|point| {
+                !self
+                    .applied_history
+                    .initial_states()
+                    .contains_key(&point.at)
+            })
             .map(|point| point.at)
             .collect();
         for (ceiling, floor, operation) in asked {
@@ -369,7 +381,7 @@ impl Judge<'_> {
     /// Checks that no refused write took effect.
     fn check_refused(&self, operations: &[Operation]) -> Result<(), Wrong> {
         let contents = self
-            .truth
+            .applied_history
             .all()
             .filter_map(|change| change.current.as_ref());
         let written: BTreeSet<&str> = contents
@@ -386,7 +398,7 @@ impl Judge<'_> {
                 why: "a write was refused but took effect",
                 operation: Box::new(operation.clone()),
                 floor: 0,
-                ceiling: self.truth.newest(),
+                ceiling: self.applied_history.newest(),
             }),
         }
     }

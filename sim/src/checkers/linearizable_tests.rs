@@ -1,10 +1,10 @@
 //! Correct and wrong histories of clients, compared with a handmade history of the store.
 
-use super::super::made::{content, initial_state, made, operation};
+use super::super::fixtures::{content, initial_state, made, operation};
 use super::*;
 
 /// `a` is created at revision 2 and replaced at 4, `b` is created at 3, `a` is deleted at 5.
-fn truth() -> AppliedHistory {
+fn applied_history() -> AppliedHistory {
     made(&[
         (2, "a", None, Some("1")),
         (3, "b", None, Some("2")),
@@ -14,7 +14,7 @@ fn truth() -> AppliedHistory {
 }
 
 fn why(operations: &[Operation]) -> &'static str {
-    match check(operations, &truth()) {
+    match check(operations, &applied_history()) {
         Ok(()) => "",
         Err(wrong) => wrong.why,
     }
@@ -192,19 +192,26 @@ fn two_deletions_need_two_removals() {
 }
 
 /// Epoch 1 began without the writes at revisions 3 and 4, and with a write to `c` that no replica was seen applying.
-fn founded(operations: &[Operation]) -> &'static str {
+fn check_in_later_epoch(operations: &[Operation]) -> &'static str {
     const BEGUN: Revision = 1 << 40;
-    let mut truth = made(&[
+    let mut applied_history = made(&[
         (2, "a", None, Some("1")),
         (3, "b", None, Some("2")),
         (4, "a", Some((2, "1")), Some("3")),
         (BEGUN + 1, "d", None, Some("5")),
     ]);
-    assert!(!truth.gaps().is_empty());
+    assert!(!applied_history.gaps().is_empty());
     let objects = initial_state(&[("a", 2, "1"), ("c", 3, "4")]);
-    assert_eq!(truth.add_initial_state("n1", BEGUN, objects), Ok(true));
-    assert_eq!(truth.gaps(), [(0, 2)], "of those from the first seen on");
-    check(operations, &truth).map_or_else(|wrong| wrong.why, |()| "")
+    assert_eq!(
+        applied_history.add_initial_state("n1", BEGUN, objects),
+        Ok(true)
+    );
+    assert_eq!(
+        applied_history.gaps(),
+        [(0, 2)],
+        "of those from the first seen on"
+    );
+    check(operations, &applied_history).map_or_else(|wrong| wrong.why, |()| "")
 }
 
 #[test]
@@ -213,30 +220,30 @@ fn an_object_that_a_later_epoch_lost_does_not_return() {
     let with = |later: &[Operation]| {
         let mut all = history();
         all.extend_from_slice(later);
-        founded(&all)
+        check_in_later_epoch(&all)
     };
     let read = |name, at, answer| operation(name, at, at + 1, Request::Get, answer);
-    let told = operation("d", 11, 12, create("5"), written(NEWS, "5"));
+    let acknowledged = operation("d", 11, 12, create("5"), written(NEWS, "5"));
     assert_eq!(with(&[]), "", "what was lost was true before");
     let good = [
-        told.clone(),
+        acknowledged.clone(),
         read("a", 13, found(2, "1")),
         read("b", 13, Answer::Missing),
         read("c", 13, found(3, "4")),
     ];
     assert_eq!(with(&good), "");
-    let lost = [told.clone(), read("a", 13, found(4, "3"))];
+    let lost = [acknowledged.clone(), read("a", 13, found(4, "3"))];
     assert_eq!(with(&lost), "a stale read");
-    let early = [read("b", 9, Answer::Missing), told.clone()];
+    let early = [read("b", 9, Answer::Missing), acknowledged.clone()];
     assert_eq!(
         with(&early),
         "",
         "whoever asked may have asked the later epoch"
     );
-    let both = [told, read("b", 13, found(3, "2"))];
+    let both = [acknowledged, read("b", 13, found(3, "2"))];
     assert_eq!(with(&both), "a stale read");
     assert_eq!(
-        founded(&[read("c", 1, found(3, "5"))]),
+        check_in_later_epoch(&[read("c", 1, found(3, "5"))]),
         "the object never had the content that was read"
     );
 }

@@ -6,12 +6,12 @@
 use std::time::Duration;
 
 /// Maximum time from the end of the last fault until all nodes are Ready and all voters and standbys exist. A returning
-/// machine needs up to 10 s to join; a silent member is replaced after 10 s; a member that was removed without its
-/// knowledge notices it after 5 s and joins again; each change of the membership takes a round trip and a second of
-/// proof. The limit is twice the sum.
+/// machine needs up to 10 s to join. A silent member is replaced after 10 s. A member that was removed without being
+/// informed notices it after 5 s and joins again. Each membership change takes a round trip, plus one second in which
+/// the member shows that it keeps up. The limit is twice the sum.
 pub const WHOLE_MAX: Duration = Duration::from_secs(60);
 
-/// The cluster needed more time to be complete.
+/// The cluster took too long to become complete.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the cluster was complete only {took:?} after the last fault, more than {WHOLE_MAX:?}")]
 pub struct TooSlow {
@@ -19,9 +19,9 @@ pub struct TooSlow {
     pub took: Duration,
 }
 
-/// Checks when the cluster was complete; `calm_since` is the end of the last fault.
-pub fn check(calm_since: Option<Duration>, whole_at: Duration) -> Result<(), TooSlow> {
-    let took = whole_at.saturating_sub(calm_since.unwrap_or(whole_at));
+/// Checks when the cluster was complete; `quiet_since` is the end of the last fault.
+pub fn check(quiet_since: Option<Duration>, whole_at: Duration) -> Result<(), TooSlow> {
+    let took = whole_at.saturating_sub(quiet_since.unwrap_or(whole_at));
     if took <= WHOLE_MAX {
         return Ok(());
     }
@@ -29,9 +29,10 @@ pub fn check(calm_since: Option<Duration>, whole_at: Duration) -> Result<(), Too
 }
 
 /// Maximum time from the end of the last fault, or an operator's last command, until a client's write is acknowledged.
-/// Of 60 storms (from seed 330000 on) 44 took 250 ms and 9 took a second; in the others the cluster was complete before
-/// any client asked. After a recovery it takes up to 3 s. A restore takes longest, because it waits for seeds, then
-/// loads a snapshot and claims an epoch in a store that sometimes fails: 1 to 10 s in 12 seeds of `everything_lost`.
+/// In 60 storms (from seed 330000 on) it took 250 ms 44 times and one second 9 times; in the others the cluster was
+/// complete before any client sent a request. After a recovery it takes up to 3 s. A restore takes longest (1 to 10 s
+/// in 12 seeds of `everything_lost`), because it waits for the seed nodes, then loads a snapshot and claims an epoch in
+/// an object store that sometimes fails.
 pub const SERVED_MAX: Duration = Duration::from_secs(15);
 
 /// No write was acknowledged in time.
@@ -44,8 +45,8 @@ pub struct NotServed {
     pub took: Duration,
 }
 
-/// Checks when clients were served again; `able_since` is when the last obstacle went away. Without a served write,
-/// `now` counts.
+/// Checks how soon clients were served again. `able_since` is the time from which the cluster was able to serve.
+/// If no write was served, the time until `now` is checked.
 pub fn check_served(
     able_since: Option<Duration>,
     served: Option<Duration>,

@@ -1,7 +1,7 @@
 //! Overlapping quorums as seen from outside: each configuration of a leader shares a majority with the previous one, so
 //! that two disjoint quorums can never decide.
 //!
-//! It also names each change for the coverage.
+//! The checker also returns a name for each change, for the coverage counters.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -31,7 +31,7 @@ pub struct Unsafe {
 
 impl Membership {
     /// Checks the configuration of one node if it leads. Returns the names of the changes since the last check.
-    pub fn look(&mut self, soft_state: &SoftState) -> Result<Vec<&'static str>, Unsafe> {
+    pub fn observe(&mut self, soft_state: &SoftState) -> Result<Vec<&'static str>, Unsafe> {
         if soft_state.role != Role::Leader {
             return Ok(Vec::new());
         }
@@ -44,8 +44,8 @@ impl Membership {
         if (epoch, term) < (*last_epoch, *last_term) || Arc::ptr_eq(last, now) {
             return Ok(Vec::new());
         }
-        // Compare only within a term: a new leader may have an older configuration in its log than its predecessor had
-        // alone.
+        // Compare only within a term: the previous leader may have had a configuration that it never replicated, so a
+        // new leader may have an older one.
         let same_leader = (epoch, term) == (*last_epoch, *last_term);
         let named = if same_leader {
             changes(term, last, now)?
@@ -58,7 +58,7 @@ impl Membership {
 }
 
 /// Names the changes between two observed configurations of one leader. There may be several changes between two
-/// checks, but at most one joint one, because leaving it takes a round trip, which is longer.
+/// checks, but at most one joint change: leaving a joint configuration takes a round trip, which is longer than a step.
 fn changes(
     term: Term,
     before: &Configuration,
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn learners_come_and_go() {
+    fn adding_and_removing_learners_is_accepted() {
         let without = configuration(&[1], &[], &[]);
         let with = configuration(&[1], &[], &[2]);
         assert_eq!(

@@ -1,7 +1,7 @@
 //! The properties that every run must have, one per file: pure functions of the world's state or of the recorded
 //! history.
 //!
-//! The driver calls [`Checks::look`] after every step, so that a run stops where a property breaks. `settle.rs` calls
+//! The driver calls [`Checks::observe`] after every step, so that a run stops where a property breaks. `settle.rs` calls
 //! the checks that need the whole history, when the cluster has settled.
 
 pub mod acknowledged;
@@ -11,13 +11,13 @@ pub mod clusters;
 pub mod compacted;
 pub mod containers;
 pub mod ends;
+#[cfg(test)]
+mod fixtures;
 pub mod forged;
 pub mod initial_states;
 pub mod leaders;
 pub mod linearizable;
 pub mod liveness;
-#[cfg(test)]
-mod made;
 pub mod membership;
 pub mod orphans;
 pub mod policies;
@@ -40,7 +40,7 @@ use crate::world::{Process, World};
 /// changes that they apply are compared all the time (`history/applied.rs`).
 const STEPS_PER_COMPARISON: u64 = 500;
 /// How many steps lie between two checks of the nodes' memory.
-const STEPS_PER_WEIGHING: u64 = 100;
+const STEPS_PER_MEMORY_CHECK: u64 = 100;
 
 /// The state of all checkers during a run.
 #[derive(Default)]
@@ -100,18 +100,18 @@ pub enum Broken {
 /// Checks what all clients saw against the changes that replicas applied, and counts how much was checked.
 pub(crate) fn judge_history(
     history: &History,
-    truth: &AppliedHistory,
+    applied_history: &AppliedHistory,
     count: impl Fn(&str, u64),
 ) -> Result<(), Box<dyn std::error::Error>> {
-    linearizable::check(&history.operations, truth)?;
-    let opinions = if truth.initial_states().is_empty() {
-        second_opinion::check(&history.operations, truth)?
+    linearizable::check(&history.operations, applied_history)?;
+    let opinions = if applied_history.initial_states().is_empty() {
+        second_opinion::check(&history.operations, applied_history)?
     } else {
-        // The second checker knows only registers that never go back, so it cannot judge a change of epochs.
+        // The second checker assumes that no write is ever lost, so it cannot check a run with a change of epochs.
         count("judged: over a change of epochs", 1);
         second_opinion::Opinions::default()
     };
-    let lines = watches::check(&history.chains, truth)?;
+    let lines = watches::check(&history.chains, applied_history)?;
     count("judged: requests", history.operations.len() as u64);
     count("judged: watch lines", lines as u64);
     count("judged: objects with a second opinion", opinions.given);
@@ -121,26 +121,26 @@ pub(crate) fn judge_history(
 
 impl Checks {
     /// Checks the world between two steps.
-    pub fn look(&mut self, world: &World) -> Result<(), Broken> {
+    pub fn observe(&mut self, world: &World) -> Result<(), Broken> {
         let mut looked: Result<(), Broken> = Ok(());
         self.steps += 1;
-        let weigh = self.steps.is_multiple_of(STEPS_PER_WEIGHING);
+        let check_memory = self.steps.is_multiple_of(STEPS_PER_MEMORY_CHECK);
         world.for_each_known(|node, known, process| {
             if looked.is_ok() {
-                looked = self.look_at(world, node, known, process, weigh);
+                looked = self.check_node(world, node, known, process, check_memory);
             }
         });
         looked?;
-        self.look_at_ends(world, weigh)?;
-        for seen in self.unique.look(world)? {
+        self.check_exits(world, check_memory)?;
+        for seen in self.unique.observe(world)? {
             world.count(seen, 1);
         }
         self.unique.on_loss(world.take_lost_unique());
-        let served = self.services.look(world)?;
+        let served = self.services.observe(world)?;
         if served > 0 {
             world.count("services: endpoints found right", served);
         }
-        let connected = self.addresses.look(world)?;
+        let connected = self.addresses.observe(world)?;
         if connected > 0 {
             world.count("addresses: pods of two machines compared", connected);
         }
@@ -155,8 +155,8 @@ impl Checks {
         }
         let known = world.known();
         for (machine, stop) in stops {
-            // A unique pod is stopped when its lease ends, even if it is healthy. If a leader does not want it any
-            // more, that is another reason.
+            // A unique pod is stopped when its lease ends, even if it is healthy. A pod that the leader no longer wants
+            // was stopped for a different reason.
             if stop.pod.unique {
                 let led = known.values().any(|known| known.soft_state.leads);
                 if !led || containers::is_wanted_by_leader(&stop, &known) {
@@ -175,32 +175,32 @@ impl Checks {
     }
 
     /// Checks one node's published state.
-    fn look_at(
+    fn check_node(
         &mut self,
         world: &World,
         node: &str,
         known: &ClusterView,
         process: &Process,
-        weigh: bool,
+        check_memory: bool,
     ) -> Result<(), Broken> {
-        self.clusters.look(node, known)?;
-        self.leaders.look(known)?;
-        self.ends.look(known);
-        self.revisions.look(node, known)?;
+        self.clusters.observe(node, known)?;
+        self.leaders.observe(known)?;
+        self.ends.observe(known);
+        self.revisions.observe(node, known)?;
         let (epoch, term, applied, revision) = process.figures.reached();
-        let mut truth = world.truth();
-        truth.reach(Reach {
+        let mut applied_history = world.applied_history();
+        applied_history.reach(Reach {
             epoch,
             term,
             applied,
             revision,
         });
-        truth.hold(known.soft_state.id, known.view.revision());
-        drop(truth);
-        for step in self.membership.look(&known.soft_state)? {
+        applied_history.hold(known.soft_state.id, known.view.revision());
+        drop(applied_history);
+        for step in self.membership.observe(&known.soft_state)? {
             world.count(step, 1);
         }
-        if weigh {
+        if check_memory {
             let held = process.figures.held_bytes();
             bounded::check(node, held, &Bounds::of(world.plan(), known))?;
         }
@@ -208,19 +208,19 @@ impl Checks {
     }
 
     /// Checks processes that ended themselves.
-    fn look_at_ends(&mut self, world: &World, weigh: bool) -> Result<(), Broken> {
+    fn check_exits(&mut self, world: &World, check_memory: bool) -> Result<(), Broken> {
         let ends = world.take_ends();
-        if ends.is_empty() && !weigh {
+        if ends.is_empty() && !check_memory {
             return Ok(());
         }
         let incarnations = world.incarnations();
         for id in incarnations.values() {
-            self.ends.look_at_process(*id);
+            self.ends.observe_process(*id);
         }
-        for (machine, said) in ends {
+        for (machine, message) in ends {
             let id = incarnations.get(&machine);
             let id = id.expect("it counts as running until the driver has started the next");
-            let reason = self.ends.check(&machine, *id, &said)?;
+            let reason = self.ends.check(&machine, *id, &message)?;
             world.count(reason.name(), 1);
         }
         Ok(())

@@ -1,4 +1,4 @@
-//! At the end nothing is left of what was deleted: of each object that others own, at least one owner exists.
+//! Garbage collection: at the end of a run, each object with owner references has at least one owner that exists.
 
 use std::collections::BTreeSet;
 
@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_lost_all_owners_is_found() {
+    fn an_object_without_any_existing_owner_is_found() {
         let object = |name: &str, owners: &[&str]| {
             let owners: Vec<Value> = owners.iter().map(|uid| json!({ "uid": uid })).collect();
             let metadata = json!({ "uid": name, "ownerReferences": owners });

@@ -1,5 +1,5 @@
-//! A pair of pods that a NetworkPolicy denies never connects: not in a pod's first moment, not on a machine that has just started,
-//! and not while its node's process is replaced.
+//! Two pods can never connect if a NetworkPolicy denies it. This includes the moment when a pod starts, a machine that
+//! has just booted, and the time in which a node's process is replaced.
 //!
 //! In plans with a pod network, one policy denies all pairs, and it is older than all pods.
 
@@ -22,7 +22,7 @@ pub struct Open {
     pub machine: String,
 }
 
-/// Tries all pairs of pods against the rules of the server's machine. Returns how many there were.
+/// Checks all pairs of pods against the rules on the server's machine. Returns the number of pairs.
 pub fn check(world: &World) -> Result<u64, Open> {
     if !world.plan().pod_network {
         return Ok(0);
@@ -40,7 +40,7 @@ pub fn check(world: &World) -> Result<u64, Open> {
         for &(_, from) in pods.iter().filter(|(_, from)| *from != to) {
             if world
                 .machine(machine)
-                .with(|contents| lets_in(contents.policies.as_ref(), from, to))
+                .with(|contents| is_allowed(contents.policies.as_ref(), from, to))
             {
                 let machine = machine.to_owned();
                 return Err(Open { from, to, machine });
@@ -51,8 +51,8 @@ pub fn check(world: &World) -> Result<u64, Open> {
     Ok(pairs)
 }
 
-/// Judges a connection as `pod_network/policies.rs` has the kernel do it, at any port.
-fn lets_in(rules: Option<&PodPolicies>, from: IpAddr, to: IpAddr) -> bool {
+/// Whether the rules allow a connection to any port, as the kernel rules of `pod_network/policies.rs` would.
+fn is_allowed(rules: Option<&PodPolicies>, from: IpAddr, to: IpAddr) -> bool {
     let names = |allowed: &Allowed| match &allowed.peers {
         Peers::All => true,
         Peers::Pods(pods) => pods.contains(&from),
@@ -76,18 +76,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pod_is_open_without_rules_and_to_those_whom_its_rules_name() {
-        let [server, friend, stranger] = [2, 3, 4].map(|last| IpAddr::from([10, 42, 0, last]));
-        assert!(lets_in(None, stranger, server));
-        assert!(!lets_in(Some(&PodPolicies::new()), stranger, server));
+    fn a_pod_accepts_all_clients_without_rules_and_only_listed_ones_with_rules() {
+        let [server, friend, other] = [2, 3, 4].map(|last| IpAddr::from([10, 42, 0, last]));
+        assert!(is_allowed(None, other, server));
+        assert!(!is_allowed(Some(&PodPolicies::new()), other, server));
         let mut rules = PodPolicies::from([(server, PodPolicy::default())]);
-        assert!(lets_in(Some(&rules), stranger, server));
+        assert!(is_allowed(Some(&rules), other, server));
         let friends = Allowed {
             peers: Peers::Pods(Arc::new([friend].into())),
             ports: BTreeSet::new(),
         };
         rules.entry(server).or_default().ingress = Some([friends].into());
-        assert!(lets_in(Some(&rules), friend, server));
-        assert!(!lets_in(Some(&rules), stranger, server));
+        assert!(is_allowed(Some(&rules), friend, server));
+        assert!(!is_allowed(Some(&rules), other, server));
     }
 }

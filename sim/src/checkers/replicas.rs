@@ -38,7 +38,7 @@ pub fn check(known: &BTreeMap<String, ClusterView>) -> Result<(), Diverged> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::made::{known, store};
+    use super::super::fixtures::{known, store};
     use super::*;
 
     #[test]

@@ -10,7 +10,7 @@ use kagero::store::Revision;
 #[derive(Debug, Default)]
 pub struct Revisions(BTreeMap<PeerId, (Revision, Term)>);
 
-/// A process went back.
+/// The revision or term of a process decreased.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{node} went back from (revision, term) {before:?} to {after:?}")]
 pub struct WentBack {
@@ -24,7 +24,7 @@ pub struct WentBack {
 
 impl Revisions {
     /// Compares a node's published state with the previous one.
-    pub fn look(&mut self, node: &str, known: &ClusterView) -> Result<(), WentBack> {
+    pub fn observe(&mut self, node: &str, known: &ClusterView) -> Result<(), WentBack> {
         let soft_state = &known.soft_state;
         self.add(
             node,
@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn going_back_is_found_but_a_new_process_may_begin_anew() {
+    fn a_decrease_is_found_but_a_new_process_may_start_lower() {
         let mut revisions = Revisions::default();
         assert_eq!(revisions.add("n1", PeerId(1), (7, 2)), Ok(()));
         assert_eq!(revisions.add("n1", PeerId(2), (0, 0)), Ok(()));

@@ -1,5 +1,5 @@
 //! A second check of linearizability that does not rely on the order of revisions: `porcupine-rs` searches for an order
-//! of each object's requests that explains all answers (Wing and Gong's search with Lowe's memory).
+//! of each object's requests that explains all answers (Wing and Gong's search with Lowe's memoization).
 //!
 //! It checks less than `linearizable.rs`: it ignores lists, treats objects separately, and gives up on an object if the
 //! search takes too long.
@@ -15,7 +15,7 @@ use crate::history::applied::{AppliedHistory, Content};
 use crate::history::{Answer, Operation, Request};
 
 /// Time limit of the search for one object, in real time. An object that exceeds it is counted, not judged.
-const PATIENCE: Duration = Duration::from_secs(2);
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// No order of an object's requests explains their answers.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -113,14 +113,17 @@ fn follow(was: &State, request: &Request, answer: &Answer) -> Option<State> {
 /// The number of objects that were searched.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Opinions {
-    /// An order was found.
+    /// The number of objects for which an order was found.
     pub given: u64,
-    /// The search took too long.
+    /// The number of objects for which the search timed out.
     pub none: u64,
 }
 
 /// Checks all objects.
-pub fn check(operations: &[Operation], truth: &AppliedHistory) -> Result<Opinions, NoOrder> {
+pub fn check(
+    operations: &[Operation],
+    applied_history: &AppliedHistory,
+) -> Result<Opinions, NoOrder> {
     let names: BTreeSet<&str> = operations
         .iter()
         .map(|operation| operation.name.as_str())
@@ -134,9 +137,9 @@ pub fn check(operations: &[Operation], truth: &AppliedHistory) -> Result<Opinion
             .collect();
         let searched: Vec<Searched<Object>> = requests
             .iter()
-            .filter_map(|operation| searched(operation, truth))
+            .filter_map(|operation| searched(operation, applied_history))
             .collect();
-        match check_operations_timeout(&searched, PATIENCE) {
+        match check_operations_timeout(&searched, SEARCH_TIMEOUT) {
             CheckResult::Ok => opinions.given += 1,
             CheckResult::Unknown => opinions.none += 1,
             CheckResult::Illegal => {
@@ -156,14 +159,14 @@ fn concerns_all(operation: &Operation) -> bool {
 
 /// Prepares a request for the search. A request without an answer never ends. If it is a write, its answer is taken
 /// from the replicas' history; if it is not there, the request is left out.
-fn searched(operation: &Operation, truth: &AppliedHistory) -> Option<Searched<Object>> {
+fn searched(operation: &Operation, applied_history: &AppliedHistory) -> Option<Searched<Object>> {
     let moment = |at: u64| i64::try_from(at).expect("a run has few moments");
     let (mut answer, mut returned) = (operation.answer.clone(), moment(operation.returned));
     if answer == Answer::Unknown {
         returned = i64::MAX;
         match &operation.request {
             Request::Delete | Request::DeleteAll { .. } => {}
-            request => answer = carried_out(&operation.name, mark(request)?, truth)?,
+            request => answer = carried_out(&operation.name, mark(request)?, applied_history)?,
         }
     }
     Some(Searched {
@@ -176,12 +179,12 @@ fn searched(operation: &Operation, truth: &AppliedHistory) -> Option<Searched<Ob
 }
 
 /// The change that wrote a mark into an object.
-fn carried_out(name: &str, mark: &str, truth: &AppliedHistory) -> Option<Answer> {
-    let says = |content: &Content| content.data.values().any(|value| value == mark);
-    let mut changes = truth.all().filter(|change| change.name == name);
+fn carried_out(name: &str, mark: &str, applied_history: &AppliedHistory) -> Option<Answer> {
+    let has_mark = |content: &Content| content.data.values().any(|value| value == mark);
+    let mut changes = applied_history.all().filter(|change| change.name == name);
     changes.find_map(|change| {
         let written = change.current.as_ref()?;
-        says(&written.content)
+        has_mark(&written.content)
             .then(|| Answer::Written(written.revision, (*written.content).clone()))
     })
 }

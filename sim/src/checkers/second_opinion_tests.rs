@@ -1,12 +1,12 @@
 //! Histories that the search must refuse, and one that needs a search to be accepted.
 
-use super::super::made::{content, made, operation};
+use super::super::fixtures::{content, made, operation};
 use super::*;
 
-/// The search decided about the only object.
+/// The result when the search found an order for the only object.
 const ONE: Opinions = Opinions { given: 1, none: 0 };
 
-fn truth() -> AppliedHistory {
+fn applied_history() -> AppliedHistory {
     made(&[
         (2, "a", None, Some("1")),
         (3, "a", Some((2, "1")), Some("2")),
@@ -43,7 +43,7 @@ fn overlapping_requests_may_take_effect_in_any_order() {
         get(9, 10, found(2, "1")),
         get(11, 12, found(3, "2")),
     ];
-    assert_eq!(check(&history, &truth()), Ok(ONE));
+    assert_eq!(check(&history, &applied_history()), Ok(ONE));
 }
 
 #[test]
@@ -53,28 +53,28 @@ fn a_stale_read_and_a_lost_update_have_no_order() {
         update(9, 10, Answer::Written(3, content("2"))),
         get(11, 12, Answer::Found(2, content("1"))),
     ];
-    assert!(check(&stale, &truth()).is_err());
+    assert!(check(&stale, &applied_history()).is_err());
     let lost = [create(), get(9, 10, Answer::Missing)];
-    assert!(check(&lost, &truth()).is_err());
+    assert!(check(&lost, &applied_history()).is_err());
 }
 
 #[test]
 fn a_deletion_without_an_answer_may_have_happened_or_not() {
     let delete = operation("a", 9, 10, Request::Delete, Answer::Unknown);
     let found = || Answer::Found(2, content("1"));
-    let truth = made(&[(2, "a", None, Some("1"))]);
+    let applied_history = made(&[(2, "a", None, Some("1"))]);
     let history = [
         create(),
         delete.clone(),
         get(11, 12, found()),
         get(13, 14, Answer::Missing),
     ];
-    assert_eq!(check(&history, &truth), Ok(ONE));
+    assert_eq!(check(&history, &applied_history), Ok(ONE));
     let undone = [
         create(),
         delete,
         get(11, 12, Answer::Missing),
         get(13, 14, found()),
     ];
-    assert!(check(&undone, &truth).is_err());
+    assert!(check(&undone, &applied_history).is_err());
 }

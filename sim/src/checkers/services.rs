@@ -1,8 +1,8 @@
-//! Services lead to living pods: no node sends connections to a pod that has been gone for long, and every node soon
-//! uses a pod that is ready, and has a route to it.
+//! Services forward to running pods. No node sends connections to a pod that has been gone for a long time. When a pod
+//! becomes ready, every node soon sends connections to it and has a route to it.
 //!
-//! Time counts only while a node hears the same leader, can answer it and is not paused, because a node without a leader keeps its
-//! rules.
+//! A wrong rule is timed only while its node follows the same leader, can answer it and is not paused, because a node
+//! without a leader keeps its old rules.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -16,7 +16,7 @@ use crate::world::World;
 
 /// The leader notices after 15 s that a machine has vanished, and all nodes learn it within the remaining 5 s.
 const GONE_MAX: Duration = Duration::from_secs(20);
-/// What the leader knows reaches a node within milliseconds, unless its connection is slow or has to be opened anew.
+/// The leader's updates reach a node within milliseconds, unless the connection is slow or has to be reopened.
 const MISSING_MAX: Duration = Duration::from_secs(5);
 /// The checker runs once in this many steps.
 const STEPS: u64 = 20;
@@ -32,10 +32,10 @@ pub struct Services {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Wrong {
     node: String,
-    /// A new leader may need the whole time again.
+    /// The leader's term. The time limit starts again with each new leader.
     term: Term,
     pod: IpAddr,
-    /// The pod is gone and connections are sent there; otherwise it is ready and gets none.
+    /// True if the pod is gone but gets connections; false if it is ready but gets none.
     gone: bool,
 }
 
@@ -49,13 +49,13 @@ pub struct Outdated {
     pub pod: IpAddr,
     /// True if the pod is gone; false if it is ready and gets no connections.
     pub gone: bool,
-    /// For how long.
+    /// How long the rules have been wrong.
     pub seconds: u64,
 }
 
 impl Services {
-    /// Compares all nodes' rules with the pods. Returns how many endpoints were found right.
-    pub fn look(&mut self, world: &World) -> Result<u64, Outdated> {
+    /// Compares all nodes' rules with the pods. Returns the number of correct endpoints.
+    pub fn observe(&mut self, world: &World) -> Result<u64, Outdated> {
         self.steps += 1;
         if !self.steps.is_multiple_of(STEPS) {
             return Ok(0);
@@ -79,8 +79,8 @@ impl Services {
         for (node, known) in &known {
             let machine = world.machine(node);
             let state = &known.soft_state;
-            // A node that cannot answer hears heartbeats, but the leader sends it no entries.
-            let is_out = machine.pause_switch().is_shut() || world.calm().is_silenced(node);
+            // A node that cannot answer still receives heartbeats, but the leader sends it no entries.
+            let is_out = machine.pause_switch().is_shut() || world.quiet_period().is_silenced(node);
             if state.leader.is_none() || state.term != term || is_out {
                 continue;
             }
@@ -150,7 +150,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_dead_pod_may_be_served_for_a_while_only() {
+    fn a_dead_pod_may_get_connections_only_for_a_limited_time() {
         let mut services = Services::default();
         let wrong = |term, gone| {
             let pod = IpAddr::from([10, 42, 0, 2]);

@@ -18,7 +18,7 @@ pub type Name = (String, String);
 pub struct Unique {
     /// The machine on which each pod was last seen running.
     last: BTreeMap<Name, String>,
-    /// Pods that their node stopped, although no leader gave them up, and that have not started again.
+    /// Pods that their node stopped although the leader still wanted them, and that have not started again.
     stopped: BTreeSet<Name>,
     /// Pods that ended with their machine.
     lost: BTreeSet<Name>,
@@ -32,15 +32,15 @@ pub struct RunsTwice {
     pub namespace: String,
     /// Name.
     pub name: String,
-    /// One machine.
+    /// The first machine.
     pub first: String,
-    /// The other.
+    /// The second machine.
     pub second: String,
 }
 
 impl Unique {
     /// Checks the running containers. Returns coverage counters for pods that ended and run again.
-    pub fn look(&mut self, world: &World) -> Result<Vec<&'static str>, RunsTwice> {
+    pub fn observe(&mut self, world: &World) -> Result<Vec<&'static str>, RunsTwice> {
         let machines = world.machines().map(|name| (name, world.machine(name)));
         let running: Vec<(&str, Vec<Name>)> = machines
             .map(|(name, machine)| (name, machine.running_unique()))
@@ -49,7 +49,7 @@ impl Unique {
         self.see(&running)
     }
 
-    /// Notes that a node stopped a unique pod that no leader had given up.
+    /// Records that a node stopped a unique pod that the leader still wanted.
     pub fn on_stop(&mut self, pod: &PodRef) {
         let name = (pod.namespace.clone(), pod.name.clone());
         self.stopped.insert(name);

@@ -8,7 +8,7 @@
 //! - Ordered, Unique, Atomic, Reliable: changes come in order of revision; none comes twice; those of one revision come
 //!   together; none is missing.
 //! - Resumable: a connection that begins after a revision continues without a gap, at any node. 410 Gone is a correct
-//!   answer too: it ends the chain, and the next one begins anew, so compaction during a run is checked as well.
+//!   answer too: it ends the chain and the watcher starts a new one, so compaction during a run is checked as well.
 //! - Bookmarkable: after a bookmark for a revision, no change of that revision or an earlier one comes.
 //! - Filter: only selected objects come. An object that starts to match the selector is ADDED, one that stops matching
 //!   is DELETED.
@@ -63,18 +63,21 @@ pub struct Broken {
 }
 
 /// Checks all chains; returns the number of events.
-pub fn check(chains: &[Chain], truth: &AppliedHistory) -> Result<usize, Box<Broken>> {
+pub fn check(chains: &[Chain], applied_history: &AppliedHistory) -> Result<usize, Box<Broken>> {
     let mut lines = 0;
     for chain in chains {
-        lines += Judge::new(chain, truth).check()?;
+        lines += Judge::new(chain, applied_history).check()?;
     }
     Ok(lines)
 }
 
 /// Whether each watcher has received the last change that it selects.
-pub fn have_caught_up(truth: &AppliedHistory, positions: &BTreeMap<usize, Position>) -> bool {
+pub fn have_caught_up(
+    applied_history: &AppliedHistory,
+    positions: &BTreeMap<usize, Position>,
+) -> bool {
     positions.values().all(|Position { selector, revision }| {
-        let mut missed = truth.changes(*revision, truth.newest());
+        let mut missed = applied_history.changes(*revision, applied_history.newest());
         missed.all(|change| line(change, selector.as_ref()).is_none())
     })
 }
@@ -114,20 +117,20 @@ fn parts(line: &Line) -> (Option<&str>, Revision) {
 
 struct Judge<'a> {
     chain: &'a Chain,
-    truth: &'a AppliedHistory,
+    applied_history: &'a AppliedHistory,
     /// All events that should come after the chain's beginning, in order.
     due: Vec<Line>,
-    /// How many of them came.
+    /// How many of the due events have arrived.
     sent: usize,
     /// The highest revision that the watcher received, or after which it began.
     position: Revision,
 }
 
 impl<'a> Judge<'a> {
-    fn new(chain: &'a Chain, truth: &'a AppliedHistory) -> Self {
+    fn new(chain: &'a Chain, applied_history: &'a AppliedHistory) -> Self {
         Self {
             chain,
-            truth,
+            applied_history,
             due: Vec::new(),
             sent: 0,
             position: 0,
@@ -182,7 +185,9 @@ impl<'a> Judge<'a> {
     }
 
     fn begin(&mut self, after: Revision) {
-        let changes = self.truth.changes(after, self.truth.newest());
+        let changes = self
+            .applied_history
+            .changes(after, self.applied_history.newest());
         let selector = self.chain.selector.as_ref();
         self.due = changes
             .filter_map(|change| line(change, selector))
@@ -241,7 +246,7 @@ impl<'a> Judge<'a> {
         revision: Revision,
         sent: &[&Line],
     ) -> Result<(), (Promise, Option<Line>)> {
-        let there = self.truth.at(revision);
+        let there = self.applied_history.at(revision);
         let selector = self.chain.selector.as_ref();
         let selected = there
             .iter()

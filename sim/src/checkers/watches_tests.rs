@@ -1,10 +1,10 @@
 //! One wrong chain for each guarantee.
 
-use super::super::made::{content, made};
+use super::super::fixtures::{content, made};
 use super::*;
 
 /// `a` and `b` are created, both are deleted in one revision, then `a` is created again and changed.
-fn truth() -> AppliedHistory {
+fn applied_history() -> AppliedHistory {
     made(&[
         (2, "a", None, Some("left")),
         (3, "b", None, Some("right")),
@@ -55,7 +55,9 @@ fn judged(selector: Option<&str>, legs: Vec<Leg>) -> Option<Promise> {
         selector: selector.map(|value| ("side".to_owned(), value.to_owned())),
         legs,
     };
-    check(&[chain], &truth()).err().map(|broken| broken.promise)
+    check(&[chain], &applied_history())
+        .err()
+        .map(|broken| broken.promise)
 }
 
 fn broken(lines: Vec<Line>) -> Option<Promise> {
@@ -150,8 +152,8 @@ fn a_watcher_that_lacks_a_selected_change_has_not_caught_up() {
         let selector = selector.map(|value| ("side".to_owned(), value.to_owned()));
         BTreeMap::from([(0, Position { selector, revision })])
     };
-    assert!(have_caught_up(&truth(), &at(None, 6)));
-    assert!(!have_caught_up(&truth(), &at(None, 5)));
+    assert!(have_caught_up(&applied_history(), &at(None, 6)));
+    assert!(!have_caught_up(&applied_history(), &at(None, 5)));
     let never = at(Some("elsewhere"), 1);
-    assert!(have_caught_up(&truth(), &never));
+    assert!(have_caught_up(&applied_history(), &never));
 }

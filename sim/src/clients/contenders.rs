@@ -1,7 +1,7 @@
 //! Clients that change the same few ConfigMaps: they create, replace, patch, delete, read and list them at random
 //! nodes, and record each request with its answer for the checkers.
 //!
-//! They never retry, and may replace objects with an old resourceVersion, because conflicts are wanted.
+//! They never retry, and may replace objects with an old resourceVersion, because they are meant to cause conflicts.
 
 use std::collections::BTreeMap;
 
@@ -24,7 +24,7 @@ const PAUSE_MS: (u64, u64) = (20, 300);
 pub const POOL: (&str, &str) = ("pool", "contended");
 /// The label by which some watchers select, with its values.
 pub const SIDE: (&str, [&str; 2]) = ("side", ["left", "right"]);
-/// The key in `data` that says which request wrote it.
+/// The key in `data` whose value identifies the request that wrote the object.
 pub const MARK: &str = "mark";
 
 /// Starts the contenders.

@@ -14,7 +14,7 @@ use crate::checkers::acknowledged::Acknowledged;
 use crate::history::History;
 use crate::world::World;
 
-/// A handle to the surroundings.
+/// A handle to the environment in which clients run.
 pub(crate) trait Environment: Clone + 'static {
     /// Names of all machines, in order.
     fn machines(&self) -> Vec<String>;
@@ -33,9 +33,9 @@ pub(crate) trait Environment: Clone + 'static {
     /// The record of acknowledged writes.
     fn acknowledged(&self) -> RefMut<'_, Acknowledged>;
     /// Adds to a coverage counter.
-    fn count(&self, what: &str, times: u64);
+    fn count(&self, text: &str, times: u64);
     /// Reports that a client saw a property violated.
-    fn report_broken(&self, what: String);
+    fn report_broken(&self, text: String);
     /// Notes that a write was acknowledged.
     fn measure_write(&self, revision: u64);
     /// The number of the outage that is being measured, if there is one.
@@ -91,12 +91,12 @@ impl Environment for World {
         self.acknowledged()
     }
 
-    fn count(&self, what: &str, times: u64) {
-        self.count(what, times);
+    fn count(&self, text: &str, times: u64) {
+        self.count(text, times);
     }
 
-    fn report_broken(&self, what: String) {
-        self.report_broken(what);
+    fn report_broken(&self, text: String) {
+        self.report_broken(text);
     }
 
     fn measure_write(&self, revision: u64) {

@@ -13,12 +13,12 @@ use tokio::task::JoinHandle;
 
 pub(crate) use environment::Environment;
 
-/// Timeout of a request; longer than an election. Such a request may or may not have been carried out.
+/// Timeout of a request; longer than an election. A request that times out may or may not have taken effect.
 const DEADLINE: Duration = Duration::from_millis(2_500);
 /// API path of the ConfigMaps.
 pub const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
 
-/// Starts the clients that write; they end when [`Environment::writing`] does.
+/// Starts the clients that write; they stop when [`Environment::writing`] becomes false.
 pub(crate) fn start_writing(world: &impl Environment) -> Vec<JoinHandle<()>> {
     let mut all = writers::start(world);
     all.extend(contenders::start(world));

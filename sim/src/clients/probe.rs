@@ -1,8 +1,8 @@
 //! Writes continually during outages, so that a measured run (`sim measure`, `sim chaos`) shows exactly when writes are
 //! served again.
 //!
-//! The usual clients cannot show it, because most of them wait for the dead machine at that time. Other runs do without
-//! this client, because it would change their traffic. It draws no random numbers.
+//! The other clients cannot show this, because most of them are waiting for the dead machine at that time. Runs that
+//! are not measured do not use this client, because it would change their traffic. It draws no random numbers.
 
 use std::time::Duration;
 

@@ -27,7 +27,7 @@ const STAY_MS: (u64, u64) = (500, 15_000);
 /// Pause between two connections.
 const PAUSE_MS: (u64, u64) = (10, 500);
 /// How often a watcher checks whether it should disconnect.
-const LOOK: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// A connection that was silent for this long may be dead (turmoil does not retransmit).
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 /// One in this many chains begins at an old revision.
@@ -35,7 +35,7 @@ const OLD_ONE_IN: u64 = 5;
 /// How many revisions back such a chain begins at most.
 const OLD_REVISIONS: u64 = 400;
 
-/// Starts the watchers; they end when [`Environment::watching`] does.
+/// Starts the watchers; they stop when [`Environment::watching`] becomes false.
 pub(crate) fn start(world: &impl Environment) -> Vec<JoinHandle<()>> {
     (0..WATCHERS)
         .map(|number| {
@@ -157,7 +157,7 @@ impl<W: Environment> Watcher<W> {
         (leg, end)
     }
 
-    /// The server's message ends with the oldest revision from which a watch can continue, in brackets.
+    /// Handles a 410 Gone. Its message ends with the oldest revision from which a watch can continue, in brackets.
     fn refused(&self, message: &str, leg: &mut Leg) -> End {
         self.world.count("watch: 410 Gone", 1);
         // This server has applied all changes itself, so it dropped old ones only because its history is bounded.
@@ -171,11 +171,11 @@ impl<W: Environment> Watcher<W> {
     async fn read(&mut self, mut lines: Lines, leg: &mut Leg) -> End {
         let stay = Duration::from_millis(self.world.chance(STAY_MS.0..=STAY_MS.1));
         let leave = Instant::now() + stay;
-        let mut heard = Instant::now();
+        let mut last_received = Instant::now();
         while self.world.watching() && Instant::now() < leave {
-            match lines.next(LOOK).await {
+            match lines.next(POLL_INTERVAL).await {
                 Ok(Some(event)) => {
-                    heard = Instant::now();
+                    last_received = Instant::now();
                     if event["type"] == "ERROR" {
                         let status = &event["object"];
                         if status["code"] != 410 {
@@ -186,7 +186,7 @@ impl<W: Environment> Watcher<W> {
                     }
                     self.take(&event, leg);
                 }
-                Err(ClientError::Deadline { .. }) if heard.elapsed() < SILENCE_MAX => {}
+                Err(ClientError::Deadline { .. }) if last_received.elapsed() < SILENCE_MAX => {}
                 Ok(None) | Err(_) => return End::Left,
             }
         }

@@ -13,7 +13,7 @@ const WRITERS: usize = 3;
 /// Pause between two writes of one writer.
 const PAUSE_MS: (u64, u64) = (50, 400);
 
-/// Starts the writers; they end when [`Environment::writing`] does.
+/// Starts the writers; they stop when [`Environment::writing`] becomes false.
 pub(crate) fn start(world: &impl Environment) -> Vec<JoinHandle<()>> {
     (0..WRITERS)
         .map(|writer| tokio::task::spawn_local(write(world.clone(), writer)))

@@ -19,10 +19,10 @@ use sim::world::faults::Schedule;
 
 use super::{TAIL_LINES, bar, jobs_at_once, scenario};
 
-/// Where no bar can be drawn, larger batches print their progress in steps of this many percent.
+/// Without a progress bar, larger batches print their progress in steps of this many percent.
 const STEP_PERCENT: usize = 5;
 /// Batches of at most this size print one line per run.
-const TOLD_ONE_BY_ONE: usize = 50;
+const LISTED_RUNS_MAX: usize = 50;
 /// A batch ends after this many failures, because more of them show nothing new.
 const FAILURES_MAX: usize = 10;
 
@@ -122,16 +122,16 @@ pub fn run(run: &Run) -> Result<bool> {
     } else if let (Some(_), Some((scenario, seed))) = (&run.trace, last) {
         write_trace(run, &play_with(scenario, seed, schedule, true))?;
     }
-    tell(run, &scenarios, &sum)?;
-    // With a given schedule a scenario need not reach what it covers.
+    print_summary(run, &scenarios, &sum)?;
+    // With an explicit schedule, a scenario is not required to reach its coverage counters.
     if run.schedule.is_none() && run.seeds >= COVERING_SEEDS {
-        held &= told_what_is_missing(run, &scenarios, &sum);
+        held &= check_coverage(run, &scenarios, &sum);
     }
     Ok(held)
 }
 
-/// Prints what each scenario should have reached and did not; returns whether that is nothing.
-fn told_what_is_missing(run: &Run, scenarios: &[&'static Scenario], sum: &Sum) -> bool {
+/// Prints the required coverage counters that each scenario did not reach. Returns true if none is missing.
+fn check_coverage(run: &Run, scenarios: &[&'static Scenario], sum: &Sum) -> bool {
     let mut none = true;
     for scenario in scenarios {
         let missing = sum
@@ -234,7 +234,7 @@ fn report(
             command(job.scenario, seed),
             option(job.schedule)
         )?;
-    } else if all <= TOLD_ONE_BY_ONE && bar.is_none() {
+    } else if all <= LISTED_RUNS_MAX && bar.is_none() {
         writeln!(
             text,
             "{name} {seed}: held ({simulated:.1} s in {real:.2} s)"
@@ -248,7 +248,7 @@ fn report(
     } else {
         print!("{text}");
         let step = |runs: usize| runs * 100 / STEP_PERCENT / all.max(1);
-        if all > TOLD_ONE_BY_ONE && step(sum.runs) != step(sum.runs - 1) {
+        if all > LISTED_RUNS_MAX && step(sum.runs) != step(sum.runs - 1) {
             eprintln!("{}/{all}: {}", sum.runs, sum.figures());
         }
     }
@@ -307,7 +307,7 @@ fn explain(run: &Run, scenario: &'static Scenario, seed: u64) -> Result<()> {
 
 /// Prints the coverage of all runs and, if there are several scenarios, the faults of each. The last line is the
 /// summary that `tests/run` parses.
-fn tell(run: &Run, scenarios: &[&'static Scenario], sum: &Sum) -> Result<()> {
+fn print_summary(run: &Run, scenarios: &[&'static Scenario], sum: &Sum) -> Result<()> {
     let mut out = std::io::stdout().lock();
     write!(out, "{}", sum.whole())?;
     if scenarios.len() > 1 {

@@ -16,7 +16,7 @@ pub const COVERED_FROM_RUNS: u64 = 5_000;
 pub struct Batch {
     /// Number of runs.
     pub runs: u64,
-    /// The failed run with the lowest seed, among those that were made.
+    /// The failed run with the lowest seed.
     pub failure: Option<Failure>,
     /// The coverage of all runs.
     pub coverage: Coverage,

@@ -8,9 +8,9 @@ use kagero::raft::PeerId;
 use super::world::World;
 
 /// Maximum time from the last fault until everything works: thirty election timeouts.
-const WELL_WITHIN: Duration = Duration::from_secs(3);
+const HEALTHY_WITHIN: Duration = Duration::from_secs(3);
 /// How often to check whether everything works.
-const LOOK_EVERY: Duration = Duration::from_millis(10);
+const CHECK_INTERVAL: Duration = Duration::from_millis(10);
 /// A client writes once in this many checks.
 const WRITE_EVERY: u64 = 5;
 
@@ -22,15 +22,15 @@ impl World {
         self.end_requests();
         let before = self.history.committed_up_to();
         let mut looks = 0;
-        while self.failure.is_none() && !self.is_worn_out() {
-            if self.history.committed_up_to() > before && self.is_well() {
+        while self.failure.is_none() && !self.has_reached_step_limit() {
+            if self.history.committed_up_to() > before && self.is_healthy() {
                 break;
             }
-            if self.now.saturating_sub(began) > WELL_WITHIN {
-                let told = self.describe();
+            if self.now.saturating_sub(began) > HEALTHY_WITHIN {
+                let description = self.describe();
                 self.fail(
                     "liveness",
-                    format!("not well after {WELL_WITHIN:?}\n{told}"),
+                    format!("not well after {HEALTHY_WITHIN:?}\n{description}"),
                 );
                 break;
             }
@@ -40,7 +40,7 @@ impl World {
             {
                 self.write(leader, 1);
             }
-            let until = self.now + LOOK_EVERY;
+            let until = self.now + CHECK_INTERVAL;
             self.pass(until);
         }
         self.audit();
@@ -58,7 +58,7 @@ impl World {
 
     /// Whether a leader has committed its whole log, including an entry of its own term, and every living member
     /// follows it and has applied the same entries.
-    fn is_well(&self) -> bool {
+    fn is_healthy(&self) -> bool {
         let Some(leader) = self.leader().and_then(|id| self.peers.get(&id)) else {
             return false;
         };

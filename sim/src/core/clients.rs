@@ -1,7 +1,7 @@
 //! [`Clients`]: write through a presumed leader, retry under the same proposal id, read from any peer, and watch.
 //!
 //! A write is acknowledged when the peer that accepted it applies the entry with its index and term, not earlier. The
-//! checkers compare the cluster's later state with what clients were told.
+//! The checkers compare the cluster's later state with the responses that clients received.
 
 use std::collections::BTreeMap;
 
@@ -74,7 +74,7 @@ impl World {
             40..50 => self.retry(peer),
             50..75 => self.read(peer),
             75..92 => {
-                // A peer that wrongly believes to lead must find out when it is asked.
+                // A peer that wrongly believes it is the leader must detect that when it gets a request.
                 for leader in self.self_declared_leaders() {
                     self.read(leader);
                 }
@@ -208,8 +208,8 @@ impl World {
         });
     }
 
-    /// Handles an entry that a peer applied: tells the client that waits there for this index whether its proposal was
-    /// committed.
+    /// Handles an entry that a peer applied. If a client waits at that peer for this index, the client learns whether
+    /// its proposal was committed.
     pub(super) fn on_applied(
         &mut self,
         peer: PeerId,

@@ -114,8 +114,8 @@ impl Coverage {
     }
 
     /// Adds one to a count if the condition is true.
-    pub fn mark_if(&mut self, mark: Mark, so: bool) {
-        self.add(mark, u64::from(so));
+    pub fn mark_if(&mut self, mark: Mark, condition: bool) {
+        self.add(mark, u64::from(condition));
     }
 
     /// Adds what a step added to the core's own counters.

@@ -41,16 +41,16 @@ impl World {
         if self.weather.planned {
             self.plan_if_due();
         }
-        if self.chance(self.weather.orders) {
+        if self.chance(self.weather.transfers) {
             self.order_transfer();
         }
-        if self.chance(self.weather.orders) {
-            self.spread_false_news();
+        if self.chance(self.weather.transfers) {
+            self.report_unreachable();
         }
         if self.chance(self.weather.cuts) {
             self.cut();
         }
-        if self.chance(self.weather.mends) && !self.cut.is_empty() {
+        if self.chance(self.weather.repairs) && !self.cut.is_empty() {
             self.coverage.mark(Mark::Mended);
             self.note(|_| "mend".into());
             self.cut.clear();
@@ -58,10 +58,10 @@ impl World {
         if self.chance(self.weather.jumps) {
             self.jump();
         }
-        if self.chance(self.weather.strangers) {
+        if self.chance(self.weather.foreign_messages) {
             self.misdeliver();
         }
-        if self.chance(self.weather.strangers) {
+        if self.chance(self.weather.foreign_messages) {
             self.forge();
         }
     }
@@ -73,8 +73,8 @@ impl World {
         }
     }
 
-    /// Tells a peer that another is unreachable, which may be wrong, as in a real transport.
-    fn spread_false_news(&mut self) {
+    /// Reports to a peer that another peer is unreachable. The report may be wrong, as with a real transport.
+    fn report_unreachable(&mut self) {
         if let (Some(seer), Some(gone)) = (self.any_running(), self.any_running()) {
             self.coverage.mark(Mark::GoneFalse);
             self.step(seer, Input::Unreachable(gone), Cause::new(Why::Other));
@@ -106,14 +106,14 @@ impl World {
         }
         self.coverage.mark(Mark::CutOff);
         self.note(|_| format!("cut off {away:?}"));
-        let told = self.chance(300);
+        let is_reported = self.chance(300);
         for from in &peers {
             for to in &peers {
                 if away.contains(from) == away.contains(to) {
                     continue;
                 }
                 self.cut.insert((*from, *to));
-                if told && self.chance(500) && !self.peers[from].paused {
+                if is_reported && self.chance(500) && !self.peers[from].paused {
                     self.coverage.mark(Mark::GoneFalse);
                     self.step(*from, Input::Unreachable(*to), Cause::new(Why::Other));
                 }
@@ -244,11 +244,11 @@ impl World {
         };
         if to != envelope.to && to != envelope.from {
             self.coverage.mark(Mark::Misdelivered);
-            self.show_stranger(to, envelope);
+            self.deliver_foreign(to, envelope);
         }
     }
 
-    /// Delivers a message of another cluster or epoch: a changed one from the network, or one made to do harm.
+    /// Delivers a message of another cluster or epoch: either a modified copy of a real message, or a malicious one.
     fn forge(&mut self) {
         let Some(mut envelope) = self.some_message() else {
             return;
@@ -285,16 +285,16 @@ impl World {
             ClusterId { epoch, ..CLUSTER }
         };
         self.coverage.mark(Mark::Foreign);
-        self.show_stranger(envelope.to, envelope);
+        self.deliver_foreign(envelope.to, envelope);
     }
 
-    fn show_stranger(&mut self, to: PeerId, envelope: Envelope) {
+    fn deliver_foreign(&mut self, to: PeerId, envelope: Envelope) {
         let writes_after = match &envelope.message {
             Message::Append { prev, .. } => Some(*prev),
             _ => None,
         };
         let cause = Cause {
-            why: Why::Stranger,
+            why: Why::Foreign,
             from: Some(envelope.from),
             writes_after,
         };

@@ -14,13 +14,13 @@ use super::checkers::{Before, Cause};
 
 /// The log of one peer, as the terms of its entries. It keeps entries that the peer has compacted.
 #[derive(Clone, Debug)]
-pub struct Held {
+pub struct PeerLog {
     /// Everything up to this index came with a snapshot or with the bootstrap.
     start: Index,
     terms: Vec<Term>,
 }
 
-impl Held {
+impl PeerLog {
     fn new(start: Index) -> Self {
         Self {
             start,
@@ -66,7 +66,7 @@ pub struct Committed {
 /// Everything that is remembered about a run.
 #[derive(Debug)]
 pub struct History {
-    held: BTreeMap<PeerId, Held>,
+    held: BTreeMap<PeerId, PeerLog>,
     /// The candidate that got a peer's vote, by peer and term.
     pub votes: BTreeMap<(PeerId, Term), PeerId>,
     configurations: BTreeMap<(Index, Term), Configuration>,
@@ -94,15 +94,15 @@ impl History {
 
     /// Notes a new peer.
     pub fn begin(&mut self, peer: PeerId, raft: &Raft) {
-        self.held.insert(peer, Held::new(raft.log().base()));
+        self.held.insert(peer, PeerLog::new(raft.log().base()));
     }
 
     /// The log of a peer, alive or dead.
-    pub fn held(&self, peer: PeerId) -> Option<&Held> {
+    pub fn held(&self, peer: PeerId) -> Option<&PeerLog> {
         self.held.get(&peer)
     }
 
-    /// The highest index that any peer has handed out as committed.
+    /// The highest index that any peer has returned as committed.
     pub fn committed_up_to(&self) -> Index {
         BOOTSTRAP_INDEX + self.committed.len() as Index
     }
@@ -142,9 +142,9 @@ impl History {
         let held = self
             .held
             .entry(peer)
-            .or_insert_with(|| Held::new(raft.log().base()));
+            .or_insert_with(|| PeerLog::new(raft.log().base()));
         if let Some(Snapshot { index, .. }) = &ready.restore {
-            *held = Held::new(*index);
+            *held = PeerLog::new(*index);
         }
         let log = raft.log();
         let from = cause
@@ -194,8 +194,8 @@ impl History {
         }
     }
 
-    /// Records a committed entry that a peer in `term` handed out. If it is known already, only a lower term is
-    /// recorded.
+    /// Records an entry that a peer in `term` returned as committed. If the entry is already recorded, only its `seen`
+    /// term may be lowered.
     pub fn commit(&mut self, entry: &Entry, term: Term) {
         let next = self.committed_up_to() + 1;
         if entry.index == next {
@@ -215,7 +215,7 @@ impl History {
     }
 }
 
-impl Held {
+impl PeerLog {
     fn write(&mut self, index: Index, term: Term) {
         let at = (index - self.start - 1) as usize;
         if self.terms.get(at).is_some_and(|known| *known != term) {

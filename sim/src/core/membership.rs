@@ -16,11 +16,11 @@ use super::world::{World, contact};
 const MEMBER_SILENT_MAX: Duration = Duration::from_millis(400);
 const STANDBYS_MAX: usize = 1;
 const VOTERS_WANTED: usize = 3;
-/// How often the plan is asked, out of a thousand occasions.
+/// The chance, per mille, that the membership plan is consulted at each opportunity.
 const PLAN_PER_MILLE: u32 = 200;
 
 impl World {
-    /// Asks a peer that believes to lead for a random change; no such change may do harm.
+    /// Requests a random change from a peer that believes it is the leader. No such change may violate a property.
     pub(super) fn change(&mut self) {
         let Some(leader) = self.self_declared_leader() else {
             return;

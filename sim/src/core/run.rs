@@ -49,8 +49,8 @@ pub fn play(seed: u64, sink: Option<Sink>) -> Outcome {
     run(&mut World::new(seed, sink), seed)
 }
 
-/// Plays a seed to its end in spite of violations; returns the first violation of each property, as if it were the only
-/// one checked.
+/// Plays a seed to its end in spite of violations. Returns the first violation of each property, independently of the
+/// other properties.
 ///
 /// Checkers change nothing, so the run itself is the same. Only a failed assertion ends it.
 pub fn play_on(seed: u64) -> Vec<Violation> {
@@ -61,7 +61,7 @@ pub fn play_on(seed: u64) -> Vec<Violation> {
 }
 
 fn run(world: &mut World, seed: u64) -> Outcome {
-    hear_panics();
+    install_panic_hook();
     RUNNING.set(Some(seed));
     let recovered_in = catch_unwind(AssertUnwindSafe(|| {
         world.pass(world.weather.storm);
@@ -93,7 +93,7 @@ pub fn command(seed: u64) -> String {
 
 /// Turns a panic, such as a failed assertion of the core, into a failed run. If a panic ends the process, as in a
 /// release build, the seed is printed first.
-fn hear_panics() {
+fn install_panic_hook() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
         let usual = std::panic::take_hook();

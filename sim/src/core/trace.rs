@@ -36,40 +36,41 @@ pub fn step(
     now: Duration,
     raft: &Raft,
     before: &Before,
-    what: Option<String>,
+    cause: Option<String>,
     ready: &Ready,
 ) -> Vec<String> {
-    let mut told = Vec::from_iter(what);
+    let mut lines = Vec::from_iter(cause);
     if ready.role_changed {
         let leader = raft
             .leader()
             .map_or("nobody".into(), |id| format!("n{}", id.0));
         let (was, is) = (before.role, raft.role());
-        told.push(format!(
+        lines.push(format!(
             "{was:?} t{} ⇒ {is:?} t{} of {leader}",
             before.term,
             raft.term()
         ));
     }
     if let Some(snapshot) = &ready.restore {
-        told.push(format!("restored {}", snapshot.index));
+        lines.push(format!("restored {}", snapshot.index));
     }
     if let (Some(first), Some(last)) = (ready.committed.first(), ready.committed.last()) {
-        told.push(format!("applied {}‥{}", first.index, last.index));
+        lines.push(format!("applied {}‥{}", first.index, last.index));
     }
     for (tag, answer) in &ready.proposed {
-        told.push(format!("proposal #{tag}: {answer:?}"));
+        lines.push(format!("proposal #{tag}: {answer:?}"));
     }
     for (tag, answer) in &ready.reads {
-        told.push(format!("read #{tag}: {answer:?}"));
+        lines.push(format!("read #{tag}: {answer:?}"));
     }
     if ready.snapshot_wanted {
-        told.push("wants a snapshot".into());
+        lines.push("wants a snapshot".into());
     }
     let sent = ready.messages.iter();
-    told.extend(sent.map(|envelope| format!("→ {}", show::envelope(envelope))));
+    lines.extend(sent.map(|envelope| format!("→ {}", show::envelope(envelope))));
     let place = place(now, raft);
-    told.into_iter()
+    lines
+        .into_iter()
         .map(|text| format!("{place}  {text}"))
         .collect()
 }

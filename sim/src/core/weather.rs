@@ -18,18 +18,19 @@ pub const ELECTION_TIMEOUT: Duration = Duration::from_millis(100);
 /// How many uncommitted bytes a leader accepts: about thirty of the clients' commands.
 const UNCOMMITTED_BYTES_MAX: usize = 4_000;
 
-/// The parameters of a run. Chances are per mille: for each message, or for each occasion every few milliseconds.
+/// The parameters of a run. Chances are per mille. They apply to each message, or to each opportunity for a fault,
+/// which comes every few milliseconds.
 #[derive(Clone, Debug)]
 pub struct Weather {
     /// Number of initial voters.
-    pub founders: u64,
+    pub initial_voters: u64,
     /// How long faults are injected.
     pub storm: Duration,
     /// Chance that a message is lost.
     pub lost: u32,
     /// Chance that a message is sent twice.
     pub doubled: u32,
-    /// Chance that a message is late by election timeouts.
+    /// Chance that a message is delayed by a time in the order of election timeouts.
     pub very_late: u32,
     /// Maximum latency of a message; the minimum is a tenth of it.
     pub latency_max: Duration,
@@ -44,20 +45,20 @@ pub struct Weather {
     /// Chance of a network cut.
     pub cuts: u32,
     /// Chance that cuts are repaired.
-    pub mends: u32,
+    pub repairs: u32,
     /// Chance that a clock jumps.
     pub jumps: u32,
     /// Chance of a leadership transfer, and of a report that a peer is unreachable.
-    pub orders: u32,
+    pub transfers: u32,
     /// Chance of a foreign or misdelivered message.
-    pub strangers: u32,
+    pub foreign_messages: u32,
     /// Whether clocks run at 700 to 1,400 thousandths of true time.
     pub skewed: bool,
     /// Whether only the membership plan changes the membership.
     pub planned: bool,
     /// Maximum time between two client requests.
     pub request_gap_max: Duration,
-    /// Maximum time between two occasions for faults.
+    /// Maximum time between two opportunities for faults.
     pub fault_gap_max: Duration,
 }
 
@@ -77,7 +78,7 @@ impl Weather {
         };
         let pick = |rng: &mut StdRng, from: &[u32]| *from.choose(rng).expect("not empty");
         Self {
-            founders: *[1, 2, 3, 3, 3, 4, 5].choose(rng).expect("not empty"),
+            initial_voters: *[1, 2, 3, 3, 3, 4, 5].choose(rng).expect("not empty"),
             storm: millis(storm),
             lost: pick(rng, &[0, 0, 20, 100, 300]),
             doubled: pick(rng, &[0, 50, 200]),
@@ -88,11 +89,11 @@ impl Weather {
             pauses: pick(rng, &[0, 0, 10, 40]),
             changes: if planned { 0 } else { pick(rng, &[0, 30, 150]) },
             cuts: pick(rng, &[0, 20, 100]),
-            mends: pick(rng, &[20, 60]),
-            // No jumps: the plan measures a second of quick rounds with the leader's clock, and a checker relies on it.
+            repairs: pick(rng, &[20, 60]),
+            // No jumps: before a promotion the plan measures one second on the leader's clock, and a checker relies on that.
             jumps: if planned { 0 } else { pick(rng, &[0, 0, 10]) },
-            orders: pick(rng, &[0, 10, 40, 250]),
-            strangers: pick(rng, &[0, 5, 20]),
+            transfers: pick(rng, &[0, 10, 40, 250]),
+            foreign_messages: pick(rng, &[0, 5, 20]),
             skewed: !planned && rng.random_ratio(1, 4),
             planned,
             request_gap_max: millis(*[4, 12, 30].choose(rng).expect("not empty")),
@@ -113,10 +114,10 @@ impl Weather {
             pauses: 0,
             changes: 0,
             cuts: 0,
-            mends: 0,
+            repairs: 0,
             jumps: 0,
-            orders: 0,
-            strangers: 0,
+            transfers: 0,
+            foreign_messages: 0,
             skewed: false,
             planned: false,
             ..self.clone()

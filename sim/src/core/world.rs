@@ -1,6 +1,6 @@
 //! [`World`]: the state of one run, i.e. peers with their clocks, messages in flight, clients and histories.
 //!
-//! This file lets time pass and makes the peers' steps. `faults.rs` draws faults, and `clients.rs` requests.
+//! This file advances time and runs the peers' steps. `faults.rs` draws the faults, and `clients.rs` the requests.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -18,7 +18,7 @@ use super::checkers::state_machine::{HISTORY_BOUNDS, StateMachine};
 use super::checkers::{Before, Cause, Checkers, Step, Verdicts, Violation, Why, is_quorum};
 use super::clients::Clients;
 use super::coverage::{Coverage, Mark};
-use super::history::{Held, History, Written};
+use super::history::{History, PeerLog, Written};
 use super::network::{Event, Queue};
 use super::peer::{Clock, Machine, Peer};
 use super::trace::{self, Sink};
@@ -67,10 +67,10 @@ impl World {
         let mut rng = StdRng::seed_from_u64(seed);
         let weather = Weather::draw(&mut rng);
         let config = weather::config(&mut rng);
-        let founders: Vec<PeerId> = (1..=weather.founders).map(PeerId).collect();
+        let initial_voters: Vec<PeerId> = (1..=weather.initial_voters).map(PeerId).collect();
         let bootstrap_configuration = Configuration {
-            voters: founders.iter().copied().collect(),
-            contacts: founders
+            voters: initial_voters.iter().copied().collect(),
+            contacts: initial_voters
                 .iter()
                 .map(|peer| (*peer, contact(*peer)))
                 .collect(),
@@ -80,7 +80,7 @@ impl World {
             now: Duration::ZERO,
             rng,
             config,
-            next_peer: weather.founders + 1,
+            next_peer: weather.initial_voters + 1,
             weather,
             peers: BTreeMap::new(),
             dead: BTreeSet::new(),
@@ -101,7 +101,7 @@ impl World {
             steps: 0,
         };
         world.note(|world| format!("{:?}", world.weather));
-        for founder in founders {
+        for founder in initial_voters {
             world.start(founder, Start::Bootstrap(bootstrap_configuration.clone()));
         }
         world
@@ -146,18 +146,18 @@ impl World {
             if self.now >= end {
                 return;
             }
-            self.happen();
+            self.run_next_event();
             if self.steps > STEPS_MAX {
                 self.fail("bounds", format!("{STEPS_MAX} steps were made"));
             }
-            if self.is_worn_out() {
+            if self.has_reached_step_limit() {
                 return;
             }
         }
     }
 
     /// Whether a run that continues after violations has reached its limit.
-    pub(super) fn is_worn_out(&self) -> bool {
+    pub(super) fn has_reached_step_limit(&self) -> bool {
         self.verdicts.alone && self.steps > STEPS_ALONE_MAX
     }
 
@@ -175,7 +175,7 @@ impl World {
         others.flatten().min().unwrap_or(Duration::MAX)
     }
 
-    fn happen(&mut self) {
+    fn run_next_event(&mut self) {
         while let Some(event) = self.queue.pop(self.now) {
             match event {
                 Event::Arrive(envelope, number) => self.arrive(*envelope, number),
@@ -255,7 +255,7 @@ impl World {
         peer.wake_at = wake_at.max(self.now + TICK_GAP_MIN);
         self.coverage.count_step(&counters, &peer.raft);
         if self.sink.is_some() {
-            self.tell_step(id, &before, what, &ready);
+            self.trace_step(id, &before, what, &ready);
         }
         if let Err(violation) = self.perform(id, before, &cause, ready) {
             self.fail(violation.property, violation.text);
@@ -359,7 +359,7 @@ impl World {
             left && log.configuration_index() <= log.commit(),
         );
         if leads && log.commit() == before.commit && log.commit() < log.last() {
-            let held = |peer| self.history.held(peer).map_or(0, Held::last);
+            let held = |peer| self.history.held(peer).map_or(0, PeerLog::last);
             let reached = log.commit() + 1;
             let old = log
                 .term(reached)
@@ -378,12 +378,12 @@ impl World {
         }
         if self.chance(self.weather.doubled) {
             self.coverage.mark(Mark::Doubled);
-            self.fly(envelope.clone());
+            self.enqueue(envelope.clone());
         }
-        self.fly(envelope);
+        self.enqueue(envelope);
     }
 
-    fn fly(&mut self, envelope: Envelope) {
+    fn enqueue(&mut self, envelope: Envelope) {
         self.sent += 1;
         let mut latency = if self.weather.steady {
             self.weather.latency_max
@@ -431,14 +431,14 @@ impl World {
         running.map(|(id, _)| *id).choose(&mut self.rng)
     }
 
-    /// All running peers that believe to lead.
+    /// All running peers that believe they are the leader.
     pub(super) fn self_declared_leaders(&self) -> Vec<PeerId> {
         let leads = |id: PeerId, peer: &Peer| !peer.paused && peer.raft.leader() == Some(id);
         let leaders = self.peers.iter().filter(|(id, peer)| leads(**id, peer));
         leaders.map(|(id, _)| *id).collect()
     }
 
-    /// A random one of them.
+    /// A random running peer that believes it is the leader.
     pub(super) fn self_declared_leader(&mut self) -> Option<PeerId> {
         self.self_declared_leaders()
             .into_iter()
@@ -467,22 +467,22 @@ impl World {
     pub(super) fn note(&mut self, text: impl FnOnce(&Self) -> String) {
         if self.sink.is_some() {
             let line = trace::note(self.now, &text(self));
-            self.tell(&line);
+            self.write_trace(&line);
         }
     }
 
-    fn tell(&mut self, line: &str) {
+    fn write_trace(&mut self, line: &str) {
         if let Some(sink) = &mut self.sink {
             sink(line);
         }
     }
 
-    fn tell_step(&mut self, id: PeerId, before: &Before, what: Option<String>, ready: &Ready) {
+    fn trace_step(&mut self, id: PeerId, before: &Before, what: Option<String>, ready: &Ready) {
         let Some(peer) = self.peers.get(&id) else {
             return;
         };
         for line in trace::step(self.now, &peer.raft, before, what, ready) {
-            self.tell(&line);
+            self.write_trace(&line);
         }
     }
 }

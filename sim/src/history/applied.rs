@@ -1,8 +1,8 @@
 //! [`AppliedHistory`]: every change that the replicas applied. The checkers compare what clients saw with it.
 //!
-//! Each node's changes are read where its API's watches begin, below HTTP. Some replica applies every committed entry
-//! one by one, so all replicas together leave no gap. If there is a gap all the same, [`AppliedHistory::gaps`] names it
-//! and the run fails, because what touches it cannot be judged.
+//! Each node's changes are read from the source of its API's watches, without HTTP. Every committed entry is applied
+//! individually by some replica, so all replicas together leave no gap. If there is a gap anyway,
+//! [`AppliedHistory::gaps`] returns it and the run fails, because requests in the gap cannot be checked.
 //!
 //! A later epoch begins with a survivor's state or with a snapshot, whatever the epoch before it did after that point.
 //! This initial state is part of the history ([`AppliedHistory::initial_states`]), as if every object had changed at once.
@@ -102,8 +102,8 @@ pub struct AppliedHistory {
     held: BTreeMap<(u64, PeerId), Revision>,
     /// First revisions of replicas' histories that began with a snapshot.
     floors: BTreeSet<Revision>,
-    /// The newest revision that a client was told, even if no watched object changed there.
-    told: Revision,
+    /// The newest revision in any response to a client, even if no watched object changed at that revision.
+    newest_answered: Revision,
 }
 
 /// The watched objects with which a later epoch begins, by name.
@@ -119,7 +119,7 @@ struct Applied {
     weight: Weight,
 }
 
-/// How much room changes take in a watch history, counted as the product counts it.
+/// The size of changes in a watch history, computed in the same way as in the product.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Weight {
     /// Events.
@@ -134,8 +134,8 @@ impl Weight {
 
     fn of(events: &[Event]) -> Self {
         let cost = |event: &Event| {
-            let went = event.previous.as_ref().map_or(0, |was| was.value.len());
-            Self::OVERHEAD_BYTES + event.key.len() + went
+            let previous_bytes = event.previous.as_ref().map_or(0, |was| was.value.len());
+            Self::OVERHEAD_BYTES + event.key.len() + previous_bytes
         };
         Self {
             events: events.len(),
@@ -167,8 +167,8 @@ impl AppliedHistory {
         self.insert(node, first.revision, applied)
     }
 
-    /// Adds one change that a client was shown, which does not see the other changes of that revision. Returns whether
-    /// it is new.
+    /// Adds one change that a watcher received; a watcher does not see the other changes of that revision. Returns
+    /// whether the change is new.
     pub fn add_shown(&mut self, node: &str, change: Change) -> Result<bool, Differs> {
         let mut digest = Fnv::default();
         digest.feed(format!("{change:?}").as_bytes());
@@ -357,14 +357,14 @@ impl AppliedHistory {
     }
 
     /// Ranges of revisions that no replica was seen applying, as (last before, first after), from the first revision
-    /// seen on. The jump from an epoch's last revision to the start of the next epoch is no gap.
+    /// seen on. The jump from an epoch's last revision to the start of the next epoch is not a gap.
     pub fn gaps(&self) -> Vec<(Revision, Revision)> {
         let mut gaps = Vec::new();
         let mut last = 0;
         for revision in self.revisions.keys() {
             let begun = revision - 1;
-            let founded = begun > last && self.initial_states.contains_key(&begun);
-            if *revision != last + 1 && !founded {
+            let is_epoch_start = begun > last && self.initial_states.contains_key(&begun);
+            if *revision != last + 1 && !is_epoch_start {
                 gaps.push((last, *revision));
             }
             last = *revision;
@@ -374,13 +374,13 @@ impl AppliedHistory {
 
     /// Notes that this revision exists, whatever changed there.
     pub fn note_revision(&mut self, revision: Revision) {
-        self.told = self.told.max(revision);
+        self.newest_answered = self.newest_answered.max(revision);
     }
 
     /// The newest revision seen.
     pub fn newest(&self) -> Revision {
         let last = self.revisions.keys().next_back();
-        last.copied().unwrap_or_default().max(self.told)
+        last.copied().unwrap_or_default().max(self.newest_answered)
     }
 }
 
@@ -437,11 +437,15 @@ pub(crate) async fn tap(
     watch: Recipient<Watch>,
     known: watch::Receiver<Option<ClusterView>>,
 ) {
-    let initial_states = tap_foundings(&world, &node, known.clone());
+    let initial_states = tap_initial_states(&world, &node, known.clone());
     tokio::join!(tap_changes(&world, &node, watch, known), initial_states);
 }
 
-async fn tap_foundings(world: &World, node: &str, mut known: watch::Receiver<Option<ClusterView>>) {
+async fn tap_initial_states(
+    world: &World,
+    node: &str,
+    mut known: watch::Receiver<Option<ClusterView>>,
+) {
     loop {
         if let Some(ClusterView {
             view, soft_state, ..
@@ -451,7 +455,7 @@ async fn tap_foundings(world: &World, node: &str, mut known: watch::Receiver<Opt
             let begun = first_revision(epoch);
             if begun > 0 && view.revision() == begun {
                 let beginning = EpochStart::of(view, epoch);
-                match world.truth().begin(node, begun, beginning) {
+                match world.applied_history().begin(node, begun, beginning) {
                     Ok(true) => world.count("cluster: epoch begun", 1),
                     Ok(false) => {}
                     Err(differs) => world.report_broken(differs.to_string()),
@@ -500,7 +504,7 @@ async fn tap_changes(
                 }
                 Ok(Err(status)) => {
                     if let Some(floor) = floor(&status.message) {
-                        world.truth().add_floor(floor);
+                        world.applied_history().add_floor(floor);
                     }
                 }
                 Err(_) => return,
@@ -514,7 +518,7 @@ async fn tap_changes(
 
 fn record(world: &World, node: &str, events: &[Event]) {
     for transaction in events.chunk_by(|one, next| one.revision == next.revision) {
-        match world.truth().add(node, transaction) {
+        match world.applied_history().add(node, transaction) {
             Ok(true) => transaction.iter().for_each(|event| cover(world, event)),
             Ok(false) => {}
             Err(differs) => world.report_broken(differs.to_string()),
@@ -522,7 +526,7 @@ fn record(world: &World, node: &str, events: &[Event]) {
     }
 }
 
-/// Adds pods and nodes that came, went or changed to the coverage.
+/// Counts created, deleted and changed pods and nodes in the coverage.
 fn cover(world: &World, event: &Event) {
     let ready = |record: &Option<Record>| {
         let node: Value = serde_json::from_slice(&record.as_ref()?.value).ok()?;

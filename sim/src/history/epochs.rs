@@ -14,11 +14,11 @@ use crate::history::applied::{InitialState, WATCHED, state};
 
 /// Number of low bits of a revision, below its epoch, as the store documents them.
 const EPOCH_BITS: u32 = 40;
-/// Key prefix, before an epoch: holds the last revision that is certainly part of the epoch's initial state.
+/// Key prefix, followed by an epoch. The value is the last revision that is certainly in the epoch's initial state.
 const BEGAN: &str = "kagero-generation-began/";
-/// Key prefix, before a node's name: holds the pods that were bound to the node when an epoch began.
+/// Key prefix, followed by a node's name. The value lists the pods that were bound to the node when an epoch began.
 const KNOWN_PODS: &str = "kagero-known-pods/";
-/// Key prefix of the records, before their kind and epoch.
+/// Key prefix of the recovery and restore records, followed by their kind and epoch.
 const RECORD: &str = "configmaps/kube-system/kagero-";
 
 /// The first revision of an epoch.
@@ -31,7 +31,7 @@ pub fn epoch_of(revision: Revision) -> u64 {
     revision >> EPOCH_BITS
 }
 
-/// Fingerprint of a key's record; every change of the key gives another.
+/// Fingerprint of a key's record. It changes with every change of the key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stamp {
     /// The revision of its last change.

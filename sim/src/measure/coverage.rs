@@ -87,7 +87,7 @@ impl Since {
         &self.gone
     }
 
-    /// Starts here: `total`, the counts of all processes so far, is subtracted later.
+    /// Starts counting now. `total`, the counts of all processes so far, is subtracted from later totals.
     pub fn begin(&mut self, total: Coverage) {
         self.before = total;
     }

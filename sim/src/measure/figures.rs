@@ -19,13 +19,14 @@ pub enum Figure {
     /// From the operator's confirmation, or from the return of the last necessary process, until a client's write is
     /// acknowledged in the new epoch.
     RecoveryTime,
-    /// Age of the oldest lost acknowledged write at the moment of the disaster; 0 if none is lost.
+    /// Age of the oldest lost acknowledged write at the moment when the majority or all nodes were lost; 0 if no write
+    /// is lost.
     RecoveryPoint,
-    /// Number of acknowledged writes that a disaster cost.
+    /// Number of acknowledged writes that were lost with a majority or with all nodes.
     LostWrites,
     /// From the moment when the leader's process learns that its machine will be taken away, until another one leads.
     HandOver,
-    /// From that moment until all pods of that machine run on others, too.
+    /// From the moment when a machine's process learns of its termination until its pods also run on other machines.
     Replaced,
 }
 

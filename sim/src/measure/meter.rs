@@ -23,7 +23,7 @@ type LeaderTerm = (u64, Term);
 pub(crate) struct Meter {
     figures: Figures,
     outages: Vec<Outage>,
-    /// Since when not all wanted voters live.
+    /// Since when fewer voters than wanted are alive.
     degraded: Option<Duration>,
     started: BTreeMap<PeerId, Duration>,
     acknowledged: BTreeMap<Revision, Duration>,
@@ -69,7 +69,7 @@ impl Meter {
         self.figures.time(figure, took);
     }
 
-    /// Whether [`Meter::look`] must be called after each step.
+    /// Whether [`Meter::observe`] must be called after each step.
     pub(crate) fn is_waiting(&self) -> bool {
         self.degraded.is_some() || !self.outages.is_empty()
     }
@@ -104,7 +104,7 @@ impl Meter {
         self.disaster.get_or_insert(now);
     }
 
-    /// Begins to measure a recovery, because everything that it needs is there.
+    /// Starts to measure a recovery. Call it when all preconditions of the recovery are met.
     pub(crate) fn on_recovery(&mut self, now: Duration, seen: &[Seen<'_>]) {
         let known = seen.iter().map(|(soft_state, _)| term(soft_state)).max();
         let (epoch, _) = self.newest.max(known.unwrap_or_default());
@@ -135,7 +135,7 @@ impl Meter {
     }
 
     /// Checks after a step whether outages are over. `alive` are the Raft identities of the running processes.
-    pub(crate) fn look(
+    pub(crate) fn observe(
         &mut self,
         now: Duration,
         seen: &[Seen<'_>],
@@ -226,7 +226,7 @@ mod tests {
         meter.on_death(at(1_000), PeerId(1), &[(&old, 9), (&new, 9)]);
         meter.on_acknowledged(at(1_010), 9);
         let new = soft_state(2, 4, true, &[1, 2, 3]);
-        meter.look(at(1_600), &[(&new, 10)], &alive(&[2, 3]), 3);
+        meter.observe(at(1_600), &[(&new, 10)], &alive(&[2, 3]), 3);
         meter.on_acknowledged(at(1_610), 10);
         assert_eq!(measured(&meter), [], "the last of the old leader's");
         meter.on_acknowledged(at(1_640), 11);
@@ -235,15 +235,15 @@ mod tests {
     }
 
     #[test]
-    fn redundancy_counts_from_the_death_and_a_replacement_from_its_last_start() {
+    fn redundancy_is_timed_from_the_death_and_replacement_from_the_last_start() {
         let mut meter = Meter::default();
         let leader = soft_state(1, 3, true, &[1, 2, 3]);
         meter.on_death(at(1_000), PeerId(3), &[(&leader, 9)]);
         meter.on_start(at(5_000), PeerId(4));
-        meter.look(at(5_100), &[(&leader, 9)], &alive(&[1, 2, 4]), 3);
+        meter.observe(at(5_100), &[(&leader, 9)], &alive(&[1, 2, 4]), 3);
         assert_eq!(measured(&meter), []);
         let leader = soft_state(1, 3, true, &[1, 2, 4]);
-        meter.look(at(5_300), &[(&leader, 9)], &alive(&[1, 2, 4]), 3);
+        meter.observe(at(5_300), &[(&leader, 9)], &alive(&[1, 2, 4]), 3);
         let wanted = [(Figure::FullRedundancy, 4_300), (Figure::Replacement, 300)];
         assert_eq!(measured(&meter), wanted);
         assert!(!meter.is_waiting());
@@ -259,11 +259,11 @@ mod tests {
         meter.on_recovery(at(2_000), &[(&before, 9)]);
         let mut after = soft_state(1, 3, true, &[1]);
         after.term = 9;
-        meter.look(at(2_100), &[(&after, 9)], &alive(&[1]), 3);
+        meter.observe(at(2_100), &[(&after, 9)], &alive(&[1]), 3);
         meter.on_acknowledged(at(2_150), 10);
         assert_eq!(measured(&meter), [], "the same epoch");
         after.cluster.epoch = 1;
-        meter.look(at(2_200), &[(&after, 1 << 40)], &alive(&[1]), 3);
+        meter.observe(at(2_200), &[(&after, 1 << 40)], &alive(&[1]), 3);
         meter.on_acknowledged(at(2_250), (1 << 40) + 1);
         meter.on_loss(&[9]);
         let wanted = [

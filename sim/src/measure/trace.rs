@@ -30,7 +30,7 @@ struct Lines {
     columns: BTreeMap<String, String>,
 }
 
-/// These columns for a host without a replica, and for lines of the simulation itself.
+/// The columns for a host without a replica, and for lines of the simulation itself.
 const NO_COLUMNS: &str = "-            -       -/-     ";
 
 impl Trace {
@@ -58,13 +58,13 @@ impl Trace {
     }
 
     /// Adds a line of the simulation itself, e.g. a fault or a check.
-    pub fn note(&self, what: &str) {
-        self.push(turmoil::sim_elapsed().unwrap_or_default(), "world", what);
+    pub fn note(&self, message: &str) {
+        self.push(turmoil::sim_elapsed().unwrap_or_default(), "world", message);
     }
 
     /// Adds such a line with a given time; for the driver, which runs outside of simulated time.
-    pub fn note_at(&self, at: Duration, what: &str) {
-        self.push(at, "world", what);
+    pub fn note_at(&self, at: Duration, message: &str) {
+        self.push(at, "world", message);
     }
 
     /// Sets a host's columns from its Raft state; `None` if it has no replica.

@@ -2,8 +2,8 @@
 
 use serde::Serialize;
 
-/// How often each event may still happen. Messages arrive without a limit: those from one peer to another in order, all
-/// others in any order, and each after any delay.
+/// How often each event may still happen. There is no limit on messages. Messages between the same two peers arrive in
+/// order, all others in any order, and each after any delay.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize)]
 pub struct Bounds {
     /// Election timeouts, at any peer. A leader then checks whether it still has a quorum.
@@ -28,15 +28,15 @@ pub struct Bounds {
 
 /// A named model.
 #[derive(Clone, Copy, Debug)]
-pub struct Named {
+pub struct ModelSpec {
     /// The name.
     pub name: &'static str,
     /// One line about the model.
     pub about: &'static str,
     /// Number of voters at the start.
     pub voters: u64,
-    /// Whether it starts with a leader whose first entry is committed, as all peers know; else no peer leads or knows
-    /// anything yet.
+    /// Whether the model starts with a leader whose first entry all peers know to be committed. Otherwise it starts
+    /// before the first election.
     pub led: bool,
     /// The events that may happen.
     pub bounds: Bounds,
@@ -55,8 +55,8 @@ const NOTHING: Bounds = Bounds {
 };
 
 /// All models. Exploring one completely takes at most about a minute.
-pub const MODELS: [Named; 6] = [
-    Named {
+pub const MODELS: [ModelSpec; 6] = [
+    ModelSpec {
         name: "election",
         about: "two of three new voters stand for election, in any order",
         voters: 3,
@@ -67,7 +67,7 @@ pub const MODELS: [Named; 6] = [
             ..NOTHING
         },
     },
-    Named {
+    ModelSpec {
         name: "replication",
         about: "a leader is deposed while it replicates a command, and a peer vanishes",
         voters: 3,
@@ -80,7 +80,7 @@ pub const MODELS: [Named; 6] = [
             ..NOTHING
         },
     },
-    Named {
+    ModelSpec {
         name: "transfer",
         about: "leadership is transferred while commands arrive",
         voters: 3,
@@ -92,7 +92,7 @@ pub const MODELS: [Named; 6] = [
             ..NOTHING
         },
     },
-    Named {
+    ModelSpec {
         name: "doubled",
         about: "leadership is transferred while a message arrives twice and a heartbeat is due",
         voters: 3,
@@ -105,7 +105,7 @@ pub const MODELS: [Named; 6] = [
             ..NOTHING
         },
     },
-    Named {
+    ModelSpec {
         name: "read",
         about: "reads at any peer while a command commits and leadership moves",
         voters: 3,
@@ -117,7 +117,7 @@ pub const MODELS: [Named; 6] = [
             ..NOTHING
         },
     },
-    Named {
+    ModelSpec {
         name: "membership",
         about: "a new peer joins as a learner, then replaces any voter",
         voters: 3,

@@ -7,7 +7,7 @@ use std::time::Instant;
 use anyhow::{Result, bail};
 use clap::Args;
 
-use super::{Explored, MODELS, Named, explore};
+use super::{Explored, MODELS, ModelSpec, explore};
 
 /// Explore every order of a few events in the consensus core with a model checker.
 #[derive(Args)]
@@ -33,7 +33,7 @@ fn wall() -> Instant {
 
 /// Explores the chosen models; true if all properties held and the exploration was complete.
 pub fn run(args: &ModelArgs) -> Result<bool> {
-    let wanted = |model: &&Named| args.name.as_ref().is_none_or(|name| name == model.name);
+    let wanted = |model: &&ModelSpec| args.name.as_ref().is_none_or(|name| name == model.name);
     let models: Vec<_> = MODELS.iter().filter(wanted).collect();
     if models.is_empty() {
         let names = MODELS.map(|model| model.name).join(", ");
@@ -68,7 +68,7 @@ pub fn run(args: &ModelArgs) -> Result<bool> {
         )?;
         held += usize::from(explored.holds() && explored.complete);
         (states, steps) = (states + explored.states, steps + explored.steps);
-        tell(&mut out, &explored)?;
+        print_result(&mut out, &explored)?;
     }
     let failed = count - held;
     writeln!(
@@ -79,7 +79,7 @@ pub fn run(args: &ModelArgs) -> Result<bool> {
 }
 
 /// The bounds that are not zero, as text.
-fn within(model: &Named) -> Result<String> {
+fn within(model: &ModelSpec) -> Result<String> {
     let bounds = serde_json::to_value(model.bounds)?;
     let bounds = bounds.as_object().into_iter().flatten();
     let bounds = bounds.filter(|(_, most)| **most != 0);
@@ -88,7 +88,7 @@ fn within(model: &Named) -> Result<String> {
     Ok(words.collect::<Vec<_>>().join(", "))
 }
 
-fn tell(out: &mut impl std::io::Write, explored: &Explored) -> Result<()> {
+fn print_result(out: &mut impl std::io::Write, explored: &Explored) -> Result<()> {
     for goal in &explored.never {
         writeln!(out, "  never reached: {goal}")?;
     }

@@ -157,11 +157,11 @@ impl History {
 }
 
 fn content_of(entry: &Entry) -> u64 {
-    print_of(&entry.payload)
+    hash_of(&entry.payload)
 }
 
 /// A hash of something's debug output.
-pub fn print_of(thing: &impl std::fmt::Debug) -> u64 {
+pub fn hash_of(thing: &impl std::fmt::Debug) -> u64 {
     struct Into(DefaultHasher);
     impl std::fmt::Write for Into {
         fn write_str(&mut self, text: &str) -> std::fmt::Result {

@@ -1,5 +1,5 @@
-//! Explores the shipped consensus core with a model checker: every order in which a few events can happen, while `core`
-//! tries random orders.
+//! Explores the shipped consensus core with a model checker. It tries every order in which a few events can happen,
+//! while `core` tries random orders.
 //!
 //! `bounds.rs` limits the number of events. Within these limits a model is explored completely, or reported as
 //! incomplete. Time is not continuous: a peer's clock moves only when the model lets a timeout or a heartbeat happen.
@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use stateright::{Checker as _, Model as _};
 
-pub use bounds::{MODELS, Named};
+pub use bounds::{MODELS, ModelSpec};
 use state::Cluster;
 
 /// The result of exploring a model.
@@ -44,7 +44,7 @@ impl Explored {
 }
 
 /// Explores a model, breadth first, until nothing is left or `states_max` states were seen.
-pub fn explore(model: &Named, states_max: Option<NonZeroUsize>, threads: usize) -> Explored {
+pub fn explore(model: &ModelSpec, states_max: Option<NonZeroUsize>, threads: usize) -> Explored {
     let cluster = Cluster::new(model);
     let sometimes: Vec<_> = cluster.goals().collect();
     let mut builder = cluster.checker().threads(threads);

@@ -18,8 +18,8 @@ use rand::rngs::StdRng;
 use stateright::{Model, Property};
 
 use super::EXPIRY;
-use super::bounds::{Bounds, Named};
-use super::history::{History, print_of};
+use super::bounds::{Bounds, ModelSpec};
+use super::history::{History, hash_of};
 
 const CLUSTER: ClusterId = ClusterId { id: 7, epoch: 0 };
 
@@ -55,12 +55,12 @@ pub struct InFlight {
 impl InFlight {
     fn new(envelope: Envelope) -> Self {
         Self {
-            print: print_of(&envelope),
+            print: hash_of(&envelope),
             envelope: Arc::new(envelope),
         }
     }
 
-    /// Whether the receiver answers the message although its term is older; others of an older term are only dropped.
+    /// Whether the receiver answers this message even if its term is outdated. Other outdated messages are dropped.
     fn is_answered(&self) -> bool {
         matches!(
             self.envelope.message,
@@ -145,13 +145,13 @@ pub struct Cluster {
 
 impl Cluster {
     /// Creates a model with its first state.
-    pub fn new(model: &Named) -> Self {
+    pub fn new(model: &ModelSpec) -> Self {
         let mut cluster = Self {
             bounds: model.bounds,
             led: model.led,
             committed_at_start: 0,
             voters: model.voters,
-            start: founders(model.voters),
+            start: initial_state(model.voters),
         };
         if model.led {
             let mut state = cluster.start.clone();
@@ -182,9 +182,9 @@ fn heartbeat() -> Duration {
     Config::default().heartbeat
 }
 
-fn founders(count: u64) -> State {
+fn initial_state(count: u64) -> State {
     let ids: Vec<PeerId> = (1..=count).map(PeerId).collect();
-    let initial_state = Configuration {
+    let configuration = Configuration {
         voters: ids.iter().copied().collect(),
         contacts: ids.iter().map(|id| (*id, Bytes::new())).collect(),
         ..Configuration::default()
@@ -196,7 +196,7 @@ fn founders(count: u64) -> State {
         history: Arc::default(),
     };
     for id in ids {
-        state.begin(id, Start::Bootstrap(initial_state.clone()), BOOTSTRAP_INDEX);
+        state.begin(id, Start::Bootstrap(configuration.clone()), BOOTSTRAP_INDEX);
     }
     state
 }
@@ -212,7 +212,7 @@ impl State {
             Duration::ZERO,
             entropy,
         );
-        let print = print_of(&raft.essence());
+        let print = hash_of(&raft.essence());
         let node = Node {
             print,
             raft,
@@ -279,19 +279,19 @@ impl State {
                 way.or_default().push_back(InFlight::new(envelope));
             }
         }
-        node.print = print_of(&node.raft.essence());
+        node.print = hash_of(&node.raft.essence());
         let changed = Arc::clone(&self.peers[&id]);
         for (other, node) in &self.peers {
             if *other != id {
                 history.compare(&changed.raft, &node.raft);
             }
         }
-        self.forget_what_changes_nothing();
+        self.drop_ineffective_messages();
     }
 
     /// Removes messages that change nothing: those to dead peers, and those of an earlier term that would only be
     /// dropped.
-    fn forget_what_changes_nothing(&mut self) {
+    fn drop_ineffective_messages(&mut self) {
         let peers = &self.peers;
         self.in_flight.retain(|(_, to), way| {
             let Some(node) = peers.get(to) else {
@@ -304,7 +304,7 @@ impl State {
     }
 
     /// Adds the events that clients, clocks and machines may cause at a peer.
-    fn happenings(&self, id: PeerId, node: &Node, actions: &mut Vec<Action>) {
+    fn peer_actions(&self, id: PeerId, node: &Node, actions: &mut Vec<Action>) {
         let left = &self.left;
         let leads = node.raft.role() == Role::Leader;
         let mut may = |left: u8, action: Action| {
@@ -389,7 +389,7 @@ impl State {
             Action::Crash(id) => {
                 left.crashes -= 1;
                 self.peers.remove(&id);
-                self.forget_what_changes_nothing();
+                self.drop_ineffective_messages();
             }
             Action::Change(id, change) => {
                 left.changes -= 1;
@@ -425,7 +425,7 @@ impl Model for Cluster {
             }
         }
         for (id, node) in &state.peers {
-            state.happenings(*id, node, actions);
+            state.peer_actions(*id, node, actions);
             state.changes(*id, self.joiner(), node, actions);
         }
     }

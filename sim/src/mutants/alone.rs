@@ -1,6 +1,6 @@
 //! Records which mutants each property finds alone, i.e. with the assertions of core and store off, and without other
-//! properties that could end the run first. Otherwise it would not be known whether a checker works that is never the
-//! first to find a bug.
+//! properties that could end the run first. This shows that a checker works even if it is never the first to find a
+//! bug.
 
 use std::collections::BTreeMap;
 
@@ -52,8 +52,8 @@ pub(super) fn meant_to_find(mutant: &str) -> impl Iterator<Item = &'static str> 
 }
 
 /// Parses the probe's output; `None` if the probe died.
-pub(super) fn read(said: &str) -> Option<Found> {
-    let lines = said.trim().strip_suffix("ended")?.lines();
+pub(super) fn read(output: &str) -> Option<Found> {
+    let lines = output.trim().strip_suffix("ended")?.lines();
     let lines = lines.filter(|line| !line.is_empty());
     lines
         .map(|line| {
@@ -107,7 +107,7 @@ impl Alone {
         lines
     }
 
-    /// What each property should have found and did not; `all` says whether every mutant was played.
+    /// Lists the mutants that properties should have found but did not. `all` is true if every mutant was run.
     pub(super) fn failures(&self, all: bool) -> Vec<String> {
         let mut failures = self.missed.clone();
         let silent = |property: &str| SILENT.iter().any(|(name, _)| *name == property);
@@ -155,7 +155,7 @@ mod tests {
         let failures = alone.failures(true);
         assert_eq!(failures.len(), PROPERTIES.len() - 2 - SILENT.len());
         alone.add("no_pre_vote", &found);
-        let told = "pre_votes did not find no_pre_vote, which was made for it";
-        assert_eq!(alone.failures(false), [told]);
+        let expected = "pre_votes did not find no_pre_vote, which was made for it";
+        assert_eq!(alone.failures(false), [expected]);
     }
 }

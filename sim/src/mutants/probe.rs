@@ -1,7 +1,8 @@
-//! The program that a mutant is built into: runs seeds of the core tier until one fails, and says which. Or it goes on
-//! in each, with the assertions of core and store off, and says after how many seeds each property alone found it.
+//! The program that is built for each mutant. It runs seeds of the core tier until one fails, and prints that seed.
+//! With `--alone` it turns off the assertions of core and store, continues each run after violations, and prints for
+//! each property the first seed that violated it.
 //!
-//! Built only in `target/mutants`, beside copies of the pure rooms; `build.rs` reads its lines.
+//! It is built only in `target/mutants`, with copies of the modules that it needs. `run.rs` parses its output.
 
 #![allow(dead_code, unused)]
 
@@ -55,7 +56,7 @@ fn only(budget: u64, property: &str) {
     println!("held");
 }
 
-/// At least so many seeds, and then until those that should have found it have.
+/// Runs at least `least` seeds, and continues up to `budget` until all properties in `meant` have found the mutant.
 fn alone(budget: u64, least: u64, meant: &[String]) {
     kagero::ASSERTING.store(false, Ordering::Relaxed);
     let mut found = BTreeMap::new();

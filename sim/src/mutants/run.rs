@@ -27,7 +27,7 @@ const LIBRARY: &str = include_str!("library.rs.in");
 /// The unchanged code must pass this many seeds first; otherwise the results would mean nothing.
 const UNMUTATED_SEEDS: u64 = 300;
 /// Number of seeds that are played to their ends, to see what each property finds alone. If a property has not found
-/// its own mutant by then, more follow, up to the mutant's budget.
+/// the mutant that was made for it by then, more seeds follow, up to the mutant's budget.
 const ALONE_SEEDS: u64 = 30;
 /// Time limit of a probe, for mutants that loop within one step.
 const PROBE_MAX: Duration = Duration::from_secs(300);
@@ -70,7 +70,7 @@ pub fn run(args: &MutantsArgs) -> Result<bool> {
     let mutants: Vec<&Mutant> = all().filter(wanted).collect();
     let crate_of_mutants = MutantBuild::prepare()?;
     let began = wall();
-    crate_of_mutants.hold_unmutated()?;
+    crate_of_mutants.check_unmutated()?;
     let mut out = std::io::stdout().lock();
     writeln!(out, "without a mutant {UNMUTATED_SEEDS} seeds held\n")?;
     writeln!(
@@ -187,7 +187,7 @@ impl MutantBuild {
     }
 
     /// Checks that the unchanged code passes, with its assertions and without.
-    fn hold_unmutated(&self) -> Result<()> {
+    fn check_unmutated(&self) -> Result<()> {
         self.place(None)?;
         match self.build_and_probe(UNMUTATED_SEEDS, None)? {
             Verdict::Held => {}
@@ -197,11 +197,11 @@ impl MutantBuild {
             Verdict::Broken(text) => bail!("without any mutant: {text}"),
         }
         let seeds = UNMUTATED_SEEDS.to_string();
-        let said = self.start(&[&seeds, "--alone", &seeds])?;
-        match read(&said) {
+        let printed = self.start(&[&seeds, "--alone", &seeds])?;
+        match read(&printed) {
             Some(found) if found.is_empty() => Ok(()),
             Some(found) => bail!("without any mutant: {}", cell(&found)),
-            None => bail!("without any mutant the probe died: {said}"),
+            None => bail!("without any mutant the probe died: {printed}"),
         }
     }
 
@@ -222,16 +222,16 @@ impl MutantBuild {
             .output()
             .context("cannot run cargo")?;
         if !built.status.success() {
-            let said = String::from_utf8_lossy(&built.stderr);
-            let error = said.lines().find(|line| line.starts_with("error"));
+            let printed = String::from_utf8_lossy(&built.stderr);
+            let error = printed.lines().find(|line| line.starts_with("error"));
             return Ok(Verdict::Broken(error.unwrap_or("it does not build").into()));
         }
         let budget = budget.to_string();
-        let said = match only {
+        let printed = match only {
             Some(property) => self.start(&[&budget, "--only", property])?,
             None => self.start(&[&budget])?,
         };
-        Ok(read_verdict(&said))
+        Ok(read_verdict(&printed))
     }
 
     /// Runs the built probe again with assertions off; returns which property finds the mutant, after how many seeds.
@@ -268,7 +268,7 @@ fn ended(mut child: Child) -> Result<String> {
         scope.spawn(move || {
             let mut text = String::new();
             let read = stdout.read_to_string(&mut text).map(|_| text);
-            // Sending fails only if this thread was given up.
+            // Sending fails only if the caller has stopped waiting for this thread.
             let _ = done.send(read);
         });
         let read = if let Ok(read) = ends.recv_timeout(PROBE_MAX) {
@@ -282,8 +282,8 @@ fn ended(mut child: Child) -> Result<String> {
     })
 }
 
-fn read_verdict(said: &str) -> Verdict {
-    let mut words = said.trim().splitn(4, ' ');
+fn read_verdict(printed: &str) -> Verdict {
+    let mut words = printed.trim().splitn(4, ' ');
     match (words.next(), words.next(), words.next()) {
         (Some("held"), None, None) => Verdict::Held,
         (Some("caught"), Some(seeds), Some(by)) => match seeds.parse() {
@@ -292,7 +292,7 @@ fn read_verdict(said: &str) -> Verdict {
                 by: by.into(),
                 text: words.next().unwrap_or_default().into(),
             },
-            Err(_) => Verdict::Broken(said.into()),
+            Err(_) => Verdict::Broken(printed.into()),
         },
         _ => Verdict::Broken("the probe died or took too long".into()),
     }
@@ -326,7 +326,7 @@ mod tests {
 
     use super::*;
 
-    /// Product code changes; a mutant that no longer applies tests nothing.
+    /// The product code changes over time, and a mutant whose text no longer matches would test nothing.
     #[test]
     fn every_mutant_still_applies() {
         let mut sources = Vec::new();
@@ -348,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn a_text_that_is_gone_or_there_twice_is_refused() {
+    fn a_missing_or_repeated_text_is_refused() {
         let mutant = Mutant {
             name: "m",
             about: "",

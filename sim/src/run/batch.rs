@@ -29,21 +29,21 @@ pub fn play_all(
     mut report: impl FnMut(&Job<'_>, Played) -> bool,
 ) {
     let next = AtomicUsize::new(0);
-    let (tell, told) = mpsc::channel();
+    let (sender, receiver) = mpsc::channel();
     std::thread::scope(|scope| {
         for _ in 0..at_once.clamp(1, jobs.len().max(1)) {
-            let (tell, next) = (tell.clone(), &next);
+            let (sender, next) = (sender.clone(), &next);
             scope.spawn(move || {
                 while let Some(job) = jobs.get(next.fetch_add(1, Ordering::Relaxed)) {
                     let played = play_job(job);
-                    if tell.send((job, played)).is_err() {
+                    if sender.send((job, played)).is_err() {
                         return;
                     }
                 }
             });
         }
-        drop(tell);
-        for (job, played) in told {
+        drop(sender);
+        for (job, played) in receiver {
             if !report(job, played) {
                 next.store(jobs.len(), Ordering::Relaxed);
                 return;

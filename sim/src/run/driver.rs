@@ -34,8 +34,8 @@ pub(crate) const LATENCY_MS: (u64, u64) = (1, 10);
 /// turmoil panics when a connection's backlog is full.
 const TCP_CAPACITY: usize = 65_536;
 const PEER_PORT: u16 = 7443;
-/// turmoil never frees the port of a connection that was refused, and panics without a free one. With its default of
-/// 16,384 ports, a simulated month ended so.
+/// turmoil never frees the port of a refused connection, and panics when no port is free. With its default of 16,384
+/// ports, that happened in a simulated month.
 const PORTS: RangeInclusive<u16> = 10_000..=u16::MAX;
 const ZONE: &str = "topology.kubernetes.io/zone";
 
@@ -63,9 +63,9 @@ where
         breaker.do_all(&mut sim, world);
         let waiting = |error| format!("{error}; waiting for {}", world.waiting());
         let done = sim.step().map_err(waiting)?;
-        checks.look(world)?;
+        checks.observe(world)?;
         world.measure();
-        world.tell_trace();
+        world.update_trace_columns();
         if let Some(broken) = world.broken() {
             return Err(broken.into());
         }
@@ -99,7 +99,7 @@ fn build<'a>(plan: &Plan, world: &World) -> turmoil::Sim<'a> {
     sim
 }
 
-/// Runs one machine's process: the shipped node with simulated edges.
+/// Runs one machine's process: the shipped node with simulated network, clocks, cloud and runtime.
 async fn host(world: World, name: String, entropy: Entropy) -> turmoil::Result {
     let machine = world.machine(&name).clone();
     let plan = world.plan();
@@ -150,7 +150,7 @@ async fn host(world: World, name: String, entropy: Entropy) -> turmoil::Result {
     Ok(())
 }
 
-/// Gives a node real TLS, if the plan says so. Every worker is then one that somebody broke into.
+/// Gives a node real TLS if the plan requires it. Every worker then acts as a compromised one (`forger.rs`).
 async fn secure(
     world: &World,
     env: &mut Env,
@@ -246,7 +246,7 @@ impl Breaker {
         let now = sim.elapsed();
         if world.storm() == Storm::Asked {
             self.injector = Some(Injector::new(&world.plan().schedule, now));
-            world.set_storm(Storm::Raging);
+            world.set_storm(Storm::Active);
             world.count_from_now();
         }
         while let Some(fault) = self
@@ -267,7 +267,7 @@ impl Breaker {
         let now = sim.elapsed();
         world.note_at(now, &format!("fault {fault:?}"));
         if let Some(name) = fault.fault() {
-            if world.calm().since().is_none() {
+            if world.quiet_period().since().is_none() {
                 world.count_from_now();
             }
             world.count(name, 1);

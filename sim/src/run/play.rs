@@ -64,7 +64,7 @@ pub fn play_job(job: &Job<'_>) -> Played {
 
 fn play_plan(scenario: &Scenario, plan: &Plan, traced: bool) -> Played {
     let began = wall();
-    hear_panics();
+    install_panic_hook();
     RUNNING.set(command(scenario, plan.seed));
     let simulate = |trace: &Trace| {
         let world = World::new(plan, trace);
@@ -102,7 +102,7 @@ thread_local! {
 }
 
 /// Prints the command that repeats the run before a panic ends the process, as it does in a release build.
-fn hear_panics() {
+fn install_panic_hook() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
         if !cfg!(panic = "abort") {

@@ -1,5 +1,5 @@
-//! The end of every run: waits until the cluster is complete and quiet again, in time, then checks that acknowledged
-//! writes are still there and that clients saw nothing wrong.
+//! The end of every run: waits until the cluster is complete and quiet again, which must happen within a time limit.
+//! Then checks that acknowledged writes still exist and that all responses to clients were correct.
 
 use std::time::Duration;
 
@@ -108,14 +108,14 @@ fn one_revision(world: &World, replicas_wanted: usize) -> Option<u64> {
 
 /// Whether every watcher has received the last change that it selects.
 fn have_caught_up(world: &World) -> bool {
-    let (truth, history) = (world.truth(), world.history());
-    watches::have_caught_up(&truth, &history.positions)
+    let (applied_history, history) = (world.applied_history(), world.history());
+    watches::have_caught_up(&applied_history, &history.positions)
 }
 
 /// Checks how long it took until clients were served and until the cluster was complete.
 fn is_in_time(world: &World) -> turmoil::Result {
-    liveness::check(world.calm().since(), world.elapsed())?;
-    let (able, served) = (world.calm().able(), world.calm().served());
+    liveness::check(world.quiet_period().since(), world.elapsed())?;
+    let (able, served) = (world.quiet_period().able(), world.quiet_period().served());
     liveness::check_served(able, served, world.elapsed())?;
     if let (Some(able), Some(served)) = (able, served) {
         let took = served.saturating_sub(able);
@@ -124,11 +124,10 @@ fn is_in_time(world: &World) -> turmoil::Result {
     Ok(())
 }
 
-/// Fails if the history has a gap, because then nothing can be judged. A gap has two possible causes. All replicas that
-/// applied a change died before the next step: no scenario does that. Or the recording misses changes: such a run must
-/// not pass.
+/// Fails if the history has a gap, because then nothing can be checked. A gap has two possible causes. Either all
+/// replicas that applied a change died before the next step, which no scenario does, or the recording missed changes.
 fn has_no_gap(world: &World) -> Result<(), String> {
-    let gaps = world.truth().gaps();
+    let gaps = world.applied_history().gaps();
     gaps.is_empty()
         .then_some(())
         .ok_or_else(|| format!("cannot judge this run: no replica was seen applying {gaps:?}"))
@@ -136,7 +135,7 @@ fn has_no_gap(world: &World) -> Result<(), String> {
 
 /// Checks the state with which later epochs began.
 fn judge_initial_states(world: &World) -> turmoil::Result {
-    let judged = initial_states::check(&world.truth(), &world.history().operations)?;
+    let judged = initial_states::check(&world.applied_history(), &world.history().operations)?;
     for begun in judged {
         let what = match begun {
             Begun::Restored => "judged: a restored state",
@@ -150,10 +149,16 @@ fn judge_initial_states(world: &World) -> turmoil::Result {
 
 /// Checks what clients saw.
 fn judge(world: &World) -> turmoil::Result {
-    let (truth, history) = (world.truth(), world.history());
-    let excused = compacted::check(&history.chains, &truth, world.plan().watch_history)?;
+    let (applied_history, history) = (world.applied_history(), world.history());
+    let excused = compacted::check(
+        &history.chains,
+        &applied_history,
+        world.plan().watch_history,
+    )?;
     world.count("watch: gone with an epoch", excused.by_epoch);
     world.count("watch: gone before a snapshot", excused.by_snapshot);
     world.count("watch: gone for want of room", excused.by_bounds);
-    judge_history(&history, &truth, |what, times| world.count(what, times))
+    judge_history(&history, &applied_history, |what, times| {
+        world.count(what, times)
+    })
 }

@@ -50,11 +50,11 @@ pub struct Contents {
     pub environments: BTreeMap<String, Vec<(String, String)>>,
     /// Volumes as last written, by their pod's UID.
     pub volumes: BTreeMap<String, Vec<Volume>>,
-    /// Where Services lead.
+    /// The backends of each Service.
     pub services: BTreeMap<Binding, Backends>,
-    /// The ways to other machines' pods.
+    /// The routes to other machines' pods.
     pub routes: Machines,
-    /// Who may connect to the pods here, and to whom they may; `None` if everybody may do everything.
+    /// The NetworkPolicy rules of the pods on this machine; `None` if all connections are allowed.
     pub policies: Option<PodPolicies>,
     /// Running containers that the agent stopped, until a checker takes them.
     pub stops: Vec<Stop>,
@@ -154,12 +154,12 @@ impl Machine {
         })
     }
 
-    /// The addresses of all pods to which Services lead from here.
+    /// The addresses of all pods to which this machine forwards Service traffic.
     pub fn endpoints(&self) -> BTreeSet<IpAddr> {
         self.with(|contents| {
             let all = contents.services.values();
             let endpoints = all.flat_map(|backends| &backends.endpoints);
-            // The Service `kubernetes` leads to nodes.
+            // The endpoints of the Service `kubernetes` are nodes, not pods.
             let to_pods = endpoints.filter(|(_, port)| *port != API_PORT);
             to_pods.map(|(address, _)| *address).collect()
         })
@@ -209,9 +209,9 @@ fn is_running(record: &ContainerRecord) -> bool {
 
 impl Contents {
     /// A new id.
-    pub fn id(&mut self, what: &str) -> String {
+    pub fn id(&mut self, prefix: &str) -> String {
         self.next_id += 1;
-        format!("{what}-{}-{}", self.boot, self.next_id)
+        format!("{prefix}-{}-{}", self.boot, self.next_id)
     }
 
     /// All sandboxes and containers, as the runtime reports them.
@@ -222,7 +222,8 @@ impl Contents {
         }
     }
 
-    /// Gives pods addresses beside this one from now on. Those with others are disconnected. Returns whether it is another one.
+    /// Sets the gateway, from whose range pods get their addresses from now on. If the gateway changes, pods with an
+    /// address of the old range are disconnected. Returns whether it changed.
     pub fn use_gateway(&mut self, gateway: Ipv4Addr) -> bool {
         let is_new = self.gateway.replace(gateway) != Some(gateway);
         if is_new {
@@ -250,8 +251,8 @@ impl Contents {
             .find(is_free)
     }
 
-    /// Notes that the agent is about to stop a container, by whatever means; ignored if it does not run, or if its pod has
-    /// lost its address.
+    /// Records that the agent is about to stop a container, in any way. Does nothing if the container is not running,
+    /// or if its pod has lost its address.
     pub fn note_stop(&mut self, id: &str) {
         let running = self.containers.get(id).filter(|record| is_running(record));
         let is_connected = |record: &&ContainerRecord| {

@@ -28,16 +28,16 @@ pub struct Plan {
     pub seeds: usize,
     /// Number of voters that the cluster should have.
     pub voters: usize,
-    /// Whether all connections have real TLS, and how many machines, from the last one down, then have only a join token.
+    /// If set, all connections use real TLS, and this number of machines (the last ones) has only a join token.
     /// Without TLS all nodes have the secret, and all clients count as administrators.
     pub tls_workers: Option<usize>,
-    /// Whether nodes have IP addresses, and so routes to each other's pods. A NetworkPolicy must then keep all pods apart.
+    /// Whether nodes have IP addresses and routes to each other's pods. A NetworkPolicy must then isolate all pods.
     pub pod_network: bool,
     /// Number of failure domains, to which machines are assigned in turn; 0 for none.
     pub zones: usize,
     /// Simulated time after which the run fails.
     pub limit: Duration,
-    /// Length of a step of the simulation. Each costs the same, however long it is.
+    /// Length of a step of the simulation. A step costs the same CPU time regardless of its length.
     pub step: Duration,
     /// How many times longer than usual the background clients pause. Long runs need fewer requests.
     pub client_pause: u32,
@@ -48,7 +48,7 @@ pub struct Plan {
     /// Manifests that every node applies once the cluster has formed.
     pub manifests: Vec<Manifest>,
     /// Whether nodes can ask the cloud for the state of other machines.
-    pub cloud_tells: bool,
+    pub cloud_reports_state: bool,
     /// Which of the cloud's machines shall run.
     pub machines: MachineOptions,
     /// Whether nodes recover from the loss of a majority without an operator.
@@ -78,7 +78,7 @@ impl Plan {
             schedule: Schedule::default(),
             snapshot_interval: None,
             manifests: Vec::new(),
-            cloud_tells: false,
+            cloud_reports_state: false,
             machines: MachineOptions::default(),
             auto_recover: false,
             probed: false,

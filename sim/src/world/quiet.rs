@@ -18,11 +18,11 @@ pub(crate) const AFTERMATH: Duration = Duration::from_secs(30);
 #[derive(Debug, Default)]
 pub(crate) struct QuietPeriod {
     since: Option<Duration>,
-    /// Like `since`, but an operator's command counts as well.
+    /// Since when the cluster is able to serve: like `since`, but an operator's command also resets it.
     able: Option<Duration>,
     served: Option<Duration>,
     /// The kinds of faults that are active on each machine.
-    suffers: BTreeMap<String, BTreeSet<&'static str>>,
+    active_faults: BTreeMap<String, BTreeSet<&'static str>>,
     /// Machines on which containers may end, with the time of their last fault.
     disturbed: BTreeMap<String, Duration>,
     /// Machines whose termination is announced, with the time of the notice.
@@ -79,10 +79,10 @@ impl QuietPeriod {
         }
         let (names, effect) = effect(fault);
         for name in names {
-            let suffers = self.suffers.entry(name.to_owned()).or_default();
+            let active_faults = self.active_faults.entry(name.to_owned()).or_default();
             match effect {
-                Some((what, true)) => drop(suffers.insert(what)),
-                Some((what, false)) => drop(suffers.remove(what)),
+                Some((fault_kind, true)) => drop(active_faults.insert(fault_kind)),
+                Some((fault_kind, false)) => drop(active_faults.remove(fault_kind)),
                 None => {}
             }
             if let Some(last) = self.disturbed.get_mut(name) {
@@ -111,7 +111,7 @@ impl QuietPeriod {
         self.served.get_or_insert(now);
     }
 
-    /// When a write was first acknowledged after that.
+    /// When the first write was acknowledged after the time that [`Self::able`] returns.
     pub(crate) fn served(&self) -> Option<Duration> {
         self.served
     }
@@ -123,19 +123,22 @@ impl QuietPeriod {
 
     /// Whether this machine's messages are dropped, in one direction or in both.
     pub(crate) fn is_silenced(&self, machine: &str) -> bool {
-        let suffers = self.suffers.get(machine);
-        suffers.is_some_and(|faults| faults.contains("silence"))
+        let active_faults = self.active_faults.get(machine);
+        active_faults.is_some_and(|faults| faults.contains("silence"))
     }
 
     /// Whether containers may end on this machine.
     pub(crate) fn may_stop(&self, now: Duration, machine: &str) -> bool {
-        let suffers = self.suffers.get(machine).is_some_and(|of| !of.is_empty());
+        let active_faults = self
+            .active_faults
+            .get(machine)
+            .is_some_and(|of| !of.is_empty());
         let disturbed = self.disturbed.get(machine);
-        disturbed.is_some_and(|last| suffers || now <= *last + AFTERMATH)
+        disturbed.is_some_and(|last| active_faults || now <= *last + AFTERMATH)
     }
 
-    /// Whether a container that was started at `started` may be surplus, on any machine: it may replace one of a
-    /// machine whose termination was announced, and that machine is back, so that its own pods count again.
+    /// Whether a container that was started at `started` may be surplus, on any machine. That is the case if it may
+    /// have replaced a pod of a machine with a termination notice, and that machine is back, so its pods count again.
     pub(crate) fn may_be_too_many(&self, now: Duration, started: Duration) -> bool {
         let mut taken_back = self.taken_back.iter();
         taken_back.any(|(since, back)| *since <= started && now <= *back + AFTERMATH)
@@ -156,52 +159,70 @@ mod tests {
 
     #[test]
     fn a_replacement_is_surplus_for_a_while_after_an_announced_machine_returns() {
-        let mut calm = QuietPeriod::default();
-        calm.on_fault(at(10), &DriverAction::Announce(name(), at(30)));
-        calm.on_fault(at(12), &DriverAction::LoseMachine(name()));
-        assert!(!calm.may_be_too_many(at(13), at(11)), "it is not back");
-        calm.on_fault(at(14), &DriverAction::ReturnMachine(name()));
-        assert!(calm.may_be_too_many(at(15), at(11)));
-        assert!(!calm.may_be_too_many(at(15), at(9)), "from before");
-        assert!(calm.may_be_too_many(at(16), at(15)), "placed before");
-        assert!(!calm.may_be_too_many(at(45), at(11)), "that is long over");
-        calm.on_fault(at(50), &DriverAction::LoseMachine(name()));
-        calm.on_fault(at(52), &DriverAction::ReturnMachine(name()));
+        let mut quiet_period = QuietPeriod::default();
+        quiet_period.on_fault(at(10), &DriverAction::Announce(name(), at(30)));
+        quiet_period.on_fault(at(12), &DriverAction::LoseMachine(name()));
         assert!(
-            !calm.may_be_too_many(at(53), at(51)),
+            !quiet_period.may_be_too_many(at(13), at(11)),
+            "it is not back"
+        );
+        quiet_period.on_fault(at(14), &DriverAction::ReturnMachine(name()));
+        assert!(quiet_period.may_be_too_many(at(15), at(11)));
+        assert!(!quiet_period.may_be_too_many(at(15), at(9)), "from before");
+        assert!(
+            quiet_period.may_be_too_many(at(16), at(15)),
+            "placed before"
+        );
+        assert!(
+            !quiet_period.may_be_too_many(at(45), at(11)),
+            "that is long over"
+        );
+        quiet_period.on_fault(at(50), &DriverAction::LoseMachine(name()));
+        quiet_period.on_fault(at(52), &DriverAction::ReturnMachine(name()));
+        assert!(
+            !quiet_period.may_be_too_many(at(53), at(51)),
             "nothing was announced"
         );
     }
 
     #[test]
     fn containers_may_end_during_a_fault_and_some_time_after() {
-        let mut calm = QuietPeriod::default();
-        calm.on_fault(at(1), &DriverAction::Slow(name(), 100));
-        assert!(!calm.may_stop(at(2), "n1"), "nobody said so");
-        calm.disturb(at(5), "n1");
-        calm.on_fault(at(5), &DriverAction::CutOff(name()));
-        calm.on_fault(at(80), &DriverAction::Slow(name(), 0));
-        assert!(calm.may_stop(at(200), "n1"), "it is cut off");
-        calm.on_fault(at(200), &DriverAction::Heal(name()));
-        assert!(calm.may_stop(at(230), "n1"));
-        assert!(!calm.may_stop(at(231), "n1"), "that is long over");
-        calm.on_fault(at(300), &DriverAction::CutOff(name()));
-        assert!(!calm.may_stop(at(331), "n2"));
+        let mut quiet_period = QuietPeriod::default();
+        quiet_period.on_fault(at(1), &DriverAction::Slow(name(), 100));
+        assert!(!quiet_period.may_stop(at(2), "n1"), "nobody said so");
+        quiet_period.disturb(at(5), "n1");
+        quiet_period.on_fault(at(5), &DriverAction::CutOff(name()));
+        quiet_period.on_fault(at(80), &DriverAction::Slow(name(), 0));
+        assert!(quiet_period.may_stop(at(200), "n1"), "it is cut off");
+        quiet_period.on_fault(at(200), &DriverAction::Heal(name()));
+        assert!(quiet_period.may_stop(at(230), "n1"));
+        assert!(!quiet_period.may_stop(at(231), "n1"), "that is long over");
+        quiet_period.on_fault(at(300), &DriverAction::CutOff(name()));
+        assert!(!quiet_period.may_stop(at(331), "n2"));
     }
 
     #[test]
     fn a_process_that_ends_itself_begins_no_new_quiet_period() {
-        let mut calm = QuietPeriod::default();
-        calm.on_fault(at(1), &DriverAction::RestartProcess(name()));
-        calm.on_served(at(2));
-        calm.on_served(at(3));
-        calm.on_fault(at(9), &DriverAction::StartNext(name()));
-        assert_eq!((calm.since(), calm.served()), (Some(at(1)), Some(at(2))));
-        calm.on_fault(at(10), &DriverAction::RestartProcess(name()));
-        assert_eq!((calm.since(), calm.served()), (Some(at(10)), None));
-        calm.on_served(at(11));
-        calm.enable(at(20));
-        assert_eq!((calm.able(), calm.served()), (Some(at(20)), None));
-        assert_eq!(calm.since(), Some(at(10)), "a word is no fault");
+        let mut quiet_period = QuietPeriod::default();
+        quiet_period.on_fault(at(1), &DriverAction::RestartProcess(name()));
+        quiet_period.on_served(at(2));
+        quiet_period.on_served(at(3));
+        quiet_period.on_fault(at(9), &DriverAction::StartNext(name()));
+        assert_eq!(
+            (quiet_period.since(), quiet_period.served()),
+            (Some(at(1)), Some(at(2)))
+        );
+        quiet_period.on_fault(at(10), &DriverAction::RestartProcess(name()));
+        assert_eq!(
+            (quiet_period.since(), quiet_period.served()),
+            (Some(at(10)), None)
+        );
+        quiet_period.on_served(at(11));
+        quiet_period.enable(at(20));
+        assert_eq!(
+            (quiet_period.able(), quiet_period.served()),
+            (Some(at(20)), None)
+        );
+        assert_eq!(quiet_period.since(), Some(at(10)), "a word is no fault");
     }
 }

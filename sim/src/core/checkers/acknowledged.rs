@@ -1,4 +1,4 @@
-//! No acknowledged proposal is lost: it is committed at the index that the client was told, and stays in the state.
+//! No acknowledged proposal is lost: it is committed at the index reported to the client, and stays in the state.
 //! Proposing it again changes nothing.
 
 use bytes::Bytes;
@@ -11,10 +11,10 @@ use crate::core::history::History;
 
 /// All acknowledged proposals.
 #[derive(Debug, Default)]
-pub struct Acknowledged(Vec<Told>);
+pub struct Acknowledged(Vec<Acknowledgement>);
 
 #[derive(Debug)]
-struct Told {
+struct Acknowledgement {
     id: ProposalId,
     command: Bytes,
     index: Index,
@@ -22,7 +22,7 @@ struct Told {
 }
 
 impl Acknowledged {
-    /// Adds an acknowledgement: a client was told that its command was applied at this index.
+    /// Records an acknowledgement, which reported to a client that its command was applied at this index.
     pub fn acknowledge(
         &mut self,
         id: ProposalId,
@@ -38,7 +38,7 @@ impl Acknowledged {
             format!("{id:?} was acknowledged at {index}@{term} and is not there")
         })?;
         let command = command.clone();
-        self.0.push(Told {
+        self.0.push(Acknowledgement {
             id,
             command,
             index,
@@ -58,7 +58,7 @@ impl Acknowledged {
         let copy = Store::restore(&store.snapshot().encode());
         let mut copy =
             copy.map_err(|error| format!("cannot restore the leader's snapshot: {error}"))?;
-        for Told {
+        for Acknowledgement {
             id,
             command,
             index,
@@ -82,7 +82,7 @@ impl Acknowledged {
 mod tests {
     use kagero::store::{Operation, Transaction};
 
-    use super::super::made::{refusal, remembered};
+    use super::super::fixtures::{history_with, refusal};
     use super::*;
     use kagero::raft::Entry;
 
@@ -108,7 +108,7 @@ mod tests {
 
     /// A history in which index 2 is committed with this value, in term 2.
     fn committed(value: &'static str) -> History {
-        let mut history = remembered(&[1], &[]);
+        let mut history = history_with(&[1], &[]);
         let entry = Entry {
             index: 2,
             term: 2,
@@ -118,7 +118,7 @@ mod tests {
         history
     }
 
-    fn told(history: &History) -> (Acknowledged, Verdict) {
+    fn acknowledge_write(history: &History) -> (Acknowledged, Verdict) {
         let mut checker = Acknowledged::default();
         let verdict = checker.acknowledge(ID, &command("v").encode(), (2, 2), history);
         (checker, verdict)
@@ -134,7 +134,7 @@ mod tests {
     #[test]
     fn committed_and_kept_write_is_accepted() {
         let history = committed("v");
-        let (checker, verdict) = told(&history);
+        let (checker, verdict) = acknowledge_write(&history);
         assert_eq!(verdict, Ok(()));
         let (model, store) = applied();
         assert_eq!(checker.check(&model, &history, (2, &store)), Ok(()));
@@ -142,16 +142,16 @@ mod tests {
 
     #[test]
     fn acknowledgement_without_commit_is_refused() {
-        let (_, verdict) = told(&remembered(&[1], &[]));
+        let (_, verdict) = acknowledge_write(&history_with(&[1], &[]));
         assert!(refusal(verdict).contains("is not there"));
-        let (_, verdict) = told(&committed("another"));
+        let (_, verdict) = acknowledge_write(&committed("another"));
         assert!(refusal(verdict).contains("is not there"));
     }
 
     #[test]
     fn write_missing_at_the_end_is_refused() {
         let history = committed("v");
-        let (checker, _) = told(&history);
+        let (checker, _) = acknowledge_write(&history);
         let (model, store) = applied();
         let forgot = checker.check(&Model::default(), &history, (2, &store));
         assert!(refusal(forgot).contains("is lost"));

@@ -25,21 +25,21 @@ pub fn check(step: &Step<'_>) -> Verdict {
 
 #[cfg(test)]
 mod tests {
-    use super::super::made::{Made, entry, follower, leader, refusal};
+    use super::super::fixtures::{TestStep, entry, follower, leader, refusal};
     use super::*;
 
     #[test]
-    fn a_follower_may_give_up_what_is_not_committed() {
-        let mut made = Made::of(follower(1, &[entry(2, 2, "a"), entry(3, 3, "b")], 2));
+    fn a_follower_may_replace_uncommitted_entries() {
+        let mut made = TestStep::of(follower(1, &[entry(2, 2, "a"), entry(3, 3, "b")], 2));
         made.written.replaced = Some(3);
         assert_eq!(check(&made.step()), Ok(()));
-        let appended = Made::wrote(leader(1, &[1, 2, 3]));
+        let appended = TestStep::wrote(leader(1, &[1, 2, 3]));
         assert_eq!(check(&appended.step()), Ok(()));
     }
 
     #[test]
     fn a_committed_entry_that_is_replaced_is_refused() {
-        let mut made = Made::of(follower(1, &[entry(2, 2, "a"), entry(3, 3, "b")], 2));
+        let mut made = TestStep::of(follower(1, &[entry(2, 2, "a"), entry(3, 3, "b")], 2));
         made.written.replaced = Some(2);
         assert!(
             refusal(check(&made.step()))
@@ -48,15 +48,15 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_that_replaces_is_refused() {
-        let mut made = Made::of(leader(1, &[1, 2, 3]));
+    fn a_leader_that_replaces_entries_is_refused() {
+        let mut made = TestStep::of(leader(1, &[1, 2, 3]));
         made.written.replaced = Some(2);
         assert!(refusal(check(&made.step())).contains("leads and replaced"));
     }
 
     #[test]
     fn a_commit_index_that_goes_back_is_refused() {
-        let mut made = Made::of(follower(1, &[entry(2, 2, "a")], 2));
+        let mut made = TestStep::of(follower(1, &[entry(2, 2, "a")], 2));
         made.before.commit = 3;
         assert!(refusal(check(&made.step())).contains("went back"));
     }

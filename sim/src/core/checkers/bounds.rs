@@ -15,7 +15,7 @@ const ENTRY_OVERHEAD_BYTES: usize = 64;
 const ENTRY_BYTES_MAX: usize = 1_200;
 /// Maximum number of additional messages to a member in one step: an empty append, a heartbeat, an answer, and a
 /// TimeoutNow.
-const ODD_MESSAGES_MAX: usize = 4;
+const EXTRA_MESSAGES_MAX: usize = 4;
 
 /// Checks one peer.
 pub fn check(step: &Step<'_>) -> Verdict {
@@ -58,7 +58,7 @@ pub fn check(step: &Step<'_>) -> Verdict {
     })?;
     let members = log.configuration().contacts.len() + 1;
     let sent = step.ready.messages.len();
-    let most = (members + 1) * (config.inflight_messages_max + ODD_MESSAGES_MAX);
+    let most = (members + 1) * (config.inflight_messages_max + EXTRA_MESSAGES_MAX);
     ensure(sent <= most, || {
         format!("n{peer} sent {sent} messages in one step")
     })
@@ -68,12 +68,12 @@ pub fn check(step: &Step<'_>) -> Verdict {
 mod tests {
     use kagero::raft::Message;
 
-    use super::super::made::{Made, entry, follower, refusal};
+    use super::super::fixtures::{TestStep, entry, follower, refusal};
     use super::*;
 
-    fn made() -> Made {
+    fn made() -> TestStep {
         let entries = [entry(2, 2, "a"), entry(3, 2, "b"), entry(4, 2, "c")];
-        Made::of(follower(1, &entries, 3))
+        TestStep::of(follower(1, &entries, 3))
     }
 
     #[test]
@@ -99,7 +99,7 @@ mod tests {
         let entries: Vec<_> = (2..100)
             .map(|at| entry(at, 2, "0123456789 0123456789"))
             .collect();
-        let mut made = Made::of(follower(1, &entries, 1));
+        let mut made = TestStep::of(follower(1, &entries, 1));
         made.cause.why = Why::Propose(1);
         made.config.uncommitted_bytes_max = 100;
         assert_eq!(check(&made.step()), Ok(()), "refused");
@@ -111,7 +111,7 @@ mod tests {
     fn more_messages_than_windows_allow_are_refused() {
         let mut made = made();
         made.config.inflight_messages_max = 1;
-        let one = Made::sent(made.raft.clone(), 2, Message::TimeoutNow);
+        let one = TestStep::sent(made.raft.clone(), 2, Message::TimeoutNow);
         // The limit is five windows of five messages: for four members and, counted once more, the peer itself.
         made.ready.messages = vec![one.ready.messages[0].clone(); 25];
         assert_eq!(check(&made.step()), Ok(()));

@@ -13,7 +13,7 @@ struct Leading {
     term: Term,
     since: Duration,
     configuration: (Index, Duration),
-    heard: BTreeMap<PeerId, Duration>,
+    last_contact: BTreeMap<PeerId, Duration>,
 }
 
 /// When each leader last heard from each peer, by the leader's own clock.
@@ -35,7 +35,7 @@ impl CheckQuorum {
             term: raft.term(),
             since: step.local,
             configuration: (index, step.local),
-            heard: BTreeMap::new(),
+            last_contact: BTreeMap::new(),
         });
         if leading.term != raft.term() {
             (leading.term, leading.since) = (raft.term(), step.local);
@@ -44,7 +44,7 @@ impl CheckQuorum {
             leading.configuration = (index, step.local);
         }
         if let Some(from) = step.cause.from {
-            leading.heard.insert(from, step.local);
+            leading.last_contact.insert(from, step.local);
         }
         if !matches!(step.cause.why, Why::Tick) {
             return Ok(());
@@ -54,11 +54,11 @@ impl CheckQuorum {
         if recent(leading.since) || recent(leading.configuration.1) {
             return Ok(());
         }
-        let heard = |peer| {
-            let at = leading.heard.get(&peer);
+        let last_contact = |peer| {
+            let at = leading.last_contact.get(&peer);
             peer == step.peer || at.is_some_and(|at| recent(*at))
         };
-        ensure(is_quorum(log.configuration(), heard), || {
+        ensure(is_quorum(log.configuration(), last_contact), || {
             format!("n{} leads on and hears no quorum", step.peer.0)
         })
     }
@@ -66,11 +66,11 @@ impl CheckQuorum {
 
 #[cfg(test)]
 mod tests {
-    use super::super::made::{Made, leader, refusal};
+    use super::super::fixtures::{TestStep, leader, refusal};
     use super::*;
 
     fn step_at(checker: &mut CheckQuorum, millis: u64, from: Option<u64>) -> Verdict {
-        let mut made = Made::of(leader(1, &[1, 2, 3]));
+        let mut made = TestStep::of(leader(1, &[1, 2, 3]));
         made.now = Duration::from_millis(millis);
         made.cause.from = from.map(PeerId);
         made.cause.why = if from.is_some() {

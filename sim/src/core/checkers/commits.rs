@@ -27,8 +27,8 @@ pub fn check(step: &Step<'_>, history: &History) -> Verdict {
             term(commit)
         )
     })?;
-    // Up to the newest configuration before the step, that configuration decides. After it, one that became valid
-    // within the step may decide.
+    // The newest configuration from before the step decides for entries up to its own index. For later entries, a
+    // configuration that became valid within the step may decide.
     let old = history.configuration_before(before);
     let (at, _) = before.configuration;
     let by_old = commit.min(at);
@@ -73,19 +73,21 @@ mod tests {
     use kagero::raft::Message;
     use kagero::raft::{BOOTSTRAP_INDEX, Raft};
 
-    use super::super::made::{Made, entry, follower, leader, refusal, remembered, tell};
+    use super::super::fixtures::{
+        TestStep, deliver, entry, follower, history_with, leader, refusal,
+    };
     use super::*;
 
     /// n1 leads term 2 and has committed its first entry.
-    fn committed() -> Made {
+    fn committed() -> TestStep {
         let mut raft = leader(1, &[1, 2, 3]);
         let held = Message::Appended {
             matched: 2,
             round: 0,
         };
-        tell(&mut raft, 2, 2, held);
+        deliver(&mut raft, 2, 2, held);
         assert_eq!(raft.log().commit(), 2);
-        let mut made = Made::of(raft);
+        let mut made = TestStep::of(raft);
         made.before.commit = BOOTSTRAP_INDEX;
         made
     }
@@ -98,7 +100,7 @@ mod tests {
     #[test]
     fn entry_on_a_quorum_may_be_committed() {
         let made = committed();
-        let history = remembered(&[1, 2, 3], &[&made.raft, &holds(3, 2)]);
+        let history = history_with(&[1, 2, 3], &[&made.raft, &holds(3, 2)]);
         assert_eq!(check(&made.step(), &history), Ok(()));
     }
 
@@ -106,17 +108,17 @@ mod tests {
     fn commit_without_quorum_is_refused() {
         let made = committed();
         // n2 has another entry at this index, n3 has none.
-        let history = remembered(&[1, 2, 3], &[&made.raft, &holds(2, 3)]);
-        let told = check(&made.step(), &history);
-        assert!(refusal(told).contains("committed 2@2, which no quorum holds"));
+        let history = history_with(&[1, 2, 3], &[&made.raft, &holds(2, 3)]);
+        let verdict = check(&made.step(), &history);
+        assert!(refusal(verdict).contains("committed 2@2, which no quorum holds"));
     }
 
     #[test]
     fn an_earlier_terms_entry_is_not_counted() {
         let made = committed();
         // The leader's entry at this index is of an earlier term.
-        let history = remembered(&[1, 2, 3], &[&holds(1, 1), &holds(2, 1)]);
-        let told = check(&made.step(), &history);
-        assert!(refusal(told).contains("leads term 2 and committed 2 of term Some(1)"));
+        let history = history_with(&[1, 2, 3], &[&holds(1, 1), &holds(2, 1)]);
+        let verdict = check(&made.step(), &history);
+        assert!(refusal(verdict).contains("leads term 2 and committed 2 of term Some(1)"));
     }
 }

@@ -27,14 +27,14 @@ pub fn check(step: &Step<'_>, history: &History) -> Verdict {
 
 #[cfg(test)]
 mod tests {
-    use super::super::made::{Made, entry, leader, refusal, remembered};
+    use super::super::fixtures::{TestStep, entry, history_with, leader, refusal};
     use super::*;
 
     /// Judges n1, which leads term 2 and has the entry 2@2, against a committed entry at index 2.
     fn verdict(committed_term: u64, seen_in: u64) -> Verdict {
-        let mut history = remembered(&[1, 2, 3], &[]);
+        let mut history = history_with(&[1, 2, 3], &[]);
         history.commit(&entry(2, committed_term, "a"), seen_in);
-        check(&Made::elected(leader(1, &[1, 2, 3])).step(), &history)
+        check(&TestStep::elected(leader(1, &[1, 2, 3])).step(), &history)
     }
 
     #[test]

@@ -10,8 +10,8 @@ use kagero::raft::{Configuration, Index, PeerId, Role};
 use super::{Step, Verdict, Why, ensure, is_quorum};
 use crate::core::history::History;
 
-/// How long a peer must have been a member before its promotion. As `CAUGHT_UP_FOR` in `src/raft/progress.rs`; clocks
-/// are correct in runs that follow the plan.
+/// How long a peer must have been a member before its promotion; the same as `CAUGHT_UP_FOR` in `src/raft/progress.rs`.
+/// Clocks are correct in runs that follow the membership plan.
 const MEMBER_BEFORE_PROMOTION: Duration = Duration::from_secs(1);
 
 /// When each member was first seen in a configuration.
@@ -86,10 +86,10 @@ impl Configurations {
         for peer in new.voters.difference(&old.voters) {
             let since = self.members_since.get(peer);
             let member_for = since.map_or(Duration::ZERO, |at| step.now.saturating_sub(*at));
-            // The leader keeps that many entries for it, and one append of 64 may be in flight.
+            // The peer may lack as many entries as the leader keeps, plus one append of 64 entries in flight.
             let has = history
                 .held(*peer)
-                .map_or(0, crate::core::history::Held::last);
+                .map_or(0, crate::core::history::PeerLog::last);
             let lacks = step.before.commit.saturating_sub(has);
             ensure(member_for >= MEMBER_BEFORE_PROMOTION, || {
                 format!("n{} was promoted after {member_for:?}", peer.0)
@@ -116,17 +116,17 @@ fn overlap(old: &Configuration, new: &Configuration) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::super::made::{Made, leader, refusal, remembered, voters};
+    use super::super::fixtures::{TestStep, history_with, leader, refusal, voters};
     use super::*;
     use kagero::raft::{Change, Input};
 
     /// n1, the only voter, has just added n2 as a learner.
-    fn changed() -> Made {
+    fn changed() -> TestStep {
         let mut raft = leader(1, &[1]);
-        let before = Made::of(raft.clone()).before;
+        let before = TestStep::of(raft.clone()).before;
         let change = Change::AddLearner(PeerId(2), bytes::Bytes::new());
         raft.step(Input::Reconfigure(0, change), Duration::from_secs(5));
-        let mut made = Made::of(raft);
+        let mut made = TestStep::of(raft);
         made.before = before;
         assert!(made.raft.log().configuration_index() > before.last);
         made
@@ -135,39 +135,39 @@ mod tests {
     #[test]
     fn a_change_after_the_last_is_committed_is_accepted() {
         let made = changed();
-        let history = remembered(&[1], &[&made.raft]);
-        let told = Configurations::default().on_step(&made.step(), &history);
-        assert_eq!(told, Ok(()));
+        let history = history_with(&[1], &[&made.raft]);
+        let verdict = Configurations::default().on_step(&made.step(), &history);
+        assert_eq!(verdict, Ok(()));
     }
 
     #[test]
     fn quorums_that_can_miss_each_other_are_refused() {
         let made = changed();
-        let history = remembered(&[7, 8, 9], &[&made.raft]);
-        let told = Configurations::default().on_step(&made.step(), &history);
-        assert!(refusal(told).contains("can miss each other"));
+        let history = history_with(&[7, 8, 9], &[&made.raft]);
+        let verdict = Configurations::default().on_step(&made.step(), &history);
+        assert!(refusal(verdict).contains("can miss each other"));
     }
 
     #[test]
     fn two_changes_in_flight_are_refused() {
         let mut made = changed();
         made.before.configuration.0 = made.raft.log().commit() + 1;
-        let history = remembered(&[1], &[&made.raft]);
-        let told = Configurations::default().on_step(&made.step(), &history);
-        assert!(refusal(told).contains("two changes in flight"));
+        let history = history_with(&[1], &[&made.raft]);
+        let verdict = Configurations::default().on_step(&made.step(), &history);
+        assert!(refusal(verdict).contains("two changes in flight"));
     }
 
     #[test]
     fn a_change_before_the_leaders_own_entry_is_refused() {
         let mut made = changed();
         (made.before.term, made.before.role) = (1, Role::Leader);
-        let history = remembered(&[1], &[&made.raft]);
+        let history = history_with(&[1], &[&made.raft]);
         let mut step = made.step();
         // n1 led this term before the step too; only the entry at its commit index is of another term.
         step.before.term = made.raft.term();
-        let nothing_of_it = remembered(&[1], &[]);
-        let told = Configurations::default().on_step(&step, &nothing_of_it);
-        assert!(refusal(told).contains("before an entry of its own term"));
+        let earlier_history = history_with(&[1], &[]);
+        let verdict = Configurations::default().on_step(&step, &earlier_history);
+        assert!(refusal(verdict).contains("before an entry of its own term"));
         assert_eq!(
             Configurations::default().on_step(&step, &history),
             Ok(()),
@@ -179,20 +179,20 @@ mod tests {
     fn a_member_promoted_too_soon_is_refused() {
         let mut made = changed();
         made.cause.why = Why::Plan;
-        let history = remembered(&[1], &[&made.raft]);
+        let history = history_with(&[1], &[&made.raft]);
         let mut checker = Configurations::default();
         checker.members_since.insert(PeerId(2), made.now);
         let both = voters(&[1, 2]);
-        let told = checker.promoted(&made.step(), &history, &both);
-        assert!(refusal(told).contains("n2 was promoted after 0ns"));
+        let verdict = checker.promoted(&made.step(), &history, &both);
+        assert!(refusal(verdict).contains("n2 was promoted after 0ns"));
         let since = made.now.saturating_sub(MEMBER_BEFORE_PROMOTION);
         checker.members_since.insert(PeerId(2), since);
-        let told = checker.promoted(&made.step(), &history, &both);
-        assert_eq!(told, Ok(()));
+        let verdict = checker.promoted(&made.step(), &history, &both);
+        assert_eq!(verdict, Ok(()));
     }
 
     #[test]
-    fn overlap_is_of_quorums() {
+    fn overlap_compares_quorums() {
         assert!(overlap(&voters(&[1, 2, 3]), &voters(&[1, 2, 3, 4])));
         assert!(!overlap(&voters(&[1, 2, 3]), &voters(&[3, 4, 5])));
         let joint = Configuration {

@@ -35,11 +35,11 @@ impl ElectionSafety {
 
 #[cfg(test)]
 mod tests {
-    use super::super::made::{Made, leader, refusal, remembered};
+    use super::super::fixtures::{TestStep, history_with, leader, refusal};
     use super::*;
 
     fn with_votes(ids: &[u64], votes: &[(u64, u64)]) -> History {
-        let mut history = remembered(ids, &[]);
+        let mut history = history_with(ids, &[]);
         for (voter, to) in votes {
             history.votes.insert((PeerId(*voter), 2), PeerId(*to));
         }
@@ -49,10 +49,10 @@ mod tests {
     #[test]
     fn a_quorum_elects_one_leader() {
         let history = with_votes(&[1, 2, 3], &[(1, 1), (3, 1)]);
-        let won = Made::elected(leader(1, &[1, 2, 3]));
+        let won = TestStep::elected(leader(1, &[1, 2, 3]));
         let mut checker = ElectionSafety::default();
         assert_eq!(checker.on_step(&won.step(), &history), Ok(()));
-        let led_on = Made::of(leader(1, &[1, 2, 3]));
+        let led_on = TestStep::of(leader(1, &[1, 2, 3]));
         assert_eq!(checker.on_step(&led_on.step(), &history), Ok(()));
     }
 
@@ -61,17 +61,17 @@ mod tests {
         let history = with_votes(&[1, 2, 3], &[(1, 1), (2, 2), (3, 1)]);
         let mut checker = ElectionSafety::default();
         let (one, other) = (leader(1, &[1, 2, 3]), leader(2, &[1, 2, 3]));
-        let first = checker.on_step(&Made::elected(one).step(), &history);
+        let first = checker.on_step(&TestStep::elected(one).step(), &history);
         assert_eq!(first, Ok(()));
-        let second = checker.on_step(&Made::elected(other).step(), &history);
+        let second = checker.on_step(&TestStep::elected(other).step(), &history);
         assert!(refusal(second).contains("two leaders: n1 and n2"));
     }
 
     #[test]
     fn a_leader_without_a_quorums_votes_is_refused() {
         let history = with_votes(&[1, 2, 3], &[(1, 1), (3, 2)]);
-        let won = Made::elected(leader(1, &[1, 2, 3]));
-        let told = ElectionSafety::default().on_step(&won.step(), &history);
-        assert!(refusal(told).contains("without a quorum's votes"));
+        let won = TestStep::elected(leader(1, &[1, 2, 3]));
+        let verdict = ElectionSafety::default().on_step(&won.step(), &history);
+        assert!(refusal(verdict).contains("without a quorum's votes"));
     }
 }

@@ -1,5 +1,5 @@
 //! A leadership transfer goes only to a peer that has the leader's whole log (dissertation 3.10). Another peer could
-//! not win, and the cluster would be without a leader for nothing.
+//! not win the election, and the cluster would needlessly be without a leader.
 
 use kagero::raft::{Message, Role};
 
@@ -26,22 +26,22 @@ pub fn check(step: &Step<'_>, history: &History) -> Verdict {
 
 #[cfg(test)]
 mod tests {
-    use super::super::made::{Made, entry, follower, leader, refusal, remembered};
+    use super::super::fixtures::{TestStep, entry, follower, history_with, leader, refusal};
     use super::*;
 
-    fn told_to_stand(term: u64) -> Verdict {
-        let made = Made::sent(leader(1, &[1, 2, 3]), 2, Message::TimeoutNow);
+    fn check_timeout_now(term: u64) -> Verdict {
+        let made = TestStep::sent(leader(1, &[1, 2, 3]), 2, Message::TimeoutNow);
         let target = follower(2, &[entry(2, term, "a")], 1);
-        check(&made.step(), &remembered(&[1, 2, 3], &[&target]))
+        check(&made.step(), &history_with(&[1, 2, 3], &[&target]))
     }
 
     #[test]
     fn a_peer_with_the_whole_log_may_get_a_timeout_now() {
-        assert_eq!(told_to_stand(2), Ok(()));
+        assert_eq!(check_timeout_now(2), Ok(()));
     }
 
     #[test]
-    fn a_peer_that_lacks_entries_may_not() {
-        assert!(refusal(told_to_stand(1)).contains("n2 was sent TimeoutNow but lacks entries"));
+    fn a_peer_that_lacks_entries_may_not_get_a_timeout_now() {
+        assert!(refusal(check_timeout_now(1)).contains("n2 was sent TimeoutNow but lacks entries"));
     }
 }

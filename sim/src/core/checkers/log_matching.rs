@@ -62,7 +62,7 @@ impl LogMatching {
 
 #[cfg(test)]
 mod tests {
-    use super::super::made::{Made, entry, follower, refusal};
+    use super::super::fixtures::{TestStep, entry, follower, refusal};
     use super::*;
 
     #[test]
@@ -71,38 +71,41 @@ mod tests {
         let mut checker = LogMatching::default();
         for id in [1, 2] {
             let raft = follower(id, &entries, 1);
-            assert_eq!(checker.on_step(&Made::wrote(raft.clone()).step()), Ok(()));
+            assert_eq!(
+                checker.on_step(&TestStep::wrote(raft.clone()).step()),
+                Ok(())
+            );
             assert_eq!(checker.audit(raft.id(), &raft), Ok(()));
         }
         // Entries of different terms may differ.
         let other = follower(3, &[entry(2, 2, "a"), entry(3, 4, "c")], 1);
-        assert_eq!(checker.on_step(&Made::wrote(other).step()), Ok(()));
+        assert_eq!(checker.on_step(&TestStep::wrote(other).step()), Ok(()));
     }
 
     #[test]
     fn two_entries_of_one_index_and_term_are_refused() {
         let mut checker = LogMatching::default();
-        let one = Made::wrote(follower(1, &[entry(2, 2, "a")], 1));
+        let one = TestStep::wrote(follower(1, &[entry(2, 2, "a")], 1));
         assert_eq!(checker.on_step(&one.step()), Ok(()));
-        let other = Made::wrote(follower(2, &[entry(2, 2, "b")], 1));
-        let told = checker.on_step(&other.step());
-        assert!(refusal(told).contains("two entries 2@2"));
+        let other = TestStep::wrote(follower(2, &[entry(2, 2, "b")], 1));
+        let verdict = checker.on_step(&other.step());
+        assert!(refusal(verdict).contains("two entries 2@2"));
     }
 
     #[test]
     fn one_entry_after_two_predecessors_is_refused() {
         let mut checker = LogMatching::default();
-        let one = Made::wrote(follower(1, &[entry(2, 2, "a"), entry(3, 3, "c")], 1));
+        let one = TestStep::wrote(follower(1, &[entry(2, 2, "a"), entry(3, 3, "c")], 1));
         assert_eq!(checker.on_step(&one.step()), Ok(()));
-        let other = Made::wrote(follower(2, &[entry(2, 3, "b"), entry(3, 3, "c")], 1));
-        let told = checker.on_step(&other.step());
-        assert!(refusal(told).contains("3@3 follows term Some(3), elsewhere Some(2)"));
+        let other = TestStep::wrote(follower(2, &[entry(2, 3, "b"), entry(3, 3, "c")], 1));
+        let verdict = checker.on_step(&other.step());
+        assert!(refusal(verdict).contains("3@3 follows term Some(3), elsewhere Some(2)"));
     }
 
     #[test]
     fn an_entry_without_an_observed_write_is_refused() {
         let raft = follower(1, &[entry(2, 2, "a")], 1);
-        let told = LogMatching::default().audit(PeerId(1), &raft);
-        assert!(refusal(told).contains("2@2 is unknown"));
+        let verdict = LogMatching::default().audit(PeerId(1), &raft);
+        assert!(refusal(verdict).contains("2@2 is unknown"));
     }
 }

@@ -1,4 +1,5 @@
-//! The properties that every run must have, whatever is lost, late, doubled or dead; one per file.
+//! The properties that every run must have, one per file. They must hold even if messages are lost, delayed or
+//! duplicated, and if peers die.
 //!
 //! Checkers read the core's public state and the history of all peers, dead ones included (`history.rs`). They change
 //! nothing and draw no random numbers.
@@ -18,10 +19,10 @@ mod commits;
 mod completeness;
 mod configurations;
 mod election_safety;
+#[cfg(test)]
+mod fixtures;
 mod handover;
 mod log_matching;
-#[cfg(test)]
-mod made;
 pub mod model;
 mod pre_votes;
 pub mod reads;
@@ -65,8 +66,8 @@ pub const PROPERTIES: [&str; 18] = [
     "watches",
 ];
 
-/// What happens with violations: either the first one ends the run, or the run continues and each property is judged as
-/// if it were the only one.
+/// Collects violations. Either the first violation ends the run, or the run continues and each property is checked
+/// independently of the others.
 #[derive(Debug, Default)]
 pub struct Verdicts {
     /// Whether the run continues after a violation.
@@ -139,7 +140,7 @@ pub enum Why {
     /// A TimeoutNow message, which demands an election.
     TimeoutNow,
     /// A message of another cluster or epoch, or for another peer.
-    Stranger,
+    Foreign,
     /// A proposal with this many payloads.
     Propose(usize),
     /// A change that the membership plan wants.

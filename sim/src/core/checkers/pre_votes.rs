@@ -28,8 +28,9 @@ impl PreVotes {
             }
         }
         let (term, before) = (step.raft.term(), step.before.term);
-        let stands = matches!(step.raft.role(), Role::Candidate | Role::Leader) && term > before;
-        if !stands || matches!(step.cause.why, Why::TimeoutNow) {
+        let becomes_candidate =
+            matches!(step.raft.role(), Role::Candidate | Role::Leader) && term > before;
+        if !becomes_candidate || matches!(step.cause.why, Why::TimeoutNow) {
             return Ok(());
         }
         let granted = self.granted.get(&(step.peer, before));
@@ -43,43 +44,43 @@ impl PreVotes {
 
 #[cfg(test)]
 mod tests {
-    use super::super::made::{Made, founder, leader, refusal, remembered};
+    use super::super::fixtures::{TestStep, history_with, leader, new_voter, refusal};
     use super::*;
 
-    fn stands(why: Why) -> Made {
-        let mut made = Made::elected(leader(1, &[1, 2, 3]));
+    fn becomes_candidate(why: Why) -> TestStep {
+        let mut made = TestStep::elected(leader(1, &[1, 2, 3]));
         (made.before.term, made.cause.why) = (1, why);
         made
     }
 
-    fn grants(from: u64, term: Term) -> Made {
+    fn grants(from: u64, term: Term) -> TestStep {
         let yes = Message::PreVoteReply {
             term,
             granted: true,
         };
-        Made::sent(founder(from, &[1, 2, 3]), 1, yes)
+        TestStep::sent(new_voter(from, &[1, 2, 3]), 1, yes)
     }
 
     #[test]
     fn pre_votes_or_a_timeout_now_allow_a_candidacy() {
-        let history = remembered(&[1, 2, 3], &[]);
+        let history = history_with(&[1, 2, 3], &[]);
         let mut checker = PreVotes::default();
-        let ordered = checker.on_step(&stands(Why::TimeoutNow).step(), &history);
+        let ordered = checker.on_step(&becomes_candidate(Why::TimeoutNow).step(), &history);
         assert_eq!(ordered, Ok(()));
         assert_eq!(checker.on_step(&grants(2, 1).step(), &history), Ok(()));
-        let encouraged = checker.on_step(&stands(Why::Message).step(), &history);
+        let encouraged = checker.on_step(&becomes_candidate(Why::Message).step(), &history);
         assert_eq!(encouraged, Ok(()));
     }
 
     #[test]
-    fn a_candidate_without_either_is_refused() {
-        let history = remembered(&[1, 2, 3], &[]);
+    fn a_candidate_without_pre_votes_or_timeout_now_is_refused() {
+        let history = history_with(&[1, 2, 3], &[]);
         let mut checker = PreVotes::default();
-        let alone = checker.on_step(&stands(Why::Tick).step(), &history);
+        let alone = checker.on_step(&becomes_candidate(Why::Tick).step(), &history);
         assert!(refusal(alone).contains("n1 stands in term 2 unasked"));
         // An answer for another term does not count.
         assert_eq!(checker.on_step(&grants(2, 0).step(), &history), Ok(()));
-        let old = checker.on_step(&stands(Why::Tick).step(), &history);
+        let old = checker.on_step(&becomes_candidate(Why::Tick).step(), &history);
         assert!(refusal(old).contains("unasked"));
     }
 }

@@ -92,7 +92,7 @@ impl Reads {
 
 #[cfg(test)]
 mod tests {
-    use super::super::made::refusal;
+    use super::super::fixtures::refusal;
     use super::*;
 
     const PEER: PeerId = PeerId(1);
@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn a_read_that_covers_all_before_it_is_accepted() {
+    fn a_read_that_sees_all_earlier_commits_is_accepted() {
         let mut reads = asked();
         assert_eq!(reads.answer(9, PEER, Some(6)), Ok(()));
         assert_eq!(reads.serve(PEER, (5, 2)), Ok(0), "not yet");
@@ -116,13 +116,13 @@ mod tests {
     }
 
     #[test]
-    fn an_index_before_what_was_committed_is_refused() {
+    fn a_read_index_below_the_commit_index_is_refused() {
         let stale = asked().answer(9, PEER, Some(4));
         assert!(refusal(stale).contains("n1 read at 4, and 5 was committed"));
     }
 
     #[test]
-    fn a_state_older_than_what_was_there_is_refused() {
+    fn a_read_of_a_stale_state_is_refused() {
         let mut reads = asked();
         assert_eq!(reads.answer(9, PEER, Some(5)), Ok(()));
         let stale = reads.serve(PEER, (5, 2)).map(|_| ());

@@ -237,7 +237,7 @@ mod tests {
     use bytes::Bytes;
     use kagero::store::{Operation, ProposalId, Transaction};
 
-    use super::super::made::{entry, refusal, remembered};
+    use super::super::fixtures::{entry, history_with, refusal};
     use super::*;
 
     const PEER: PeerId = PeerId(1);
@@ -264,7 +264,7 @@ mod tests {
         }
     }
 
-    fn newborn() -> Machine {
+    fn empty_machine() -> Machine {
         Machine {
             store: Store::new().with_history(HISTORY_BOUNDS),
             applied: BOOTSTRAP_INDEX,
@@ -274,8 +274,8 @@ mod tests {
 
     /// The state after one peer has applied these entries.
     fn applied(entries: &[Entry]) -> (StateMachine, Machine, History) {
-        let (mut state, mut machine) = (StateMachine::default(), newborn());
-        let mut history = remembered(&[1], &[]);
+        let (mut state, mut machine) = (StateMachine::default(), empty_machine());
+        let mut history = history_with(&[1], &[]);
         for entry in entries {
             let (_, verdict) = state.apply(PEER, &mut machine, entry, &history);
             assert_eq!(verdict, Ok(()));
@@ -297,7 +297,7 @@ mod tests {
     fn the_same_entries_in_the_same_order_are_accepted() {
         let entries = [put(2, "x"), put(3, "y")];
         let (mut state, first, history) = applied(&entries);
-        let mut other = newborn();
+        let mut other = empty_machine();
         for entry in &entries {
             assert_eq!(applies(&mut state, &mut other, entry, &history), Ok(()));
         }
@@ -309,29 +309,29 @@ mod tests {
     fn an_entry_left_out_is_refused() {
         let entries = [put(2, "x"), put(3, "y")];
         let (mut state, _, history) = applied(&entries);
-        let told = applies(&mut state, &mut newborn(), &entries[1], &history);
-        assert!(refusal(told).contains("n2 applies 3 after 1"));
+        let verdict = applies(&mut state, &mut empty_machine(), &entries[1], &history);
+        assert!(refusal(verdict).contains("n2 applies 3 after 1"));
     }
 
     #[test]
     fn another_entry_at_an_index_is_refused() {
         let (mut state, _, history) = applied(&[put(2, "x")]);
-        let told = applies(&mut state, &mut newborn(), &put(2, "y"), &history);
-        assert!(refusal(told).contains("applies another entry 2"));
+        let verdict = applies(&mut state, &mut empty_machine(), &put(2, "y"), &history);
+        assert!(refusal(verdict).contains("applies another entry 2"));
     }
 
     #[test]
     fn another_outcome_and_another_state_are_refused() {
         let (mut state, _, history) = applied(&[put(2, "x"), put(3, "y")]);
         // This store has a row that no other store has.
-        let mut odd = newborn();
+        let mut odd = empty_machine();
         let Payload::Command(bytes) = put(9, "z").payload else {
             unreachable!("a command was put")
         };
         odd.store
             .apply(&Command::decode(&bytes).expect("just encoded"));
-        let told = applies(&mut state, &mut odd, &put(2, "x"), &history);
-        assert!(refusal(told).contains("entry 2 came to"));
+        let verdict = applies(&mut state, &mut odd, &put(2, "x"), &history);
+        assert!(refusal(verdict).contains("entry 2 came to"));
         assert!(refusal(state.compare(PEER, &odd.store)).contains("is not the model"));
         assert!(state.compare(PEER, &Store::new()).is_err());
     }
@@ -358,7 +358,7 @@ mod tests {
         };
         assert!(refusal(judged(&early)).contains("3 of term 1"));
         let elsewhere = Snapshot {
-            configuration: super::super::made::voters(&[7]),
+            configuration: super::super::fixtures::voters(&[7]),
             ..snapshot(3)
         };
         assert!(refusal(judged(&elsewhere)).contains("another configuration"));

@@ -6,7 +6,7 @@ use super::{Step, Verdict, Why, ensure};
 
 /// Checks the effect of such a message.
 pub fn check(step: &Step<'_>) -> Verdict {
-    if !matches!(step.cause.why, Why::Stranger) {
+    if !matches!(step.cause.why, Why::Foreign) {
         return Ok(());
     }
     let (raft, before, log) = (step.raft, &step.before, step.raft.log());
@@ -28,12 +28,12 @@ pub fn check(step: &Step<'_>) -> Verdict {
 mod tests {
     use kagero::raft::Message;
 
-    use super::super::made::{Made, founder, refusal};
+    use super::super::fixtures::{TestStep, new_voter, refusal};
     use super::*;
 
-    fn shown() -> Made {
-        let mut made = Made::of(founder(1, &[1, 2, 3]));
-        made.cause.why = Why::Stranger;
+    fn shown() -> TestStep {
+        let mut made = TestStep::of(new_voter(1, &[1, 2, 3]));
+        made.cause.why = Why::Foreign;
         made
     }
 
@@ -47,9 +47,9 @@ mod tests {
         let mut changed = shown();
         changed.before.term = 0;
         assert!(refusal(check(&changed.step())).contains("n1 heeded"));
-        let mut answered = Made::sent(founder(1, &[1, 2, 3]), 2, Message::TimeoutNow);
+        let mut answered = TestStep::sent(new_voter(1, &[1, 2, 3]), 2, Message::TimeoutNow);
         assert_eq!(check(&answered.step()), Ok(()), "of its own cluster");
-        answered.cause.why = Why::Stranger;
+        answered.cause.why = Why::Foreign;
         assert!(refusal(check(&answered.step())).contains("n1 heeded"));
     }
 }

@@ -40,36 +40,36 @@ impl UpToDate {
 
 #[cfg(test)]
 mod tests {
-    use super::super::made::{Made, entry, follower, refusal};
+    use super::super::fixtures::{TestStep, entry, follower, refusal};
     use super::*;
 
-    fn asks(id: u64, last_term: Term) -> Made {
+    fn asks(id: u64, last_term: Term) -> TestStep {
         let ask = Message::Vote {
             last: 0,
             last_term: 0,
             transfer: false,
         };
-        let mut made = Made::sent(follower(id, &[entry(2, last_term, "a")], 1), 1, ask);
+        let mut made = TestStep::sent(follower(id, &[entry(2, last_term, "a")], 1), 1, ask);
         made.ready.messages[0].term = 9;
         made
     }
 
-    fn votes_for(to: u64) -> Made {
+    fn votes_for(to: u64) -> TestStep {
         let own = follower(1, &[entry(2, 3, "a")], 1);
-        let mut made = Made::sent(own, to, Message::VoteReply { granted: true });
+        let mut made = TestStep::sent(own, to, Message::VoteReply { granted: true });
         made.ready.messages[0].term = 9;
         made
     }
 
     #[test]
-    fn a_vote_for_a_log_as_complete_is_accepted() {
+    fn a_vote_for_an_equally_complete_log_is_accepted() {
         let mut checker = UpToDate::default();
         assert_eq!(checker.on_step(&asks(2, 3).step()), Ok(()));
         assert_eq!(checker.on_step(&votes_for(2).step()), Ok(()));
     }
 
     #[test]
-    fn a_vote_for_a_lesser_log_or_unasked_is_refused() {
+    fn a_vote_for_a_less_complete_log_or_without_a_request_is_refused() {
         let mut checker = UpToDate::default();
         assert_eq!(checker.on_step(&asks(2, 2).step()), Ok(()));
         let lesser = checker.on_step(&votes_for(2).step());

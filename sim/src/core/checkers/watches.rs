@@ -1,6 +1,6 @@
-//! Watches from the store's history: they get every change after a revision, in order, once, and whole transactions. If
-//! the history does not reach back far enough, they get an error, but only if the history's bounds or its beginning are
-//! the reason.
+//! Checks watches that are served from the store's history. A watch gets every change after a revision exactly once, in
+//! order, and in whole transactions. It may get an error instead only if the changes exceed the history's bounds, or
+//! are older than the snapshot with which the history began.
 
 use kagero::raft::PeerId;
 use kagero::store::{Compacted, Event, HistoryBounds, Revision};
@@ -11,8 +11,8 @@ use super::state_machine::{HISTORY_BOUNDS, equal};
 use crate::core::peer::Machine;
 
 /// Size of an event beside its key and previous value: the event itself and the headers of three allocations
-/// (`store/history.rs`). It is defined here a second time, so that a store that counts more, and therefore forgets
-/// earlier, is found.
+/// (`store/history.rs`). It is defined here a second time, to detect a store that counts more bytes and therefore drops
+/// events too early.
 const EVENT_COST_BYTES: usize = size_of::<Event>() + 3 * 32;
 
 /// Checks a watch of one peer's history after a revision; true if the history reached back that far.
@@ -76,9 +76,9 @@ fn floor(changes: &[&Change], begins: Revision, bounds: HistoryBounds) -> Revisi
     begins
 }
 
-fn cost((_, key, went, _): &Change) -> usize {
+fn cost((_, key, previous, _): &Change) -> usize {
     let value = |row: &Row| row.3.len();
-    EVENT_COST_BYTES + key.len() + went.as_ref().map_or(0, value)
+    EVENT_COST_BYTES + key.len() + previous.as_ref().map_or(0, value)
 }
 
 #[cfg(test)]
@@ -148,10 +148,10 @@ mod tests {
             ..HISTORY_BOUNDS
         };
         let (machine, changes) = made(10, bounds);
-        let told = check(PEER, &machine, &changes, (1, "")).expect_err("nothing had to go");
+        let error = check(PEER, &machine, &changes, (1, "")).expect_err("nothing had to go");
         assert!(
-            told.contains("begins at 2, asked 1; within its bounds it is 0"),
-            "{told}"
+            error.contains("begins at 2, asked 1; within its bounds it is 0"),
+            "{error}"
         );
     }
 
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn transactions_go_whole() {
+    fn only_whole_transactions_are_dropped() {
         let change = |revision: Revision| (revision, "a".to_owned(), None, None);
         let changes = [change(1), change(2), change(2), change(3)];
         let changes: Vec<&Change> = changes.iter().collect();

@@ -2,7 +2,7 @@
 //! loads the newest snapshot and claims the next epoch in the object store. Before it receives the answer, the old
 //! cluster's leader reaches it, or its process dies.
 //!
-//! The seed must join the living cluster, which must go on saving snapshots: the claim is void. Every run checks that
+//! The seed must join the running cluster, which must ignore the claim and keep saving snapshots. Every run checks that
 //! no acknowledged write is lost. `src/actors/tests/claims.rs` tests what an operator can do with such a claim.
 
 use std::time::Duration;
@@ -29,7 +29,7 @@ const SLOW: Duration = Duration::from_millis(300);
 /// seconds.
 const SLOWER: Duration = Duration::from_secs(2);
 /// How often to check for the claim.
-const LOOK: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 const SEED: &str = "n1";
 const CLAIM: &str = "generations/00000000000000000001.json";
 const VOID: &str = "generations/00000000000000000001.void.json";
@@ -55,7 +55,7 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     world.bucket().slow(SLOW);
     world.wait_for("a claim");
     while world.bucket().content(CLAIM).is_none() {
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     let dies = world.chance(0..=1) == 1;
     if dies {

@@ -1,6 +1,6 @@
-//! The cloud tells which machines are gone. A lost voter is then replaced at once, without waiting for a long silence.
-//! If a majority is lost, the survivor recovers by itself, but only after the cloud has confirmed the end of every
-//! missing machine: not while one of them is merely cut off.
+//! The cloud reports which machines are gone. A lost voter is then replaced at once, without waiting for a timeout. If
+//! a majority is lost, the survivor recovers by itself, but only after the cloud has confirmed that every missing
+//! machine has stopped. It must not recover while one of them is only cut off.
 //!
 //! The leader survives, for the same reason as in `majority_lost`.
 
@@ -21,7 +21,7 @@ const ALONE_MS: (u64, u64) = (0, 20_000);
 
 pub(super) fn plan(seed: u64) -> Plan {
     Plan {
-        cloud_tells: true,
+        cloud_reports_state: true,
         auto_recover: true,
         snapshot_interval: Some(Duration::from_secs(10)),
         limit: Duration::from_secs(400),

@@ -31,11 +31,11 @@ pub(super) async fn play(world: World) -> turmoil::Result {
             let environment = world
                 .machine(on)
                 .with(|contents| contents.environments.clone());
-            let told = |environment: &Vec<(String, String)>| {
+            let has_colour = |environment: &Vec<(String, String)>| {
                 let colour = ("COLOUR".to_owned(), "red".to_owned());
                 environment.contains(&colour)
             };
-            (is_running(&pod) && whole && environment.values().any(told)).then_some(())
+            (is_running(&pod) && whole && environment.values().any(has_colour)).then_some(())
         },
     )
     .await;

@@ -35,12 +35,12 @@ const INTERVAL: Duration = Duration::from_secs(10);
 /// Extra age that a snapshot may have: a failed save is repeated after 1, 2 and 4 s, and each of its steps takes 0.2 s
 /// at most.
 const SLACK: Duration = Duration::from_secs(10);
-/// Maximum time of a restore. Seeds wait up to 30 s for each other, and for nodes with a replica to be gone long
-/// enough. An attempt makes about ten requests, of which one in twenty-five fails; then it is repeated after some
-/// seconds, perhaps several times.
+/// Maximum time of a restore. Seed nodes wait up to 30 s for each other, and until nodes with a replica have been gone
+/// long enough. An attempt makes about ten requests, and one request in twenty-five fails. A failed attempt is repeated
+/// after some seconds, perhaps several times.
 const RESTORED_WITHIN: Duration = Duration::from_secs(90);
 /// The first revision of epoch 1; all revisions of epoch 0 are lower.
-const FIRST: Revision = 1 << 40;
+const EPOCH_1_START: Revision = 1 << 40;
 /// The driver injects a fault within this time, at its next step.
 const DONE_WITHIN: Duration = Duration::from_millis(50);
 const STATUS: &str = "/kagero/v1/status";
@@ -68,8 +68,8 @@ pub(super) async fn play(world: World) -> turmoil::Result {
         (newest(&world)?.1.revision >= deployed).then_some(())
     })
     .await;
-    let spoils = world.chance(0..=2) == 0;
-    if spoils {
+    let damages_snapshot = world.chance(0..=2) == 0;
+    if damages_snapshot {
         // Wait for a second snapshot that contains the pods, because the newest one will be damaged.
         let (_, older) = newest(&world).expect("it was just seen");
         until(&world, "a later snapshot", async || {
@@ -86,7 +86,7 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     // Wait until all processes are dead; no cluster can form so soon.
     tokio::time::sleep(DONE_WITHIN).await;
     let kept = snapshot_headers(&world);
-    let damaged = newest(&world).filter(|_| spoils);
+    let damaged = newest(&world).filter(|_| damages_snapshot);
     if let Some((name, _)) = &damaged {
         world.bucket().damage(name);
     }
@@ -94,10 +94,10 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     let record = restored(&world).await;
     let served_at = world.elapsed();
     let revision = record["revision"].as_u64().ok_or("no revision")?;
-    let forgiven = world.acknowledged().forgive(revision, FIRST);
+    let excused = world.acknowledged().excuse(revision, EPOCH_1_START);
     let age = age_at(&record, &kept, lost_at)?;
     world.note(&format!(
-        "recovery point {} ms, {forgiven} acknowledged writes; recovery time {} ms",
+        "recovery point {} ms, {excused} acknowledged writes; recovery time {} ms",
         age.as_millis(),
         served_at.saturating_sub(began).as_millis()
     ));
@@ -117,13 +117,13 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     if !with_machines && world.running_containers() != containers {
         return Err("the surviving containers changed".into());
     }
-    count(&world, with_machines, spoils);
+    count(&world, with_machines, damages_snapshot);
     Ok(())
 }
 
-fn count(world: &World, with_machines: bool, spoils: bool) {
+fn count(world: &World, with_machines: bool, damages_snapshot: bool) {
     world.count(COVERS[0], 1);
-    world.count(COVERS[1], u64::from(spoils));
+    world.count(COVERS[1], u64::from(damages_snapshot));
     world.count(COVERS[2], u64::from(with_machines));
     world.count(COVERS[3], u64::from(!with_machines));
 }
@@ -176,7 +176,7 @@ pub(super) async fn restored(world: &World) -> Value {
     let began = world.elapsed();
     let record = until(world, "the restored cluster", async || {
         let leader = leader(world)?;
-        // The epoch is usually 1. It is higher if the store made a claim but reported an error.
+        // The epoch is usually 1. It is higher if the object store saved a claim but reported an error.
         if world.known()[&leader].soft_state.cluster.epoch == 0 {
             return None;
         }
@@ -211,7 +211,7 @@ fn age_at(
     Ok(lost_at.saturating_sub(Duration::from_millis(taken)))
 }
 
-/// Checks that the record names the newest undamaged snapshot, and that this is not too old.
+/// Checks that the record names the newest undamaged snapshot, and that the snapshot is not too old.
 fn is_as_recorded(
     record: &Value,
     age: Duration,
@@ -241,13 +241,17 @@ fn is_as_recorded(
 
 /// Checks that every object that did not change since the restore is as it was at the snapshot's revision.
 fn nothing_else_is_back(world: &World, found: &[Value], revision: Revision) -> Result<(), String> {
-    let truth = world.truth();
-    if truth.gaps().iter().any(|(after, _)| *after < revision) {
+    let applied_history = world.applied_history();
+    if applied_history
+        .gaps()
+        .iter()
+        .any(|(after, _)| *after < revision)
+    {
         world.note("not compared with the snapshot's revision, because of a gap before it");
         return Ok(());
     }
     let mut then: BTreeMap<&str, Revision> = BTreeMap::new();
-    for change in truth.changes(0, revision) {
+    for change in applied_history.changes(0, revision) {
         match &change.current {
             Some(state) => drop(then.insert(&change.name, state.revision)),
             None => drop(then.remove(change.name.as_str())),
@@ -261,7 +265,7 @@ fn nothing_else_is_back(world: &World, found: &[Value], revision: Revision) -> R
         let version: Revision = version
             .parse()
             .map_err(|error| format!("{name}: {error}"))?;
-        if version < FIRST && then.get(name) != Some(&version) {
+        if version < EPOCH_1_START && then.get(name) != Some(&version) {
             let then = then.get(name);
             return Err(format!(
                 "{name} of revision {version} is back; at revision {revision} it was {then:?}"

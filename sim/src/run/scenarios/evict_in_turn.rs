@@ -29,7 +29,7 @@ pub(super) fn plan(seed: u64) -> Plan {
     }
 }
 
-/// How long ahead a loss is announced: half of what the clouds give.
+/// How long ahead a loss is announced: less than half of the 30 s that clouds give.
 const NOTICE: Duration = Duration::from_secs(12);
 
 pub(super) async fn play(world: World) -> turmoil::Result {

@@ -1,6 +1,8 @@
-//! Machines that are full of pods. First a user evicts many at once, through all nodes: a PodDisruptionBudget must hold. Then
-//! come more important pods, and a minute of all faults: the scheduler must remove others for them, and none any more once all
-//! of them run. At no time may there be more pods than a ResourceQuota allows.
+//! Tests disruption budgets, preemption and quotas on machines that are full of pods.
+//!
+//! First, users evict many pods at once through all nodes, and a PodDisruptionBudget must hold. Then pods with a higher
+//! priority are created during a minute of all kinds of faults. The scheduler must preempt other pods for them, and
+//! must stop preempting once all of them run. There must never be more pods than a ResourceQuota allows.
 
 use std::time::Duration;
 
@@ -17,18 +19,18 @@ use crate::world::{Plan, Storm, World};
 const MACHINES: (u64, u64) = (3, 6);
 /// A machine has 8 CPUs, so it takes two of these pods.
 const CPU: &str = "3";
-const PLACES: usize = 2;
-/// How many pods may exist beside those that are wanted: while some are replaced, others still end.
+const PODS_PER_MACHINE: usize = 2;
+/// How many extra pods the quota allows, because replacements start while the old pods are still terminating.
 const SPARE: usize = 2;
-/// For how long the user evicts pods, and how long he waits between two attempts.
+/// How long the users evict pods. `EVICT_MS` is the pause between two attempts.
 const EVICTING: Duration = Duration::from_secs(20);
 const EVICT_MS: (u64, u64) = (0, 300);
 /// Longer than any back-off of the scheduler.
-const CALM: Duration = Duration::from_secs(30);
+const STABLE_FOR: Duration = Duration::from_secs(30);
 /// How often the pods are counted.
-const LOOK_MS: u64 = 200;
-/// Forming the cluster takes at most 20 s, evictions as long, the faults at most 90 s. Then the cluster has a minute to become
-/// complete, and its pods have one.
+const POLL_MS: u64 = 200;
+/// Time limit of a run. Forming the cluster and the evictions take at most 20 s each, the faults at most 90 s. Then the
+/// cluster has a minute to regain all members, and the pods another minute to run.
 const LIMIT: Duration = Duration::from_secs(420);
 
 const EVICTED: &str = "client: pod evicted";
@@ -64,8 +66,8 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     world.change_workload();
     let api = world.client(&first);
     let machines = world.plan().nodes;
-    // The less important ones fill all machines.
-    let (many, few) = (PLACES * machines, machines);
+    // The pods with the lower priority fill all machines.
+    let (many, few) = (PODS_PER_MACHINE * machines, machines);
     for (path, object) in rules(many, many + few + SPARE) {
         api.post(path, &object).await?;
     }
@@ -81,7 +83,7 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     world.start_faults();
     until(&world, "more important pods", async || {
         let (api, _) = random_machine(&world);
-        // If an answer was lost, it exists already.
+        // If an earlier response was lost, the Deployment already exists.
         let _ = api
             .post(DEPLOYMENTS, &deployment("few", few, "important"))
             .await;
@@ -103,7 +105,7 @@ pub(super) async fn play(world: World) -> turmoil::Result {
         },
     )
     .await;
-    tokio::time::sleep(CALM).await;
+    tokio::time::sleep(STABLE_FOR).await;
     until(&world, "the same pods later", async || {
         let api = world.client(&leader(&world)?);
         let after = uids(&api).await?;
@@ -127,7 +129,7 @@ async fn evict(world: &World, least: usize) {
     }
 }
 
-/// Evicts random ready pods through random nodes. There must always be so many left.
+/// Evicts random ready pods through random nodes. At least `least` pods must always stay ready.
 async fn keep_evicting(world: World, least: usize) {
     loop {
         world.sleep_random(EVICT_MS.0..=EVICT_MS.1).await;
@@ -158,7 +160,7 @@ async fn keep_evicting(world: World, least: usize) {
     }
 }
 
-/// Counts the pods until the scenario ends: never more than the quota.
+/// Counts the pods until the scenario ends, and reports a violation if there are more than the quota allows.
 async fn watch(world: World, most: usize) {
     let mut preempted = 0;
     loop {
@@ -185,19 +187,19 @@ async fn watch(world: World, most: usize) {
             }
             preempted = leaving;
         }
-        world.sleep_random(LOOK_MS..=LOOK_MS).await;
+        world.sleep_random(POLL_MS..=POLL_MS).await;
     }
 }
 
 async fn count(api: &Client, app: &str, is_wanted: fn(&Value) -> bool) -> Option<usize> {
     let pods = pods(api).await.ok()?;
-    let theirs = pods
+    let of_app = pods
         .iter()
         .filter(|pod| pod["metadata"]["labels"]["app"] == app);
-    Some(theirs.filter(|pod| is_wanted(pod)).count())
+    Some(of_app.filter(|pod| is_wanted(pod)).count())
 }
 
-/// Who runs.
+/// The UIDs of the running pods.
 async fn uids(api: &Client) -> Option<Vec<String>> {
     let pods = pods(api).await.ok()?;
     let running = pods.iter().filter(|pod| is_running(pod));
@@ -208,7 +210,7 @@ async fn uids(api: &Client) -> Option<Vec<String>> {
     )
 }
 
-/// A budget for the less important pods, a quota for all, and a priority.
+/// A PodDisruptionBudget for the low-priority pods, a ResourceQuota for all pods, and a PriorityClass.
 fn rules(many: usize, quota: usize) -> [(&'static str, Value); 3] {
     let budget = json!({
         "apiVersion": "policy/v1",

@@ -24,7 +24,7 @@ const LASTS: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_millis(10);
 /// How many in a thousand of the ordinary client's requests must succeed.
 const SERVED_PER_MILLE: u64 = 999;
-/// Number of watches that each of them opens and never reads.
+/// Number of watches that each greedy task opens and never reads.
 const UNREAD: usize = 20;
 /// Size of a large object, just below the limit (1 MiB of data).
 const LARGE_BYTES: usize = 1_000_000;
@@ -106,7 +106,7 @@ async fn be_greedy(world: World, number: usize, until_then: Instant) {
     let unread = unread(&client).await;
     world.count("greedy: unread watch", unread.len() as u64);
     while Instant::now() < until_then {
-        let (what, answer) = match world.chance(0..=8) {
+        let (counter, answer) = match world.chance(0..=8) {
             0 => {
                 let large = object(json!({ "a": "x".repeat(LARGE_BYTES) }));
                 (
@@ -148,18 +148,18 @@ async fn be_greedy(world: World, number: usize, until_then: Instant) {
             }
             extension => extend(&client, &name, extension).await,
         };
-        world.count(what, 1);
+        world.count(counter, 1);
         let result = ["greedy: refused", "greedy: done"][usize::from(answer.is_ok())];
         world.count(result, 1);
         if answer.is_err_and(|error| error.code().is_some_and(|code| code == 500)) {
-            world.report_broken(format!("{what}: an internal error"));
+            world.report_broken(format!("{counter}: an internal error"));
         }
     }
     // Delete the object that the request may have created.
     drop(client.delete(&path).await);
 }
 
-/// Watches that are never read.
+/// Opens watches that are never read.
 async fn unread(client: &Client) -> Vec<Lines> {
     let mut watches = Vec::new();
     for _ in 0..UNREAD {
@@ -169,7 +169,8 @@ async fn unread(client: &Client) -> Vec<Lines> {
     watches
 }
 
-/// Adds what others' requests, or the controllers, have to look at again and again, and takes it away.
+/// Creates and deletes objects that are expensive for controllers or for other clients' requests: a Service with a
+/// large selector, a CustomResourceDefinition with many versions, or a slow admission policy.
 async fn extend(
     client: &Client,
     name: &str,
@@ -178,7 +179,7 @@ async fn extend(
     const CORE: &str = "/api/v1/namespaces/default";
     const ADMISSION: &str = "/apis/admissionregistration.k8s.io/v1";
     const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
-    let (what, objects) = match which {
+    let (counter, objects) = match which {
         6 => {
             let member = |n: u32| (format!("k{n}"), "v".into());
             let labels: serde_json::Map<_, _> = (0..100).map(member).collect();
@@ -230,10 +231,10 @@ async fn extend(
             ("greedy: slow policy", objects)
         }
     };
-    (what, add_and_remove(client, &objects).await)
+    (counter, add_and_remove(client, &objects).await)
 }
 
-/// Creates objects, asks what the cluster serves, and deletes them.
+/// Creates objects, requests the API discovery document, and deletes the objects.
 async fn add_and_remove(
     client: &Client,
     objects: &[(String, Value)],

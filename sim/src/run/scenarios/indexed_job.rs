@@ -1,5 +1,6 @@
-//! An Indexed Job while one machine after the other vanishes. Each index must end exactly as the Job's policy says: lost
-//! machines use up no retry, and no result is lost or counts twice. When the Job is deleted, nothing of it is left.
+//! Runs an Indexed Job while one machine after the other vanishes. Each index must end exactly as the Job's policy
+//! requires: a lost machine does not use up a retry, and no result is lost or counted twice. When the Job is deleted,
+//! none of its pods may remain.
 
 use kagero::env::clock::Clock;
 use serde_json::{Value, json};
@@ -18,13 +19,13 @@ pub(super) const COVERS: &[&str] = &[
 
 const JOBS: &str = "/apis/batch/v1/namespaces/default/jobs";
 const INDEXES: usize = 9;
-/// Every third index fails, whenever it is tried. It may be tried twice.
+/// Every third index fails on every attempt. An index has two attempts.
 const FAILING: usize = 3;
 const LOSSES: usize = 3;
 /// Time from the begin of the Job, or of the machine's return, to the next loss.
 const INTO_MS: (u64, u64) = (500, 8_000);
 const AWAY_MS: (u64, u64) = (2_000, 30_000);
-/// How often the programs look whether they are done.
+/// How often the simulated programs check whether they are done.
 const WORK_MS: (u64, u64) = (200, 1_500);
 
 pub(super) async fn play(world: World) -> turmoil::Result {
@@ -61,7 +62,7 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     }
     until(&world, "nothing left of the Job", async || {
         let api = world.client(&leader(&world)?);
-        // If an answer was lost, it is gone already.
+        // If an earlier response was lost, the Job is already deleted.
         let _ = api
             .delete(&format!("{JOBS}/work?propagationPolicy=Background"))
             .await;
@@ -71,7 +72,7 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     Ok(())
 }
 
-/// Plays the programs in the containers: now and then one ends, with the exit code of its index.
+/// Simulates the programs in the containers: from time to time one exits, with the exit code for its index.
 async fn work(world: World) {
     loop {
         world.sleep_random(WORK_MS.0..=WORK_MS.1).await;

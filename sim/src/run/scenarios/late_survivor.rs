@@ -24,13 +24,13 @@ pub(super) const COVERS: &[&str] = &[
 ];
 
 const MACHINES: usize = 4;
-/// Snapshot interval: so long that none is taken between the registration and the loss.
+/// Snapshot interval: long enough that no snapshot is taken between the registration and the loss.
 const INTERVAL: Duration = Duration::from_secs(45);
 const LATE: &str = "n4";
 /// How long the standby stays alone: long enough for seeds to form a cluster if they did not look for it.
 const WAITS_MS: (u64, u64) = (10_000, 25_000);
 /// The first revision of epoch 1.
-const FIRST: Revision = 1 << 40;
+const EPOCH_1_START: Revision = 1 << 40;
 
 pub(super) fn plan(seed: u64) -> Plan {
     Plan {
@@ -70,7 +70,7 @@ pub(super) async fn play(world: World) -> turmoil::Result {
         world.measure_recovery();
         let record = restored(&world).await;
         let revision = record["revision"].as_u64().ok_or("no revision")?;
-        world.acknowledged().forgive(revision, FIRST);
+        world.acknowledged().excuse(revision, EPOCH_1_START);
         world.inflict(DriverAction::ReturnMachine(LATE.to_owned()));
     } else {
         recover_late(&world).await?;
@@ -90,9 +90,9 @@ async fn recover_late(world: &World) -> turmoil::Result {
     })
     .await;
     let kept = until(world, "the epoch's record", async || {
-        initial_states::kept_up_to(&world.truth())
+        initial_states::kept_up_to(&world.applied_history())
     })
     .await?;
-    world.acknowledged().forgive(kept, FIRST);
+    world.acknowledged().excuse(kept, EPOCH_1_START);
     Ok(())
 }

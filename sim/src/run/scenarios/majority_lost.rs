@@ -17,17 +17,17 @@ const PODS: usize = 6;
 /// How long the survivor stays alone.
 const ALONE_MS: (u64, u64) = (0, 40_000);
 /// Timeout of API requests, which may wait for members that never answer.
-const PATIENCE: Duration = Duration::from_secs(60);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) async fn play(world: World) -> turmoil::Result {
     let survivor = formed(&world).await;
-    let api = world.client(&survivor).with_deadline(PATIENCE);
+    let api = world.client(&survivor).with_deadline(REQUEST_TIMEOUT);
     deploy(&world, &api, PODS).await?;
     world.sleep_random(0..=5_000).await;
     let kept = world.machine(&survivor).running_containers();
     let others = world.others(&survivor);
-    // At most one of the machines declared dead may live. Two of them would be a majority of the old epoch as soon as
-    // they reach each other, and what they acknowledge would be lost: the operator's declaration would have been false.
+    // At most one of the machines declared dead may be alive. Two would form a majority of the old epoch as soon as they
+    // reach each other, and the writes that they acknowledge would be lost because of the operator's false declaration.
     let lives = world.chance(0..=1) == 1;
     lose(&world, &others, lives);
     until(&world, "a refusal for want of proof", async || {
@@ -51,7 +51,7 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     until(&world, "everybody in the new epoch", async || {
         let mut machines = world.machines();
         machines
-            .all(|name| belongs_to_the_new(&world, name))
+            .all(|name| is_in_new_epoch(&world, name))
             .then_some(())
     })
     .await;
@@ -62,7 +62,7 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     Ok(())
 }
 
-fn belongs_to_the_new(world: &World, name: &str) -> bool {
+fn is_in_new_epoch(world: &World, name: &str) -> bool {
     let known = world.known();
     let known = known.get(name);
     known.is_some_and(|known| known.soft_state.cluster.epoch == 1)

@@ -22,7 +22,7 @@ const PODS: usize = 9;
 /// Maximum number of the five voters in one zone.
 const VOTERS_IN_A_ZONE_MAX: usize = 2;
 /// Pause between two losses.
-const CALM_MS: (u64, u64) = (0, 10_000);
+const PAUSE_MS: (u64, u64) = (0, 10_000);
 
 pub(super) fn plan(seed: u64) -> Plan {
     Plan {
@@ -36,7 +36,7 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     let first = formed(&world).await;
     deploy(&world, &world.client(&first), PODS).await?;
     spread(&world).await;
-    world.sleep_random(CALM_MS.0..=CALM_MS.1).await;
+    world.sleep_random(PAUSE_MS.0..=PAUSE_MS.1).await;
     let chosen = world.chance(1..=ZONES as u64);
     let chosen = Some(format!("z{chosen}"));
     let zone: Vec<String> = world.machines().map(str::to_owned).collect();
@@ -48,13 +48,13 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     // Six machines are left: five voters and one standby.
     vote(&world, VOTERS).await;
 
-    world.sleep_random(CALM_MS.0..=CALM_MS.1).await;
+    world.sleep_random(PAUSE_MS.0..=PAUSE_MS.1).await;
     let voters = voters(&world).await;
     let (one, other) = two_of(&world, &voters);
     vanish(&world, &[one.clone(), other.clone()]).await;
     lost.extend([one, other]);
-    // The four remaining machines all vote. One dead voter stays in the configuration: five voters survive one more
-    // loss, as four do.
+    // The four remaining machines all vote. One dead voter stays in the configuration, because removing it gains
+    // nothing: with five voters or with four, the cluster survives one more loss.
     vote(&world, MACHINES - lost.len()).await;
 
     for name in lost {

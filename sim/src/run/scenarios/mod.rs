@@ -38,7 +38,7 @@ use futures::future::LocalBoxFuture;
 use crate::world::{Plan, World};
 
 /// How often a scenario checks a condition that it waits for.
-const LOOK_MS: u64 = 100;
+const POLL_MS: u64 = 100;
 
 /// A named scenario.
 pub struct Scenario {
@@ -70,10 +70,10 @@ macro_rules! scenario {
 /// A batch of this many seeds must reach everything that the scenario covers.
 pub const COVERING_SEEDS: u64 = 20;
 
-/// What clients saw was judged although the epoch changed during the run.
+/// Coverage counter: the clients' history was checked in a run in which the epoch changed.
 const JUDGED_OVER: &str = "judged: over a change of epochs";
 
-/// A cluster continued from a survivor's log or from a snapshot.
+/// Coverage counter: a cluster continued from a survivor's log or from a snapshot.
 const BEGUN: &str = "cluster: epoch begun";
 
 /// All scenarios.
@@ -339,18 +339,18 @@ impl Scenario {
     }
 }
 
-/// Waits until `Some` is returned, in simulated time; the run's time limit ends it.
+/// Polls until the closure returns `Some`, in simulated time. The only timeout is the run's time limit.
 pub(crate) async fn until<T>(
     world: &World,
-    what: &str,
-    mut look: impl AsyncFnMut() -> Option<T>,
+    description: &str,
+    mut poll: impl AsyncFnMut() -> Option<T>,
 ) -> T {
-    world.wait_for(what);
+    world.wait_for(description);
     loop {
-        if let Some(found) = look().await {
-            world.note(&format!("seen: {what}"));
+        if let Some(found) = poll().await {
+            world.note(&format!("seen: {description}"));
             return found;
         }
-        tokio::time::sleep(Duration::from_millis(LOOK_MS)).await;
+        tokio::time::sleep(Duration::from_millis(POLL_MS)).await;
     }
 }

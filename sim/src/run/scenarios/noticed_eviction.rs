@@ -1,6 +1,6 @@
-//! The cloud announces the end of the leader's machine 30 s ahead. At the deadline another node must lead, three other
-//! voters must vote, and all pods must run on other machines. Meanwhile there must be no election by timeout, and
-//! always enough ready pods. From the deadline on no Service may lead to the machine.
+//! The cloud announces the termination of the leader's machine 30 s ahead. At the deadline another node must lead,
+//! three other machines must vote, and all pods must run on other machines. Until then there must be no election by
+//! timeout, and always enough ready pods. After the deadline no Service may forward to the machine.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -22,16 +22,16 @@ const HAND_OVER_MAX: Duration = Duration::from_millis(100);
 const REPLACED_MAX: Duration = Duration::from_secs(1);
 /// A step of the simulation.
 const STEP: Duration = Duration::from_millis(5);
-/// How often the pods are looked at.
-const LOOK: Duration = Duration::from_millis(20);
+/// How often the pods are checked.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How long to watch, after the machine's end, for an election or a missing pod.
 const AFTERWARDS: Duration = Duration::from_secs(10);
 /// How long the machine stays away.
 const AWAY_MS: (u64, u64) = (100, 30_000);
 
 pub(super) async fn play(world: World) -> turmoil::Result {
-    let doomed = formed(&world).await;
-    let api = world.client(&doomed);
+    let evicted = formed(&world).await;
+    let api = world.client(&evicted);
     until(&world, "two standbys", async || {
         let standbys = nodes_in_role(&api, &["learner"]).await?;
         (standbys.len() == 2).then_some(())
@@ -42,51 +42,53 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     world.sleep_random(0..=3_000).await;
 
     let elections = world.raft_events("pre_vote");
-    let left: BTreeSet<_> = world.machine(&doomed).addresses().into_iter().collect();
+    let left: BTreeSet<_> = world.machine(&evicted).addresses().into_iter().collect();
     let announced = world.elapsed();
     let deadline = announced + NOTICE;
-    world.inflict(DriverAction::Announce(doomed.clone(), NOTICE));
-    let (next, took) = handed_over(&world, &doomed).await?;
+    world.inflict(DriverAction::Announce(evicted.clone(), NOTICE));
+    let (next, took) = handed_over(&world, &evicted).await?;
     world.note(&format!("leadership transferred to {next} in {took:?}"));
     world.measure_time(Figure::HandOver, took);
     if took >= HAND_OVER_MAX {
         return Err(format!("the leadership transfer took {took:?}").into());
     }
-    serves_on(&world, &doomed, deadline).await?;
+    check_until_deadline(&world, &evicted, deadline).await?;
     let voters = nodes_in_role(&world.client(&next), &["leader", "voter"]).await;
     let voters = voters.ok_or("the next leader does not describe the cluster")?;
-    if voters.len() != 3 || voters.contains(&doomed) {
-        return Err(format!("at the deadline of {doomed} {voters:?} vote").into());
+    if voters.len() != 3 || voters.contains(&evicted) {
+        return Err(format!("at the deadline of {evicted} {voters:?} vote").into());
     }
 
-    world.inflict(DriverAction::LoseMachine(doomed.clone()));
-    keeps(&world, &doomed, &left, deadline + AFTERWARDS).await?;
+    world.inflict(DriverAction::LoseMachine(evicted.clone()));
+    check_after_loss(&world, &evicted, &left, deadline + AFTERWARDS).await?;
     if leader(&world).as_ref() != Some(&next) || world.raft_events("pre_vote") != elections {
         return Err(format!("an election after the leadership transfer to {next}").into());
     }
     world.sleep_random(AWAY_MS.0..=AWAY_MS.1).await;
-    world.inflict(DriverAction::ReturnMachine(doomed.clone()));
+    world.inflict(DriverAction::ReturnMachine(evicted.clone()));
     let api = world.client(&next);
     until(&world, "the machine as good as new", async || {
         all_running(&world, &api, REPLICAS).await?;
-        is_welcome(&world, &next, &doomed).await
+        is_schedulable(&world, &next, &evicted).await
     })
     .await;
     Ok(())
 }
 
 /// Waits until another node leads. Returns its name, and the time since the old leader learned of the notice.
-async fn handed_over(world: &World, doomed: &str) -> Result<(String, Duration), String> {
+async fn handed_over(world: &World, evicted: &str) -> Result<(String, Duration), String> {
     world.wait_for("another leader after the notice");
     loop {
         tokio::time::sleep(STEP).await;
-        let next = leader(world).filter(|next| next != doomed);
-        let heard = world.cloud().notice_heard_at(doomed);
-        match (heard, next) {
-            (Some(heard), Some(next)) => return Ok((next, world.elapsed().saturating_sub(heard))),
+        let next = leader(world).filter(|next| next != evicted);
+        let noticed_at = world.cloud().notice_received_at(evicted);
+        match (noticed_at, next) {
+            (Some(noticed_at), Some(next)) => {
+                return Ok((next, world.elapsed().saturating_sub(noticed_at)));
+            }
             (None, Some(next)) => {
                 return Err(format!(
-                    "{next} leads before {doomed} learned of its notice"
+                    "{next} leads before {evicted} learned of its notice"
                 ));
             }
             (_, None) => {}
@@ -95,7 +97,7 @@ async fn handed_over(world: &World, doomed: &str) -> Result<(String, Duration), 
 }
 
 /// Checks until the deadline that enough pods are always ready, and that all of them soon run on other machines.
-async fn serves_on(world: &World, doomed: &str, deadline: Duration) -> turmoil::Result {
+async fn check_until_deadline(world: &World, evicted: &str, deadline: Duration) -> turmoil::Result {
     let mut replaced = None;
     while world.elapsed() < deadline {
         if let Some(leader) = leader(world) {
@@ -105,14 +107,16 @@ async fn serves_on(world: &World, doomed: &str, deadline: Duration) -> turmoil::
                 return Err(format!("fewer than {REPLICAS} pods are ready: {pods:?}").into());
             }
         }
-        if replaced.is_none() && running_elsewhere(world, doomed) >= REPLICAS {
-            let heard = world.cloud().notice_heard_at(doomed);
-            let took = world.elapsed().saturating_sub(heard.unwrap_or_default());
+        if replaced.is_none() && running_elsewhere(world, evicted) >= REPLICAS {
+            let noticed_at = world.cloud().notice_received_at(evicted);
+            let took = world
+                .elapsed()
+                .saturating_sub(noticed_at.unwrap_or_default());
             world.note(&format!("replaced all pods in {took:?}"));
             world.measure_time(Figure::Replaced, took);
             replaced = Some(took);
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     match replaced {
         Some(took) if took <= REPLACED_MAX => Ok(()),
@@ -120,9 +124,9 @@ async fn serves_on(world: &World, doomed: &str, deadline: Duration) -> turmoil::
     }
 }
 
-/// Checks until a given time that enough pods run on the remaining machines, and that these send nobody to the pods that the lost one
-/// had.
-async fn keeps(
+/// Checks until a given time that enough pods run on the remaining machines, and that these machines send no
+/// connections to the lost machine's pods.
+async fn check_after_loss(
     world: &World,
     lost: &str,
     left: &BTreeSet<IpAddr>,
@@ -153,7 +157,7 @@ fn running_elsewhere(world: &World, than: &str) -> usize {
 }
 
 /// Whether the scheduler may place pods on a node again.
-async fn is_welcome(world: &World, through: &str, name: &str) -> Option<()> {
+async fn is_schedulable(world: &World, through: &str, name: &str) -> Option<()> {
     let nodes = items(&world.client(through), "/api/v1/nodes").await.ok()?;
     let node = nodes.iter().find(|node| node["metadata"]["name"] == name)?;
     let spec = &node["spec"];

@@ -18,7 +18,7 @@ const REPLICA_SETS: &str = "/apis/apps/v1/namespaces/default/replicasets";
 const INTO_MS: (u64, u64) = (0, 4_000);
 const AWAY_MS: (u64, u64) = (5_000, 40_000);
 /// How often to check the pods.
-const LOOK_MS: u64 = 200;
+const POLL_MS: u64 = 200;
 
 pub(super) async fn play(world: World) -> turmoil::Result {
     let leader = formed(&world).await;
@@ -29,7 +29,7 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     let lost = &followers[usize::try_from(chosen).expect("a handful of followers")];
     // The rollout may place more pods on the machine before it vanishes. Their number is not known yet, so allow for
     // the most that can be there at once: the machine's current pods and the surge.
-    let theirs = world.machine(lost).running_pods().len() + MAX_SURGE + MAX_UNAVAILABLE;
+    let lost_pods_max = world.machine(lost).running_pods().len() + MAX_SURGE + MAX_UNAVAILABLE;
 
     world.change_workload();
     let image = json!({ "spec": { "template": { "spec": {
@@ -38,7 +38,7 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     api.patch(&format!("{DEPLOYMENTS}/web"), Patch::Strategic, &image)
         .await?;
     let watcher: JoinHandle<()> =
-        tokio::task::spawn_local(watch(world.clone(), api.clone(), theirs));
+        tokio::task::spawn_local(watch(world.clone(), api.clone(), lost_pods_max));
     world.sleep_random(INTO_MS.0..=INTO_MS.1).await;
     world.inflict(DriverAction::LoseMachine(lost.clone()));
     world.sleep_random(AWAY_MS.0..=AWAY_MS.1).await;
@@ -58,11 +58,11 @@ fn is_new(pod: &Value) -> bool {
 }
 
 /// Checks the number of pods until the scenario ends.
-async fn watch(world: World, api: Client, theirs: usize) {
+async fn watch(world: World, api: Client, lost_pods_max: usize) {
     loop {
         if let Ok(pods) = pods(&api).await {
             let ready = pods.iter().filter(|pod| is_ready(pod)).count();
-            if ready + MAX_UNAVAILABLE + theirs < PODS {
+            if ready + MAX_UNAVAILABLE + lost_pods_max < PODS {
                 world.report_broken(format!("only {ready} of {PODS} pods are ready in a roll"));
             }
         }
@@ -75,6 +75,6 @@ async fn watch(world: World, api: Client, theirs: usize) {
                 ));
             }
         }
-        world.sleep_random(LOOK_MS..=LOOK_MS).await;
+        world.sleep_random(POLL_MS..=POLL_MS).await;
     }
 }

@@ -1,6 +1,7 @@
-//! A Service keeps leading to its pods while a follower's machine vanishes and returns. Then it has one pod, whose machine is
-//! evicted: no request may fail for longer than a client tries again. Without pods it leads nowhere. That no node is wrong for
-//! long in between is the checkers' part (`checkers/services`, `checkers/policies`).
+//! A Service keeps forwarding to its pods while a follower's machine vanishes and returns. Then the Service is scaled to
+//! one pod, whose machine is evicted: every request must succeed within a client's retries. Finally, without pods, the
+//! Service has no endpoints. The checkers (`checkers/services`, `checkers/policies`) verify in between that no node
+//! keeps wrong rules for long.
 
 use std::time::Duration;
 
@@ -18,10 +19,11 @@ const SERVICES: &str = "/api/v1/namespaces/default/services";
 const POLICIES: &str = "/apis/networking.k8s.io/v1/namespaces/default/networkpolicies";
 const AWAY_MS: (u64, u64) = (5_000, 40_000);
 const NOTICE: Duration = Duration::from_secs(30);
-/// For how long requests are made after the machine's end.
+/// How long requests continue after the machine is gone.
 const AFTERWARDS: Duration = Duration::from_secs(5);
-/// A request is tried so often, with this pause between two tries.
+/// Maximum number of attempts for one request.
 const TRIES_MAX: u32 = 3;
+/// Pause between two attempts.
 const RETRY: Duration = Duration::from_millis(100);
 /// Time between two requests.
 const PAUSE: Duration = Duration::from_millis(5);
@@ -45,7 +47,7 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     let leader = formed(&world).await;
     let api = world.client(&leader);
     serve(&api).await?;
-    keep_apart(&world, &api).await?;
+    isolate_pods(&world, &api).await?;
     deploy(&world, &api, PODS).await?;
     wait_for_endpoints(&world, PODS).await;
     let followers = world.others(&leader);
@@ -78,15 +80,15 @@ async fn scale(world: &World, api: &Client, pods: usize) -> turmoil::Result {
     Ok(())
 }
 
-/// Evicts the machine that has the pod, while clients on the others ask the Service. Then gives the machine back.
+/// Evicts the pod's machine while clients on the other machines use the Service. Then brings the machine back.
 async fn evict_the_only_pod(world: &World) -> turmoil::Result {
     let has_pod = |name: &&str| !world.machine(name).running_pods().is_empty();
-    let doomed = world.machines().find(has_pod).ok_or("no pod runs")?;
-    world.inflict(DriverAction::Announce(doomed.to_owned(), NOTICE));
-    ask_for(world, &world.others(doomed), NOTICE).await?;
-    world.inflict(DriverAction::LoseMachine(doomed.to_owned()));
-    ask_for(world, &world.others(doomed), AFTERWARDS).await?;
-    world.inflict(DriverAction::ReturnMachine(doomed.to_owned()));
+    let evicted = world.machines().find(has_pod).ok_or("no pod runs")?;
+    world.inflict(DriverAction::Announce(evicted.to_owned(), NOTICE));
+    ask_for(world, &world.others(evicted), NOTICE).await?;
+    world.inflict(DriverAction::LoseMachine(evicted.to_owned()));
+    ask_for(world, &world.others(evicted), AFTERWARDS).await?;
+    world.inflict(DriverAction::ReturnMachine(evicted.to_owned()));
     Ok(())
 }
 
@@ -126,7 +128,7 @@ fn is_answered(world: &World, node: &str) -> bool {
 }
 
 /// Creates a NetworkPolicy that lets only nodes connect to pods, and waits until all machines have it.
-pub(super) async fn keep_apart(world: &World, api: &Client) -> turmoil::Result {
+pub(super) async fn isolate_pods(world: &World, api: &Client) -> turmoil::Result {
     let from = json!([{ "ipBlock": { "cidr": "192.0.2.0/24" } }, { "podSelector": { "matchLabels": { "app": "other" } } }]);
     let policy = json!({
         "apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy", "metadata": { "name": "apart" },
@@ -155,7 +157,7 @@ pub(super) async fn serve(api: &Client) -> turmoil::Result {
     Ok(())
 }
 
-/// Waits until every machine sends connections to so many pods.
+/// Waits until every machine sends connections to exactly `pods` pods.
 async fn wait_for_endpoints(world: &World, pods: usize) {
     until(world, "the Service on all machines", async || {
         let mut machines = world.machines();

@@ -1,9 +1,9 @@
-//! A day or a month of a cluster of three Spot machines. Each one is taken once a day on average, 30 s after its notice, at
-//! times that have nothing to do with each other; so now and then a second one goes before the first is back. The cluster
-//! itself starts them again.
+//! Simulates a day or a month of a cluster of three Spot machines. Each machine is evicted once a day on average, 30 s
+//! after its notice. Evictions are independent, so sometimes a second machine goes before the first is back. The
+//! cluster itself starts the machines again.
 //!
-//! Quiet hours are left out: nothing happens in them, and they count as good ones. The sums of `sim run` are in milliseconds:
-//! of the cluster, of all pods, of all machines.
+//! Hours in which nothing happens are skipped, and count as available time. `sim run` prints three downtimes in
+//! milliseconds: that of the cluster, the sum over all pods, and the sum over all machines.
 
 use std::time::Duration;
 
@@ -19,13 +19,13 @@ const MACHINES: usize = 3;
 const PODS: usize = 6;
 const DAY: Duration = Duration::from_secs(24 * 3_600);
 const NOTICE: Duration = Duration::from_secs(30);
-/// Once the cluster has been whole for so long, the rest of a pause between two evictions is left out.
+/// Once the cluster has been complete for this time, the rest of a pause between two evictions is skipped.
 const QUIET: Duration = Duration::from_secs(10);
 /// How long a machine takes from its start to its first process.
 const BOOT_MS: (u64, u64) = (20_000, 90_000);
-/// How often is looked for a leader and for running pods.
-const LOOK: Duration = Duration::from_millis(100);
-/// Without a leader for longer than this a day, the cluster was there for less than 99.9 % of the time.
+/// How often to check for a leader and for running pods.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Maximum time without a leader per day. It corresponds to an availability of 99.9 %.
 const OUTAGE_MAX: Duration = Duration::from_millis(86_400);
 
 pub(super) fn plan(seed: u64) -> Plan {
@@ -34,7 +34,7 @@ pub(super) fn plan(seed: u64) -> Plan {
         most: MACHINES,
     };
     Plan {
-        cloud_tells: true,
+        cloud_reports_state: true,
         auto_recover: true,
         snapshot_interval: Some(Duration::from_secs(60)),
         machines: MachineOptions {
@@ -77,13 +77,13 @@ pub(super) async fn play(world: World, days: u32) -> turmoil::Result {
     Ok(())
 }
 
-/// Lets a pause pass, or as much of it as something happens in.
+/// Waits for the pause between two evictions. Returns early once the cluster has been complete for [`QUIET`].
 async fn pass(world: &World, pause: Duration) {
     world.wait_for("the cluster to be whole after an eviction");
     let begun = Instant::now();
     let mut whole = begun;
     while begun.elapsed() < pause && whole.elapsed() < QUIET {
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
         if !is_whole(world) {
             whole = Instant::now();
         }
@@ -106,20 +106,20 @@ fn running_pods(world: &World) -> usize {
     running.sum()
 }
 
-/// The time until the next of all machines is taken, drawn from an exponential distribution.
+/// The time until the next eviction of any machine, drawn from an exponential distribution.
 fn until_next(world: &World) -> Duration {
     const STEPS: u64 = 1_000_000;
     let share = world.chance(1..=STEPS) as f64 / STEPS as f64;
     DAY.mul_f64(-share.ln() / MACHINES as f64)
 }
 
-/// Takes a machine, and gives it back when the cluster has asked for it.
+/// Evicts a machine, and brings it back when the cluster has asked the cloud to start it.
 async fn evict(world: World, name: String) {
     world.inflict(DriverAction::Announce(name.clone(), NOTICE));
     sleep(NOTICE).await;
     world.inflict(DriverAction::LoseMachine(name.clone()));
     until(&world, "somebody starts the machine again", async || {
-        world.cloud().is_ordered(&name).then_some(())
+        world.cloud().is_start_requested(&name).then_some(())
     })
     .await;
     world.count("spot: machine started again", 1);
@@ -131,7 +131,7 @@ async fn evict(world: World, name: String) {
 async fn measure(world: World) {
     let mut last = Instant::now();
     loop {
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
         let passed = last.elapsed().as_millis() as u64;
         last = Instant::now();
         if leader(&world).is_none() {

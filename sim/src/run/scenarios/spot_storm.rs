@@ -11,7 +11,7 @@ use kagero::store::HistoryBounds;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
-use super::services::{keep_apart, serve};
+use super::services::{isolate_pods, serve};
 use super::steps::{all_running, deploy, formed, leader};
 use super::until;
 use crate::world::faults::draw::{Shape, draw};
@@ -64,7 +64,7 @@ pub(super) const COVERS: &[&str] = &[
     "client: conflict",
 ];
 
-/// The same for a batch with termination notices.
+/// Like [`COVERS`], for a batch with termination notices.
 pub(super) const NOTICED_COVERS: &[&str] = &[
     "fault: notice",
     "fault: lose",
@@ -82,7 +82,7 @@ pub(super) const NOTICED_COVERS: &[&str] = &[
     "membership: promotion",
 ];
 
-/// The same for a batch with a pod network.
+/// Like [`COVERS`], for a batch with a pod network.
 pub(super) const NETWORK_COVERS: &[&str] = &[
     "fault: lose",
     "fault: restart",
@@ -153,7 +153,7 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     let api = world.client(&first);
     if world.plan().pod_network {
         serve(&api).await?;
-        keep_apart(&world, &api).await?;
+        isolate_pods(&world, &api).await?;
     }
     deploy(&world, &api, PODS).await?;
     world.start_faults();

@@ -1,4 +1,4 @@
-//! A StatefulSet and its user, who sometimes deletes one of its pods.
+//! Shared steps for scenarios with unique pods: a StatefulSet, and a user who sometimes deletes one of its pods.
 
 use serde_json::{Value, json};
 
@@ -15,7 +15,7 @@ const STATEFUL_SETS: &str = "/apis/apps/v1/namespaces/default/statefulsets";
 pub async fn create_stateful_set(world: &World) {
     until(world, "a StatefulSet", async || {
         let (api, _) = random_machine(world);
-        // If an answer was lost, it exists already.
+        // If an earlier response was lost, the StatefulSet already exists.
         let _ = api.post(STATEFUL_SETS, &stateful_set()).await;
         api.get(&format!("{STATEFUL_SETS}/db")).await.ok()
     })
@@ -47,7 +47,7 @@ pub async fn delete_some(world: &World) {
     }
 }
 
-/// Its pods do not wait for each other, so that many move at the same time.
+/// A StatefulSet whose pods do not wait for each other, so that many move at the same time.
 fn stateful_set() -> Value {
     let labels = json!({ "app": "db" });
     json!({

@@ -71,11 +71,11 @@ pub fn bring_back(world: &World, machines: &[String], first_lived: bool) {
 }
 
 /// Timeout for requests about a recovery, which may wait for several members that never answer.
-const PATIENCE: Duration = Duration::from_secs(60);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Sends a request about the recovery of a lost majority to this node.
 pub async fn ask_recovery(world: &World, node: &str, request: Value) -> Result<Value, String> {
-    let client = world.client(node).with_deadline(PATIENCE);
+    let client = world.client(node).with_deadline(REQUEST_TIMEOUT);
     let answer = client.post("/kagero/v1/recovery", &request).await;
     answer.map_err(|error| error.to_string())
 }

@@ -1,8 +1,9 @@
-//! A minute of all faults with real TLS on every connection. Five machines have the secret; two have a join token, and lie
-//! about the pods of the others all the time.
+//! A minute of all kinds of faults, with real TLS on every connection. Five machines have the cluster's secret. Two
+//! have only a join token, and keep sending forged statuses for the pods of other nodes.
 //!
-//! A user is revoked before the faults: 5 s later her watches have ended, and no node ever serves her again, also none that
-//! starts empty. After the faults a worker is revoked: 5 s later it is no node any more, and it cannot join again.
+//! A user is revoked before the faults. Within 5 s the user's watches must end, and no node may serve the user again,
+//! not even a node that starts empty. After the faults a worker is revoked. Within 5 s it must no longer be a node of
+//! the cluster, and it must not be able to join again.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -21,7 +22,7 @@ use crate::world::{API_PORT, CLIENT, DriverAction, Plan, Storm, World};
 const MACHINES: u8 = 7;
 const WORKERS: usize = 2;
 const REPLICAS: usize = 7;
-/// The time that `kagero revoke` promises.
+/// The time within which `kagero revoke` promises to take effect.
 const REVOKED_WITHIN: Duration = Duration::from_secs(5);
 const CONFIG_MAPS: &str = "/api/v1/namespaces/kube-system/configmaps";
 const BINDINGS: &str = "/apis/rbac.authorization.k8s.io/v1/clusterrolebindings";
@@ -50,7 +51,7 @@ pub(super) fn plan(seed: u64) -> Plan {
 
 pub(super) async fn play(world: World) -> turmoil::Result {
     let api = world.client(&formed(&world).await);
-    let mut checks = vec![tokio::task::spawn_local(look_for_lies(world.clone()))];
+    let mut checks = vec![tokio::task::spawn_local(check_for_forgeries(world.clone()))];
     deploy(&world, &api, REPLICAS).await?;
     for revoked in revoke_user(&world, &api).await? {
         checks.push(tokio::task::spawn_local(keep_asking(
@@ -72,7 +73,7 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     Ok(())
 }
 
-/// Lets a user watch through every node, and revokes her. Returns her clients.
+/// Opens a watch as a user on every node, then revokes the user. Returns the user's clients.
 async fn revoke_user(world: &World, api: &Client) -> turmoil::Result<Vec<Client>> {
     let group = "rbac.authorization.k8s.io";
     let binding = json!({
@@ -99,7 +100,7 @@ async fn revoke_user(world: &World, api: &Client) -> turmoil::Result<Vec<Client>
     Ok(clients)
 }
 
-/// Reads what a watch has sent, and says whether more can come.
+/// Reads the pending events of a watch; returns whether the watch is still open.
 async fn is_open(mut watch: Lines) -> bool {
     loop {
         match watch.next(Duration::from_millis(1)).await {
@@ -110,7 +111,7 @@ async fn is_open(mut watch: Lines) -> bool {
     }
 }
 
-/// Asks as a revoked user for a list that a node answers by itself, even without a leader.
+/// Keeps sending a list request as the revoked user. A node answers this request by itself, even without a leader.
 async fn keep_asking(world: World, client: Client) {
     loop {
         match client.get(&format!("{PODS}?resourceVersion=0")).await {
@@ -121,7 +122,7 @@ async fn keep_asking(world: World, client: Client) {
     }
 }
 
-/// Revokes a worker, restarts it in vain, and allows it again.
+/// Revokes a worker, checks that a restart does not let it join, and allows it again.
 async fn revoke_worker(world: &World, api: &Client) -> turmoil::Result {
     let worker = world.plan().workers().remove(0);
     let node = format!("/api/v1/nodes/{worker}");
@@ -144,8 +145,8 @@ async fn revoke_worker(world: &World, api: &Client) -> turmoil::Result {
     Ok(())
 }
 
-/// Checks each new state of the leader.
-async fn look_for_lies(world: World) {
+/// Checks each new state of the leader for forged data.
+async fn check_for_forgeries(world: World) {
     let mut before = kagero::store::Store::new().view();
     loop {
         if let Some(known) = leader(&world).and_then(|name| world.known().remove(&name)) {

@@ -1,7 +1,7 @@
 //! Unique pods while a new epoch begins. In half of the runs a majority is lost and an operator recovers the cluster;
-//! one of the machines that he declares dead may still run, cut off. In the other half all processes with a replica die
-//! at once, and the cluster restores a snapshot. The snapshot does not know where the pods ran last, and a worker that
-//! still runs some of them is cut off.
+//! one of the machines that the operator declares dead may still run, cut off. In the other half all processes with a
+//! replica die at once, and the cluster restores a snapshot. The snapshot does not have the pods' latest nodes, and a
+//! worker that still runs some of the pods is cut off.
 //!
 //! `checkers/unique.rs` checks that no pod ever runs twice; `majority_lost.rs` and `everything_lost.rs` test recovery
 //! and restore as such. This scenario checks that all unique pods run again in the end, each once.
@@ -32,19 +32,19 @@ pub(super) const COVERS: &[&str] = &[
     "cluster: epoch begun",
 ];
 
-/// Number of other pods: one for each machine. So all have run the image, and a deleted pod may come back on any of them.
+/// Number of other pods: one for each machine. So every machine has the image, and can take a deleted unique pod.
 const OTHERS: usize = MACHINES.1;
-/// Number of machines. With three, all vote, so all but one are a majority. With seven, two have no replica.
+/// Number of machines. With three, all vote, so losing two loses the majority. With seven, two have no replica.
 const MACHINES: (usize, usize) = (3, 7);
-/// Time limit of a run: forming the cluster and a first snapshot; a minute until all machines are back; a wait of 30 s
-/// and what follows; a minute until the cluster is complete and quiet.
+/// Time limit of a run. It allows for forming the cluster and a first snapshot, a minute until all machines are back,
+/// the leader's wait of 30 s and the pods' restart, and a minute until the cluster is complete and quiet.
 const LIMIT: Duration = Duration::from_secs(420);
 /// Time between two snapshots.
 const INTERVAL: Duration = Duration::from_secs(20);
 /// The first revision of epoch 1.
-const FIRST: Revision = 1 << 40;
-/// Time before the operator acts, and before the lost machines return: shorter and longer than a lease, and than a
-/// leader's wait.
+const EPOCH_1_START: Revision = 1 << 40;
+/// Time before the operator acts, and before the lost machines return. The range includes times that are shorter and
+/// longer than a unique pod's lease, and than the time for which a leader waits before it replaces such a pod.
 const ALONE_MS: (u64, u64) = (0, 45_000);
 /// How long a worker stays cut off after the restore.
 const APART_MS: (u64, u64) = (0, 30_000);
@@ -117,7 +117,7 @@ async fn lose_everything(world: &World) -> turmoil::Result {
     world.measure_recovery();
     let record = restored(world).await;
     let revision = record["revision"].as_u64().ok_or("no revision")?;
-    world.acknowledged().forgive(revision, FIRST);
+    world.acknowledged().excuse(revision, EPOCH_1_START);
     world.sleep_random(APART_MS.0..=APART_MS.1).await;
     world.inflict(DriverAction::Heal(apart));
     world.count(COVERS[3], 1);

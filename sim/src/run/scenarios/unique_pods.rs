@@ -1,5 +1,6 @@
-//! Unique pods during faults of up to a minute. Silent nodes must stop them when their leases end, and return in time
-//! or too late; leaders change, processes restart, and a user deletes pods.
+//! Tests unique pods during faults that last up to a minute. A node that cannot reach the leader must stop its unique
+//! pods when their leases end; it may reconnect before or after that. Meanwhile leaders change, processes restart, and
+//! a user deletes pods.
 //!
 //! `checkers/unique.rs` checks that none ever runs twice. This scenario checks that a process restart does not stop a
 //! unique pod, and that all of them run again in the end.
@@ -12,13 +13,13 @@ use super::until;
 use crate::world::faults::draw::{Shape, draw};
 use crate::world::{DriverAction, Plan, Storm, World};
 
-/// Number of other pods, which must not end because their node cannot reach a leader.
+/// Number of ordinary pods. They must keep running even if their node cannot reach a leader.
 const OTHERS: usize = 3;
 const MACHINES: (u64, u64) = (5, 7);
 /// Longest duration of a fault: twice as long as a leader waits before it replaces a unique pod.
 const LONGEST_MS: u64 = 60_000;
-/// Time limit of a run: forming the cluster and a restart without other faults; a minute of faults, and one until the
-/// last is over; a wait of 30 s and what follows; a minute until the cluster is complete and quiet.
+/// Time limit of a run. It allows for forming the cluster and one restart, a minute in which faults begin and another
+/// until the last ends, the leader's wait of 30 s and the pods' restart, and a minute until the cluster is quiet.
 const LIMIT: Duration = Duration::from_secs(420);
 /// Pause between two deletions by the user.
 const DELETE_MS: (u64, u64) = (2_000, 20_000);
@@ -63,7 +64,7 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     deploy(&world, &world.client(&first), OTHERS).await?;
     create_stateful_set(&world).await;
     everything_runs(&world, OTHERS).await;
-    restart_in_calm(&world).await?;
+    restart_without_faults(&world).await?;
 
     world.start_faults();
     until(&world, "the storm's end", async || {
@@ -77,7 +78,7 @@ pub(super) async fn play(world: World) -> turmoil::Result {
 }
 
 /// Restarts the process on the machine of a unique pod, which may be the leader's; the container must keep running.
-async fn restart_in_calm(world: &World) -> turmoil::Result {
+async fn restart_without_faults(world: &World) -> turmoil::Result {
     let name = some_pod(world);
     let runs_on = |machine: &&str| world.machine(machine).running_pods().contains(&name);
     let machine = world

@@ -63,13 +63,13 @@ impl SimClock {
         setting.ahead += SignedDuration::from_millis(jump_ms);
     }
 
-    /// Stops the clock, as a process sees it that is not scheduled.
+    /// Stops the clock, to imitate a process that is not scheduled.
     pub fn freeze(&self, world: Duration) {
         let mut setting = self.0.borrow_mut();
         setting.frozen = Some(setting.at(world));
     }
 
-    /// Shows the time again, including what passed meanwhile.
+    /// Restarts the clock, which jumps forward by the time that passed while it was stopped.
     pub fn thaw(&self) {
         self.0.borrow_mut().frozen = None;
     }
@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn a_skewed_clock_goes_on_from_where_it_was() {
+    fn a_skewed_clock_continues_from_its_last_reading() {
         let clock = SimClock::default();
         assert_eq!(clock.read(seconds(10)), seconds(10));
         clock.skew(seconds(10), 150, 0);
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn a_frozen_clock_stands_still_and_then_shows_what_passed() {
+    fn a_frozen_clock_stands_still_and_then_catches_up() {
         let clock = SimClock::default();
         clock.freeze(seconds(5));
         assert_eq!(clock.read(seconds(9)), seconds(5));

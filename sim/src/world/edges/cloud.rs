@@ -1,5 +1,5 @@
-//! [`SimCloud`]: Azure, AWS or Google Cloud, by the seed. Nodes ask it with the clients that ship, and `fake_clouds` answers
-//! as the real services do. The driver tells it which machines go and come back.
+//! [`SimCloud`]: a simulated Azure, AWS or Google Cloud, chosen by the seed. Nodes use the shipped cloud clients, and
+//! `fake_clouds` answers as the real services do. The driver reports to it which machines are lost and come back.
 //!
 //! The metadata services answer at once, the API slowly and sometimes with an error.
 
@@ -25,11 +25,11 @@ use crate::world::machine::Machine;
 const HALF_MS: (u64, u64) = (20, 400);
 /// Percentage of requests that fail.
 const FAILURES_PERCENT: u64 = 10;
-/// Percentage of starts for which the cloud has no room.
+/// Percentage of machine starts that fail because the cloud has no capacity.
 const FULL_PERCENT: u64 = 30;
 /// The pool of all machines.
 pub const POOL: &str = "main";
-/// The clouds, in the order in which seeds get them.
+/// The cloud providers. The seed, modulo their number, selects one.
 const PROVIDERS: [Provider; 3] = [Provider::Azure, Provider::Aws, Provider::Gcp];
 
 /// The cloud of all machines. Clones share their state.
@@ -39,23 +39,24 @@ pub struct SimCloud(Rc<Inner>);
 struct Inner {
     provider: Provider,
     state: RefCell<State>,
-    /// When which machines learned of their end, in simulated time.
-    heard: RefCell<BTreeMap<String, Duration>>,
+    /// When each machine received its termination notice, in simulated time.
+    notices_received: RefCell<BTreeMap<String, Duration>>,
 }
 
 impl SimCloud {
-    /// A cloud in which these machines run. If it does not tell, machines learn only of their own end.
-    pub fn new(seed: u64, machines: Vec<String>, tells: bool) -> Self {
+    /// Creates a cloud in which these machines run. Unless `reports_state` is true, a node cannot query the state of
+    /// other machines, and learns only of its own termination.
+    pub fn new(seed: u64, machines: Vec<String>, reports_state: bool) -> Self {
         let runs = |name| (name, (Some(POOL), Power::On));
         let state = State {
             machines: machines.into_iter().map(runs).collect(),
-            is_closed: !tells,
+            is_closed: !reports_state,
             ..State::default()
         };
         Self(Rc::new(Inner {
             provider: PROVIDERS[(seed % PROVIDERS.len() as u64) as usize],
             state: RefCell::new(state),
-            heard: RefCell::default(),
+            notices_received: RefCell::default(),
         }))
     }
 
@@ -72,13 +73,13 @@ impl SimCloud {
         state.ends.insert(machine.to_owned(), start + deadline);
     }
 
-    /// A machine is taken away, and its notice forgotten.
+    /// Marks a machine as stopped, and removes its termination notice.
     pub fn take_away(&self, machine: &str) {
         self.forget(machine);
         self.set(machine, Power::Off);
     }
 
-    /// A machine is back, or another one in its place.
+    /// Marks a machine, or its replacement, as running again.
     pub fn give_back(&self, machine: &str) {
         self.forget(machine);
         self.set(machine, Power::On);
@@ -89,7 +90,7 @@ impl SimCloud {
         state.ends.remove(machine);
         state.heard.remove(machine);
         state.started.remove(machine);
-        self.0.heard.borrow_mut().remove(machine);
+        self.0.notices_received.borrow_mut().remove(machine);
     }
 
     fn set(&self, machine: &str, power: Power) {
@@ -98,8 +99,8 @@ impl SimCloud {
         state.machines.insert(machine.to_owned(), is);
     }
 
-    /// Whether somebody has started the machine since it was taken away.
-    pub fn is_ordered(&self, machine: &str) -> bool {
+    /// Whether a node has asked the cloud to start the machine since it was taken away.
+    pub fn is_start_requested(&self, machine: &str) -> bool {
         self.0.state.borrow().started.contains(machine)
     }
 
@@ -109,8 +110,8 @@ impl SimCloud {
     }
 
     /// When the machine's process first learned of the notice, in simulated time.
-    pub fn notice_heard_at(&self, machine: &str) -> Option<Duration> {
-        self.0.heard.borrow().get(machine).copied()
+    pub fn notice_received_at(&self, machine: &str) -> Option<Duration> {
+        self.0.notices_received.borrow().get(machine).copied()
     }
 
     /// Connects a process to the cloud of its machine. Returns the machine's id, too.
@@ -120,15 +121,15 @@ impl SimCloud {
         machine: &Machine,
         entropy: Entropy,
     ) -> Result<Connected, CloudError> {
-        let asker = Rc::new(Asker {
+        let connection = Rc::new(CloudConnection {
             cloud: self.clone(),
             name: name.to_owned(),
             pause_switch: machine.pause_switch().clone(),
             entropy,
         });
         let web = Web::without_network(Rc::new(move |request| {
-            let asker = asker.clone();
-            Box::pin(async move { asker.ask(&request).await })
+            let connection = connection.clone();
+            Box::pin(async move { connection.ask(&request).await })
         }))?;
         machine.pause_switch().open().await;
         let clock = Rc::new(machine.clock().clone());
@@ -140,22 +141,22 @@ impl SimCloud {
         let answer = state.answer(machine, request);
         if state.heard.contains(machine) {
             let now = turmoil::sim_elapsed().expect("nodes live inside the simulated world only");
-            let mut heard = self.0.heard.borrow_mut();
-            heard.entry(machine.to_owned()).or_insert(now);
+            let mut received = self.0.notices_received.borrow_mut();
+            received.entry(machine.to_owned()).or_insert(now);
         }
         answer
     }
 }
 
-/// The way from a machine's process to the cloud.
-struct Asker {
+/// The connection from a machine's process to the cloud.
+struct CloudConnection {
     cloud: SimCloud,
     name: String,
     pause_switch: PauseSwitch,
     entropy: Entropy,
 }
 
-impl Asker {
+impl CloudConnection {
     async fn ask(&self, request: &Request<Bytes>) -> Answer {
         if is_metadata(request) {
             self.pause_switch.open().await;
@@ -174,7 +175,7 @@ impl Asker {
         answer
     }
 
-    /// One way of a request.
+    /// Waits for the one-way latency of a request.
     async fn pass(&self, chance: &mut Entropy) {
         self.pause_switch.open().await;
         let half = chance.random_range(HALF_MS.0..=HALF_MS.1);

@@ -1,4 +1,5 @@
-//! The secret of every simulated cluster, and what is made of it: users' certificates, a join token, and TLS for nodes.
+//! The secret of every simulated cluster, and the credentials derived from it: users' certificates, a join token, and
+//! TLS for nodes.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -20,10 +21,10 @@ pub(super) static SECRET: LazyLock<ClusterSecret> = LazyLock::new(|| {
     ClusterSecret::parse(&text).expect("a secret that was just made")
 });
 
-/// After this time a machine's supervisor starts a worker again that was refused.
+/// The time after which a machine's supervisor restarts a worker that the cluster rejected.
 const RESTART: Duration = Duration::from_secs(2);
 
-/// Who the clients are, unless a scenario has users of its own.
+/// The clients' identity, unless a scenario has its own users.
 pub(crate) fn administrator() -> Certificate {
     Certificate {
         user: "admin".to_owned(),
@@ -32,7 +33,7 @@ pub(crate) fn administrator() -> Certificate {
     }
 }
 
-/// Puts TLS with a user's certificate over a network.
+/// Wraps a network in TLS with a user's certificate.
 pub(crate) fn user(network: Rc<dyn Network>, name: &str, groups: &[String]) -> Rc<dyn Network> {
     let authorities = Authorities::new(&SECRET, Realm::Api);
     let leaf = Leaf {
@@ -55,7 +56,7 @@ pub(crate) fn user(network: Rc<dyn Network>, name: &str, groups: &[String]) -> R
     )
 }
 
-/// Puts TLS under the connections of a node that has the secret.
+/// Enables TLS for the connections of a node that has the secret.
 pub(crate) fn secure_member(env: &mut Env) -> std::io::Result<()> {
     let (network, names) = (env.network.clone(), ServerNames::default());
     let secured = Secured::new(
@@ -69,7 +70,7 @@ pub(crate) fn secure_member(env: &mut Env) -> std::io::Result<()> {
     Ok(())
 }
 
-/// The same for a node with a join token. Tries until the cluster accepts it.
+/// Enables TLS for a node that has a join token. Retries until the cluster accepts the token.
 pub(crate) async fn secure_worker(env: &mut Env, node: &str, seeds: &[String]) -> Worker {
     let token = JoinTokens::new(&SECRET).sign(&Allowed {
         token: "spot".to_owned(),

@@ -1,7 +1,7 @@
-//! [`FakeDataPlane`]: keeps in its [`Machine`] where Services lead, the routes to other machines and the rules of NetworkPolicies.
-//! Like the kernel's rules, that outlives a process.
+//! [`FakeDataPlane`]: stores the Services' endpoints, the routes to other machines and the rules of NetworkPolicies in
+//! its [`Machine`]. Like the kernel's rules, they outlive a process.
 //!
-//! Names are not simulated.
+//! DNS names are not simulated.
 
 use std::cell::Cell;
 
@@ -16,18 +16,18 @@ use crate::world::machine::Machine;
 /// The data plane of a machine, as one process on it sees it.
 pub struct FakeDataPlane {
     machine: Machine,
-    /// Whether the process has said what is wanted.
-    told: Cell<bool>,
-    /// The same for NetworkPolicies.
+    /// Whether this process has loaded its Services.
+    services_loaded: Cell<bool>,
+    /// Whether this process has loaded its NetworkPolicies.
     policies_loaded: watch::Sender<bool>,
 }
 
 impl FakeDataPlane {
-    /// What an earlier process left stays in force until the first call.
+    /// Creates the data plane of a new process. The rules of an earlier process stay in force until they are replaced.
     pub fn new(machine: Machine) -> Self {
         Self {
             machine,
-            told: Cell::new(false),
+            services_loaded: Cell::new(false),
             policies_loaded: watch::Sender::new(false),
         }
     }
@@ -38,7 +38,7 @@ impl DataPlane for FakeDataPlane {
     async fn serve(&self, changes: ServiceChanges) {
         self.machine.pause_switch().open().await;
         self.machine.with(|contents| {
-            if !self.told.replace(true) {
+            if !self.services_loaded.replace(true) {
                 contents.services.clear();
             }
             for (binding, backends) in changes {

@@ -1,5 +1,5 @@
-//! [`Forger`]: the network of a worker that somebody broke into. Whenever the node tells its leader that it is alive, the
-//! forger adds that the pods of all other nodes have failed. `checkers/forged.rs` checks that nobody believes it.
+//! [`Forger`]: the network of a compromised worker. Whenever the node sends a heartbeat to its leader, the forger adds
+//! reports that the pods of all other nodes have failed. `checkers/forged.rs` checks that none of them is stored.
 
 use std::io;
 use std::net::SocketAddr;
@@ -16,17 +16,17 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 pub(crate) const FORGED: &str = "ForgedByAWorker";
 /// The header of the frame that closes a connection. It has no body.
 const FAREWELL: u32 = u32::MAX;
-/// How much may wait between the node and the forger.
+/// Size of the buffer between the node and the forger.
 const BUFFER_BYTES: usize = 64 << 10;
 
-/// Gives the pods that are not on this node.
+/// Returns the pods that are not on this node.
 type Victims = Rc<dyn Fn() -> Vec<Value>>;
 
 /// A worker's network, with its TLS.
 pub(crate) struct Forger {
     /// The network that the node would use.
     pub(crate) network: Rc<dyn Network>,
-    /// The pods to lie about.
+    /// The pods for which reports are forged.
     pub(crate) victims: Victims,
 }
 
@@ -112,7 +112,7 @@ async fn forward(
         let mut out = header.to_be_bytes().to_vec();
         out.extend(&body);
         if let Ok(FromListener::Link(ToLeader::Alive(_))) = rmp_serde::from_slice(&body) {
-            for lie in victims().iter().flat_map(lies) {
+            for lie in victims().iter().flat_map(forged_messages) {
                 let lie = rmp_serde::to_vec_named(&FromListener::Link(lie));
                 let lie = lie.map_err(io::Error::other)?;
                 out.extend((lie.len() as u32).to_be_bytes());
@@ -124,8 +124,8 @@ async fn forward(
     }
 }
 
-/// A status and an Event for a pod.
-fn lies(pod: &Value) -> [ToLeader; 2] {
+/// A forged status and a forged Event for a pod.
+fn forged_messages(pod: &Value) -> [ToLeader; 2] {
     let text = |field: &str| {
         pod["metadata"][field]
             .as_str()

@@ -1,7 +1,7 @@
 //! Simulated TCP between the world's hosts. A host's name is its address.
 //!
-//! Nodes behave as in a cluster with a secret, without the cost of handshakes: each connection counts as that of a member or
-//! of an administrator. With real TLS over it (`credentials.rs`), certificates decide instead.
+//! Nodes behave as in a cluster with a secret, but without the cost of handshakes: the other side of each connection
+//! counts as a member or an administrator. With real TLS on top (`credentials.rs`), certificates decide instead.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -42,9 +42,9 @@ impl Cuts {
     }
 }
 
-/// turmoil's network as one host sees it. Connecting over a cut link waits for ever, as connecting to a vanished
-/// machine does for minutes; turmoil itself would answer "refused", which only a living machine can do. While the host
-/// is paused, nothing that it writes leaves, and nothing that it is sent is read.
+/// turmoil's network as one host sees it. Connecting over a cut link blocks forever, like connecting to a vanished
+/// machine, which blocks for minutes. (turmoil itself would return "refused", which only a running machine can do.)
+/// While the host is paused, it neither sends nor receives data.
 #[derive(Clone, Debug)]
 pub struct SimNetwork {
     host: String,

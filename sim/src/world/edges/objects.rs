@@ -1,7 +1,7 @@
 //! A simulated object store, which outlives every machine. It is slow, and it sometimes answers with an error.
 //!
-//! A successful answer is always true. An operation that failed may have been done all the same, as if only the answer
-//! was lost. The store never loses objects or serves old content, because real ones promise that.
+//! A successful response is always correct. An operation that failed may have taken effect anyway, as if only the
+//! response was lost. The store never loses objects or serves old content, because real stores guarantee that.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -19,7 +19,7 @@ use super::PauseSwitch;
 
 /// One-way latency of an operation, minimum and maximum.
 const HALF_MS: (u64, u64) = (5, 100);
-/// Percentage of operations that fail before they are done; as many fail afterwards.
+/// Percentage of operations that fail before they take effect. The same percentage fails afterwards.
 const FAILURES_PERCENT: u64 = 2;
 const URL: &str = "sim://bucket";
 
@@ -67,7 +67,7 @@ pub struct SimObjects {
 }
 
 impl SimObjects {
-    /// The view of a process that this switch can pause.
+    /// Creates the view of the bucket for a process that `pause_switch` can pause.
     pub fn new(bucket: Bucket, pause_switch: PauseSwitch, entropy: Entropy) -> Self {
         Self {
             bucket,
@@ -76,7 +76,7 @@ impl SimObjects {
         }
     }
 
-    /// One way of an operation.
+    /// Simulates one direction of an operation, the request or the response: it takes time and may fail.
     async fn pass(&self, operation: &'static str, name: &str) -> Result<(), ObjectsError> {
         self.pause_switch.open().await;
         let mut chance = self.entropy.clone();

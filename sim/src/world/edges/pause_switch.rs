@@ -9,7 +9,7 @@ use std::future::poll_fn;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
-/// Open at first. Clones share their state.
+/// Pauses and resumes a process's traffic. Traffic passes at first. Clones share their state.
 #[derive(Clone, Debug, Default)]
 pub struct PauseSwitch(Rc<RefCell<Inner>>);
 

@@ -1,4 +1,4 @@
-//! [`SimProber`]: simulated containers have no servers, and are always well.
+//! [`SimProber`]: lets every probe succeed, because simulated containers run no servers.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use kagero::agent::{HttpCheck, Verdict};
 use kagero::env::probe::Prober;
 
-/// Answers for all containers.
+/// A prober for which all containers are healthy.
 pub struct SimProber;
 
 #[async_trait(?Send)]

@@ -1,9 +1,9 @@
 //! [`FakeRuntime`]: a container runtime that only keeps records. Operations take simulated time; containers run until
 //! they are stopped.
 //!
-//! While a process is paused, its requests neither arrive nor continue: what it decided before the pause may happen
-//! after it. The engine stands still too, as if the whole machine did. A real engine would continue without its client,
-//! and finish earlier, never later.
+//! While a process is paused, its requests neither start nor make progress, so a request from before the pause may take
+//! effect after it. The container engine stands still too, as if the whole machine did. A real engine would continue
+//! without its client, and would finish earlier, never later.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
@@ -31,7 +31,7 @@ use crate::world::machine::Machine;
 
 /// Minimum time to create a sandbox; the maximum is three times this (measured with Docker: 200–225 ms on two cores).
 const SANDBOX_MS: u64 = 80;
-/// Minimum time to start a container in a ready sandbox; the maximum as above (74–88 ms there).
+/// Minimum time to start a container in a ready sandbox; the maximum is three times this (with Docker: 74–88 ms).
 const CONTAINER_MS: u64 = 40;
 /// Time between SIGTERM and the end of a container.
 const TERMINATE_MS: u64 = 20;
@@ -96,11 +96,11 @@ impl ContainerRuntime for FakeRuntime {
 
     async fn version(&self) -> Result<RuntimeVersion, VersionError> {
         self.awake().await;
-        let said = |text: &str| text.to_owned();
+        let owned = |text: &str| text.to_owned();
         Ok(RuntimeVersion {
-            runtime: said("fake://1"),
-            kernel: said("simulated"),
-            os_image: said("turmoil"),
+            runtime: owned("fake://1"),
+            kernel: owned("simulated"),
+            os_image: owned("turmoil"),
         })
     }
 

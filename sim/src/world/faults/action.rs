@@ -1,6 +1,6 @@
 //! [`DriverAction`]: what only the driver can do to the world. Scenarios and schedules ask for these actions.
 //!
-//! Actions have no durations: what begins a fault must also ask for its end.
+//! Actions have no durations: the code that requests the start of a fault must also request its end.
 
 use std::time::Duration;
 

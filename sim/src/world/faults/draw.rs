@@ -30,13 +30,13 @@ const PAUSE_MS: (u64, u64) = (200, 6_000);
 const LAST_MS: (u64, u64) = (100, 20_000);
 /// Duration of a pause, as in a stop-the-world collection or a live migration.
 const PAUSED_MS: (u64, u64) = (50, 8_000);
-/// One-way latency of a slow machine: from another continent's up to an election timeout.
+/// One-way latency of a slow machine: from an intercontinental latency up to an election timeout.
 const SLOW_MS: (u32, u32) = (20, 400);
 /// Rates of bad clocks, in percent. Real clocks err by a thousandth of this; larger errors find more bugs.
 const SKEW_PERCENT: (u32, u32) = (80, 125);
 /// How far a wall clock jumps when an administrator sets it.
 const JUMP_MS: (i32, i32) = (-30_000, 30_000);
-/// Maximum number of machines that vanish, start or are swizzled together.
+/// Maximum number of machines that vanish, start or are cut off in one group of faults.
 const GROUP_MAX: usize = 4;
 
 /// Parameters of a random schedule.
@@ -262,7 +262,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_seed_gives_its_schedule_and_all_kinds_are_drawn() {
+    fn a_seed_determines_the_schedule_and_all_kinds_are_drawn() {
         let shape = Shape::noticed(6);
         assert_eq!(draw(7, &shape), draw(7, &shape));
         assert_ne!(draw(7, &shape), draw(8, &shape));
@@ -276,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn notices_come_beside_the_same_other_faults() {
+    fn adding_notices_does_not_change_the_other_faults() {
         for seed in 0..40 {
             let with = draw(seed, &Shape::noticed(6));
             let others = with.faults().iter().copied();

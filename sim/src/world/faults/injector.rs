@@ -22,12 +22,12 @@ use crate::world::World;
 const WAIT: Duration = Duration::from_secs(8);
 /// A machine that is unreachable for longer may lose its pods: they are replaced after 15 s without a heartbeat, and
 /// the leader needs some seconds to reach the machine again.
-const UNHEARD_MAX: Duration = Duration::from_secs(8);
+const UNREACHABLE_MAX: Duration = Duration::from_secs(8);
 /// If two faults of a machine are closer together than this, the leader may see a single silence.
-const BREATH: Duration = Duration::from_secs(10);
+const FAULT_GAP_MIN: Duration = Duration::from_secs(10);
 
-/// Minimum time between another fault of a machine and a pause: a node that can do nothing between two pauses stands
-/// still for longer than the 11 s that README allows for.
+/// Minimum time between the end of a machine's fault and a pause. Without it, two pauses in a row could stop a node for
+/// longer than the 11 s that `deploy/README.md` assumes for unique pods.
 const PAUSE_REST: Duration = Duration::from_secs(1);
 
 /// How often to check whether a machine whose notice has run out can be taken away safely.
@@ -48,15 +48,15 @@ pub struct Injector {
     waiting: Vec<Planned>,
     rolling: Rolling,
     active: Vec<Active>,
-    /// When each machine could last be reached again.
-    heard_again: BTreeMap<String, Duration>,
+    /// When the last fault of each machine ended.
+    fault_ended_at: BTreeMap<String, Duration>,
 }
 
 /// The machines that a fault hits.
 #[derive(Debug)]
 struct Hit {
     machines: Vec<String>,
-    /// Those of them that may be unable to do their part as voters.
+    /// The machines among them that may be unable to work as voters.
     hampered: Vec<String>,
 }
 
@@ -78,7 +78,7 @@ impl Injector {
             waiting: Vec::new(),
             rolling: Rolling::default(),
             active: Vec::new(),
-            heard_again: BTreeMap::new(),
+            fault_ended_at: BTreeMap::new(),
         }
     }
 
@@ -104,7 +104,7 @@ impl Injector {
                 continue;
             }
             for machine in &over.hit.machines {
-                self.heard_again.insert(machine.clone(), now);
+                self.fault_ended_at.insert(machine.clone(), now);
             }
             return Some(undo(over.fault, &over.hit));
         }
@@ -149,7 +149,7 @@ impl Injector {
             Fault::Link => self.linked(found, world),
             fault => {
                 let machine = found.pop().filter(|_| found.is_empty())?;
-                let over = self.heard_again.get(&machine);
+                let over = self.fault_ended_at.get(&machine);
                 let rested = over.is_none_or(|over| *over + PAUSE_REST <= now);
                 let may = fault != Fault::Pause || rested;
                 let may = may && self.may_have(fault, &machine, world);
@@ -180,8 +180,8 @@ impl Injector {
         })
     }
 
-    /// Chooses two machines to separate, if the voters can do without either. If one of them leads, the other is the
-    /// one that cannot do its part; the remaining majority stays connected.
+    /// Chooses two machines to separate, if the voters keep their majority without either. If one of them leads, the
+    /// other counts as unable to vote; the remaining majority stays connected.
     fn linked(&self, pair: Vec<String>, world: &World) -> Option<Hit> {
         let safe = |name: &String| self.is_safe(std::slice::from_ref(name), world);
         if pair.len() != 2 || !pair.iter().all(safe) {
@@ -218,7 +218,7 @@ impl Injector {
         may && (!fault.hampers() || self.is_safe(&[name], world))
     }
 
-    /// Whether an active fault keeps this machine from doing its part as a voter.
+    /// Whether an active fault keeps this machine from working as a voter.
     fn is_hampered(&self, machine: &str) -> bool {
         let mut hampered = self.active.iter().flat_map(|active| &active.hit.hampered);
         hampered.any(|name| name == machine)
@@ -240,8 +240,8 @@ impl Injector {
         let part = role(&machine, world);
         world.count(&format!("notice: taken away as {part}"), 1);
         if noticed.fault == Fault::Notice(0) {
-            let heard = world.cloud().notice_heard_at(&machine).is_some();
-            world.count("notice: 0 s, heard", u64::from(heard));
+            let received = world.cloud().notice_received_at(&machine).is_some();
+            world.count("notice: 0 s, heard", u64::from(received));
         }
         world.note_at(now, &format!("{machine} is taken away as {part}"));
         let hit = || Hit::one(Fault::Lose, machine.clone());
@@ -257,13 +257,13 @@ impl Injector {
     fn begin(&mut self, planned: &Planned, hit: Hit, now: Duration, world: &World) -> DriverAction {
         let Planned { fault, for_ms, .. } = *planned;
         world.count(&format!("pattern: {}", planned.pattern.name()), 1);
-        let whom = hit.machines.join("+");
-        world.note_at(now, &format!("planned {planned} hits {whom}"));
+        let machine_names = hit.machines.join("+");
+        world.note_at(now, &format!("planned {planned} hits {machine_names}"));
         let noticed = notice_of(planned, world.plan().seed);
         for machine in &hit.machines {
-            let heard = self.heard_again.get(machine);
-            let again = heard.is_some_and(|heard| now < *heard + BREATH);
-            if noticed.is_some() || fault.hampers() && (millis(for_ms) > UNHEARD_MAX || again) {
+            let fault_end = self.fault_ended_at.get(machine);
+            let again = fault_end.is_some_and(|fault_end| now < *fault_end + FAULT_GAP_MIN);
+            if noticed.is_some() || fault.hampers() && (millis(for_ms) > UNREACHABLE_MAX || again) {
                 world.allow_container_ends(machine);
             }
         }

@@ -132,7 +132,7 @@ impl Links {
     }
 }
 
-/// Ends one fault between these machines; an equal one may have begun meanwhile, and stays.
+/// Ends one fault between these machines. A second, equal fault may have begun meanwhile; it stays active.
 fn end_one(all: &mut Vec<BTreeSet<String>>, names: &[String]) {
     let names = names.iter().cloned().collect();
     let found = all.iter().position(|group| *group == names);

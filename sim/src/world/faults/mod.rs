@@ -56,9 +56,9 @@ pub enum Target {
     Leader,
     /// One of the voters that do not lead, by number (modulo how many there are).
     Follower(u8),
-    /// One of the members that do not vote, by number (likewise).
+    /// One of the members that do not vote, by number (modulo how many there are).
     Learner(u8),
-    /// One of the machines without a replica, by number (likewise).
+    /// One of the machines without a replica, by number (modulo how many there are).
     Worker(u8),
     /// The machine of this number, from 1.
     Machine(u8),
@@ -173,7 +173,7 @@ impl Fault {
         }
     }
 
-    /// Whether a voter with this fault may be unable to do its part.
+    /// Whether this fault may keep a voter from working.
     pub fn hampers(self) -> bool {
         !matches!(self, Self::Skew { .. } | Self::Notice(_))
     }

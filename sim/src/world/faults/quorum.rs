@@ -1,7 +1,7 @@
 //! Decides which machines may fail now without taking a majority of the voters. Every random schedule relies on it.
 //!
 //! It is pessimistic: a fault is allowed only if every configuration that may still become valid keeps a majority. A
-//! configuration is valid from the moment when it stands in a leader's log. An older one becomes valid again if that
+//! configuration is valid as soon as it is in a leader's log. An older one becomes valid again if that
 //! leader is lost before it could replicate the newer one. So this looks at the configurations of all living replicas
 //! of the newest term.
 

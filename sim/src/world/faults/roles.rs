@@ -64,7 +64,7 @@ fn led(world: &World) -> Option<(String, Arc<Configuration>)> {
     Some((leader, configuration?))
 }
 
-/// The machines that a target means now; there may be none.
+/// Resolves a target to the machines that currently match it; there may be none.
 pub fn find(target: Target, world: &World) -> Vec<String> {
     let named = |number: u8| {
         let mut machines = world.machines();
@@ -82,7 +82,7 @@ pub fn find(target: Target, world: &World) -> Vec<String> {
 fn in_part(target: Target, world: &World) -> Option<String> {
     let (leader, configuration) = led(world)?;
     let incarnations = world.incarnations();
-    let those = |wanted: &dyn Fn(&PeerId) -> bool| -> Vec<String> {
+    let machines_where = |wanted: &dyn Fn(&PeerId) -> bool| -> Vec<String> {
         let others = incarnations.iter().filter(|(name, _)| **name != leader);
         let wanted = others.filter(|(_, id)| wanted(id));
         wanted.map(|(name, _)| name.clone()).collect()
@@ -91,9 +91,12 @@ fn in_part(target: Target, world: &World) -> Option<String> {
     let is_learner = |id: &PeerId| configuration.learners.contains(id);
     let (all, number) = match target {
         Target::Leader => return Some(leader),
-        Target::Follower(number) => (those(&is_voter), number),
-        Target::Learner(number) => (those(&is_learner), number),
-        Target::Worker(number) => (those(&|id| !is_voter(id) && !is_learner(id)), number),
+        Target::Follower(number) => (machines_where(&is_voter), number),
+        Target::Learner(number) => (machines_where(&is_learner), number),
+        Target::Worker(number) => (
+            machines_where(&|id| !is_voter(id) && !is_learner(id)),
+            number,
+        ),
         Target::Machine(_) | Target::Machines(_) => unreachable!("was found by its name"),
     };
     let at = usize::from(number).checked_rem(all.len())?;

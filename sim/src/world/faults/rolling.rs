@@ -102,8 +102,8 @@ impl Rolling {
         later: impl Iterator<Item = &'a Planned>,
         may: impl Fn(&str) -> bool,
     ) -> Option<Turn> {
-        let (came, planned) = *self.turns.front()?;
-        if !self.look_back(now, world) {
+        let (due_at, planned) = *self.turns.front()?;
+        if !self.may_continue(now, world) {
             return None;
         }
         if self.left.is_empty() {
@@ -128,7 +128,7 @@ impl Rolling {
                 });
                 Some(Turn::Restart(planned, machine))
             }
-            first if now >= came.max(self.free) + WAIT => {
+            first if now >= due_at.max(self.free) + WAIT => {
                 self.left.remove(first.map_or(0, |(at, _)| at));
                 self.turns.pop_front();
                 self.free = now;
@@ -139,7 +139,7 @@ impl Rolling {
     }
 
     /// Whether the upgrade can continue: the previous machine is Ready again, or has taken too long.
-    fn look_back(&mut self, now: Duration, world: &World) -> bool {
+    fn may_continue(&mut self, now: Duration, world: &World) -> bool {
         let Some(before) = &self.before else {
             return true;
         };

@@ -29,7 +29,7 @@ pub(super) fn voters(ids: &[u64]) -> Configuration {
 }
 
 /// A new voter that has done nothing yet.
-pub(super) fn founder(id: u64, ids: &[u64]) -> Raft {
+pub(super) fn new_voter(id: u64, ids: &[u64]) -> Raft {
     let start = Start::Bootstrap(voters(ids));
     let entropy = StdRng::seed_from_u64(id);
     Raft::new(
@@ -54,25 +54,25 @@ pub(super) fn envelope(from: u64, to: u64, term: Term, message: Message) -> Enve
 }
 
 /// Delivers a message to a core and ignores the answer.
-pub(super) fn tell(raft: &mut Raft, from: u64, term: Term, message: Message) {
+pub(super) fn deliver(raft: &mut Raft, from: u64, term: Term, message: Message) {
     let to = raft.id().0;
     raft.step(Input::Message(envelope(from, to, term, message)), LATER);
 }
 
 /// A voter that all others have elected: it leads term 2, whose first entry has index 2.
 pub(super) fn leader(id: u64, ids: &[u64]) -> Raft {
-    let mut raft = founder(id, ids);
+    let mut raft = new_voter(id, ids);
     raft.step(Input::Tick, LATER);
     for from in ids.iter().copied().filter(|from| *from != id) {
         let granted = Message::PreVoteReply {
             term: BOOTSTRAP_TERM,
             granted: true,
         };
-        tell(&mut raft, from, BOOTSTRAP_TERM, granted);
+        deliver(&mut raft, from, BOOTSTRAP_TERM, granted);
     }
     for from in ids.iter().copied().filter(|from| *from != id) {
         let term = raft.term();
-        tell(&mut raft, from, term, Message::VoteReply { granted: true });
+        deliver(&mut raft, from, term, Message::VoteReply { granted: true });
     }
     assert_eq!((raft.role(), raft.term()), (Role::Leader, 2));
     raft
@@ -89,7 +89,7 @@ pub(super) fn entry(index: Index, term: Term, text: &'static str) -> Entry {
 
 /// One of three voters, led by n9, with these entries, committed up to this index.
 pub(super) fn follower(id: u64, entries: &[Entry], commit: Index) -> Raft {
-    let mut raft = founder(id, &[id, 8, 9]);
+    let mut raft = new_voter(id, &[id, 8, 9]);
     let term = entries.last().map_or(BOOTSTRAP_TERM, |last| last.term);
     let append = Message::Append {
         prev: BOOTSTRAP_INDEX,
@@ -98,7 +98,7 @@ pub(super) fn follower(id: u64, entries: &[Entry], commit: Index) -> Raft {
         round: 0,
         entries: entries.to_vec(),
     };
-    tell(&mut raft, 9, term, append);
+    deliver(&mut raft, 9, term, append);
     assert_eq!(
         raft.log().last(),
         BOOTSTRAP_INDEX + entries.len() as Index,
@@ -108,7 +108,7 @@ pub(super) fn follower(id: u64, entries: &[Entry], commit: Index) -> Raft {
 }
 
 /// A step that a test can modify before a checker sees it.
-pub(super) struct Made {
+pub(super) struct TestStep {
     pub raft: Raft,
     pub before: Before,
     pub cause: Cause,
@@ -118,7 +118,7 @@ pub(super) struct Made {
     pub config: Config,
 }
 
-impl Made {
+impl TestStep {
     /// A step that did nothing.
     pub(super) fn of(raft: Raft) -> Self {
         Self {
@@ -174,10 +174,10 @@ impl Made {
 }
 
 /// A history with these initial voters and the current logs of these cores.
-pub(super) fn remembered(ids: &[u64], rafts: &[&Raft]) -> History {
+pub(super) fn history_with(ids: &[u64], rafts: &[&Raft]) -> History {
     let mut history = History::new(voters(ids));
     for raft in rafts {
-        let newborn = founder(raft.id().0, ids);
+        let newborn = new_voter(raft.id().0, ids);
         history.begin(raft.id(), &newborn);
         let cause = Cause {
             writes_after: Some(BOOTSTRAP_INDEX),

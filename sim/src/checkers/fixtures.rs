@@ -46,9 +46,9 @@ pub(super) fn record(revision: Revision, mark: &str) -> Record {
     }
 }
 
-/// A history with these changes; those of one revision must be neighbours.
+/// A history with these changes. Changes of the same revision must be adjacent.
 pub(super) fn made(changes: &[Made<'_>]) -> AppliedHistory {
-    let mut truth = AppliedHistory::default();
+    let mut applied_history = AppliedHistory::default();
     let event = |(revision, name, was, is): &Made<'_>| Event {
         revision: *revision,
         key: Arc::from(format!("{WATCHED}{name}")),
@@ -57,9 +57,9 @@ pub(super) fn made(changes: &[Made<'_>]) -> AppliedHistory {
     };
     for changes in changes.chunk_by(|one, next| one.0 == next.0) {
         let events: Vec<Event> = changes.iter().map(event).collect();
-        truth.add("n1", &events).expect("made once");
+        applied_history.add("n1", &events).expect("made once");
     }
-    truth
+    applied_history
 }
 
 /// The initial state of an epoch: names, revisions of the last change, marks.
@@ -117,7 +117,7 @@ pub(super) fn store(objects: &[(&str, &str)]) -> Store {
     store
 }
 
-/// The published state of a node with this store; it leads in this term or not.
+/// The published state of a node with this store and term; `leads` is true for the leader.
 pub(super) fn known(id: u64, (term, leads): (Term, bool), store: &Store) -> ClusterView {
     let soft_state = SoftState {
         cluster: ClusterId { id: 7, epoch: 0 },
