@@ -1,5 +1,5 @@
-//! Memory of the leader's cache: all its actors read one copy of ten thousand decoded pods, not one copy each. Also the
-//! total memory for a given state, for which the default of `--state-quota` must leave room.
+//! Measures the memory of the leader's cache: all its actors must share one copy of ten thousand decoded pods. Also
+//! measures the total memory for a state of a given size, which the default of `--state-quota` must allow for.
 
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
 #![cfg(target_os = "linux")]
@@ -101,7 +101,7 @@ fn put_all(store: &mut Store) -> Vec<Event> {
     events.collect()
 }
 
-/// Number of changes that the cache takes in at once, while readers still have the state before them.
+/// Number of changes that the cache applies at once, while readers still hold the previous state.
 const BATCH: usize = 100;
 
 #[test]
@@ -174,7 +174,7 @@ fn volumes(at: u64) -> Operation {
     }
 }
 
-/// Shows why the leader also checks its process's memory: no factor is right for all objects.
+/// Shows why the leader also checks its process's memory: the ratio of decoded to stored size depends on the object.
 #[test]
 fn some_objects_take_much_more_decoded_than_stored() {
     let mut store = Store::new();
@@ -193,7 +193,7 @@ fn some_objects_take_much_more_decoded_than_stored() {
 }
 
 /// Prints and checks the memory of a leader that stores such objects, decodes them, and encodes a snapshot.
-fn measure(what: &str, count: u64, object: fn(u64) -> Operation) {
+fn measure(label: &str, count: u64, object: fn(u64) -> Operation) {
     let mut store = Store::new();
     store.apply(&command(1, object(u64::from(u32::MAX))));
     let before = resident_bytes();
@@ -201,7 +201,7 @@ fn measure(what: &str, count: u64, object: fn(u64) -> Operation) {
         let Operation::Put { key, value } = object(at) else {
             unreachable!("objects are put");
         };
-        // Copy the value, because values from the Raft log have an allocation of their own size too.
+        // Copy the value, because each value from the Raft log is also a separate allocation of its exact size.
         let value = Bytes::copy_from_slice(&value);
         store.apply(&command(at + 2, Operation::Put { key, value }));
     }
@@ -211,31 +211,31 @@ fn measure(what: &str, count: u64, object: fn(u64) -> Operation) {
     let snapshot = store.snapshot().encode();
     let all = resident_bytes() - before;
     println!(
-        "{count} {what}: {} counted; {} stored, {} decoded, {} as a snapshot; {:.1} times in all",
+        "{count} {label}: {} counted; {} stored, {} decoded, {} as a snapshot; {:.1} times in all",
         mib(used),
         mib(stored),
         mib(decoded),
         mib(all - stored - decoded),
         all as f64 / used as f64
     );
-    assert!(stored < used + used / 4, "{what}: more than is counted");
-    assert!(all < 8 * used, "{what}: more than the default leaves");
+    assert!(stored < used + used / 4, "{label}: more than is counted");
+    assert!(all < 8 * used, "{label}: more than the default leaves");
     drop((cache, snapshot));
 }
 
 // One measurement per test: a process reuses freed memory, so a second one would see no growth.
 
 #[test]
-fn a_leader_of_pods_takes_less_than_eight_times_its_state() {
+fn a_leader_with_pods_needs_less_than_eight_times_its_state() {
     measure("pods", PODS, pod);
 }
 
 #[test]
-fn a_leader_of_the_smallest_objects_does() {
+fn a_leader_with_the_smallest_objects_needs_less_than_eight_times_its_state() {
     measure("smallest objects", 100_000, smallest);
 }
 
 #[test]
-fn a_leader_of_the_largest_objects_does() {
+fn a_leader_with_the_largest_objects_needs_less_than_eight_times_its_state() {
     measure("largest objects", 100, largest);
 }

@@ -1,4 +1,5 @@
-//! The command line: exit codes, standard output and standard error, and the priority of settings' sources.
+//! Tests the command line: exit codes, standard output and standard error, and the precedence of flags, environment
+//! and configuration file.
 
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
 
@@ -51,7 +52,7 @@ fn help_shows_examples_and_hides_what_is_internal() {
 }
 
 #[test]
-fn bad_usage_ends_with_2_and_names_flag_and_value() {
+fn bad_usage_exits_with_2_and_names_flag_and_value() {
     let table: [(&[&str], &[&str]); 17] = [
         (
             &["run", "--init", "--auto-recover"],
@@ -236,7 +237,7 @@ fn a_node_survives_a_closed_standard_error() {
 }
 
 #[test]
-fn a_closed_standard_output_is_no_failure() {
+fn a_closed_standard_output_is_not_a_failure() {
     for arguments in [&["completion", "bash"][..], &["version"]] {
         let mut command = Command::new(env!("CARGO_BIN_EXE_kagero"))
             .args(arguments)

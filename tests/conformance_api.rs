@@ -1,5 +1,5 @@
-//! Kubernetes' conformance tests that need only the API, each as a test of our own that has its name. Those that run a pod
-//! are in `conformance_pods`, those about watches and long lists in `http_lists`.
+//! Our versions of Kubernetes' conformance tests that need only the API; each is named after the original. Tests that
+//! run a pod are in `conformance_pods`, and tests of watches and long lists are in `http_lists`.
 
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
 
@@ -183,7 +183,7 @@ async fn volumeattachment_status() {
     .await;
 }
 
-/// What is immutable cannot change, but its labels can, and it can be deleted.
+/// The data of an immutable object cannot change, but its labels can, and it can be deleted.
 macro_rules! immutable {
     ($($row:ident: $uri:ident;)*) => {$(
         #[actix::test]
@@ -295,16 +295,16 @@ async fn strict_typed_unknown_duplicate_and_strict_typed_unknown_metadata() {
             .unwrap()
             .to_owned()
     };
-    let said = refused(
+    let printed = refused(
         "",
         r#""unknownField": "foo", "replicas": 2, "replicas": 3,"#,
     )
     .await;
     let expected = r#"strict decoding error: unknown field "spec.unknownField", duplicate field "spec.replicas""#;
-    assert!(said.contains(expected), "{said}");
-    let said = refused(r#", "unknownMeta": "foo""#, "").await;
+    assert!(printed.contains(expected), "{printed}");
+    let printed = refused(r#", "unknownMeta": "foo""#, "").await;
     let expected = r#"strict decoding error: unknown field "metadata.unknownMeta""#;
-    assert!(said.contains(expected), "{said}");
+    assert!(printed.contains(expected), "{printed}");
 }
 
 #[actix::test]

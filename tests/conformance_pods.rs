@@ -1,5 +1,6 @@
-//! Kubernetes' conformance tests that need a pod which runs, each as a test of our own that has its name. The pods run in
-//! Kagero's own containers, which need root. Restarts, init containers and probes are in `src/agent/testscripts`.
+//! Our versions of Kubernetes' conformance tests that need a running pod; each is named after the original. The pods
+//! run in Kagero's own containers, which need root. Restarts, init containers and probes are tested in
+//! `src/agent/testscripts`.
 
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
 

@@ -102,22 +102,22 @@ fn accepted_by_systemd(name: &str) {
     let directory = tempfile::tempdir().unwrap();
     let copy = directory.path().join("kagero.service");
     fs::write(&copy, unit.replace(installed, env!("CARGO_BIN_EXE_kagero"))).unwrap();
-    let said = Command::new("systemd-analyze")
+    let printed = Command::new("systemd-analyze")
         .arg("verify")
         .arg(&copy)
         .output();
-    let said = said.expect("systemd-analyze is here: tests/run installs it");
-    let said = (
-        said.status.success(),
-        String::from_utf8_lossy(&said.stderr).into_owned(),
+    let printed = printed.expect("systemd-analyze is here: tests/run installs it");
+    let printed = (
+        printed.status.success(),
+        String::from_utf8_lossy(&printed.stderr).into_owned(),
     );
-    assert_eq!(said, (true, String::new()));
+    assert_eq!(printed, (true, String::new()));
 }
 
 const FLAGS_BEGIN: &str = "do not edit -->\n";
 const FLAGS_END: &str = "<!-- end of flags -->\n";
 
-/// A command's flags as a table: flag, default, help. Then those of its own commands.
+/// A command's flags as a table (flag, default, help), followed by the tables of its subcommands.
 fn flags_of(command: &clap::Command, parents: &str) -> String {
     let about = command.get_about().unwrap();
     let name = format!("{parents} {}", command.get_name());
@@ -208,7 +208,7 @@ fn flags_in_the_readme_are_the_programs() {
 }
 
 #[test]
-fn the_user_data_for_new_machines_is_whole_once_its_placeholders_are_replaced() {
+fn the_user_data_for_new_machines_is_complete_once_its_placeholders_are_replaced() {
     let mut text = fs::read_to_string("deploy/cloud-init.yaml").unwrap();
     for (placeholder, value) in [
         ("SECRET", "kagero-secret"),

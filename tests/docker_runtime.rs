@@ -16,7 +16,7 @@ use kagero::agent::{Volume, VolumeContent};
 use kagero::env::docker::{DockerOptions, DockerRuntime, Program};
 use kagero::env::runtime::{ContainerRuntime, LogQuery};
 
-use pods::{BUSYBOX, PATIENCE, container, docker, ended, import_image, log, mount, pod, sandbox};
+use pods::{BUSYBOX, TIMEOUT, container, docker, ended, import_image, log, mount, pod, sandbox};
 
 /// Removes a test's containers from the engine, also after a failure.
 struct CleanUp(String);
@@ -98,7 +98,7 @@ async fn no_container_gets_the_machines_files_by_a_link_in_a_volume() {
     assert_eq!(status.trim(), "running");
 }
 
-/// A broken event stream raises the counter each second, so silence proves that the stream is open.
+/// A broken event stream increments the counter every second, so an unchanged counter proves that the stream is open.
 #[actix_web::test]
 async fn the_engines_event_stream_reports_only_real_changes() {
     const QUIET: Duration = Duration::from_secs(3);
@@ -110,12 +110,12 @@ async fn the_engines_event_stream_reports_only_real_changes() {
     let id = runtime.start_container(&spec).await.unwrap().id;
     let mut changed = runtime.changed();
     let settled = async {
-        // The events of the two starts come first, at any time.
-        while let Ok(told) = tokio::time::timeout(QUIET, changed.changed()).await {
-            told.unwrap();
+        // First skip the events of the two starts, which may arrive late.
+        while let Ok(notification) = tokio::time::timeout(QUIET, changed.changed()).await {
+            notification.unwrap();
         }
     };
-    tokio::time::timeout(PATIENCE, settled)
+    tokio::time::timeout(TIMEOUT, settled)
         .await
         .expect("nothing changes, nothing is told");
     docker(&["kill", &id]);
@@ -154,9 +154,9 @@ async fn an_image_of_the_program_has_its_entry_point() {
     docker(&["rmi", &image]);
 }
 
-/// Three builds: the second equals the first, the third does not.
+/// Builds the image three times: the second build equals the first, the third does not.
 #[actix_web::test]
-async fn a_build_replaces_the_image_of_the_one_before() {
+async fn a_build_replaces_the_image_of_the_previous_build() {
     const NAME: &str = "kagero.test/builds";
     let dir = tempfile::tempdir().unwrap();
     let program = dir.path().join("busybox");

@@ -94,7 +94,7 @@ fn kubectl_manages_a_deployment() {
     dev.stop();
 }
 
-/// All nodes take pods, their APIs agree, and a watch follows.
+/// All nodes run pods, their APIs give the same answers, and a watch receives the changes.
 #[test]
 fn two_schedulable_nodes() {
     let dev = with_web(3);
@@ -236,7 +236,7 @@ impl Victim {
 fn a_killed_agent_comes_back_and_adopts_its_pods() {
     let dev = with_web(3);
     let pods = running(&dev, 3).unwrap();
-    let (told, alive) = (containers(&pods), processes(&pods));
+    let (reported, alive) = (containers(&pods), processes(&pods));
     assert!(alive.values().all(|pids| pids.len() == 1), "{alive:?}");
     for leads in [false, true] {
         let nodes = dev.nodes();
@@ -264,7 +264,7 @@ fn a_killed_agent_comes_back_and_adopts_its_pods() {
         dev.must(&["wait", "pod/next", "--for=condition=Ready", "--timeout=30s"]);
         dev.must(&["delete", "pod", "next"]);
         let pods = running(&dev, 3).unwrap();
-        assert_eq!(containers(&pods), told, "same containers, no restart");
+        assert_eq!(containers(&pods), reported, "same containers, no restart");
         assert_eq!(processes(&pods), alive, "same processes");
     }
     dev.stop();
@@ -358,11 +358,11 @@ struct Writer {
 
 impl Writer {
     const PERIOD: Duration = Duration::from_millis(20);
-    const PATIENCE: Duration = Duration::from_millis(300);
+    const TIMEOUT: Duration = Duration::from_millis(300);
     const PATH: &'static str = "/api/v1/namespaces/default/configmaps";
 
     fn new(addresses: &[String]) -> Self {
-        let patient = |address: &String| client(address).with_deadline(Self::PATIENCE);
+        let patient = |address: &String| client(address).with_deadline(Self::TIMEOUT);
         Self {
             clients: addresses.iter().map(patient).collect(),
             acknowledged: Vec::new(),
@@ -525,14 +525,14 @@ fn settings_reach_a_pod_as_environment_and_files() {
 }
 
 #[test]
-fn settings_reach_a_pod_on_docker_and_an_absent_image_is_told() {
+fn settings_reach_a_pod_on_docker_and_an_absent_image_is_reported() {
     busybox_image();
     let dev = with_settings("docker");
     dev.must(&["run", "absent", "--image=registry.invalid/absent:1"]);
     until("its image is said to be absent", SOON, || {
         let described = dev.must(&["describe", "pod", "absent"]);
-        let told = described.contains("Failed to pull image \"registry.invalid/absent:1\"");
-        told.then_some(()).ok_or(described)
+        let reported = described.contains("Failed to pull image \"registry.invalid/absent:1\"");
+        reported.then_some(()).ok_or(described)
     });
     dev.must(&["delete", "pod", "absent"]);
     dev.stop();

@@ -26,13 +26,13 @@ const CLEANED_WITHIN: Duration = Duration::from_secs(30);
 /// A container that the engine was creating is listed within this time.
 const APPEARED_WITHIN: Duration = Duration::from_secs(3);
 
-/// The id of a user without any rights.
+/// The id of the user `nobody`, who has no privileges.
 const NOBODY: u32 = 65_534;
 
 /// Runs the program with a runtime directory of its own, in memory, so that leftovers are visible.
 struct Stage {
     runtime: TempDir,
-    /// A directory with a copy of the program, if that runs as a user who may use Docker but is not root.
+    /// A directory with a copy of the program. It is set if the program runs as a non-root user with access to Docker.
     home: Option<TempDir>,
 }
 
@@ -45,7 +45,7 @@ impl Stage {
         }
     }
 
-    /// Root's directories may be closed to that user, so it gets its own.
+    /// Runs the program as a non-root user. That user may not be able to read root's directories, so it gets its own.
     fn without_root() -> Self {
         let [runtime, home] = ["/dev/shm", "/tmp"].map(|parent| {
             let directory = tempfile::tempdir_in(parent).unwrap();
@@ -172,7 +172,7 @@ fn plays(stage: Stage, runtime: &str) {
             .lines()
             .find(|line| line.trim_start().starts_with(node));
         let line = line.unwrap_or_else(|| panic!("no line of {node} in:\n{report}"));
-        // Kagero's own runtime writes which images and containers there are, as Docker does in its processes.
+        // Kagero's own runtime writes its lists of images and containers to disk. Docker does that in its own processes.
         assert!(
             line.ends_with(" 0 bytes") || runtime == "kagero",
             "the control plane wrote to disk: {line}"
@@ -210,11 +210,18 @@ fn a_user_of_docker_gets_pages_and_names_from_dev_and_leaves_nothing() {
         let mut dev = stage.command("dev");
         dev.args(["--nodes", "1", "--kubeconfig", "config"]);
         let mut dev = dev.stderr(fs::File::create(&log).unwrap()).spawn().unwrap();
-        let said = || fs::read_to_string(&log).unwrap();
+        let printed = || fs::read_to_string(&log).unwrap();
         until("dev is ready", FORMED_WITHIN, || {
-            said().contains("n1 leads").then_some(()).ok_or_else(said)
+            printed()
+                .contains("n1 leads")
+                .then_some(())
+                .ok_or_else(printed)
         });
-        assert!(said().contains("a helper container gives"), "{}", said());
+        assert!(
+            printed().contains("a helper container gives"),
+            "{}",
+            printed()
+        );
         assert_eq!(fs::metadata(&kubeconfig).unwrap().uid(), NOBODY);
         let mut kubectl = Command::new("kubectl");
         kubectl.env("KUBECONFIG", &kubeconfig).env("HOME", files);
@@ -229,7 +236,7 @@ fn a_user_of_docker_gets_pages_and_names_from_dev_and_leaves_nothing() {
             is_page.then_some(()).ok_or_else(|| format!("{output:?}"))
         });
         signal(dev.id(), end);
-        assert_eq!(dev.wait().unwrap().code(), code, "{}", said());
+        assert_eq!(dev.wait().unwrap().code(), code, "{}", printed());
         until("the cluster is removed", CLEANED_WITHIN, || {
             let files = fs::read_dir(stage.runtime.path()).unwrap().count();
             let script =
@@ -238,7 +245,7 @@ fn a_user_of_docker_gets_pages_and_names_from_dev_and_leaves_nothing() {
             let is_clean = files == 0 && left.stdout.is_empty();
             is_clean
                 .then_some(())
-                .ok_or_else(|| format!("{left:?} {}", said()))
+                .ok_or_else(|| format!("{left:?} {}", printed()))
         });
         stage.assert_empty();
     }
@@ -300,7 +307,7 @@ fn an_unavailable_image_ends_the_demo_early() {
 
 /// The engine does not list a container while it creates it, so each run ends while some are being created.
 #[test]
-fn however_far_it_is_with_docker_its_end_leaves_nothing() {
+fn stopping_it_at_any_point_leaves_nothing_in_docker() {
     for begun in [1, 4, 9, 16] {
         let stage = Stage::new();
         let mut demo = stage.demo_with_containers("12", begun);
@@ -335,8 +342,8 @@ fn the_next_start_removes_what_a_killed_demo_left() {
         .output()
         .unwrap();
     let progress = String::from_utf8(next.stderr).unwrap();
-    let told = "removed what a killed cluster left: ";
-    assert_eq!(progress.matches(told).count(), 1, "{progress}");
+    let expected_line = "removed what a killed cluster left: ";
+    assert_eq!(progress.matches(expected_line).count(), 1, "{progress}");
     stage.assert_empty();
 }
 

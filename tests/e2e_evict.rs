@@ -20,11 +20,10 @@ use machines::{Machines, free_addresses};
 
 /// The time between notice and termination: the shortest that clouds give.
 const NOTICE: Duration = Duration::from_secs(30);
-/// Maximum time of a leadership transfer, on a machine that is busy with a debug build; an election by timeout takes
-/// longer.
+/// Maximum time of a leadership transfer with a debug build on a busy machine. An election by timeout takes longer.
 const HAND_OVER_MAX: Duration = Duration::from_millis(450);
 /// How often to check for a new leader.
-const LOOK: Duration = Duration::from_millis(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Starts four nodes, of which three vote, and three web servers; returns the leader's name too.
 fn four() -> (Machines, String) {
@@ -85,7 +84,7 @@ async fn leads(apis: &[String]) -> Timestamp {
             }
         }
         assert!(Instant::now() < deadline, "no other node leads");
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -180,7 +179,7 @@ fn a_leader_transfers_its_leadership_on_sigterm() {
     machines.must(through, &["delete", "deployment", "web"]);
 }
 
-/// A database of one pod, which adds a line to its file at each start. The volume follows it.
+/// A database of one pod, which adds a line to its file at each start. The volume moves with the pod.
 const DATABASE: &str = r#"apiVersion: apps/v1
 kind: StatefulSet
 metadata: {name: db}
@@ -220,7 +219,7 @@ fn a_volume_follows_its_pod_from_a_machine_with_notice() {
     let manifest = files.path().join("database.yaml");
     std::fs::write(&manifest, DATABASE).unwrap();
     machines.must("n1", &["apply", "-f", manifest.to_str().unwrap()]);
-    // The pod's node, once it has found this many lines.
+    // Returns the pod's node, once the pod has found this number of lines in its file.
     let runs = |through: &str, lines: &str, not_on: &str| {
         let pods = machines.list(through, &["pods"]);
         let pod = pods.iter().find(|pod| is_running(pod)).ok_or_else(|| {

@@ -1,6 +1,6 @@
-//! Certificates for Ingresses, ordered from a real ACME server: the first one, its renewal, and one that is refused.
+//! Tests certificates for Ingresses with a real ACME server: the first certificate, its renewal, and a refused order.
 //!
-//! What the proxy does with requests is tested beside the code, in `src/ingress` and `src/actors/ingress`.
+//! The proxy's handling of requests is tested beside the code, in `src/ingress` and `src/actors/ingress`.
 
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
 
@@ -21,20 +21,22 @@ use pebble::{Pebble, REFUSED_HOST};
 use serde_json::json;
 use tempfile::NamedTempFile;
 
-/// Forming a cluster, an order with two questions, and a few requests that Pebble refuses to see what clients do.
+/// Time limit for forming a cluster and an order with two challenges. Pebble also rejects a few requests on purpose, to
+/// test clients' retries.
 const ISSUED_WITHIN: Duration = Duration::from_secs(120);
 const HOST: &str = "web.example.com";
 
 /// Two nodes with the same ACME server, and Pebble.
 struct Cluster {
     machines: Machines,
-    /// HTTPS of each node.
+    /// The HTTPS address of each node.
     https: [String; 2],
     pebble: Pebble,
 }
 
 impl Cluster {
-    /// Every name is this machine's. Pebble asks the second node, although the first one leads and orders.
+    /// Starts the servers. Every DNS name resolves to this machine. Pebble sends its challenges to the second node,
+    /// although the first node is the leader and orders the certificates.
     fn start() -> Self {
         let [
             a,
@@ -89,8 +91,8 @@ impl Cluster {
         });
     }
 
-    /// Asks each node for the page as a client that trusts Pebble. Each answer ends with the certificates that it got. The error
-    /// says why one is not trusted.
+    /// Requests the page from each node, as a client that trusts Pebble. Each result ends with the certificates that
+    /// the client received. An error explains why a certificate is not trusted.
     fn ask_all(&self) -> Result<Vec<String>, String> {
         let page = |place: &String| {
             let mut curl = Command::new("curl");

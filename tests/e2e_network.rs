@@ -1,7 +1,8 @@
-//! Pods, Services and names on machines with networks of their own, by real requests. Needs root.
+//! Tests pods, Services and DNS with real requests, on machines that have their own network namespaces. Needs root.
 //!
-//! The checks that are named like Kubernetes' conformance tests demand the same. Many share a cluster, whose start costs most. The kernel's rules are tested faster
-//! in `src/pod_network/tests`, what is written into them in `src/actors/services`.
+//! A check that is named after one of Kubernetes' conformance tests has the same requirements. Many checks share a
+//! cluster, because starting one takes most of the time. Faster tests cover the kernel's rules
+//! (`src/pod_network/tests`) and their content (`src/actors/services`).
 
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
 
@@ -61,7 +62,7 @@ fn cluster(setup: Setup) -> Lab {
     cluster_on(Lab::new(NODES, setup))
 }
 
-/// The same on machines that exist. Each pod has the labels `app: web` and `name`.
+/// Like [`cluster`], on existing machines. Each pod has the labels `app: web` and `name`.
 fn cluster_on(mut lab: Lab) -> Lab {
     (1..=NODES).for_each(|number| lab.start(number));
     ranges(&lab);
@@ -90,7 +91,7 @@ fn http(address: &str) -> String {
     SocketAddr::new(address.parse().unwrap(), 80).to_string()
 }
 
-/// Makes a test of checks that share a cluster.
+/// Generates one test from several checks that share a cluster.
 #[macro_export]
 macro_rules! in_one_cluster {
     ($($check:ident)+: $test:ident $start:expr;) => {
@@ -102,7 +103,7 @@ macro_rules! in_one_cluster {
     };
 }
 
-/// Every pod, and one on the host's network, asks every pod at each of its addresses.
+/// Every pod, including one on the host's network, sends a request to every address of every pod.
 fn all_reach_all(lab: &Lab) {
     let both = |pod: String| {
         format!(
@@ -114,12 +115,12 @@ fn all_reach_all(lab: &Lab) {
     let pods = PODS.into_iter().flat_map(|pod| addresses(lab, pod));
     let script: String = pods.map(both).collect();
     for from in PODS.into_iter().chain(["host"]) {
-        let said = until("all answer", SOON, || lab.run_in(from, &script));
-        let said: Vec<_> = said.lines().collect();
+        let printed = until("all answer", SOON, || lab.run_in(from, &script));
+        let printed: Vec<_> = printed.lines().collect();
         let all = PODS
             .into_iter()
             .flat_map(|pod| vec![pod; 2 * lab.setup.pods.len()]);
-        assert_eq!(said, all.collect::<Vec<_>>(), "{from}");
+        assert_eq!(printed, all.collect::<Vec<_>>(), "{from}");
     }
 }
 
@@ -136,7 +137,7 @@ fn serve_on_host(lab: &Lab) {
     assert_eq!(addresses(lab, "host"), own.collect::<Vec<_>>());
 }
 
-/// Also while a node's process is away, and after it is back.
+/// Pods reach each other, even while a node's process is stopped and after it has restarted.
 fn pods_reach_each_other(lab: &mut Lab) {
     let given = ranges(lab);
     let pods = PODS.map(|pod| addresses(lab, pod));
@@ -182,14 +183,15 @@ fn service(name: &str, spec: Value) -> Value {
     json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": name}, "spec": spec})
 }
 
-/// Who answers at this address, asked twenty times by a pod, or by the router, which is outside of the cluster.
+/// Sends twenty requests to this address and returns the pods that answered. The client is a pod, or the router, which
+/// is outside of the cluster.
 fn answering(lab: &Lab, from: &str, address: &str) -> BTreeSet<String> {
     let script = format!("curl -sS -m 5 --fail-early 'http://{address}/[1-20]'");
-    let said = until(&format!("{address} answers {from}"), SOON, || match from {
+    let printed = until(&format!("{address} answers {from}"), SOON, || match from {
         ROUTER => lab.try_on(ROUTER, &script),
         pod => lab.run_in(pod, &script),
     });
-    said.lines().map(str::to_owned).collect()
+    printed.lines().map(str::to_owned).collect()
 }
 
 /// Waits until these pods answer, and no others.
@@ -208,14 +210,14 @@ fn only_answer(lab: &Lab, from: &str, address: &str, pods: &[&str]) {
     );
 }
 
-/// Waits until an Event of this object has the text.
-fn told(lab: &Lab, object: &str, text: &str) {
+/// Waits until an Event of this object contains the text.
+fn await_event(lab: &Lab, object: &str, text: &str) {
     until(&format!("an Event says {text:?}"), SOON, || {
         has_event(lab, object, text)
     });
 }
 
-/// Whether an Event of this object has the text. The error has all its Events.
+/// Whether an Event of this object contains the text. The error lists all its Events.
 fn has_event(lab: &Lab, object: &str, text: &str) -> Result<(), String> {
     let events = lab.kubectl(
         1,
@@ -224,7 +226,8 @@ fn has_event(lab: &Lab, object: &str, text: &str) -> Result<(), String> {
     events.contains(text).then_some(()).ok_or(events)
 }
 
-/// Until each pod has answered. On a busy machine a node may have been silent, and the others lead nobody there for some time.
+/// Waits until each pod has answered. On a busy machine a node may miss heartbeats, and then the other nodes send no
+/// connections to its pods for some time.
 fn all_answer(lab: &Lab, from: &str, address: &str) {
     only_answer(lab, from, address, &PODS);
 }
@@ -265,11 +268,11 @@ fn dns_pod_hostname_and_dns_pod_subdomain_and_dns_etc_hosts(lab: &Lab) {
     }
 }
 
-/// The same names, by UDP and TCP.
+/// The cluster's names resolve in the same way over UDP and TCP.
 fn dns_cluster(lab: &Lab) {
     let name = "kubernetes.default.svc.cluster.local";
-    let said = lab.run_in("pod-1", &format!("nslookup {name}")).unwrap();
-    assert!(said.contains("10.43.0.1"), "{said}");
+    let printed = lab.run_in("pod-1", &format!("nslookup {name}")).unwrap();
+    assert!(printed.contains("10.43.0.1"), "{printed}");
     let question = r#"
         my $name = join "", map { chr(length) . $_ } qw(kubernetes default svc cluster local);
         my $query = pack("n6", 7, 256, 1, 0, 0, 0) . "$name\0" . pack("n2", 1, 1);
@@ -288,7 +291,7 @@ fn node_port(lab: &Lab) -> String {
     lab.get(1, "service web").unwrap()["spec"]["ports"][0]["nodePort"].to_string()
 }
 
-/// A full name's records, as nslookup prints them.
+/// The DNS records of a fully qualified name, as nslookup prints them.
 fn records(lab: &Lab, kind: &str, name: &str) -> String {
     let full = format!("{name}.default.svc.cluster.local");
     until("there are records", SOON, || {
@@ -296,7 +299,7 @@ fn records(lab: &Lab, kind: &str, name: &str) -> String {
     })
 }
 
-/// A headless Service and an ordinary one.
+/// Checks the DNS records of a headless Service and of an ordinary one.
 fn dns_services(lab: &Lab) {
     let pods = lab.get(1, "pods -l app=web").unwrap();
     let pods = pods["items"].as_array().unwrap().iter();
@@ -304,19 +307,22 @@ fn dns_services(lab: &Lab) {
     let address = lab.get(1, "service web").unwrap()["spec"]["clusterIP"].clone();
     let address = address.as_str().unwrap();
     for (name, addresses) in [("peers", pods.collect()), ("web", vec![address.to_owned()])] {
-        let said = records(lab, "a", name);
+        let printed = records(lab, "a", name);
         for address in &addresses {
-            assert!(said.contains(address), "{name}: {said}");
+            assert!(printed.contains(address), "{name}: {printed}");
         }
-        let said = records(lab, "srv", &format!("_http._tcp.{name}"));
+        let printed = records(lab, "srv", &format!("_http._tcp.{name}"));
         assert_eq!(
-            said.matches(" 80 ").count(),
+            printed.matches(" 80 ").count(),
             addresses.len(),
-            "{name}: {said}"
+            "{name}: {printed}"
         );
     }
-    let said = lab.run_in("pod-1", &format!("nslookup {address}")).unwrap();
-    assert!(said.contains("web.default.svc.cluster.local"), "{said}");
+    let printed = lab.run_in("pod-1", &format!("nslookup {address}")).unwrap();
+    assert!(
+        printed.contains("web.default.svc.cluster.local"),
+        "{printed}"
+    );
 }
 
 fn dns_externalname(lab: &Lab) {
@@ -325,8 +331,8 @@ fn dns_externalname(lab: &Lab) {
     all_answer(lab, "pod-1", "alias");
     let follows = |kind: &str, expected: &str| {
         until("the record follows", SOON, || {
-            let said = records(lab, kind, "alias");
-            said.contains(expected).then_some(()).ok_or(said)
+            let printed = records(lab, kind, "alias");
+            printed.contains(expected).then_some(()).ok_or(printed)
         });
     };
     follows("cname", "canonical name = web.default.svc.cluster.local");
@@ -377,7 +383,7 @@ fn service_affinity_switch_clusterip_and_service_affinity_switch_nodeport(lab: &
     }
 }
 
-/// All of 100 new Services have their endpoints soon.
+/// Creates 100 Services; each must get its endpoints soon.
 fn service_endpoint_latency(lab: &Lab) {
     let spec = json!({"selector": {"app": "web"}, "ports": [{"port": 80}]});
     let services = (0..100).map(|number| service(&format!("many-{number}"), spec.clone()));
@@ -398,7 +404,7 @@ fn service_endpoint_latency(lab: &Lab) {
     all_answer(lab, "pod-3", "many-99");
 }
 
-/// A cluster with three pods and the Services before them.
+/// A cluster with three pods and Services that select them.
 fn services() -> Lab {
     let lab = cluster(Setup::IPV4);
     let selector = json!({"app": "web"});
@@ -420,7 +426,7 @@ fn a_service_follows_its_pods(lab: &Lab) {
         .unwrap();
     until("nobody answers", SOON, || {
         match lab.ask_from("pod-3", "web") {
-            // curl says something else after a time-out.
+            // After a timeout, curl prints a different message.
             Err(error) if error.contains("Couldn't connect") => Ok(()),
             other => Err(format!("{other:?}")),
         }

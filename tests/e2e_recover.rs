@@ -1,4 +1,4 @@
-//! Kills a majority of real processes for good, and tests `kagero recover`: its refusals, its plan, its confirmation,
+//! Kills a majority of real processes permanently, and tests `kagero recover`: its refusals, its plan, its confirmation,
 //! and the cluster afterwards.
 
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
@@ -53,8 +53,8 @@ fn run_on(machines: &Machines, through: &str, name: &str, node: &str) -> Value {
     until("the node is ready", SOON, || {
         let ready = r#"-o=jsonpath={.status.conditions[?(@.type=="Ready")].status}"#;
         let output = machines.kubectl(through, &["get", "node", node, ready]);
-        let said = String::from_utf8_lossy(&output.stdout).into_owned();
-        (said == "True").then_some(()).ok_or(said)
+        let printed = String::from_utf8_lossy(&output.stdout).into_owned();
+        (printed == "True").then_some(()).ok_or(printed)
     });
     let overrides = json!({"spec": {"nodeName": node}}).to_string();
     let overrides = format!("--overrides={overrides}");
@@ -102,7 +102,7 @@ fn on_a_terminal(arguments: &str, answer: &str) -> (i32, String) {
     (output.status.code().unwrap(), shown)
 }
 
-/// Three nodes that all vote, with a ConfigMap `before` and three web servers.
+/// Starts three nodes that all vote, with a ConfigMap `before` and three web servers.
 fn three() -> Machines {
     let seeds: [String; 3] = free_addresses();
     let mut machines = Machines::new(&seeds);
@@ -280,10 +280,10 @@ fn is_adopted(machines: &Machines, orphan: &Value) {
     assert_eq!(adopted["metadata"]["uid"], orphan["metadata"]["uid"]);
     until("an event says so", SOON, || {
         let events = machines.must("n1", &["get", "events"]);
-        let said = events
+        let printed = events
             .lines()
             .any(|line| line.contains("Adopted") && line.contains("orphan"));
-        said.then_some(()).ok_or(events)
+        printed.then_some(()).ok_or(events)
     });
 }
 

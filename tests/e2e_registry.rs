@@ -1,4 +1,4 @@
-//! `docker push` to one node, and pulls on others (`--registry-port`). Needs root and a Docker engine.
+//! Tests `docker push` to one node, and pulls on other nodes (`--registry-port`). Needs root and a Docker engine.
 
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
 
@@ -44,18 +44,19 @@ impl Node {
             registry: format!("localhost:{port}"),
         };
         until("the registry has a cluster", FORMED_WITHIN, || {
-            let said = shell(
+            let printed = shell(
                 files,
                 &format!("curl -sS {}/v2/app/manifests/1", node.registry),
             )?;
-            said.contains("app:1 was not pushed")
+            printed
+                .contains("app:1 was not pushed")
                 .then_some(())
-                .ok_or(said)
+                .ok_or(printed)
         });
         node
     }
 
-    /// Docker forgets the name again, whether the push succeeds or not.
+    /// Pushes an image. Its tag is removed from Docker again, whether the push succeeds or not.
     fn push(&self, files: &Path) -> Result<String, String> {
         let name = format!("{}/shop/app:1", self.registry);
         shell(
@@ -85,7 +86,7 @@ impl Drop for Node {
     }
 }
 
-/// What a script prints, or its errors.
+/// Runs a script; returns its output, or its error output if it fails.
 fn shell(files: &Path, script: &str) -> Result<String, String> {
     let mut shell = Command::new("sh");
     let done = shell
@@ -99,8 +100,8 @@ fn shell(files: &Path, script: &str) -> Result<String, String> {
 }
 
 #[track_caller]
-fn assert_says(said: &str, part: &str) {
-    assert!(said.contains(part), "{said}");
+fn assert_contains(printed: &str, part: &str) {
+    assert!(printed.contains(part), "{printed}");
 }
 
 #[test]
@@ -121,7 +122,7 @@ fn an_image_is_pulled_on_other_nodes_and_survives_the_node_that_it_was_pushed_to
     );
     let worker = Node::start(files, "worker", &format!("--token token {seeds}"));
 
-    assert_says(
+    assert_contains(
         &worker.push(files).unwrap_err(),
         "this node joined with --token",
     );
@@ -147,7 +148,7 @@ fn an_image_is_pulled_on_other_nodes_and_survives_the_node_that_it_was_pushed_to
         "{KAGERO} kubeconfig --secret secret --server {} > config; {kubectl}",
         voter.api
     ));
-    assert_says(
+    assert_contains(
         &worker.pull(files, ":1").unwrap_err(),
         "shop/app:1 was not pushed",
     );
@@ -159,18 +160,19 @@ fn only_root_pushes_and_only_whole_images_get_a_name() {
     let files = files.path();
     let node = Node::start(files, "n1", "--init");
     let curl = format!("curl -sS {}/v2/app", node.registry);
-    let said = |script: String| shell(files, &script).unwrap();
+    let printed = |script: String| shell(files, &script).unwrap();
     let blob = Digest::of(b"{}");
     let upload = format!("{curl}/blobs/uploads/?digest={blob} -d");
-    assert_says(
-        &said(format!("setpriv --reuid 65534 {upload} {{}}")),
+    assert_contains(
+        &printed(format!("setpriv --reuid 65534 {upload} {{}}")),
         "only root",
     );
-    assert_says(&said(format!("{upload} other")), "came as");
+    assert_contains(&printed(format!("{upload} other")), "came as");
     assert_eq!(fs::read_dir(files.join("n1/registry")).unwrap().count(), 0);
 
-    let put =
-        |version: &str, text: &str| said(format!("{curl}/manifests/{version} -X PUT -d '{text}'"));
+    let put = |version: &str, text: &str| {
+        printed(format!("{curl}/manifests/{version} -X PUT -d '{text}'"))
+    };
     let image = format!(
         r#"{{"schemaVersion": 2, "layers": [], "config": {{"digest": "{blob}", "size": 2}}}}"#
     );
@@ -178,17 +180,17 @@ fn only_root_pushes_and_only_whole_images_get_a_name() {
     let index =
         format!(r#"{{"schemaVersion": 2, "manifests": [{{"digest": "{part}", "size": 1}}]}}"#);
     assert_eq!(put(part.as_str(), &image), "");
-    assert_says(
+    assert_contains(
         &put("1", &index),
         &format!("has {blob}: push its image again"),
     );
-    assert_says(&said(format!("{curl}/manifests/1")), "was not pushed");
-    assert_eq!(said(format!("{upload} {{}}")), "");
+    assert_contains(&printed(format!("{curl}/manifests/1")), "was not pushed");
+    assert_eq!(printed(format!("{upload} {{}}")), "");
     for (text, kind) in [(index, "oci.image.index"), (image, "oci.image.manifest")] {
         assert_eq!(put("1", &text), "");
-        let answer = said(format!("{curl}/manifests/1 -i"));
-        assert_says(&answer, &text);
-        assert_says(&answer, kind);
+        let answer = printed(format!("{curl}/manifests/1 -i"));
+        assert_contains(&answer, &text);
+        assert_contains(&answer, kind);
     }
 }
 
@@ -199,7 +201,7 @@ fn first_pushes_of_one_name_at_once_all_succeed() {
     let files = tempfile::tempdir().unwrap();
     let files = files.path();
     shell(files, &format!("umask 077; {KAGERO} secret > secret")).unwrap();
-    // A single node writes a name so fast that no other push comes in between.
+    // A single node would store a name so fast that the pushes would not overlap.
     let voter = Node::start(files, "voter", "--secret secret --init");
     let flags = format!("--secret secret --voter never --seeds {}", voter.peer);
     let node = Node::start(files, "other", &flags);
@@ -212,6 +214,6 @@ fn first_pushes_of_one_name_at_once_all_succeed() {
         curl -sS --parallel --parallel-immediate -X PUT -d '{image}' -w '%{{http_code}} ' \
             '{app}/manifests/[1-{TAGS}]?push=[1-{AT_ONCE}]'"
     );
-    let said = shell(files, &script).unwrap();
-    assert_eq!(said, "201 ".repeat(TAGS * AT_ONCE));
+    let printed = shell(files, &script).unwrap();
+    assert_eq!(printed, "201 ".repeat(TAGS * AT_ONCE));
 }

@@ -161,8 +161,8 @@ fn manifests_are_applied(cluster: &Cluster) {
             "-o=jsonpath={.data.by}",
         ];
         let output = cluster.machines.kubectl("n2", &get);
-        let said = String::from_utf8_lossy(&output.stdout).into_owned();
-        (said == "operator")
+        let printed = String::from_utf8_lossy(&output.stdout).into_owned();
+        (printed == "operator")
             .then_some(())
             .ok_or_else(|| format!("{output:?}"))
     });
@@ -191,7 +191,7 @@ fn comes_back_with_its_pods(cluster: &mut Cluster, pods: &[Value]) -> Vec<Value>
 }
 
 /// Checks that the restore is visible in the cluster and outside of it.
-fn tells_of_the_restore(cluster: &Cluster) {
+fn reports_the_restore(cluster: &Cluster) {
     let record = ["get", "-n", "kube-system", "configmap", "kagero-restore-1"];
     cluster.machines.must("n3", &record);
     let shown = cluster.status();
@@ -219,7 +219,7 @@ fn tells_of_the_restore(cluster: &Cluster) {
 }
 
 /// Kills everything again, including the pods, and damages the newest snapshot: the cluster must use the one before it.
-fn passes_over_what_is_damaged(cluster: &mut Cluster, pods: &[Value]) {
+fn skips_a_damaged_snapshot(cluster: &mut Cluster, pods: &[Value]) {
     config_map(cluster, "again");
     let older = cluster.wait_for_snapshot();
     config_map(cluster, "damaged");
@@ -256,8 +256,8 @@ fn all_are_killed_and_the_cluster_comes_back_with_its_pods() {
     config_map(&cluster, "before");
     cluster.wait_for_snapshot();
     let pods = comes_back_with_its_pods(&mut cluster, &pods);
-    tells_of_the_restore(&cluster);
-    passes_over_what_is_damaged(&mut cluster, &pods);
+    reports_the_restore(&cluster);
+    skips_a_damaged_snapshot(&mut cluster, &pods);
     cluster
         .machines
         .must("n1", &["delete", "deployment", "web"]);
@@ -324,25 +324,31 @@ fn one_secret_makes_a_cluster_whose_kubeconfigs_outlive_all_machines() {
         let plain = vms.operator(&kubeconfig, "curl", &["--silent", "--noproxy", "*", &plain]);
         let plain = String::from_utf8_lossy(&plain.stdout).into_owned();
         assert!(plain.contains("speaks https"), "{plain}");
-        // Nor does who comes from another cluster.
-        let (foreign, theirs) = (vms.file("foreign"), vms.file("theirs"));
+        // A client with credentials of another cluster gets no data either.
+        let (foreign, foreign_kubeconfig) = (vms.file("foreign"), vms.file("theirs"));
         fs::write(&foreign, offline(&["secret"])).unwrap();
-        fs::write(&theirs, make_kubeconfig(&foreign)).unwrap();
-        let refused = vms.operator(&theirs, "kubectl", &["get", "nodes"]);
+        fs::write(&foreign_kubeconfig, make_kubeconfig(&foreign)).unwrap();
+        let refused = vms.operator(&foreign_kubeconfig, "kubectl", &["get", "nodes"]);
         assert!(!refused.status.success(), "{refused:?}");
         if life == 0 {
             one_machine_comes_back_empty(&mut vms, &kubeconfig, &secret);
         }
-        a_worker_comes_and_is_revoked(&mut vms, &kubeconfig, &secret);
+        a_worker_joins_and_is_revoked(&mut vms, &kubeconfig, &secret);
         if life == 1 {
-            fs::write(&theirs, make_kubeconfig(&secret)).unwrap();
-            the_secret_is_replaced(&vms, &secret, &kubeconfig, &theirs, &make_kubeconfig);
+            fs::write(&foreign_kubeconfig, make_kubeconfig(&secret)).unwrap();
+            the_secret_is_replaced(
+                &vms,
+                &secret,
+                &kubeconfig,
+                &foreign_kubeconfig,
+                &make_kubeconfig,
+            );
         }
         vms.lose_all();
     }
 }
 
-/// With nothing but the secret it serves what was written before.
+/// A machine that restarts with only the secret serves the data that was written before.
 fn one_machine_comes_back_empty(vms: &mut Vms, kubeconfig: &Path, secret: &Path) {
     let made = vms.operator(kubeconfig, "kubectl", &["create", "namespace", "before"]);
     assert!(made.status.success(), "{made:?}");
@@ -355,7 +361,7 @@ fn one_machine_comes_back_empty(vms: &mut Vms, kubeconfig: &Path, secret: &Path)
     });
 }
 
-/// All nodes of this test read the operator's own file, so nobody has to copy it.
+/// All nodes of this test read the operator's own file, so the new secret need not be copied.
 fn the_secret_is_replaced(
     vms: &Vms,
     secret: &Path,
@@ -381,7 +387,7 @@ fn the_secret_is_replaced(
 }
 
 /// A machine without the secret runs a pod, also after all other machines were lost, until it is revoked.
-fn a_worker_comes_and_is_revoked(vms: &mut Vms, kubeconfig: &Path, secret: &Path) {
+fn a_worker_joins_and_is_revoked(vms: &mut Vms, kubeconfig: &Path, secret: &Path) {
     let token = vms.file("token");
     let (secret, server) = (
         secret.to_str().unwrap(),
@@ -405,18 +411,18 @@ fn a_worker_comes_and_is_revoked(vms: &mut Vms, kubeconfig: &Path, secret: &Path
     until("a pod", FORMED_WITHIN, || kubectl(&["apply", "-f", pod]));
     until("it runs on the worker", FORMED_WITHIN, || {
         let columns = "jsonpath={.spec.nodeName} {.status.phase}";
-        let said = kubectl(&["get", "pod", "web", "-o", columns])?;
-        let runs = said == "n4 Running";
+        let printed = kubectl(&["get", "pod", "web", "-o", columns])?;
+        let runs = printed == "n4 Running";
         runs.then_some(())
-            .ok_or_else(|| said + &vms.log(vms::WORKER))
+            .ok_or_else(|| printed + &vms.log(vms::WORKER))
     });
     let revoke = ["revoke", "node/n4", "--api", &server, "--secret", secret];
     let revoked = vms.operator(kubeconfig, KAGERO, &revoke);
     assert!(revoked.status.success(), "{revoked:?}");
     until("it is cut off", FORMED_WITHIN, || {
         let nodes = kubectl(&["get", "nodes", "-o", "name"])?;
-        let told = vms.log(vms::WORKER).contains("was revoked");
-        let gone = told && nodes.lines().count() == vms::MACHINES;
+        let is_logged = vms.log(vms::WORKER).contains("was revoked");
+        let gone = is_logged && nodes.lines().count() == vms::MACHINES;
         gone.then_some(())
             .ok_or_else(|| nodes + &vms.log(vms::WORKER))
     });

@@ -1,5 +1,5 @@
-//! Tests what stays connected to a cluster. Kubectl's exec, cp, logs and port-forward reach a pod through a node that does not
-//! run it; an operator goes on when the leader is lost.
+//! Tests long-lived connections to a cluster. Kubectl's exec, cp, logs and port-forward reach a pod through a node that
+//! does not run it, and an operator program keeps working when the leader is lost.
 
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
 
@@ -16,7 +16,7 @@ use rustix::process::Signal;
 
 use dev::{Dev, KAGERO, SOON, is_running, signal, status_of, until};
 
-/// `kubectl port-forward` reaches also what listens only on the pod's own loopback interface.
+/// A pod for testing that `kubectl port-forward` also reaches a server that listens only on the pod's loopback address.
 const POD: &str = r#"
 apiVersion: v1
 kind: Pod
@@ -65,7 +65,7 @@ fn shows_logs(dev: &Dev) {
     });
 }
 
-/// Commands have input and exit codes; logs are cut as asked.
+/// Commands have standard input and exit codes; logs are shortened as the options request.
 #[test]
 fn pod_exec_websocket_and_kubectl_logs() {
     let (dev, context) = with_pod("18471");
@@ -84,7 +84,7 @@ fn pod_exec_websocket_and_kubectl_logs() {
     let errors = String::from_utf8(ran.stderr).unwrap();
     assert!(errors.starts_with("err\n"), "{errors}");
 
-    // A mebibyte there and back: its end is told, and nothing is lost.
+    // Send a mebibyte and read it back: the end of the input must be passed on, and nothing may be lost.
     let sent: Vec<u8> = (0..1_u32 << 20)
         .map(|n| (n.wrapping_mul(2_654_435_761) >> 24) as u8)
         .collect();
@@ -95,16 +95,16 @@ fn pod_exec_websocket_and_kubectl_logs() {
         .spawn()
         .unwrap();
     let mut stdin = cat.stdin.take().unwrap();
-    let heard = std::thread::scope(|scope| {
+    let echoed = std::thread::scope(|scope| {
         let sent = &sent;
         scope.spawn(move || stdin.write_all(sent).unwrap());
         cat.wait_with_output().unwrap()
     });
-    assert!(heard.status.success());
+    assert!(echoed.status.success());
     assert!(
-        heard.stdout == sent,
+        echoed.stdout == sent,
         "{} bytes came back",
-        heard.stdout.len()
+        echoed.stdout.len()
     );
 
     shows_logs(&dev);
@@ -131,14 +131,14 @@ fn pod_exec_websocket_and_kubectl_logs() {
 #[test]
 fn ports_of_a_pod_are_forwarded() {
     let (dev, context) = with_pod("18472");
-    let said = tempfile::NamedTempFile::new().unwrap();
+    let printed = tempfile::NamedTempFile::new().unwrap();
     let mut forward = dev
         .kubectl_command(&["--context", &context, "port-forward", "web", ":18472"])
-        .stdout(said.reopen().unwrap())
+        .stdout(printed.reopen().unwrap())
         .spawn()
         .unwrap();
     let port = until("the port is forwarded", SOON, || {
-        let text = fs::read_to_string(said.path()).unwrap();
+        let text = fs::read_to_string(printed.path()).unwrap();
         let port = text
             .strip_prefix("Forwarding from 127.0.0.1:")
             .and_then(|rest| rest.split(' ').next());
@@ -176,7 +176,7 @@ impl Drop for Running {
     }
 }
 
-/// The example in `deploy/examples` brings a kind of its own. It talks to the first node, which may be the one that is lost.
+/// The example in `deploy/examples` defines a custom resource. It connects to the first node, which may be the lost one.
 #[test]
 fn an_operator_survives_the_loss_of_the_leader() {
     /// The pods of a lost node are replaced after 15 s of silence.

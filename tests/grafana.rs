@@ -155,7 +155,7 @@ fn dashboard_shows_every_metric_and_no_other() {
 }
 
 #[test]
-fn the_lines_that_must_lie_on_each_other_are_one_panel_each() {
+fn values_that_must_be_equal_on_all_nodes_have_one_panel_each() {
     let dashboard = dashboard();
     let expressions = expressions(&dashboard);
     for metric in [
@@ -345,7 +345,7 @@ fn every_panel_shows_data_of_a_live_cluster() {
         dev.must(&["get", "pods"]);
         let mut asked = Command::new("curl");
         asked.args(["-s", "-m", "1", "-o", "/dev/null", "http://127.0.0.1/"]);
-        // There is no such Service, but the answer that says so is counted, too.
+        // The Service does not exist, but the error response is counted too.
         asked.status().unwrap();
         missing.retain(|(_, expression)| !matches!(prometheus.series(expression), Ok(1..)));
         if missing.is_empty() {

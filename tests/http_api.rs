@@ -213,8 +213,8 @@ async fn unsupported_resources_are_named() {
     for (path, what) in unserved {
         let status = get(&api, path).await.fails(404, "NotFound");
         let message = status["message"].as_str().unwrap();
-        let told = format!("Kagero does not serve {what} (yet)");
-        assert!(message.ends_with(&told), "{path}: {message}");
+        let expected_message = format!("Kagero does not serve {what} (yet)");
+        assert!(message.ends_with(&expected_message), "{path}: {message}");
         // kubectl debug reads the details of a 404 without checking that they exist.
         assert!(status["details"].is_object(), "{path}: {status}");
     }
@@ -263,7 +263,7 @@ async fn tables_and_metadata_are_served_when_asked() {
 
 const PODS: &str = "/api/v1/namespaces/default/pods";
 
-/// Says that a pod's container `a` runs on the node `n1`, and sets its log.
+/// Writes a status in which a pod's container `a` runs on the node `n1`, and sets the container's log.
 async fn run_pod(backend: &Addr<Backend>, api: &impl Api, log: &[&'static str]) {
     let binding = json!({"metadata": {"name": "p"}, "target": {"kind": "Node", "name": "n1"}});
     let bound = post(api, &format!("{PODS}/p/binding"), &binding).await;
@@ -283,7 +283,7 @@ async fn run_pod(backend: &Addr<Backend>, api: &impl Api, log: &[&'static str]) 
         .unwrap();
 }
 
-/// Some 256 clients that followed silent logs kept all others from reading any log.
+/// Once, about 256 clients that followed idle logs kept all other clients from reading any log.
 #[actix_web::test]
 async fn follower_of_a_silent_log_gives_way_to_new_readers() {
     let (backend, api) = start().await;
@@ -375,7 +375,7 @@ async fn version_health_status_and_metrics_are_served() {
 }
 
 #[actix_web::test]
-async fn a_node_that_is_not_ready_says_why() {
+async fn a_node_that_is_not_ready_reports_the_reason() {
     let backend = Backend::start_new();
     let mut state = support::state(&backend);
     state.readiness = std::rc::Rc::new(|| Err("no leader".to_owned()));
@@ -412,7 +412,7 @@ async fn resources_are_discovered_in_both_formats() {
 }
 
 #[actix_web::test]
-async fn schemas_can_be_kept_by_their_hash() {
+async fn schemas_can_be_cached_by_their_hash() {
     let (_backend, api) = start().await;
     let v2 = get(&api, "/openapi/v2").await;
     assert_eq!(v2.json()["swagger"], "2.0");
@@ -447,7 +447,7 @@ async fn schemas_can_be_kept_by_their_hash() {
 }
 
 #[actix_web::test]
-async fn the_end_of_a_node_is_announced_to_the_process_behind_it() {
+async fn a_termination_notice_is_passed_to_the_nodes_process() {
     const EVICTIONS: &str = "/kagero/v1/evictions";
     let (backend, api) = start().await;
     let contact = json!({

@@ -36,7 +36,7 @@ const STACK_BYTES: usize = 2 << 20;
 
 /// Time limit of every request here, in an unoptimised build on a busy machine. Inputs beyond the bounds would take
 /// minutes.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Runs a test on a small stack.
 fn on_a_small_stack<F: Future<Output = ()>>(test: impl FnOnce() -> F + Send + 'static) {
@@ -51,7 +51,7 @@ fn on_a_small_stack<F: Future<Output = ()>>(test: impl FnOnce() -> F + Send + 's
 async fn in_time(api: &impl Api, request: TestRequest) -> Answer {
     let start = Instant::now();
     let answer = send(api, request).await;
-    assert!(start.elapsed() < PATIENCE, "{:?}", start.elapsed());
+    assert!(start.elapsed() < TIMEOUT, "{:?}", start.elapsed());
     answer
 }
 
@@ -89,8 +89,12 @@ fn refused(answer: &Answer, words: &[&str]) {
 
 #[track_caller]
 fn assert_accepted(answer: &Answer) {
-    let told = answer.text().chars().take(500).collect::<String>();
-    assert!((200..300).contains(&answer.code), "{}: {told}", answer.code);
+    let text_start = answer.text().chars().take(500).collect::<String>();
+    assert!(
+        (200..300).contains(&answer.code),
+        "{}: {text_start}",
+        answer.code
+    );
 }
 
 /// A value inside this many nested lists or objects.
@@ -179,7 +183,7 @@ fn the_depth_of_what_a_patch_makes_is_bounded() {
     });
 }
 
-/// Each copy of an object into itself doubles its depth. Such a patch once ended every leader that planned it.
+/// Each copy of an object into itself doubles its depth. Such a patch once crashed every leader that planned it.
 #[test]
 fn copies_into_themselves_are_harmless() {
     on_a_small_stack(async || {
@@ -304,7 +308,7 @@ fn the_work_of_patches_is_bounded() {
 }
 
 #[test]
-fn one_element_is_patched_some_times_only() {
+fn patches_of_the_same_element_are_bounded() {
     on_a_small_stack(async || {
         let (_backend, api) = start().await;
         let pod = json!({"metadata": {"name": "p"}, "spec": {"containers": [{"name": "c", "image": "i"}]}});

@@ -18,7 +18,7 @@ use support::client::{
 };
 use support::{CutWatchersOff, ForgetHistory};
 
-/// The pieces of a list are of one state.
+/// All pages of a list come from the same state.
 #[actix_web::test]
 async fn list_chunks() {
     let (backend, api) = start().await;
@@ -44,7 +44,7 @@ async fn list_chunks() {
     assert_eq!(all, expected);
 }
 
-/// A piece of a forgotten state is expired, and the answer says how to go on.
+/// A request for a page of a state that is no longer kept fails as expired, and the response shows how to continue.
 #[actix_web::test]
 async fn list_chunks_compacted() {
     let (backend, api) = start().await;
@@ -84,7 +84,7 @@ async fn long_lists_are_streamed_whole() {
     let table = get_as(&api, "/api/v1/configmaps", TABLE).await.json();
     assert_eq!(table["rows"].as_array().unwrap().len(), 3_000);
     assert_eq!(table["columnDefinitions"][0]["name"], "Name");
-    // Counting the rest would take longer than the answer.
+    // There is no `remainingItemCount`, because counting the rest would take longer than the response.
     let one = get(&api, "/api/v1/configmaps?limit=1").await.json();
     assert!(one["metadata"]["continue"].is_string());
     assert!(one["metadata"]["remainingItemCount"].is_null());
@@ -171,7 +171,7 @@ async fn remove(api: &impl Api, name: &str) {
     assert_eq!(send(api, TestRequest::delete().uri(&uri)).await.code, 200);
 }
 
-/// An object that leaves a selector is deleted for its watcher.
+/// When an object stops matching a selector, the watcher gets a DELETED event.
 #[actix_web::test]
 async fn watch_leaves_selector() {
     let (_backend, api) = start().await;
@@ -193,9 +193,9 @@ async fn watch_leaves_selector() {
     assert_eq!(watch.event().await, event("DELETED", "a"));
 }
 
-/// As Ruby's `kubeclient` watches.
+/// Ruby's `kubeclient` watches in this way.
 #[actix_web::test]
-async fn a_path_can_say_that_it_is_a_watch() {
+async fn a_watch_can_be_requested_by_its_path() {
     let (_backend, api) = start().await;
     let all = CONFIG_MAPS.replace("/v1/", "/v1/watch/");
     let mut watch = Lines::open(&api, &all, "").await;
@@ -222,7 +222,7 @@ async fn watch_label_filter() {
         set(&api, name, &json!({"w": name}), "changed").await;
         remove(&api, name).await;
     }
-    // What comes last shows that nothing else came before.
+    // These final events prove that no other event came before them.
     for name in ["a", "b"] {
         let last = config_map(&format!("last-{name}"), &json!({"w": name}));
         post(&api, CONFIG_MAPS, &last).await;
@@ -331,7 +331,7 @@ async fn a_watch_ends_in_time_with_a_bookmark() {
 }
 
 #[actix_web::test]
-async fn a_streaming_list_says_where_it_ends() {
+async fn a_streaming_list_marks_the_end_of_its_initial_objects() {
     let (backend, api) = start().await;
     fill(&backend, 600).await;
     let options = "watch=true&sendInitialEvents=true&resourceVersionMatch=NotOlderThan&allowWatchBookmarks=true";
@@ -377,7 +377,7 @@ async fn a_watch_from_a_compacted_revision_gets_410() {
 }
 
 #[actix_web::test]
-async fn a_watch_in_tables_heads_its_columns_once() {
+async fn a_table_watch_sends_its_column_definitions_once() {
     let (_backend, api) = start().await;
     post(&api, CONFIG_MAPS, &config_map("a", &json!({}))).await;
     let mut watch = Lines::open(&api, &format!("{CONFIG_MAPS}?watch=true"), TABLE).await;

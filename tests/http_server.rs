@@ -188,7 +188,7 @@ async fn a_quiet_watch_ends_with_its_client() {
 }
 
 #[actix_web::test]
-async fn a_watch_whose_client_reads_nothing_ends_all_the_same() {
+async fn a_watch_ends_even_if_its_client_reads_nothing() {
     let server = Server::start();
     let mut observer = server.client().await;
     // More than fits into the stream, so that the server cannot finish writing.
@@ -250,7 +250,7 @@ async fn assert_alive(server: &Server) {
     assert_eq!(read(healthy).await.0, 200);
 }
 
-/// A header with a name of 65,536 bytes once ended the process.
+/// A header with a name of 65,536 bytes once crashed the process.
 #[actix_web::test]
 async fn a_head_beyond_its_bound_is_refused() {
     let server = Server::start();
@@ -309,7 +309,7 @@ async fn addresses_are_bounded_before_anything_looks_at_them() {
 
 /// 128 KB of requests behind a watch once took 30 MB of memory, and the server kept reading more.
 #[actix_web::test]
-async fn requests_behind_a_watch_are_not_taken() {
+async fn requests_pipelined_after_a_watch_are_not_read() {
     let server = Server::start();
     let mut stream = watch(&server, "", "").await;
     let more = b"GET / HTTP/1.1\r\nhost:\r\n\r\n".repeat(100);
@@ -346,13 +346,13 @@ async fn other_tasks_run_between_the_requests_of_one_client() {
     assert!(turns.get() > REQUESTS / 2, "{} turns", turns.get());
 }
 
-/// A clock that advances with each look, as if all work took long.
-struct Hasty {
+/// A clock that advances each time it is read, as if all work took a long time.
+struct AdvancingClock {
     looked: Cell<u32>,
     system: SystemClock,
 }
 
-impl Clock for Hasty {
+impl Clock for AdvancingClock {
     fn now(&self) -> Duration {
         self.looked.set(self.looked.get() + 1);
         Duration::from_millis(20) * self.looked.get()
@@ -372,7 +372,7 @@ impl Clock for Hasty {
 async fn other_tasks_run_between_the_requests_of_many_clients() {
     const CLIENTS: usize = 90;
     let (looked, system) = (Cell::new(0), SystemClock::new());
-    let server = Server::start_with(CLIENTS, Rc::new(Hasty { looked, system }));
+    let server = Server::start_with(CLIENTS, Rc::new(AdvancingClock { looked, system }));
     let mut streams = Vec::new();
     for _ in 0..CLIENTS {
         streams.push(server.stream().await);

@@ -1,4 +1,4 @@
-//! Tests Services and their endpoints as clients see them. No controllers run here; theirs are tested in `src/control`.
+//! Tests Services and their endpoints as clients see them. No controllers run here; they are tested in `src/control`.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
@@ -16,7 +16,7 @@ fn service(name: &str, labels: &Value) -> Value {
     json!({"metadata": {"name": name, "labels": labels}, "spec": {"selector": {"app": name}, "ports": [{"port": 80}]}})
 }
 
-/// Uses every verb on a resource, while a watch looks on: create, get, list, watch, patch, update, delete and
+/// Uses every verb on a resource while a watch is open: create, get, list, watch, patch, update, delete and
 /// deletecollection. `change` is a merge patch.
 async fn every_verb_works(api: &impl Api, group: &str, plural: &str, object: Value, change: Value) {
     let discovery = get(api, group).await.json();
@@ -149,7 +149,7 @@ async fn service_list_all_namespaces() {
     assert_eq!(namespaces, ["default", "other"]);
 }
 
-/// Gives a Service one type and then another. Returns how it began and what it became.
+/// Creates a Service with one type and changes it to another. Returns the Service before and after the change.
 async fn change_type(from: Value, to: Value) -> [Value; 2] {
     let (_backend, api) = start().await;
     let mut object = service("web", &json!({}));
@@ -221,7 +221,7 @@ async fn service_delete_many() {
     );
 }
 
-/// A running pod `p` with a named port, and a Service `web` before it.
+/// Creates a running pod `p` with a named port, and a Service `web` that selects it.
 async fn serve(api: &impl Api) {
     let ports = json!([{"name": "http", "containerPort": 8080}]);
     let spec =
@@ -262,8 +262,12 @@ async fn proxy_methods_and_proxy_methods_path() {
             let answer = ask("/some//path/?a=%zz").await;
             assert_eq!(answer.code, 200, "{}", answer.text());
             if method != "HEAD" {
-                let told = format!("p:8080 {method} /some//path/?a=%zz body");
-                assert!(answer.text().starts_with(&told), "{}", answer.text());
+                let expected_echo = format!("p:8080 {method} /some//path/?a=%zz body");
+                assert!(
+                    answer.text().starts_with(&expected_echo),
+                    "{}",
+                    answer.text()
+                );
             }
             let answer = ask("").await;
             if ["GET", "HEAD"].contains(&method) {
@@ -272,8 +276,12 @@ async fn proxy_methods_and_proxy_methods_path() {
                     (301, &*format!("{uri}/"))
                 );
             } else {
-                let told = format!("p:8080 {method} / body");
-                assert!(answer.text().starts_with(&told), "{}", answer.text());
+                let expected_echo = format!("p:8080 {method} / body");
+                assert!(
+                    answer.text().starts_with(&expected_echo),
+                    "{}",
+                    answer.text()
+                );
             }
         }
     }
@@ -335,7 +343,7 @@ async fn kubectl_makes_and_shows_services() {
             kubectl
                 .run(&format!("create service {command}"))
                 .await
-                .says("created");
+                .prints("created");
             let name = command.split(' ').nth(1).unwrap();
             let shown = kubectl.run(&format!("get svc {name}")).await.succeeds();
             assert!(row.iter().all(|cell| shown.contains(cell)), "{shown}");
@@ -354,20 +362,23 @@ async fn kubectl_makes_and_shows_services() {
         kubectl
             .run("expose deployment web --port=80 --target-port=8080")
             .await
-            .says("service/web exposed");
+            .prints("service/web exposed");
         let made = kubectl.get("svc web").await;
         assert_eq!(made["spec"]["selector"], json!({"app": "web"}));
         assert_eq!(made["spec"]["ports"][0]["targetPort"], 8080);
         let manifest = json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": "f"},
             "spec": {"type": "NodePort", "selector": {"app": "f"}, "ports": [{"port": 80}]}});
-        kubectl.apply(&manifest).await.says("created");
-        kubectl.apply(&manifest).await.says("unchanged");
-        kubectl.run("get all").await.says("service/f");
-        kubectl.run("describe svc f").await.says("Session Affinity");
+        kubectl.apply(&manifest).await.prints("created");
+        kubectl.apply(&manifest).await.prints("unchanged");
+        kubectl.run("get all").await.prints("service/f");
+        kubectl
+            .run("describe svc f")
+            .await
+            .prints("Session Affinity");
         kubectl
             .run("get ep,endpointslices,ipaddresses")
             .await
-            .says("services/default/f");
-        kubectl.run("delete svc f").await.says("deleted");
+            .prints("services/default/f");
+        kubectl.run("delete svc f").await.prints("deleted");
     }
 }

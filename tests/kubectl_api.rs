@@ -64,39 +64,38 @@ async fn a_config_map_is_created_changed_and_deleted() {
         kubectl
             .run("create configmap a --from-literal=k=v")
             .await
-            .says("configmap/a created");
+            .prints("configmap/a created");
         kubectl
             .run("create configmap a --from-literal=k=v")
             .await
             .fails();
-        kubectl.run("get cm").await.says("a      1");
-        kubectl.run("get configmaps -A").await.says("default");
-        kubectl.run("get cm a -o yaml").await.says("k: v");
-        kubectl.run("get cm -o name").await.says("configmap/a");
-        kubectl.run("get cm a -o wide").await.says("NAME");
-        kubectl.run("label cm a tier=front").await.says("labeled");
-        kubectl
-            .run("get cm -l tier=front --show-labels")
-            .await
-            .says("tier=front");
-        kubectl.run("annotate cm a note=x").await.says("annotated");
-        for (how, patch) in [
+        kubectl.run("get cm").await.prints("a      1");
+        kubectl.run("get configmaps -A").await.prints("default");
+        kubectl.run("get cm a -o yaml").await.prints("k: v");
+        kubectl.run("get cm -o name").await.prints("configmap/a");
+        kubectl.run("get cm a -o wide").await.prints("NAME");
+        kubectl.run("label cm a tier=front").await.prints("labeled");
+        let selected = kubectl.run("get cm -l tier=front --show-labels").await;
+        selected.prints("tier=front");
+        let annotated = kubectl.run("annotate cm a note=x").await;
+        annotated.prints("annotated");
+        for (patch_type, patch) in [
             ("merge", r#"{"data":{"m":"1"}}"#),
             ("strategic", r#"{"data":{"s":"2"}}"#),
             ("json", r#"[{"op":"add","path":"/data/j","value":"3"}]"#),
         ] {
-            let kind = format!("--type={how}");
+            let kind = format!("--type={patch_type}");
             kubectl
                 .feed(&["patch", "cm", "a", &kind, "-p", patch], "")
                 .await
-                .says("patched");
+                .prints("patched");
         }
         let data = kubectl.get("cm a").await["data"].clone();
         assert_eq!(data, json!({"k": "v", "m": "1", "s": "2", "j": "3"}));
 
         let editor = "#!/bin/sh\nsed -i 's/k: v/k: edited/' \"$1\"\n";
         write_program(&kubectl.file("editor"), editor);
-        kubectl.run("edit cm a").await.says("edited");
+        kubectl.run("edit cm a").await.prints("edited");
         assert_eq!(kubectl.get("cm a").await["data"]["k"], "edited");
 
         let mut object = kubectl.get("cm a").await;
@@ -104,7 +103,7 @@ async fn a_config_map_is_created_changed_and_deleted() {
         kubectl
             .feed(&["replace", "-f", "-"], &object.to_string())
             .await
-            .says("replaced");
+            .prints("replaced");
         object["data"] = json!({"k": "late"});
         let err = kubectl
             .feed(&["replace", "-f", "-"], &object.to_string())
@@ -112,7 +111,7 @@ async fn a_config_map_is_created_changed_and_deleted() {
             .fails();
         assert!(err.contains("the object has been modified"), "{err}");
 
-        kubectl.run("delete cm a").await.says("deleted");
+        kubectl.run("delete cm a").await.prints("deleted");
         let err = kubectl.run("get cm a").await.fails();
         assert!(err.contains(r#"configmaps "a" not found"#), "{err}");
         kubectl
@@ -123,7 +122,7 @@ async fn a_config_map_is_created_changed_and_deleted() {
         kubectl
             .run("delete cm,secret,sa --all")
             .await
-            .says("deleted");
+            .prints("deleted");
     }
 }
 
@@ -134,8 +133,8 @@ async fn manifests_are_applied_diffed_and_checked() {
         kubectl
             .apply(&deployment("i:1"))
             .await
-            .says("deployment.apps/web created");
-        kubectl.apply(&deployment("i:1")).await.says("unchanged");
+            .prints("deployment.apps/web created");
+        kubectl.apply(&deployment("i:1")).await.prints("unchanged");
         let diff = ["diff", "-f", "-"];
         let ran = kubectl.feed(&diff, &deployment("i:2").to_string()).await;
         assert!(ran.out.contains("+      - image: i:2"), "{ran:#?}");
@@ -150,8 +149,8 @@ async fn manifests_are_applied_diffed_and_checked() {
         kubectl
             .feed(&dry, &deployment("i:2").to_string())
             .await
-            .says("(server dry run)");
-        kubectl.apply(&deployment("i:2")).await.says("configured");
+            .prints("(server dry run)");
+        kubectl.apply(&deployment("i:2")).await.prints("configured");
         let image =
             &kubectl.get("deploy web").await["spec"]["template"]["spec"]["containers"][0]["image"];
         assert_eq!(image, "i:2");
@@ -167,8 +166,8 @@ async fn manifests_are_applied_diffed_and_checked() {
         assert!(err.contains("replicas"), "{err}");
         let list = json!({"apiVersion": "v1", "kind": "List", "items": [deployment("i:3"),
             {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "c", "namespace": "default"}}]});
-        kubectl.apply(&list).await.says("configmap/c created");
-        kubectl.run("delete deployment web").await.says("deleted");
+        kubectl.apply(&list).await.prints("configmap/c created");
+        kubectl.run("delete deployment web").await.prints("deleted");
     }
 }
 
@@ -179,16 +178,16 @@ async fn a_deployment_is_scaled() {
         kubectl
             .run("create deployment web --image=i:1 --replicas=2")
             .await
-            .says("created");
-        kubectl.run("get deploy -o wide").await.says("i:1");
+            .prints("created");
+        kubectl.run("get deploy -o wide").await.prints("i:1");
         kubectl
             .run("scale deploy web --replicas=3")
             .await
-            .says("scaled");
+            .prints("scaled");
         kubectl
             .run("scale deploy web --current-replicas=3 --replicas=5")
             .await
-            .says("scaled");
+            .prints("scaled");
         assert!(
             !kubectl
                 .run("scale deploy web --current-replicas=3 --replicas=9")
@@ -206,20 +205,20 @@ async fn a_deployment_is_changed_and_the_change_undone() {
         kubectl
             .run("create deployment web --image=i:1 --replicas=5")
             .await
-            .says("created");
+            .prints("created");
         let web = kubectl.get("deploy web").await;
         kubectl
             .run("set image deploy/web i=i:2")
             .await
-            .says("image updated");
+            .prints("image updated");
         kubectl
             .run("set env deploy/web KEY=value")
             .await
-            .says("env updated");
+            .prints("env updated");
         kubectl
             .run("rollout restart deploy/web")
             .await
-            .says("restarted");
+            .prints("restarted");
         kubectl
             .run("annotate deploy web deployment.kubernetes.io/revision=2")
             .await
@@ -230,16 +229,16 @@ async fn a_deployment_is_changed_and_the_change_undone() {
                 .await
                 .succeeds();
         }
-        kubectl.run("get rs").await.says("web-hash1");
-        kubectl.run("rollout history deploy/web").await.says("2 ");
+        kubectl.run("get rs").await.prints("web-hash1");
+        kubectl.run("rollout history deploy/web").await.prints("2 ");
         kubectl
             .run("rollout history deploy/web --revision=1")
             .await
-            .says("i:1");
+            .prints("i:1");
         kubectl
             .run("rollout undo deploy/web")
             .await
-            .says("rolled back");
+            .prints("rolled back");
         let web = kubectl.get("deploy web").await;
         assert_eq!(
             web["spec"]["template"]["spec"]["containers"][0]["image"],
@@ -255,7 +254,7 @@ async fn a_rollout_is_awaited_paused_and_resumed() {
         kubectl
             .run("create deployment web --image=i:1 --replicas=5")
             .await
-            .says("created");
+            .prints("created");
         let web = kubectl.get("deploy web").await;
         let mut rollout = kubectl.start("rollout status deploy/web");
         rollout.line("Waiting for deployment").await;
@@ -267,15 +266,21 @@ async fn a_rollout_is_awaited_paused_and_resumed() {
         kubectl
             .run("wait deploy/web --for=condition=Available --timeout=10s")
             .await
-            .says("condition met");
-        kubectl.run("rollout pause deploy/web").await.says("paused");
+            .prints("condition met");
+        kubectl
+            .run("rollout pause deploy/web")
+            .await
+            .prints("paused");
         kubectl
             .run("rollout resume deploy/web")
             .await
-            .says("resumed");
-        kubectl.run("get deploy").await.says("5/5");
-        kubectl.run("describe deploy web").await.says("5 available");
-        kubectl.run("get all").await.says("deployment.apps/web");
+            .prints("resumed");
+        kubectl.run("get deploy").await.prints("5/5");
+        kubectl
+            .run("describe deploy web")
+            .await
+            .prints("5 available");
+        kubectl.run("get all").await.prints("deployment.apps/web");
     }
 }
 
@@ -309,7 +314,7 @@ async fn a_pod_is_watched_described_and_its_log_read() {
         kubectl
             .run("run web --image=i:1")
             .await
-            .says("pod/web created");
+            .prints("pod/web created");
         all.line("Pending").await;
         let mut one = kubectl.start("get pod web -w");
         one.line("Pending").await;
@@ -319,16 +324,16 @@ async fn a_pod_is_watched_described_and_its_log_read() {
         kubectl.set_status("pod web", &running()).await;
         all.line("Running").await;
         one.line("Running").await;
-        kubectl.run("get pod web -o wide").await.says("10.0.0.5");
+        kubectl.run("get pod web -o wide").await.prints("10.0.0.5");
         kubectl
             .run("get pods --field-selector=status.phase=Running")
             .await
-            .says("web");
+            .prints("web");
         kubectl
             .run("wait pod/web --for=condition=Ready --timeout=10s")
             .await
-            .says("condition met");
-        kubectl.run("describe pod web").await.says("n1/10.0.0.1");
+            .prints("condition met");
+        kubectl.run("describe pod web").await.prints("n1/10.0.0.1");
 
         let pieces = ["first\n", "second\n"].map(Bytes::from).to_vec();
         kubectl
@@ -344,7 +349,7 @@ async fn a_pod_is_watched_described_and_its_log_read() {
 
         let mut deleting = kubectl.start("delete pod web");
         deleting.line("deleted").await;
-        kubectl.run("get pods").await.says("Terminating");
+        kubectl.run("get pods").await.prints("Terminating");
         remove(&kubectl, "web").await;
         deleting.ends_well().await;
         let err = kubectl.run("get pod web").await.fails();
@@ -355,7 +360,7 @@ async fn a_pod_is_watched_described_and_its_log_read() {
 /// Removes a pod, as its node would after its containers have ended.
 async fn remove(kubectl: &Kubectl, pod: &str) {
     let delete = format!("delete pod {pod} --grace-period=0 --force");
-    kubectl.run(&delete).await.says("deleted");
+    kubectl.run(&delete).await.prints("deleted");
 }
 
 #[actix_web::test]
@@ -363,16 +368,19 @@ async fn a_node_is_cordoned_tainted_and_drained() {
     for program in programs() {
         let kubectl = Kubectl::new(&program).await;
         let node = json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n1"}});
-        kubectl.apply(&node).await.says("created");
+        kubectl.apply(&node).await.prints("created");
         let status = json!({"capacity": {"cpu": "2"}, "allocatable": {"cpu": "2"},
             "conditions": [{"type": "Ready", "status": "True"}]});
         kubectl.set_status("node n1", &status).await;
-        kubectl.run("get nodes -o wide").await.says("Ready");
+        kubectl.run("get nodes -o wide").await.prints("Ready");
         kubectl
             .run("taint node n1 a=b:NoSchedule")
             .await
-            .says("tainted");
-        kubectl.run("describe node n1").await.says("a=b:NoSchedule");
+            .prints("tainted");
+        kubectl
+            .run("describe node n1")
+            .await
+            .prints("a=b:NoSchedule");
         kubectl.run("run web --image=i:1").await.succeeds();
         bind(&kubectl, "web").await;
         kubectl.set_status("pod web", &running()).await;
@@ -395,8 +403,8 @@ async fn a_node_is_cordoned_tainted_and_drained() {
         remove(&kubectl, "web").await;
         draining.line("node/n1 drained").await;
         draining.ends_well().await;
-        kubectl.run("get nodes").await.says("SchedulingDisabled");
-        kubectl.run("uncordon n1").await.says("uncordoned");
+        kubectl.run("get nodes").await.prints("SchedulingDisabled");
+        kubectl.run("uncordon n1").await.prints("uncordoned");
     }
 }
 
@@ -404,37 +412,43 @@ async fn a_node_is_cordoned_tainted_and_drained() {
 async fn the_api_explains_itself() {
     for program in programs() {
         let kubectl = Kubectl::new(&program).await;
-        kubectl.run("version").await.says("v1.33.0+kagero.");
-        kubectl.run("api-resources").await.says("deployments");
-        kubectl.run("api-versions").await.says("apps/v1");
+        kubectl.run("version").await.prints("v1.33.0+kagero.");
+        kubectl.run("api-resources").await.prints("deployments");
+        kubectl.run("api-versions").await.prints("apps/v1");
         kubectl
             .run("explain deployment.spec.replicas")
             .await
-            .says("integer");
+            .prints("integer");
         kubectl
             .run("explain pod.spec.containers")
             .await
-            .says("image");
+            .prints("image");
         kubectl
             .run("get --raw /readyz?verbose")
             .await
-            .says("readyz check passed");
+            .prints("readyz check passed");
         kubectl
             .run("get --raw /metrics")
             .await
-            .says("apiserver_request_total");
-        kubectl.run("get ns,nodes,leases -A").await.says("default");
+            .prints("apiserver_request_total");
+        kubectl
+            .run("get ns,nodes,leases -A")
+            .await
+            .prints("default");
         let err = kubectl.run("get frogs").await.fails();
         assert!(
             err.contains(r#"doesn't have a resource type "frogs""#),
             "{err}"
         );
-        kubectl.run("create namespace other").await.says("created");
+        kubectl
+            .run("create namespace other")
+            .await
+            .prints("created");
         kubectl
             .run("-n other create configmap c")
             .await
-            .says("created");
-        kubectl.run("get cm -A").await.says("other");
+            .prints("created");
+        kubectl.run("get cm -A").await.prints("other");
         kubectl.run("get events").await.succeeds();
     }
 }
@@ -451,7 +465,7 @@ async fn unsupported_resources_are_named_and_ignored_fields_give_warnings() {
         let warning =
             "Warning: spec.containers[0].lifecycle.stopSignal: not served by Kagero yet; ignored";
         assert!(applied.err.contains(warning), "{applied:#?}");
-        applied.says("pod/p created");
+        applied.prints("pod/p created");
         bind(&kubectl, "p").await;
         kubectl.set_status("pod p", &running()).await;
         kubectl.apply(&deployment("a")).await.succeeds();
@@ -476,7 +490,7 @@ async fn storage_is_shown_as_kubernetes_shows_it() {
         kubectl
             .apply(&class)
             .await
-            .says("storageclass.storage.k8s.io/local-path created");
+            .prints("storageclass.storage.k8s.io/local-path created");
         let shown = kubectl.run("get sc").await.succeeds();
         let words: Vec<&str> = shown.split_whitespace().collect();
         assert_eq!(
@@ -495,15 +509,15 @@ async fn storage_is_shown_as_kubernetes_shows_it() {
         kubectl
             .apply(&claim)
             .await
-            .says("persistentvolumeclaim/data created");
-        let shown = kubectl.run("get pvc").await.says("VOLUMEATTRIBUTESCLASS");
+            .prints("persistentvolumeclaim/data created");
+        let shown = kubectl.run("get pvc").await.prints("VOLUMEATTRIBUTESCLASS");
         let row = shown.lines().nth(1).unwrap();
         let words: Vec<&str> = row.split_whitespace().collect();
         assert_eq!(words[..4], ["data", "Pending", "local-path", "<unset>"]);
         kubectl
             .run("describe pvc data")
             .await
-            .says("[kubernetes.io/pvc-protection]");
+            .prints("[kubernetes.io/pvc-protection]");
         let grown = json!({"spec": {"resources": {"requests": {"storage": "2Gi"}}}}).to_string();
         let err = kubectl
             .feed(&["patch", "pvc", "data", "-p", &grown], "")
@@ -516,8 +530,8 @@ async fn storage_is_shown_as_kubernetes_shows_it() {
         kubectl
             .apply(&volume)
             .await
-            .says("persistentvolume/disk created");
-        let shown = kubectl.run("get pv -o wide").await.says("RECLAIM POLICY");
+            .prints("persistentvolume/disk created");
+        let shown = kubectl.run("get pv -o wide").await.prints("RECLAIM POLICY");
         let words: Vec<&str> = shown.lines().nth(1).unwrap().split_whitespace().collect();
         assert_eq!(words[..5], ["disk", "5Gi", "RWX", "Retain", "Pending"]);
     }

@@ -34,9 +34,9 @@ use serde_json::{Value, json};
 use tokio::sync::mpsc;
 
 /// How long a test waits for a report.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Takes the place of the node's session: forwards reports to the test.
+/// Replaces the node's session: forwards reports to the test.
 struct Link(
     mpsc::UnboundedSender<PodReport>,
     mpsc::UnboundedSender<PodNote>,
@@ -138,7 +138,7 @@ impl Node {
                 }
             }
         };
-        tokio::time::timeout(PATIENCE, wait).await.unwrap()
+        tokio::time::timeout(TIMEOUT, wait).await.unwrap()
     }
 }
 
@@ -190,7 +190,7 @@ async fn a_pod_lives_and_dies() {
             text.extend(piece.unwrap());
         }
     };
-    tokio::time::timeout(PATIENCE, whole).await.unwrap();
+    tokio::time::timeout(TIMEOUT, whole).await.unwrap();
     assert_eq!(text, b"hell");
     let unknown = ReadLog {
         container: "none".to_owned(),

@@ -18,7 +18,7 @@ use kagero::env::runtime::{ContainerRuntime, LogQuery, StartError};
 use rustix::process::{Pid, Signal, kill_process};
 
 use common::Home;
-use pods::{PATIENCE, await_text, container, ended, log, mount, pod, sandbox};
+use pods::{TIMEOUT, await_text, container, ended, log, mount, pod, sandbox};
 
 fn runtime(dir: &Path) -> ProcessRuntime {
     ProcessRuntime::with_program(
@@ -39,7 +39,7 @@ async fn wait_until_gone(pid: &str) {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    let gone = tokio::time::timeout(PATIENCE, wait).await;
+    let gone = tokio::time::timeout(TIMEOUT, wait).await;
     assert!(gone.is_ok(), "process {pid} goes on");
 }
 
@@ -55,7 +55,7 @@ async fn background_processes_end_with_their_container() {
 }
 
 #[actix_web::test]
-async fn a_log_without_end_takes_little_memory() {
+async fn an_endless_log_takes_little_memory() {
     let dir = Home::new();
     let runtime = runtime(dir.path());
     // The pauses limit the output between two checks of the log's size, which otherwise depends on the machine's speed.
@@ -81,14 +81,14 @@ async fn a_log_without_end_takes_little_memory() {
 }
 
 #[actix_web::test]
-async fn a_stop_reaches_what_outlives_the_first_process() {
+async fn a_stop_also_ends_processes_that_outlive_the_first_one() {
     let dir = Home::new();
     let runtime = runtime(dir.path());
     let script = "(trap '' TERM; sleep 3600) & echo $!; trap 'exit 0' TERM; echo ready; wait";
     let spec = container("outlive", "outlive.0", script);
     let id = runtime.start_container(&spec).await.unwrap().id;
     await_text(&runtime, &id, "ready").await;
-    runtime.stop_container(&id, PATIENCE).await.unwrap();
+    runtime.stop_container(&id, TIMEOUT).await.unwrap();
     let text = log(&runtime, &id, LogQuery::default()).await;
     wait_until_gone(text.lines().next().unwrap()).await;
     runtime.remove_container(&id).await.unwrap();
@@ -96,7 +96,7 @@ async fn a_stop_reaches_what_outlives_the_first_process() {
 
 /// Only root may start a process as another user; without root this test expects the kernel's refusal.
 #[actix_web::test]
-async fn another_user_gets_to_its_files_and_to_no_others() {
+async fn another_user_can_access_only_its_own_files() {
     let dir = Home::new();
     // Give the directory the same access as `/run`; it was created for the current user only.
     let open = std::os::unix::fs::PermissionsExt::from_mode(0o755);
@@ -204,7 +204,7 @@ async fn a_process_survives_its_keeper_and_the_next_keeper_ends_with_its_last_pr
     let (kept, keeper) = start("kept").await;
     assert_eq!(runtime.usage().await.unwrap().len(), 2);
     for (id, reason) in [(orphan, Some("ContainerStatusUnknown")), (kept, None)] {
-        runtime.stop_container(&id, PATIENCE).await.unwrap();
+        runtime.stop_container(&id, TIMEOUT).await.unwrap();
         assert_eq!(ended(&runtime, &id).await.reason.as_deref(), reason);
         runtime.remove_container(&id).await.unwrap();
     }

@@ -1,8 +1,9 @@
-//! What every container runtime does alike: each check runs with plain processes, with a real Docker engine and with
-//! Kagero's own containers, which need root. What a runtime cannot do, it refuses, and the check says how.
+//! Tests the behaviour that all container runtimes share. Each check runs with plain processes, with a real Docker
+//! engine and with Kagero's own containers, which need root. A runtime must refuse features that it does not support,
+//! and the check verifies that refusal.
 //!
 //! Files are below `$CONTAINER_SANDBOX_MOUNT_POINT` for plain processes, and below `/` in containers, where the variable
-//! is not set. What is special to one runtime is tested in `process_runtime` and `docker_runtime`.
+//! is not set. Features of a single runtime are tested in `process_runtime` and `docker_runtime`.
 
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
 
@@ -24,9 +25,9 @@ use kagero::env::runtime::{ContainerRuntime, LogError, LogQuery, SandboxError, S
 use tokio::time::Instant;
 
 use node::{Kind, Node};
-use pods::{PATIENCE, await_text, ended, found, log, log_bytes, mount, pod};
+use pods::{TIMEOUT, await_text, ended, found, log, log_bytes, mount, pod};
 
-/// Makes a test of each check with each runtime, e.g. `a_container_ends_with_its_exit_code::docker`.
+/// Generates a test for each check and each runtime, e.g. `a_container_ends_with_its_exit_code::docker`.
 macro_rules! with_each_runtime {
     ($($check:ident)*) => {$(
         mod $check {
@@ -116,7 +117,7 @@ async fn run(runtime: &dyn ContainerRuntime, spec: &ContainerSpec) -> (Exit, Str
     (exit, log(runtime, &id, LogQuery::default()).await)
 }
 
-/// Starts a container that a runtime cannot run.
+/// Tries to start a container that the runtime cannot run, and returns the error message.
 async fn refusal(runtime: &dyn ContainerRuntime, spec: &ContainerSpec) -> String {
     match runtime.start_container(spec).await {
         Err(StartError::Config(text)) => text,
@@ -207,7 +208,7 @@ async fn following_a_log_ends_with_the_container(runtime: &dyn ContainerRuntime,
     };
     let stop = async {
         await_text(runtime, &id, "first\n").await;
-        runtime.stop_container(&id, PATIENCE).await.unwrap();
+        runtime.stop_container(&id, TIMEOUT).await.unwrap();
     };
     let (text, ()) = tokio::join!(log(runtime, &id, follow), stop);
     assert_eq!(text, "first\nlast\n");
@@ -220,7 +221,7 @@ async fn a_log_keeps_long_lines_and_binary_bytes(runtime: &dyn ContainerRuntime,
     let text = log_bytes(runtime, &id, &LogQuery::default()).await;
     let (long, rest) = text.split_at(100_000);
     assert!(long.iter().all(|byte| *byte == b'x'));
-    // Docker's files are JSON, which has no other bytes than those of Unicode.
+    // Docker stores logs as JSON, which can contain only valid Unicode.
     let byte = if node.kind.is_docker() {
         "\u{fffd}".as_bytes()
     } else {
@@ -250,8 +251,8 @@ async fn a_pod_shares_what_it_asks_for(runtime: &dyn ContainerRuntime, node: &No
     let seen = format!("sh -c 'sleep 1000; true' of-{}", node.uid);
     start(runtime, &container("seen", &seen)).await;
     assert_eq!(ended(runtime, &looks).await.code, 0);
-    let said = log(runtime, &looks, LogQuery::default()).await;
-    let (ipc, name) = said.split_once('\n').unwrap();
+    let printed = log(runtime, &looks, LogQuery::default()).await;
+    let (ipc, name) = printed.split_once('\n').unwrap();
     let of_host = std::fs::read_link("/proc/self/ns/ipc").unwrap();
     assert_eq!(ipc, of_host.to_str().unwrap());
     if node.kind != Kind::Process {
@@ -268,7 +269,7 @@ async fn a_container_may_end_by_itself_before_it_is_killed(
     let spec = in_pod(runtime, node, polite).await;
     let id = start(runtime, &spec).await;
     await_text(runtime, &id, "ready").await;
-    runtime.stop_container(&id, PATIENCE).await.unwrap();
+    runtime.stop_container(&id, TIMEOUT).await.unwrap();
     assert_eq!(ended(runtime, &id).await.code, 7);
 
     let stubborn = "trap '' TERM; echo ready; while :; do sleep 0.1; done";
@@ -462,7 +463,7 @@ async fn a_pod_has_its_own_name_address_and_host_ports(
     other.pod.uid.push('2');
     let second = runtime.start_sandbox(&other).await;
     if node.kind == Kind::Process {
-        // Its pods have the host's network, where each process takes the ports that it wants.
+        // This runtime's pods use the host's network, where each process can bind any port.
         assert!(
             first.ips.is_empty() && second.is_ok(),
             "{first:?}, {second:?}"
@@ -508,20 +509,20 @@ async fn a_new_agent_finds_what_an_earlier_one_started(_: &dyn ContainerRuntime,
     let usage = runtime.usage().await.unwrap();
     assert!(usage[0].containers["c"].memory_bytes > 0, "{usage:?}");
     let mut changed = runtime.changed();
-    runtime.stop_container(&running, PATIENCE).await.unwrap();
-    let told = tokio::time::timeout(PATIENCE, changed.changed()).await;
-    told.expect("the end is told").unwrap();
+    runtime.stop_container(&running, TIMEOUT).await.unwrap();
+    let notification = tokio::time::timeout(TIMEOUT, changed.changed()).await;
+    notification.expect("the end is told").unwrap();
     let exit = ended(runtime, &running).await;
     assert_eq!((exit.code, exit.reason), (7, None));
 }
 
 async fn a_container_above_its_memory_limit_is_killed(runtime: &dyn ContainerRuntime, node: &Node) {
-    // A line without end, which `tail` must keep.
+    // An endless line, which `tail` must keep in memory.
     let mut spec = in_pod(runtime, node, "exec tail /dev/zero").await;
     spec.limits.memory_bytes = Some(32 << 20);
     spec.limits.cpu_quota_us = Some(50_000);
     let mut exit = run(runtime, &spec).await.0;
-    // Docker 20.10 now and then reports such an end without its reason. Kagero can only pass on what Docker says.
+    // Docker 20.10 sometimes reports such an exit without its reason. Kagero can only pass on Docker's report.
     while exit.reason.is_none() && runtime.name() == "docker" && spec.attempt < 2 {
         spec.attempt += 1;
         exit = run(runtime, &spec).await.0;

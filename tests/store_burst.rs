@@ -50,7 +50,7 @@ fn a_burst_gives_its_memory_back() {
     clippy::disallowed_methods,
     reason = "the allocator has a clock of its own"
 )]
-fn a_quiet_node_gives_back_what_a_burst_left() {
+fn an_idle_node_returns_the_memory_of_a_burst() {
     let mut churn = Churn::new();
     tidy_up();
     let before = resident_bytes();

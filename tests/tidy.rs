@@ -33,9 +33,9 @@ const ROOMS: [&[&str]; 9] = [
     &["cli"],
 ];
 /// Pairs of a room and another that it must not import, although the order would allow it.
-const STRANGERS: [(&str, &str); 2] = [("store", "raft"), ("resource", "raft")];
-/// The folders and files of `actors`, in order: each may import only from those before it. The rest, which puts them
-/// together, may import all.
+const FORBIDDEN_IMPORTS: [(&str, &str); 2] = [("store", "raft"), ("resource", "raft")];
+/// The folders and files of `actors`, in order: each may import only from those before it. The other files of `actors`
+/// assemble these parts and may import all of them.
 const ACTORS: [&str; 11] = [
     "protocol",
     "epoch",
@@ -69,13 +69,13 @@ const IMPURE: [&str; 16] = [
     "std::fs",
     "std::env",
 ];
-/// A module for the tests of several crates. So it is always compiled.
+/// A module that the tests of several crates use, and that is therefore always compiled.
 const TESTS_CLUSTER: &str = "src/control/world";
 const FILE_LINES_MAX: usize = 600;
 /// The only file that may be longer.
 const RAFT_NODE: (&str, usize) = ("src/raft/node.rs", 1_000);
 const FUNCTION_LINES_MAX: usize = 70;
-/// Split, so that this file does not break its own rule.
+/// Markers of unfinished code. Each is split in two, so that this file does not break its own rule.
 const UNFINISHED: [&str; 5] = [
     concat!("TO", "DO"),
     concat!("FIX", "ME"),
@@ -147,7 +147,7 @@ fn imports_follow_the_rooms(source: &Source) -> Violations {
         for name in imported(&source.code, offset + ROOT.len()) {
             let below =
                 rank(name).is_some_and(|other| other > own || (other == own && name != importer));
-            if below || STRANGERS.contains(&(importer, name)) {
+            if below || FORBIDDEN_IMPORTS.contains(&(importer, name)) {
                 let rule = format!(
                     "`{importer}` may not import `{name}`: see the order of rooms in src/lib.rs"
                 );
@@ -401,10 +401,17 @@ fn the_package_does_not_depend_on_the_simulator() {
 }
 
 /// Asserts that the rule refuses `bad` and accepts `good` at this path.
-fn tells_apart(rule: Rule, path: &str, bad: &str, good: &str) {
-    let said = rule(&Source::new(path, bad, false));
-    assert_eq!(said.len(), 1, "one violation expected in {bad:?}: {said:?}");
-    assert!(said[0].starts_with(path), "{said:?}");
+fn assert_rule(rule: Rule, path: &str, bad: &str, good: &str) {
+    let found_violations = rule(&Source::new(path, bad, false));
+    assert_eq!(
+        found_violations.len(),
+        1,
+        "one violation expected in {bad:?}: {found_violations:?}"
+    );
+    assert!(
+        found_violations[0].starts_with(path),
+        "{found_violations:?}"
+    );
     assert_eq!(
         rule(&Source::new(path, good, false)),
         Violations::new(),
@@ -414,33 +421,33 @@ fn tells_apart(rule: Rule, path: &str, bad: &str, good: &str) {
 
 #[test]
 fn imports_against_the_order_are_found() {
-    let tell = |path, bad, good| tells_apart(imports_follow_the_rooms, path, bad, good);
-    tell(
+    let check = |path, bad, good| assert_rule(imports_follow_the_rooms, path, bad, good);
+    check(
         "src/raft/log.rs",
         "use crate::store::View;",
         "use crate::raft::Term;",
     );
-    tell(
+    check(
         "src/store/view.rs",
         "use crate::raft::Term;",
         "use crate::store::Key;",
     );
-    tell(
+    check(
         "src/agent/pod.rs",
         "use crate::control::Plan;",
         "use crate::resource::Request;",
     );
-    tell(
+    check(
         "src/http/app.rs",
         "use crate::{store::{View, Key}, cli::Client};",
         "use crate::{store::{View, cli}, env::Env};",
     );
-    tell(
+    check(
         "src/node.rs",
         "crate::cli::main();",
         "// crate::cli\ncrate::http::app();",
     );
-    tell(
+    check(
         "src/raft/log.rs",
         "use crate::env::Env;",
         "#[cfg(test)]\nmod tests { use crate::env::Env; }",
@@ -449,13 +456,13 @@ fn imports_against_the_order_are_found() {
 
 #[test]
 fn a_circle_in_actors_is_found() {
-    let tell = |path, bad, good| tells_apart(actors_import_in_order, path, bad, good);
-    tell(
+    let check = |path, bad, good| assert_rule(actors_import_in_order, path, bad, good);
+    check(
         "src/actors/protocol/wire.rs",
         "use crate::actors::raft::peer::Propose;",
         "use crate::actors::protocol::commit::Commit;",
     );
-    tell(
+    check(
         "src/actors/metrics.rs",
         "use crate::actors::{protocol::wire, api::proxy};",
         "use crate::actors::{protocol::wire, epoch};",
@@ -464,11 +471,11 @@ fn a_circle_in_actors_is_found() {
 
 #[test]
 fn impurity_is_found() {
-    let tell = |bad, good| tells_apart(pure_rooms_are_pure, "src/control/plan.rs", bad, good);
-    tell("async fn f() {}", "fn asynchronous() {}");
-    tell("let now = Timestamp::now();", "fn f(now: Timestamp) {}");
-    tell("use tokio::time;", "//! knows no tokio\n");
-    tell("let x = rand::rng();", "let x = \"rand::rng\";");
+    let check = |bad, good| assert_rule(pure_rooms_are_pure, "src/control/plan.rs", bad, good);
+    check("async fn f() {}", "fn asynchronous() {}");
+    check("let now = Timestamp::now();", "fn f(now: Timestamp) {}");
+    check("use tokio::time;", "//! knows no tokio\n");
+    check("let x = rand::rng();", "let x = \"rand::rng\";");
     let actors = Source::new("src/actors/a.rs", "async fn f() { g().await }", false);
     assert!(pure_rooms_are_pure(&actors).is_empty(), "actors may wait");
 }
@@ -476,19 +483,19 @@ fn impurity_is_found() {
 #[test]
 fn missing_purpose_and_excess_are_found() {
     let path = "src/raft/node.rs";
-    tells_apart(
+    assert_rule(
         files_open_with_their_purpose,
         path,
         "use a;\n//! late\n",
         "//! What.\n",
     );
-    tells_apart(
+    assert_rule(
         files_are_short,
         path,
         &"\n".repeat(1_001),
         &"\n".repeat(1_000),
     );
-    tells_apart(
+    assert_rule(
         files_are_short,
         "sim/src/lib.rs",
         &"\n".repeat(601),
@@ -500,30 +507,30 @@ fn missing_purpose_and_excess_are_found() {
             "\n".repeat(lines)
         )
     };
-    tells_apart(functions_are_short, path, &function(70), &function(69));
+    assert_rule(functions_are_short, path, &function(70), &function(69));
 }
 
 #[test]
 fn loose_ends_are_found() {
     let path = "src/env/tcp.rs";
     let tested = "#[test]\n#[cfg(test)]\nfn t() { x.unwrap(); }";
-    tells_apart(nothing_unwraps, path, "fn f() { x.unwrap(); }", tested);
+    assert_rule(nothing_unwraps, path, "fn f() { x.unwrap(); }", tested);
     let word = UNFINISHED[0];
-    tells_apart(
+    assert_rule(
         nothing_is_unfinished,
         path,
         &format!("// {word} later"),
         "// done",
     );
     let panics = format!("fn f() {{ {}() }}", UNFINISHED[4]);
-    tells_apart(nothing_is_unfinished, path, &panics, "fn f() {}");
+    assert_rule(nothing_is_unfinished, path, &panics, "fn f() {}");
     let random = format!("use std::collections::{};", UNORDERED[0]);
-    tells_apart(
+    assert_rule(
         maps_are_ordered,
         path,
         &random,
         "use std::collections::BTreeMap;",
     );
     let named = format!("use {SIMULATOR}::net;");
-    tells_apart(production_knows_no_simulator, path, &named, "use std::net;");
+    assert_rule(production_knows_no_simulator, path, &named, "use std::net;");
 }

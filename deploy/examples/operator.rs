@@ -1,6 +1,8 @@
-//! An operator with a kind of its own: of each `Site` it makes a Deployment of web servers, and notes how many are ready.
-//! `cargo run -p examples --example operator` serves the cluster of your kubeconfig.
-//! `kubectl apply -f deploy/examples/site.yaml` makes a Site.
+//! An example operator with a custom resource. For each `Site` it creates a Deployment of web servers, and records in
+//! the Site's status how many are ready.
+//!
+//! `cargo run -p examples --example operator` runs it against the cluster of your kubeconfig.
+//! `kubectl apply -f deploy/examples/site.yaml` creates a Site.
 
 use std::{sync::Arc, time::Duration};
 
@@ -47,7 +49,7 @@ async fn reconcile(site: Arc<Site>, client: Arc<Client>) -> Result<Action, Error
     let (merge, status) = (PatchParams::default(), json!({"status": {"ready": ready}}));
     let status = Patch::Merge(status);
     sites.patch_status(&name, &merge, &status).await?;
-    Ok(Action::await_change()) // of the Site or its Deployment
+    Ok(Action::await_change()) // until the Site or its Deployment changes
 }
 
 #[tokio::main(flavor = "current_thread")]

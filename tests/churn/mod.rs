@@ -12,7 +12,7 @@ use kagero::store::{Command, Operation, ProposalId, Snapshot, Store, Transaction
 /// Number of objects that exist all the time.
 pub const POPULATION: u64 = 5_000;
 
-/// Size of each of them in bytes.
+/// Size of each permanent object in bytes.
 const STAYING_BYTES: usize = 2_000;
 
 /// Number of cycles until everything bounded (watch history, remembered outcomes, the allocator's pools) has reached

@@ -1,5 +1,5 @@
-//! [`Cluster`]: runs pods in Kagero's own containers, which need root. A pod goes through the API, is rendered as an agent
-//! does it, and its script says what it sees.
+//! [`Cluster`]: runs pods in Kagero's own containers, which need root. A pod is created through the API and rendered
+//! as the agent would render it. Its script prints what it finds in the container.
 
 use std::sync::Arc;
 
@@ -42,7 +42,7 @@ macro_rules! with_cluster {
 }
 
 impl<A: Api> Cluster<'_, A> {
-    /// A ConfigMap `m` and a Secret `s` with the same keys.
+    /// Creates a ConfigMap `m` and a Secret `s` with the same keys.
     pub async fn with_maps(&self) -> &Self {
         let data = json!({"data-1": "value-1", "path.to.data-2": "value-2"});
         let map = json!({"metadata": {"name": "m"}, "data": data, "binaryData": {"dump.bin": "3q2+7wA="}});
@@ -69,7 +69,7 @@ impl<A: Api> Cluster<'_, A> {
         self.create(&pod).await
     }
 
-    /// Reads what the pod refers to, as the leader sends it to the node.
+    /// Builds the pod's assignment, with the objects that the pod refers to, as the leader sends it to the node.
     pub async fn assignment(&self, pod: &Pod) -> Assignment {
         let mut assignment = Assignment {
             pod: pod.clone(),
@@ -101,7 +101,7 @@ impl<A: Api> Cluster<'_, A> {
         assignment
     }
 
-    /// What a node finds for the pod in its copy of the state.
+    /// The data that a node looks up itself for the pod, from ClusterTrustBundles and RuntimeClasses.
     async fn made_by_node(&self, pod: &Pod) -> Arc<Data> {
         let list = async |uri: &str| {
             let list = get(&self.api, uri).await.json();
@@ -118,14 +118,14 @@ impl<A: Api> Cluster<'_, A> {
         Arc::new(secret.into())
     }
 
-    /// Why the pod's volumes cannot be written now.
+    /// Returns the error that prevents the pod's volumes from being written now.
     pub async fn blocks(&self, pod: &Pod) -> ConfigError {
         let node = node_info();
         let assignment = self.assignment(pod).await;
         volumes(&context(&assignment, &node)).0.unwrap_err()
     }
 
-    /// Writes the pod's volumes as they are to be now.
+    /// Writes the current content of the pod's volumes.
     pub async fn write(&self, assignment: &Assignment) {
         let node = node_info();
         let context = context(assignment, &node);
@@ -144,7 +144,7 @@ impl<A: Api> Cluster<'_, A> {
         self.start(&self.assignment(pod).await).await
     }
 
-    /// The same, with what the pod refers to.
+    /// Like `try_to_run`, for a given assignment.
     pub async fn start(&self, assignment: &Assignment) -> Result<Vec<String>, ConfigError> {
         self.write(assignment).await;
         let node = node_info();
@@ -161,7 +161,7 @@ impl<A: Api> Cluster<'_, A> {
         Ok(ids)
     }
 
-    /// Creates a pod with one container, and returns it as the API stored it. `spec` is the rest of the pod's.
+    /// Creates a pod with one container, and returns it as the API stored it. `spec` has the pod's other fields.
     pub async fn pod_of(&self, mut container: Value, spec: Value) -> Pod {
         merge(&mut container, &json!({"name": "c", "image": IMAGE}));
         let mut pod = json!({"metadata": {"name": "p", "annotations": {"b": "2"}}, "spec": {
@@ -185,21 +185,21 @@ impl<A: Api> Cluster<'_, A> {
         let pod = self.pod_of(container, spec).await;
         let ids = self.run(&pod).await;
         let exit = ended(self.runtime, &ids[0]).await;
-        let said = log(self.runtime, &ids[0], LogQuery::default()).await;
-        (exit, said)
+        let printed = log(self.runtime, &ids[0], LogQuery::default()).await;
+        (exit, printed)
     }
 
-    /// Runs a pod with one volume to its end; returns what its script says.
-    pub async fn says(&self, volume: Value, script: &str, more: Value) -> String {
+    /// Runs a pod with one volume to its end; returns its script's output.
+    pub async fn prints(&self, volume: Value, script: &str, more: Value) -> String {
         let pod = self.pod("p", volume, script, more).await;
         let ids = self.run(&pod).await;
         let exit = ended(self.runtime, &ids[0]).await;
-        let said = log(self.runtime, &ids[0], LogQuery::default()).await;
-        assert_eq!(exit.code, 0, "{said}");
-        said
+        let printed = log(self.runtime, &ids[0], LogQuery::default()).await;
+        assert_eq!(exit.code, 0, "{printed}");
+        printed
     }
 
-    /// Runs a pod until its script has said `before`, does something, writes the volumes again, and waits for `after`.
+    /// Runs a pod until its script prints `before`, calls `change`, writes the volumes again, and waits for `after`.
     pub async fn follows(
         &self,
         volume: Value,

@@ -1,4 +1,4 @@
-//! [`Node`]: a node of its own for a test, with any container runtime. Nothing of it stays on the machine.
+//! [`Node`]: a separate node for one test, with any container runtime. It leaves nothing behind on the machine.
 
 #![allow(dead_code, reason = "each suite uses a part of it")]
 
@@ -19,11 +19,11 @@ use kagero::env::runtime::{ContainerRuntime, RuntimeOptions};
 use serde_json::json;
 
 use crate::pods::{
-    BUSYBOX, IMAGE, IMAGE_COMMAND, IMAGE_ENTRYPOINT, PATIENCE, docker, image_files, import_image,
+    BUSYBOX, IMAGE, IMAGE_COMMAND, IMAGE_ENTRYPOINT, TIMEOUT, docker, image_files, import_image,
 };
 
-/// How often the machine is searched for what a node left.
-const LOOK: Duration = Duration::from_millis(50);
+/// How often to search the machine for a node's leftovers.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The runtimes, by the names of `--runtime`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,10 +31,10 @@ pub enum Kind {
     /// Has no images, mounts, networks or groups.
     Process,
     Docker,
-    /// With the engine's network, as where Kagero is not root.
+    /// Docker with the engine's network, as used when Kagero does not run as root.
     DockerBridge,
     Kagero,
-    /// Kagero's own with `--oci-runtime`.
+    /// Kagero's own runtime with `--oci-runtime`.
     #[allow(dead_code, reason = "only one suite uses it")]
     Runc,
 }
@@ -53,7 +53,7 @@ pub struct Node {
     directory: tempfile::TempDir,
 }
 
-/// Runs a check on a new node. Then removes everything, also if the check failed, and searches for what is left.
+/// Runs a check on a new node. Then removes everything, even if the check failed, and searches for leftovers.
 pub async fn on_new_node(kind: Kind, check: impl AsyncFnOnce(&dyn ContainerRuntime, &Node)) {
     let node = Node::new(kind);
     let runtime = node.open().await;
@@ -62,7 +62,7 @@ pub async fn on_new_node(kind: Kind, check: impl AsyncFnOnce(&dyn ContainerRunti
         .await;
     let removed = AssertUnwindSafe(remove_all(&*runtime)).catch_unwind().await;
     drop(runtime);
-    // The check's own failure tells more than what follows from it.
+    // Report the check's own failure first: it is more useful than the leftovers that it causes.
     checked
         .and(removed)
         .unwrap_or_else(|panic| resume_unwind(panic));
@@ -91,7 +91,7 @@ async fn remove_all(runtime: &dyn ContainerRuntime) {
 impl Node {
     fn new(kind: Kind) -> Self {
         let directory = tempfile::Builder::new().prefix("kagero").tempdir().unwrap();
-        // Other users' containers must reach their files, as below `/run`.
+        // Containers of other users must be able to reach their files, as they can below `/run`.
         let open = std::os::unix::fs::PermissionsExt::from_mode(0o755);
         fs::set_permissions(directory.path(), open).unwrap();
         let name = directory.path().file_name().unwrap();
@@ -106,7 +106,7 @@ impl Node {
         self.directory.path().join(name)
     }
 
-    /// A range for its pods, hardly ever another test's: two at a time may share one.
+    /// An address range for the node's pods. Rarely, two tests that run at the same time get the same range.
     fn pod_range(&self) -> String {
         let [a, b, ..] = fingerprint(&self.path("run")).to_le_bytes();
         format!("10.{}.{b}.0/24", 96 + a % 32)
@@ -175,7 +175,7 @@ impl Node {
         }
     }
 
-    /// Does something with an agent that then ends with all that it knows. Its containers go on.
+    /// Runs a closure with an agent that then exits and loses its memory. Its containers keep running.
     pub fn in_earlier_agent<T: Send>(
         &self,
         work: impl AsyncFnOnce(&dyn ContainerRuntime) -> T + Send,
@@ -193,18 +193,19 @@ impl Node {
     async fn await_nothing_left(&self) {
         let gone = async {
             while !self.remains().is_empty() {
-                tokio::time::sleep(LOOK).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
-        let gone = tokio::time::timeout(PATIENCE, gone).await;
+        let gone = tokio::time::timeout(TIMEOUT, gone).await;
         assert!(gone.is_ok(), "left on the machine: {:#?}", self.remains());
     }
 
-    /// What the node has on the machine: processes, mounts, cgroups, network devices, firewall rules and Docker's
-    /// containers.
+    /// Lists the node's resources on the machine: processes, mounts, cgroups, network devices, firewall rules and
+    /// Docker containers.
     fn remains(&self) -> Vec<String> {
         let scope = self.scope();
-        // `--runtime kagero` names the node's cgroup, devices and rules so. The UID is also the directory's name.
+        // `--runtime kagero` uses this number in the names of the node's cgroup, devices and rules. The UID is also the
+        // directory's name.
         let number = format!("{:016x}", fingerprint(&self.path("run")));
         let is_own = |name: &str| name.contains(&self.uid) || name.contains(&number);
         let mut found = Vec::new();

@@ -1,4 +1,4 @@
-//! Pods for the suites of container runtimes: the image that they run, their specs, and what becomes of them.
+//! Helpers for the suites of container runtimes: the test image, pod specs, and functions that read a pod's results.
 
 #![allow(dead_code, reason = "each suite needs some of it")]
 
@@ -11,18 +11,18 @@ use kagero::agent::{
 };
 use kagero::env::runtime::{ContainerRuntime, LogQuery};
 
-/// How long a test waits for a busy machine.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+/// The timeout of these tests; long enough for a busy machine.
+pub const TIMEOUT: Duration = Duration::from_secs(60);
 /// Debian's package `busybox-static`. Its shell has all other commands built in.
 pub const BUSYBOX: &str = "/bin/busybox";
 /// The image of all pods; it has only busybox.
 pub const IMAGE: &str = "kagero.test/busybox:3";
-/// What the image runs by itself.
+/// The image's entry point.
 pub const IMAGE_ENTRYPOINT: [&str; 1] = [BUSYBOX];
-/// The arguments that it has by itself.
+/// The image's default arguments.
 pub const IMAGE_COMMAND: [&str; 2] = ["echo", "the image's command"];
 
-/// Runs a command of the engine's client, and returns what it prints.
+/// Runs a `docker` command and returns its output.
 pub fn docker(args: &[&str]) -> String {
     let output = Command::new("docker").args(args).output().unwrap();
     String::from_utf8(output.stdout).unwrap()
@@ -38,7 +38,7 @@ pub fn image_files() -> Vec<u8> {
     tar.into_inner().unwrap()
 }
 
-/// Gives the image to the Docker engine, unless it has it.
+/// Imports the image into the Docker engine, unless it is already there.
 pub fn import_image() {
     let found = Command::new("docker")
         .args(["image", "inspect", IMAGE])
@@ -160,10 +160,10 @@ pub async fn ended(runtime: &dyn ContainerRuntime, id: &str) -> Exit {
             changed.changed().await.unwrap();
         }
     };
-    tokio::time::timeout(PATIENCE, wait).await.unwrap()
+    tokio::time::timeout(TIMEOUT, wait).await.unwrap()
 }
 
-/// A log, up to its end.
+/// Reads a log to its end.
 pub async fn log_bytes(runtime: &dyn ContainerRuntime, id: &str, query: &LogQuery) -> Vec<u8> {
     let mut pieces = runtime.open_log(id, query).await.unwrap();
     let mut text = Vec::new();
@@ -172,7 +172,7 @@ pub async fn log_bytes(runtime: &dyn ContainerRuntime, id: &str, query: &LogQuer
             text.extend(piece.unwrap());
         }
     };
-    tokio::time::timeout(PATIENCE, read).await.unwrap();
+    tokio::time::timeout(TIMEOUT, read).await.unwrap();
     text
 }
 
@@ -180,7 +180,7 @@ pub async fn log(runtime: &dyn ContainerRuntime, id: &str, query: LogQuery) -> S
     String::from_utf8(log_bytes(runtime, id, &query).await).unwrap()
 }
 
-/// Waits until a running container has written this.
+/// Waits until a running container has written this text.
 pub async fn await_text(runtime: &dyn ContainerRuntime, id: &str, awaited: &str) {
     let follow = LogQuery {
         follow: true,
@@ -194,5 +194,5 @@ pub async fn await_text(runtime: &dyn ContainerRuntime, id: &str, awaited: &str)
             text.push_str(std::str::from_utf8(&piece).unwrap());
         }
     };
-    tokio::time::timeout(PATIENCE, read).await.unwrap();
+    tokio::time::timeout(TIMEOUT, read).await.unwrap();
 }

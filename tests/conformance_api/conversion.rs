@@ -1,4 +1,4 @@
-//! Custom resources with several versions, between which a webhook converts.
+//! Tests custom resources with several versions and a conversion webhook.
 
 use serde_json::{Value, json};
 
@@ -53,7 +53,7 @@ fn version(name: &str, is_stored: bool, fields: &[&str]) -> Value {
     })
 }
 
-/// Defines the resource, with a webhook between its versions.
+/// Defines the resource with a conversion webhook.
 async fn define(api: &impl Api, hooks: &Hooks) {
     let conversion = json!({"strategy": "Webhook", "webhook": {
         "clientConfig": hooks.at("/convert"), "conversionReviewVersions": ["v1"]}});
@@ -101,20 +101,20 @@ async fn crd_convert_read() {
     let before = get(&api, &format!("{GROUP}/v1/servers/a")).await.json();
     assert_eq!(before["hostPort"], "x:81");
 
-    // Without its webhook, an object is read only as it is stored.
+    // Without its webhook, an object can be read only in its stored version.
     let place = "/spec/conversion/webhook/clientConfig";
     let broken = json!([{"op": "replace", "path": place, "value": hooks.at("/broken")}]);
     let uri = format!("{DEFINITIONS}/servers.stable.example.com");
     let changed = patch(&api, &uri, "application/json-patch+json", &broken).await;
     assert_eq!(changed.code, 200, "{}", changed.text());
-    let told = get(&api, &format!("{GROUP}/v2/servers/a"))
+    let failure = get(&api, &format!("{GROUP}/v2/servers/a"))
         .await
         .fails(500, "InternalError");
     assert!(
-        told["message"]
+        failure["message"]
             .to_string()
             .contains("conversion webhook for"),
-        "{told}"
+        "{failure}"
     );
     assert_eq!(get(&api, &format!("{GROUP}/v1/servers/a")).await.code, 200);
 }

@@ -1,4 +1,4 @@
-//! Kinds that clients create and read, and on which little acts: each takes every verb and every sort of patch.
+//! Tests kinds that Kagero mostly just stores: each supports every verb and every type of patch.
 
 use actix_web::test::TestRequest;
 use serde_json::{Value, json};
@@ -9,7 +9,7 @@ use crate::support::client::{Api, Lines, event, get, names, patch, post, send, s
 const DEVICES: &str = "/apis/resource.k8s.io/v1";
 const FLOWS: &str = "/apis/flowcontrol.apiserver.k8s.io/v1";
 
-/// The kind is in discovery, with `/status` if it has one.
+/// Asserts that discovery lists the kind, with `/status` if it has one.
 async fn is_discovered(api: &impl Api, uri: &str, has_status: bool) {
     let (group, plural) = (uri.split("/namespaces/").next(), uri.rsplit('/').next());
     let (mut group, plural) = (group.unwrap(), plural.unwrap());
@@ -25,8 +25,8 @@ async fn is_discovered(api: &impl Api, uri: &str, has_status: bool) {
     assert_eq!(has(&format!("{plural}/status")), has_status, "{plural}");
 }
 
-/// Changes an object in every way that there is, and then its status. A watch sees each step.
-async fn takes_everything(uri: &str, object: Value, status: Value) {
+/// Changes an object in every supported way, and then its status. A watch must see each step.
+async fn assert_all_writes_work(uri: &str, object: Value, status: Value) {
     let (_backend, api) = start().await;
     is_discovered(&api, uri, !status.is_null()).await;
     let named = |name: &str| {
@@ -51,7 +51,7 @@ async fn takes_everything(uri: &str, object: Value, status: Value) {
     for field in ["apiVersion", "kind"] {
         applied[field] = found[field].clone();
     }
-    for (how, place, change) in [
+    for (patch_type, place, change) in [
         (MERGE, one.clone(), label("merged")),
         ("application/json-patch+json", one.clone(), json_patch),
         (
@@ -65,9 +65,9 @@ async fn takes_everything(uri: &str, object: Value, status: Value) {
             applied,
         ),
     ] {
-        let answer = patch(&api, &place, how, &change).await;
-        assert_eq!(answer.code, 200, "{how}: {}", answer.text());
-        assert_eq!(watch.event().await, event("MODIFIED", "a"), "{how}");
+        let answer = patch(&api, &place, patch_type, &change).await;
+        assert_eq!(answer.code, 200, "{patch_type}: {}", answer.text());
+        assert_eq!(watch.event().await, event("MODIFIED", "a"), "{patch_type}");
     }
     let found = get(&api, &one).await.json();
     assert_eq!(found["metadata"]["annotations"]["updated"], "yes");
@@ -88,7 +88,7 @@ async fn takes_everything(uri: &str, object: Value, status: Value) {
     assert!(names(&get(&api, uri).await.json()).is_empty());
 }
 
-/// `/status` takes an update and a patch, and only the status changes.
+/// Asserts that `/status` accepts an update and a patch, and that only the status changes.
 async fn status_is_written(api: &impl Api, uri: &str, status: &Value) {
     let uri = format!("{uri}/status");
     let mut found = get(api, &uri).await.json();
@@ -113,7 +113,7 @@ macro_rules! kinds {
     ($($row:ident: $uri:expr, $object:tt, $status:tt;)*) => {$(
         #[actix::test]
         async fn $row() {
-            takes_everything(&$uri, json!($object), json!($status)).await;
+            assert_all_writes_work(&$uri, json!($object), json!($status)).await;
         }
     )*};
 }
@@ -188,7 +188,7 @@ async fn resourceclaim_crud() {
     patch(&api, &format!("{uri}/a"), MERGE, &other)
         .await
         .fails(422, "Invalid");
-    takes_everything(&uri, claim, json!({})).await;
+    assert_all_writes_work(&uri, claim, json!({})).await;
 }
 
 const EVENTS: &str = "/apis/events.k8s.io/v1/namespaces/default/events";
@@ -201,7 +201,7 @@ fn event_named(name: &str) -> Value {
     })
 }
 
-/// What Kubernetes patches and updates is the series; a note stays as it was written.
+/// Like Kubernetes' test, this patches and updates the Event's series; the note cannot be changed.
 #[actix::test]
 async fn events_v1_lifecycle() {
     let (_backend, api) = start().await;
@@ -327,7 +327,7 @@ async fn csr_api() {
         "usages": ["digital signature", "key encipherment", "server auth"]});
     let (_backend, api) = start().await;
     let mut request = json!({"metadata": {"name": "r"}, "spec": spec});
-    // The server says who asks, whatever the client does.
+    // The server sets the username of the requester, whatever the client sends.
     request["spec"]["username"] = json!("somebody else");
     let asked = post(&api, uri, &request).await;
     assert_created(&asked);
@@ -383,5 +383,5 @@ async fn csr_api() {
     patch(&api, &approval, MERGE, &taken_back)
         .await
         .fails(403, "Forbidden");
-    takes_everything(uri, json!({ "spec": spec }), json!({})).await;
+    assert_all_writes_work(uri, json!({ "spec": spec }), json!({})).await;
 }

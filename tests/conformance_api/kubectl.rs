@@ -1,4 +1,4 @@
-//! What an unmodified kubectl does with the API. No controllers run here.
+//! Conformance tests that use an unmodified kubectl. No controllers run here.
 
 use std::path::Path;
 
@@ -7,7 +7,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::support::kubectl::{Kubectl, programs};
 
-/// A ReplicationController, and two pods as it would make them.
+/// Creates a ReplicationController, and two pods as its controller would create them.
 async fn with_pods(program: &Path) -> Kubectl {
     let kubectl = Kubectl::new(program).await;
     let spec = json!({"containers": [{"name": "store", "image": "store:1", "ports": [{"containerPort": 6379}]}]});
@@ -17,11 +17,11 @@ async fn with_pods(program: &Path) -> Kubectl {
         "apiVersion": "v1", "kind": "ReplicationController", "metadata": {"name": "store", "labels": labels},
         "spec": {"replicas": 2, "selector": labels, "template": template},
     });
-    kubectl.apply(&controller).await.says("store created");
+    kubectl.apply(&controller).await.prints("store created");
     for name in ["store-a", "store-b"] {
         let meta = json!({"name": name, "labels": labels});
         let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": meta, "spec": spec});
-        kubectl.apply(&pod).await.says("created");
+        kubectl.apply(&pod).await.prints("created");
     }
     kubectl
 }
@@ -36,7 +36,7 @@ async fn kubectl_api_versions_and_kubectl_cluster_info_and_kubectl_version() {
         let kubectl = Kubectl::new(&program).await;
         let versions = kubectl.run("api-versions").await.succeeds();
         assert!(versions.lines().any(|line| line == "v1"), "{versions}");
-        kubectl.run("cluster-info").await.says("control plane");
+        kubectl.run("cluster-info").await.prints("control plane");
         let version = kubectl.run("version -o json").await.succeeds();
         let version: Value = serde_json::from_str(&version).unwrap();
         for side in ["clientVersion", "serverVersion"] {
@@ -99,9 +99,9 @@ async fn kubectl_describe() {
                 vec!["Name:", "Labels:", "Status:", "Active"],
             ),
         ] {
-            let said = kubectl.run(&format!("describe {what}")).await.succeeds();
+            let printed = kubectl.run(&format!("describe {what}")).await.succeeds();
             for fact in facts {
-                assert!(said.contains(fact), "{fact} is missing in {said}");
+                assert!(printed.contains(fact), "{fact} is missing in {printed}");
             }
         }
     }
@@ -134,7 +134,7 @@ async fn kubectl_expose() {
             "expose rc store --name=one --port=1234 --target-port=6379",
             "expose service one --name=two --port=2345 --target-port=6379",
         ] {
-            kubectl.run(command).await.says("exposed");
+            kubectl.run(command).await.prints("exposed");
         }
         for (name, port) in [("one", 1234), ("two", 2345)] {
             let spec = kubectl.get(&format!("service {name}")).await["spec"].take();
@@ -152,7 +152,7 @@ async fn kubectl_label_and_kubectl_patch() {
         kubectl
             .run("label pods store-a mark=yes")
             .await
-            .says("labeled");
+            .prints("labeled");
         let shown = kubectl.run("get pod store-a -L mark").await.succeeds();
         assert!(shown.contains("yes"), "{shown}");
         kubectl.run("label pods store-a mark-").await.succeeds();
@@ -167,7 +167,7 @@ async fn kubectl_label_and_kubectl_patch() {
         for pod in pods.lines() {
             let patch = r#"{"metadata":{"annotations":{"x":"y"}}}"#;
             let patched = kubectl.feed(&["patch", pod, "-p", patch], "").await;
-            patched.says("patched");
+            patched.prints("patched");
             assert_eq!(kubectl.get(pod).await["metadata"]["annotations"]["x"], "y");
         }
     }
@@ -178,7 +178,7 @@ async fn kubectl_run_and_kubectl_replace_and_kubectl_dry_run() {
     for program in programs() {
         let kubectl = Kubectl::new(&program).await;
         let run = "run one --restart=Never --image=i:1";
-        kubectl.run(run).await.says("pod/one created");
+        kubectl.run(run).await.prints("pod/one created");
         let mut pod = kubectl.get("pod one").await;
         assert_eq!(pod["spec"]["containers"].as_array().unwrap().len(), 1);
         assert_eq!(
@@ -188,14 +188,14 @@ async fn kubectl_run_and_kubectl_replace_and_kubectl_dry_run() {
 
         let image = r#"{"spec":{"containers":[{"name":"one","image":"i:2"}]}}"#;
         let dry = ["patch", "pod", "one", "--dry-run=server", "-p", image];
-        kubectl.feed(&dry, "").await.says("patched");
+        kubectl.feed(&dry, "").await.prints("patched");
         assert_eq!(images(&kubectl.get("pod one").await), "i:1");
 
         pod["spec"]["containers"][0]["image"] = json!("i:2");
         let replaced = kubectl
             .feed(&["replace", "-f", "-"], &pod.to_string())
             .await;
-        replaced.says("replaced");
+        replaced.prints("replaced");
         assert_eq!(images(&kubectl.get("pod one").await), "i:2");
     }
 }
@@ -221,14 +221,14 @@ async fn kubectl_proxy_port_0_and_kubectl_proxy_socket() {
         let line = proxy.line("Starting to serve on").await;
         let address = line.rsplit(' ').next().unwrap().trim().to_owned();
         let stream = tokio::net::TcpStream::connect(address).await.unwrap();
-        let said = versions(stream).await;
-        assert!(said.contains(r#""v1""#), "{said}");
+        let printed = versions(stream).await;
+        assert!(printed.contains(r#""v1""#), "{printed}");
 
         let socket = kubectl.file("proxy.sock");
         let mut proxy = kubectl.start(&format!("proxy --unix-socket={}", socket.display()));
         proxy.line("Starting to serve on").await;
         let stream = tokio::net::UnixStream::connect(socket).await.unwrap();
-        let said = versions(stream).await;
-        assert!(said.contains(r#""v1""#), "{said}");
+        let printed = versions(stream).await;
+        assert!(printed.contains(r#""v1""#), "{printed}");
     }
 }

@@ -1,4 +1,4 @@
-//! What becomes of a pod's object; the tests write what a node would report.
+//! Tests the lifecycle of Pod objects in the API. The tests write the statuses that a node would report.
 
 use actix_web::test::TestRequest;
 use serde_json::{Value, json};
@@ -15,7 +15,7 @@ fn pod(container: Value) -> Value {
     json!({"metadata": {"name": "p", "labels": {"a": "1"}}, "spec": {"containers": [container]}})
 }
 
-/// Gives the pod to a node.
+/// Binds the pod to a node.
 async fn bind(api: &impl Api) {
     let node = json!({"target": {"kind": "Node", "name": "n1"}});
     assert_created(&post(api, &format!("{POD}/binding"), &node).await);
@@ -33,7 +33,7 @@ async fn pod_qos_guaranteed() {
     );
 }
 
-/// What a node has seen of it is in `agent/tests.rs`.
+/// The generation that a node reports as observed is tested in `agent/tests.rs`.
 #[actix::test]
 async fn generation_500_updates_and_generation_on_delete() {
     let (_backend, api) = start().await;
@@ -64,10 +64,14 @@ async fn sysctl_invalid() {
     let sysctls = names.map(|name| json!({"name": name, "value": "1"}));
     pod["spec"]["securityContext"] = json!({"sysctls": sysctls});
     let refused = post(&api, PODS, &pod).await.fails(422, "Invalid");
-    let said = refused["message"].as_str().unwrap();
+    let printed = refused["message"].as_str().unwrap();
     for name in names {
         let is_wrong = name == "foo-" || name == "bar..";
-        assert_eq!(said.contains(&format!("\"{name}\"")), is_wrong, "{said}");
+        assert_eq!(
+            printed.contains(&format!("\"{name}\"")),
+            is_wrong,
+            "{printed}"
+        );
     }
 }
 
@@ -89,7 +93,7 @@ async fn pod_create_delete_watch() {
     assert_eq!(going["type"], "MODIFIED");
     assert!(meta["deletionTimestamp"].is_string(), "{going}");
     assert_eq!(meta["deletionGracePeriodSeconds"], 30);
-    // As its node does once its containers have ended.
+    // Remove the pod, as its node does once its containers have ended.
     let end = TestRequest::delete()
         .uri(POD)
         .set_json(json!({"gracePeriodSeconds": 0}));

@@ -1,4 +1,4 @@
-//! Admission policies: rules in CEL that the cluster itself applies.
+//! Tests admission policies: rules in CEL that the API server evaluates itself.
 
 use serde_json::{Value, json};
 
@@ -22,7 +22,7 @@ fn deployment(name: &str, replicas: u32) -> Value {
     json!({"metadata": {"name": name}, "spec": spec})
 }
 
-/// Creates a policy and a binding for the namespaces with a label, which `default` gets.
+/// Creates a policy and a binding for the namespaces with a certain label, and puts that label on `default`.
 async fn bind(api: &impl Api, policies: &str, mut spec: Value, actions: Value) {
     spec["matchConstraints"] = of_deployments();
     let policy = json!({"metadata": {"name": "p"}, "spec": spec});

@@ -1,4 +1,4 @@
-//! Admission webhooks: the tests of Kubernetes.
+//! Kubernetes' conformance tests of admission webhooks.
 
 use actix_web::test::TestRequest;
 use serde_json::{Value, json};
@@ -47,10 +47,13 @@ async fn webhook_deny_pod_configmap() {
     let labels = json!({"webhook-e2e-test": "webhook-disallow"});
     let mut pod =
         json!({"metadata": {"name": "p", "labels": labels}, "spec": {"containers": container}});
-    let told = post(&api, PODS, &pod).await;
+    let outcome = post(&api, PODS, &pod).await;
     let why =
         "admission webhook \"pods.example.com\" denied the request: it contains unwanted data";
-    assert_eq!((told.code, &told.json()["message"]), (403, &json!(why)));
+    assert_eq!(
+        (outcome.code, &outcome.json()["message"]),
+        (403, &json!(why))
+    );
     get(&api, &format!("{PODS}/p")).await.fails(404, "NotFound");
     pod["metadata"]["labels"] = json!({});
     assert_created(&post(&api, PODS, &pod).await);
@@ -80,9 +83,13 @@ async fn webhook_deny_pod_configmap() {
     hung["timeoutSeconds"] = json!(1);
     configure(&api, VALIDATING, "hung", json!([hung])).await;
     pod["metadata"]["name"] = json!("q");
-    let told = post(&api, PODS, &pod).await;
-    assert_eq!(told.code, 500);
-    assert!(told.text().contains("deadline exceeded"), "{}", told.text());
+    let outcome = post(&api, PODS, &pod).await;
+    assert_eq!(outcome.code, 500);
+    assert!(
+        outcome.text().contains("deadline exceeded"),
+        "{}",
+        outcome.text()
+    );
 }
 
 #[actix::test]
@@ -109,9 +116,13 @@ async fn webhook_deny_attach() {
             .insert_header(("sec-websocket-protocol", "v5.channel.k8s.io"));
         send(&api, request).await
     };
-    let told = connect("attach?stdin=true").await;
-    assert_eq!(told.code, 400);
-    assert!(told.text().contains("attaching to pod 'p' is not allowed"));
+    let outcome = connect("attach?stdin=true").await;
+    assert_eq!(outcome.code, 400);
+    assert!(
+        outcome
+            .text()
+            .contains("attaching to pod 'p' is not allowed")
+    );
     let asked = hooks.asked.borrow()[0].1["request"].clone();
     assert_eq!(
         (&asked["operation"], &asked["subResource"]),
@@ -170,9 +181,9 @@ async fn webhook_fail_closed() {
     config.as_object_mut().unwrap().remove("caBundle");
     configure(&api, VALIDATING, "closed", json!([of_maps(config)])).await;
     for name in ["a", "b"] {
-        let told = post(&api, MAPS, &good(name)).await;
-        let told = told.fails(500, "InternalError")["message"].to_string();
-        assert!(told.contains("failed calling webhook"), "{told}");
+        let outcome = post(&api, MAPS, &good(name)).await;
+        let outcome = outcome.fails(500, "InternalError")["message"].to_string();
+        assert!(outcome.contains("failed calling webhook"), "{outcome}");
     }
     assert!(hooks.paths().is_empty(), "nobody trusted it");
 }
@@ -180,7 +191,8 @@ async fn webhook_fail_closed() {
 #[actix::test]
 async fn webhook_mutation_order() {
     let ((_backend, api), hooks) = (start().await, hooks().await);
-    // The second comes first by its configuration's name, and is asked again because the first has changed the object.
+    // Configurations are ordered by name, so the webhook of stage 2 is called first. It is called again after the
+    // webhook of stage 1 has changed the object.
     let mut second = of_maps(hooks.at("/stage-2"));
     second["reinvocationPolicy"] = json!("IfNeeded");
     configure(&api, MUTATING, "a", json!([second])).await;
@@ -235,7 +247,7 @@ async fn webhook_mutate_storage_switch() {
     (v2["name"], v2["storage"]) = (json!("v2"), json!(false));
     two["spec"]["versions"].as_array_mut().unwrap().push(v2);
     assert_created(&post(&api, DEFINITIONS, &two).await);
-    // Its rule names v1 only, and it is asked about every version.
+    // The webhook's rule names only v1, but it must be called for every version.
     let mut of_tabs = hook(
         hooks.at("/add-fields"),
         json!(["UPDATE"]),
@@ -288,13 +300,13 @@ async fn webhook_mutating_bad_cel_and_webhook_validating_bad_cel() {
         of_maps["matchConditions"] =
             json!([{"name": "bad", "expression": "... [] bad expression"}]);
         let refused = json!({"metadata": {"name": "a"}, "webhooks": [of_maps]});
-        let told = post(&api, uri, &refused).await.fails(422, "Invalid");
+        let outcome = post(&api, uri, &refused).await.fails(422, "Invalid");
         assert!(
-            told["message"]
+            outcome["message"]
                 .as_str()
                 .unwrap()
                 .contains("compilation failed"),
-            "{told}"
+            "{outcome}"
         );
     }
 }
@@ -343,9 +355,9 @@ async fn webhook_mutating_list_delete_and_webhook_validating_list_delete() {
             .await;
         }
         assert_eq!(names(&get(&api, &selected(uri)).await.json()).len(), 10);
-        let told = post(&api, MAPS, &object).await;
-        let is_altered = told.json()["data"]["mutation-stage-1"] == "yes";
-        assert!(told.code == 403 || is_altered, "{}", told.text());
+        let outcome = post(&api, MAPS, &object).await;
+        let is_altered = outcome.json()["data"]["mutation-stage-1"] == "yes";
+        assert!(outcome.code == 403 || is_altered, "{}", outcome.text());
         assert_eq!(delete(&api, &selected(uri)).await.code, 200);
         delete(&api, &format!("{MAPS}/m")).await;
         let free = post(&api, MAPS, &object).await;
@@ -375,9 +387,9 @@ async fn webhook_mutating_rule_change_and_webhook_validating_rule_change() {
         let back = json!([{"op": "replace", "path": "/webhooks/0/rules/0/operations", "value": ["CREATE"]}]);
         let patched = patch(&api, &own, "application/json-patch+json", &back).await;
         assert_eq!(patched.code, 200, "{}", patched.text());
-        let told = post(&api, MAPS, &object).await;
-        let is_altered = told.json()["data"]["mutation-stage-1"] == "yes";
-        assert!(told.code == 403 || is_altered, "{}", told.text());
+        let outcome = post(&api, MAPS, &object).await;
+        let is_altered = outcome.json()["data"]["mutation-stage-1"] == "yes";
+        assert!(outcome.code == 403 || is_altered, "{}", outcome.text());
         delete(&api, &own).await;
         delete(&api, &format!("{MAPS}/m")).await;
     }

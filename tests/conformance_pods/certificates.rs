@@ -1,5 +1,5 @@
-//! Pods' own certificates (`podCertificate`). The test is the signer, and carries the questions of the node's [`Renewal`] to
-//! the API. Whole nodes do that in `src/actors/tests/pod_certificates.rs`.
+//! Tests pod certificates (`podCertificate`). The test acts as the signer, and forwards the requests of the node's
+//! [`Renewal`] to the API. `src/actors/tests/pod_certificates.rs` tests the same with complete nodes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,14 +37,14 @@ const BUNDLES: &str = "/apis/certificates.k8s.io/v1/clustertrustbundles";
 const SIGNER: &str = "example.com/pods";
 /// The annotation with which a pod asks this signer for the path of its SPIFFE URI.
 const PATH: &str = "example.com/spiffe-path";
-/// Prints the files, with a line between them.
+/// A script that prints the files, each followed by a separator line.
 const SHOW: &str = "cd /v; for file in bundle key chain roots; do cat $file; echo @; done";
 
-/// The key that a PKCS #10 request names.
+/// The public key in a PKCS #10 request.
 struct Public(Vec<u8>, &'static SignatureAlgorithm);
 
 impl Public {
-    /// It is the first bit string, and its length tells its type.
+    /// Extracts the key. It is the first bit string, and its length determines its type.
     fn of(stub: &[u8]) -> Self {
         let found = stub.windows(3).enumerate().find_map(|(at, head)| {
             let algorithm = match head {
@@ -70,15 +70,15 @@ impl PublicKeyData for Public {
     }
 }
 
-/// Gives each pod its name and a SPIFFE URI, for as long as it may.
+/// Issues certificates with the pod's name and a SPIFFE URI, for the longest lifetime that the request allows.
 struct Signer {
     authority: CertifiedIssuer<'static, KeyPair>,
-    /// From when its certificates are valid, in seconds since 1970.
+    /// The start of its certificates' validity, in seconds since 1970.
     from: u64,
 }
 
 impl Signer {
-    /// Makes an authority, and publishes it as a ClusterTrustBundle.
+    /// Creates a certificate authority, and publishes it as a ClusterTrustBundle.
     async fn new(api: &impl Api) -> Self {
         let mut own = CertificateParams::default();
         own.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -125,7 +125,7 @@ impl Signer {
     }
 }
 
-/// What a pod has read in its volume.
+/// The files that a pod has read from its volume.
 struct Files {
     key: PrivateKeyDer<'static>,
     chain: Vec<CertificateDer<'static>>,
@@ -133,9 +133,9 @@ struct Files {
 }
 
 impl Files {
-    fn read(said: &str) -> Self {
-        let [bundle, key, chain, trusted, _] = said.split("@\n").collect::<Vec<_>>()[..] else {
-            panic!("{said}");
+    fn read(printed: &str) -> Self {
+        let [bundle, key, chain, trusted, _] = printed.split("@\n").collect::<Vec<_>>()[..] else {
+            panic!("{printed}");
         };
         assert_eq!(bundle, format!("{key}{chain}"));
         let certificate = |pem: &str| CertificateDer::from_pem_slice(pem.as_bytes()).unwrap();
@@ -153,7 +153,7 @@ impl Files {
         builder.build().unwrap()
     }
 
-    /// Asserts that the certificate is valid for exactly so many seconds.
+    /// Asserts that the certificate is valid for exactly `seconds`, starting at `from`.
     fn assert_life(&self, from: u64, seconds: u64) {
         let is_valid = |seconds| {
             let time = UnixTime::since_unix_epoch(Duration::from_secs(seconds));
@@ -227,7 +227,7 @@ async fn files<A: Api>(
     Files::read(&log(cluster.runtime, &ids[0], LogQuery::default()).await)
 }
 
-/// What a server answers a client: who it is.
+/// Connects a client to a server with mutual TLS, and returns the server's greeting, which names the client.
 async fn greeting(server: &Files, client: &Files) -> String {
     let serving =
         ServerConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
@@ -250,9 +250,9 @@ async fn greeting(server: &Files, client: &Files) -> String {
     let hello = format!("hello, {}", spiffe(peer));
     accepted.write_all(hello.as_bytes()).await.unwrap();
     accepted.shutdown().await.unwrap();
-    let mut heard = String::new();
-    connected.read_to_string(&mut heard).await.unwrap();
-    heard
+    let mut received = String::new();
+    connected.read_to_string(&mut received).await.unwrap();
+    received
 }
 
 #[actix::test]

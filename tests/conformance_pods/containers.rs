@@ -1,4 +1,4 @@
-//! What a container runs, with which variables, rights and files, and what it leaves behind.
+//! Tests a container's command, environment variables, privileges, files and termination message.
 
 use actix_web::test::TestRequest;
 use kagero::agent::render::ConfigError;
@@ -10,22 +10,22 @@ use crate::pods::{BUSYBOX, await_text, ended, log};
 use crate::support::client::{patch, send};
 use crate::with_cluster;
 
-/// A container that runs a script, with these fields beside.
+/// A container that runs a script, with the additional fields in `more`.
 fn script(script: &str, more: &Value) -> Value {
     let mut container = json!({"command": [BUSYBOX, "sh", "-c", script]});
     crate::cluster::merge(&mut container, more);
     container
 }
 
-/// One test for each row: the container, the rest of the pod's spec, and what it prints. The ConfigMap `m` and the Secret
-/// `s` exist.
+/// Generates one test for each row. A row has the container, the rest of the pod's spec, and the expected output. The
+/// ConfigMap `m` and the Secret `s` exist.
 macro_rules! prints {
-    ($($row:ident: $container:expr, $spec:tt => $said:expr;)*) => {$(
+    ($($row:ident: $container:expr, $spec:tt => $printed:expr;)*) => {$(
         #[actix::test]
         async fn $row() {
             with_cluster!(cluster => {
-                let (exit, said) = cluster.with_maps().await.ends($container, json!($spec)).await;
-                assert_eq!((exit.code, said.as_str()), (0, $said));
+                let (exit, printed) = cluster.with_maps().await.ends($container, json!($spec)).await;
+                assert_eq!((exit.code, printed.as_str()), (0, $printed));
             });
         }
     )*};
@@ -62,21 +62,21 @@ prints! {
     run_unprivileged: script("ip link add dummy0 type dummy 2>/dev/null || echo refused", &json!({"securityContext": {"privileged": false}})), {} => "refused\n";
     readonly_rootfs: script("touch /file 2>/dev/null || echo refused", &json!({"securityContext": {"readOnlyRootFilesystem": true}})), {} => "refused\n";
     writable_rootfs: script("touch /file && ls /file", &json!({"securityContext": {"readOnlyRootFilesystem": false}})), {} => "/file\n";
-    // The kernel then ignores the bit of programs like `sudo`.
+    // The kernel then ignores the setuid bit of programs like `sudo`.
     no_privilege_escalation: script("id -u; grep NoNewPrivs /proc/self/status", &json!({"securityContext": {"runAsUser": 1000, "allowPrivilegeEscalation": false}})), {} => "1000\nNoNewPrivs:\t1\n";
     sysctl_set: script("cat /proc/sys/kernel/shm_rmid_forced", &json!({})), {"securityContext": {"sysctls": [{"name": "kernel.shm_rmid_forced", "value": "1"}]}} => "1\n";
     host_aliases: script("grep example /etc/hosts", &json!({})), {"hostAliases": [{"ip": "123.45.67.89", "hostnames": ["a.example", "b.example"]}]} => "123.45.67.89\ta.example\tb.example\n";
     subpathexpr: script("ls /whole", &expression("foo", "$(POD_NAME)")), {"volumes": [{"name": "v", "emptyDir": {}}]} => "foo\n";
 }
 
-/// Prints all variables. The shell's own are read, since it hands none on that have dots in their names.
+/// A script that prints all variables. It reads them from `/proc`, because the shell drops names that contain dots.
 const VARIABLES: &str = "tr '\\0' ' ' </proc/self/environ; true";
 
-/// What that says after three prefixes for each key, in the order of the names.
+/// The output of [`VARIABLES`] if each key is imported with three prefixes, sorted by name.
 const PREFIXED: &str = "$_-.!data-1=value-1 $_-.!path.to.data-2=value-2 1-2.3_data-1=value-1 1-2.3_path.to.data-2=value-2 \
     HOME=/ HOSTNAME=p PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin a:b#data-1=value-1 a:b#path.to.data-2=value-2 ";
 
-/// What that says with these beside the usual ones.
+/// The output of [`VARIABLES`] if the container has the variables in `more` besides the usual ones.
 fn variables(more: &str) -> String {
     format!(
         "HOME=/ HOSTNAME=p PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin {more} "
@@ -91,13 +91,13 @@ fn field(path: &str) -> Value {
     variable("K", &json!({"fieldRef": {"fieldPath": path}}))
 }
 
-/// All keys of an object, once with each prefix.
+/// Imports all keys of an object as variables, once with each prefix.
 fn all(kind: &str, name: &str, prefixes: &[&str]) -> Value {
     let source = |prefix: &&str| json!({"prefix": prefix, kind: {"name": name}});
     json!({"envFrom": prefixes.iter().map(source).collect::<Vec<_>>()})
 }
 
-/// `K` and `L` have the requests, `M` and `N` the limits.
+/// Sets the variables `K` and `L` to the resource requests, and `M` and `N` to the limits.
 fn amounts(resources: &Value) -> Value {
     let fields = [
         ("K", "requests.cpu"),
@@ -109,7 +109,7 @@ fn amounts(resources: &Value) -> Value {
     json!({"resources": resources, "env": fields.map(variable)})
 }
 
-/// The volume `v`, whole and below a path with variables.
+/// Mounts the volume `v` twice: completely at `/whole`, and with a `subPathExpr` at `/part`.
 fn expression(name: &str, path: &str) -> Value {
     let annotation = json!({"fieldRef": {"fieldPath": "metadata.annotations['path']"}});
     json!({
@@ -128,12 +128,12 @@ async fn downward_env_name_ip_and_downward_env_uid() {
         let variables = fields.iter().zip(["A", "B", "C", "D"]);
         let env: Vec<_> = variables.map(|(path, name)| json!({"name": name, "valueFrom": {"fieldRef": {"fieldPath": path}}})).collect();
         let print = "echo $A $B $D; ip -4 addr | grep -c \"inet $C/\"";
-        let (_, said) = cluster.ends(script(print, &json!({"env": env})), json!({})).await;
-        assert_eq!(said, format!("p default {}-p\n1\n", cluster.node.uid));
+        let (_, printed) = cluster.ends(script(print, &json!({"env": env})), json!({})).await;
+        assert_eq!(printed, format!("p default {}-p\n1\n", cluster.node.uid));
     });
 }
 
-/// A path with variables that leaves its volume is refused.
+/// A `subPathExpr` that leads out of its volume is refused.
 #[actix::test]
 async fn subpathexpr_absolute_and_subpathexpr_backticks() {
     with_cluster!(cluster => {
@@ -151,7 +151,8 @@ async fn subpathexpr_absolute_and_subpathexpr_backticks() {
     });
 }
 
-/// The variable of a missing annotation is missing; the container starts once it is there, and keeps its path.
+/// The container cannot start while the annotation for its path is missing. It starts once the annotation exists, and
+/// then keeps its path.
 #[actix::test]
 async fn subpathexpr_repaired_and_subpathexpr_write() {
     with_cluster!(cluster => {
@@ -198,14 +199,14 @@ async fn managed_etc_hosts() {
         let ids = cluster.run(&serde_json::from_value(both).unwrap()).await;
         for (id, expected) in ids.iter().zip(["value-1", "localhost"]) {
             ended(cluster.runtime, id).await;
-            let said = log(cluster.runtime, id, LogQuery::default()).await;
-            assert_eq!(said.contains("localhost"), expected == "localhost", "{said}");
-            assert!(said.contains(expected), "{said}");
+            let printed = log(cluster.runtime, id, LogQuery::default()).await;
+            assert_eq!(printed.contains("localhost"), expected == "localhost", "{printed}");
+            assert!(printed.contains(expected), "{printed}");
         }
     });
 }
 
-/// One test for each row: a script, more of its container, its exit code, and its termination message.
+/// Generates one test for each row: a script, more container fields, the exit code, and the termination message.
 macro_rules! messages {
     ($($row:ident: $script:literal $container:tt, $code:literal => $message:literal;)*) => {$(
         #[actix::test]

@@ -1,4 +1,4 @@
-//! Certificates to trust, which pods get from ClusterTrustBundles.
+//! Tests how pods get trusted certificates from ClusterTrustBundles.
 
 use k8s_openapi::ByteString;
 use kagero::agent::render::ConfigError;
@@ -15,7 +15,7 @@ const SIGNER: &str = "example.com/s";
 /// Prints each file's name and the number of certificates in it.
 const COUNTS: &str = "cd /v; for file in *; do echo $file $(grep -c BEGIN $file); done";
 
-/// A text that the API accepts as the certificate of an authority. Each number gives another one.
+/// A text that the API accepts as a CA certificate. Each number gives a different one.
 fn authority(number: u8) -> String {
     let der = [
         0x30, 17, 0x02, 1, number, 0x06, 3, 0x55, 0x1d, 0x13, 1, 1, 0xff, 4, 5, 0x30, 3, 1, 1, 0xff,
@@ -33,7 +33,7 @@ async fn trust(api: &impl Api, name: &str, signer: &str, label: &str, number: u8
     assert_created(&post(api, BUNDLES, &json!({"metadata": metadata, "spec": spec})).await);
 }
 
-/// One bundle without a signer, and three of one.
+/// Creates one bundle without a signer, and three bundles with the same signer.
 async fn trust_some(api: &impl Api) {
     trust(api, "one", "", "live", 1).await;
     for (name, label, number) in [("a", "live", 2), ("b", "live", 3), ("c", "old", 4)] {
@@ -62,8 +62,8 @@ async fn trustbundle_mount_one_and_trustbundle_mount_several() {
             json!({"path": "missing", "name": "gone", "optional": true}),
             by_signer("live", live),
         ];
-        let said = cluster.says(projected(&sources), &format!("{COUNTS}; cat named"), json!({})).await;
-        assert_eq!(said, format!("live 2\nmissing 0\nnamed 1\n{}", authority(1)));
+        let printed = cluster.prints(projected(&sources), &format!("{COUNTS}; cat named"), json!({})).await;
+        assert_eq!(printed, format!("live 2\nmissing 0\nnamed 1\n{}", authority(1)));
     });
 }
 
@@ -78,8 +78,8 @@ async fn trustbundle_signer_all_and_trustbundle_signer_labels_and_trustbundle_no
             by_signer("nil", Value::Null),
             by_signer("no-match", json!({"matchLabels": {"is": "new"}})),
         ];
-        let said = cluster.says(projected(&sources), COUNTS, json!({})).await;
-        assert_eq!(said, "all 3\nlabels 1\nnil 0\nno-match 0\n");
+        let printed = cluster.prints(projected(&sources), COUNTS, json!({})).await;
+        assert_eq!(printed, "all 3\nlabels 1\nnil 0\nno-match 0\n");
     });
 }
 
@@ -114,8 +114,8 @@ async fn pod_of_many<A: Api>(cluster: &Cluster<'_, A>) {
     let mounts: Value = (0..MANY).map(mount).collect();
     let command = json!([BUSYBOX, "sh", "-c", "cat /v/*/p | grep -c BEGIN"]);
     let container = json!({"command": command, "volumeMounts": mounts});
-    let (exit, said) = cluster.ends(container, json!({ "volumes": volumes })).await;
-    assert_eq!((exit.code, said.as_str()), (0, "150\n"));
+    let (exit, printed) = cluster.ends(container, json!({ "volumes": volumes })).await;
+    assert_eq!((exit.code, printed.as_str()), (0, "150\n"));
 }
 
 #[actix::test]
@@ -133,8 +133,8 @@ async fn trustbundle_mount_many() {
         let pod = cluster.pod("q", projected(&sources), script, json!({})).await;
         let ids = cluster.run(&pod).await;
         assert_eq!(ended(cluster.runtime, &ids[0]).await.code, 0);
-        let said = log(cluster.runtime, &ids[0], LogQuery::default()).await;
-        assert_eq!(said, "151\n150\n150\n");
+        let printed = log(cluster.runtime, &ids[0], LogQuery::default()).await;
+        assert_eq!(printed, "151\n150\n150\n");
         pod_of_many(&cluster).await;
     });
 }

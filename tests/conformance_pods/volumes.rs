@@ -1,4 +1,4 @@
-//! The volumes of a pod.
+//! Tests the volumes of a pod.
 
 use std::time::Duration;
 
@@ -12,12 +12,12 @@ use crate::pods::{IMAGE, await_text, ended, log};
 use crate::support::client::{patch, post, send};
 use crate::with_cluster;
 
-/// Says the mode and the content of a file at `/v`.
+/// A script that prints the mode and the content of a file in `/v`.
 fn show(file: &str) -> String {
     format!("stat -Lc %a /v/{file}; cat /v/{file}")
 }
 
-/// A volume whose only source is this, projected or not.
+/// A volume with this single source, projected or not.
 fn source(kind: &str, source: Value, default_mode: Option<i32>) -> Value {
     let Some(kind) = kind.strip_prefix("projected-") else {
         let mut volume = json!({ kind: source });
@@ -37,16 +37,16 @@ fn source(kind: &str, source: Value, default_mode: Option<i32>) -> Value {
     json!({ "projected": projected })
 }
 
-/// One test for each row: which source, its fields, the volume's mode, more of the pod, the file, and what the script
-/// says.
+/// Generates one test for each row: the kind of source, its fields, the volume's mode, more pod fields, the file, and
+/// the script's expected output.
 macro_rules! files {
-    ($($row:ident: $kind:literal $fields:tt $mode:expr, $more:tt, $file:literal => $said:literal;)*) => {$(
+    ($($row:ident: $kind:literal $fields:tt $mode:expr, $more:tt, $file:literal => $printed:literal;)*) => {$(
         #[actix::test]
         async fn $row() {
             with_cluster!(cluster => {
                 let volume = source($kind, json!($fields), $mode);
-                let said = cluster.with_maps().await.says(volume, &show($file), json!($more)).await;
-                assert_eq!(said, $said);
+                let printed = cluster.with_maps().await.prints(volume, &show($file), json!($more)).await;
+                assert_eq!(printed, $printed);
             });
         }
     )*};
@@ -79,15 +79,15 @@ files! {
 
 /// One test for each pod field, in a `downwardAPI` volume and in a projected one.
 macro_rules! pod_fields {
-    ($($plain:ident $projected:ident: $item:tt $mode:expr, $resources:tt => $said:literal;)*) => {$(
+    ($($plain:ident $projected:ident: $item:tt $mode:expr, $resources:tt => $printed:literal;)*) => {$(
         #[actix::test]
         async fn $plain() {
-            pod_field("downwardAPI", json!($item), $mode, json!($resources), $said).await;
+            pod_field("downwardAPI", json!($item), $mode, json!($resources), $printed).await;
         }
 
         #[actix::test]
         async fn $projected() {
-            pod_field("projected-downwardAPI", json!($item), $mode, json!($resources), $said).await;
+            pod_field("projected-downwardAPI", json!($item), $mode, json!($resources), $printed).await;
         }
     )*};
 }
@@ -138,9 +138,9 @@ macro_rules! empty_dirs {
                 );
                 let more = json!({"spec": {"securityContext": {"runAsUser": $user}}});
                 let script = format!("{{ {script}; }} || true");
-                let said = cluster.says(volume, &script, more).await;
+                let printed = cluster.prints(volume, &script, more).await;
                 let mounts = u8::from($medium == "Memory");
-                assert_eq!(said, format!("{mounts}\n777\n{} {}\ncontent\n", $mode, $user));
+                assert_eq!(printed, format!("{mounts}\n777\n{} {}\ncontent\n", $mode, $user));
             });
         }
     )*};
@@ -182,22 +182,22 @@ async fn configmap_volume_binary() {
     with_cluster!(cluster => {
         let script = "cat /v/data-1; echo; od -An -tx1 /v/dump.bin";
         let volume = json!({"configMap": {"name": "m"}});
-        let said = cluster.with_maps().await.says(volume, script, json!({})).await;
-        assert_eq!(said, "value-1\n de ad be ef 00\n");
+        let printed = cluster.with_maps().await.prints(volume, script, json!({})).await;
+        assert_eq!(printed, "value-1\n de ad be ef 00\n");
     });
 }
 
-/// That the agent pulls such an image first is in `src/agent/testscripts/images`.
+/// `src/agent/testscripts/images` tests that the agent pulls such an image first.
 #[actix::test]
 async fn image_volume() {
     with_cluster!(cluster => {
         let volume = json!({"image": {"reference": IMAGE, "pullPolicy": "Always"}});
         let script = "cmp /bin/busybox /v/bin/busybox && ls /v/bin | grep -x cat";
-        assert_eq!(cluster.says(volume, script, json!({})).await, "cat\n");
+        assert_eq!(cluster.prints(volume, script, json!({})).await, "cat\n");
     });
 }
 
-/// The same object in two volumes of a pod.
+/// Tests that mount the same object in two volumes of a pod.
 macro_rules! twice {
     ($($row:ident: $kind:literal $name:literal;)*) => {$(
         #[actix::test]
@@ -230,7 +230,7 @@ twice! {
 
 const MERGE: &str = "application/merge-patch+json";
 
-/// A file that changes while the pod runs, because its object does.
+/// Tests in which a file changes while the pod runs, because its source object changes.
 macro_rules! updates {
     ($($row:ident: $kind:literal $fields:tt $file:literal, $before:literal -> $uri:expr, $patch:tt => $after:literal;)*) => {$(
         #[actix::test]
@@ -257,7 +257,7 @@ updates! {
     projected_downward_annotations: "projected-downwardAPI" {"items": [{"path": "f", "fieldRef": {"fieldPath": "metadata.annotations"}}]} "f", "b=\"2\"" -> format!("{PODS}/p"), {"metadata": {"annotations": {"b": "new"}}} => "b=\"new\"";
 }
 
-/// Optional objects: one comes later, and its files with it; one is deleted, and its files go.
+/// Tests of optional objects: one is created later and its files appear; another is deleted and its files disappear.
 macro_rules! optional {
     ($($row:ident: $kind:literal $uri:ident $name:literal;)*) => {$(
         #[actix::test]
@@ -265,10 +265,10 @@ macro_rules! optional {
             with_cluster!(cluster => {
                 let script = "while sleep 0.1; do echo \"[$(ls /v)]\"; done";
                 let late = source($kind, json!({"name": "late", "optional": true}), None);
-                let come = async |api: &_| {
+                let change_objects = async |api: &_| {
                     assert_created(&post(api, $uri, &json!({"metadata": {"name": "late"}, "data": {"came": "YQ=="}})).await);
                 };
-                cluster.follows(late, script, "[]", come, "came").await;
+                cluster.follows(late, script, "[]", change_objects, "came").await;
                 let pod = cluster.with_maps().await.pod("q", source($kind, json!({"name": $name, "optional": true}), None), script, json!({})).await;
                 let ids = cluster.run(&pod).await;
                 await_text(cluster.runtime, &ids[0], "data-1").await;
@@ -300,8 +300,8 @@ async fn projected_all_sources() {
             {"downwardAPI": name},
         ]);
         let volume = json!({"projected": {"sources": sources}});
-        let said = cluster.with_maps().await.says(volume, "cat /v/map /v/secret /v/name", json!({})).await;
-        assert_eq!(said, "value-1value-1p");
+        let printed = cluster.with_maps().await.prints(volume, "cat /v/map /v/secret /v/name", json!({})).await;
+        assert_eq!(printed, "value-1value-1p");
     });
 }
 
@@ -313,8 +313,8 @@ async fn secret_volume_own_namespace() {
         let other = json!({"metadata": {"name": "s"}, "stringData": {"data-1": "another's"}});
         assert_created(&post(&cluster.api, "/api/v1/namespaces/other/secrets", &other).await);
         let volume = json!({"secret": {"secretName": "s"}});
-        let said = cluster.with_maps().await.says(volume, "cat /v/data-1", json!({})).await;
-        assert_eq!(said, "value-1");
+        let printed = cluster.with_maps().await.prints(volume, "cat /v/data-1", json!({})).await;
+        assert_eq!(printed, "value-1");
     });
 }
 
@@ -339,15 +339,15 @@ async fn secret_and_configmap_volumes_and_many_configmap_volumes() {
         let started = pods.iter().map(|pod| cluster.run(pod));
         for ids in futures::future::join_all(started).await {
             assert_eq!(ended(cluster.runtime, &ids[0]).await.code, 0);
-            let said = log(cluster.runtime, &ids[0], LogQuery::default()).await;
-            assert_eq!(said.trim(), (51 * "value-1".len()).to_string());
+            let printed = log(cluster.runtime, &ids[0], LogQuery::default()).await;
+            assert_eq!(printed.trim(), (51 * "value-1".len()).to_string());
         }
     });
 }
 
-/// One file of a volume, mounted over a file or at a new path.
+/// Tests that mount one file of a volume, over an existing file or at a new path.
 macro_rules! sub_paths {
-    ($($row:ident: $kind:literal $fields:tt $sub_path:literal at $target:literal => $said:literal;)*) => {$(
+    ($($row:ident: $kind:literal $fields:tt $sub_path:literal at $target:literal => $printed:literal;)*) => {$(
         #[actix::test]
         async fn $row() {
             with_cluster!(cluster => {
@@ -360,7 +360,7 @@ macro_rules! sub_paths {
                     json!([{"name": "v", "mountPath": $target, "subPath": $sub_path}]);
                 let ids = cluster.run(&serde_json::from_value(value).unwrap()).await;
                 assert_eq!(ended(cluster.runtime, &ids[0]).await.code, 0);
-                assert_eq!(log(cluster.runtime, &ids[0], LogQuery::default()).await, $said);
+                assert_eq!(log(cluster.runtime, &ids[0], LogQuery::default()).await, $printed);
             });
         }
     )*};

@@ -33,13 +33,13 @@ pub const FORMED_WITHIN: Duration = Duration::from_secs(90);
 /// Time limit for everything that does not wait for the failure detector.
 pub const SOON: Duration = Duration::from_secs(30);
 /// How often to check a condition.
-const LOOK: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Waits until `look` succeeds and returns its result. Panics after `within`, with the last error.
-pub fn until<T>(what: &str, within: Duration, mut look: impl FnMut() -> Result<T, String>) -> T {
+/// Waits until `check` succeeds and returns its result. Panics after `within`, with the last error.
+pub fn until<T>(what: &str, within: Duration, mut check: impl FnMut() -> Result<T, String>) -> T {
     let deadline = Instant::now() + within;
     loop {
-        match look() {
+        match check() {
             Ok(found) => return found,
             Err(missing) => assert!(
                 Instant::now() < deadline,
@@ -55,15 +55,15 @@ pub fn until<T>(what: &str, within: Duration, mut look: impl FnMut() -> Result<T
     reason = "these suites run real processes in real time"
 )]
 fn pause() {
-    std::thread::sleep(LOOK);
+    std::thread::sleep(POLL_INTERVAL);
 }
 
-/// Runs a request of the program's own client to its end.
-pub fn ask<T>(question: impl Future<Output = T>) -> T {
-    actix_rt::System::new().block_on(question)
+/// Blocks until a request of the program's own client has finished.
+pub fn ask<T>(request: impl Future<Output = T>) -> T {
+    actix_rt::System::new().block_on(request)
 }
 
-/// The kubeconfig of each `kagero dev`, by the addresses of its APIs. Other nodes speak plain HTTP.
+/// The kubeconfig of each `kagero dev`, by the addresses of its APIs. All other nodes use plain HTTP.
 static KUBECONFIGS: Mutex<BTreeMap<String, PathBuf>> = Mutex::new(BTreeMap::new());
 
 /// A client of the API at `host:port`.
@@ -128,8 +128,8 @@ impl Dev {
         until("dev is ready", FORMED_WITHIN, || {
             let ended = dev.child.as_mut().unwrap().try_wait().unwrap();
             assert!(ended.is_none(), "dev ended:\n{}", dev.output("stderr"));
-            let told = dev.output("stdout").contains("export KUBECONFIG=");
-            told.then_some(()).ok_or_else(|| dev.output("stderr"))
+            let is_ready = dev.output("stdout").contains("export KUBECONFIG=");
+            is_ready.then_some(()).ok_or_else(|| dev.output("stderr"))
         });
         dev
     }
@@ -166,8 +166,8 @@ impl Dev {
 
     /// Path of the kubeconfig that it printed.
     pub fn kubeconfig(&self) -> PathBuf {
-        let said = self.output("stdout");
-        let mut lines = said.lines();
+        let printed = self.output("stdout");
+        let mut lines = printed.lines();
         let path = lines.find_map(|line| line.strip_prefix("export KUBECONFIG="));
         PathBuf::from(path.unwrap())
     }

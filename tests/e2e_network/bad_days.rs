@@ -1,11 +1,11 @@
-//! What goes wrong on machines: each is told, and nothing else is disturbed.
+//! Tests problems on machines: each problem must be reported, and must not disturb anything else.
 
 use rustix::process::Signal;
 use serde_json::json;
 
 use crate::dev::{SOON, signal, until};
 use crate::network_lab::{Lab, Setup};
-use crate::{addresses, all_answer, has_event, http, only_answer, service, services, told};
+use crate::{addresses, all_answer, await_event, has_event, http, only_answer, service, services};
 
 #[test]
 fn a_node_refuses_ranges_that_its_machine_reaches_elsewhere() {
@@ -24,16 +24,16 @@ fn a_node_refuses_ranges_that_its_machine_reaches_elsewhere() {
 }
 
 #[test]
-fn a_cluster_gets_over_a_flush_a_firewall_and_a_dead_machine() {
+fn a_cluster_survives_a_rule_flush_a_firewall_and_a_dead_machine() {
     let lab = services();
     all_answer(&lab, "pod-1", "web");
-    a_secret_that_is_no_key_pair_is_named(&lab);
+    a_secret_without_a_key_pair_is_reported(&lab);
     flushed_policies_return_while_services_keep_changing(&lab);
-    a_firewall_is_named_with_the_command_that_opens_it(&lab);
+    a_firewall_is_reported_with_the_command_that_opens_it(&lab);
     a_machine_dies_while_connections_are_open(&lab);
 }
 
-fn a_secret_that_is_no_key_pair_is_named(lab: &Lab) {
+fn a_secret_without_a_key_pair_is_reported(lab: &Lab) {
     let backend = json!({"service": {"name": "web", "port": {"number": 80}}});
     lab.apply(&[
         json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "no-pair"}, "type": "kubernetes.io/tls",
@@ -41,11 +41,11 @@ fn a_secret_that_is_no_key_pair_is_named(lab: &Lab) {
         json!({"apiVersion": "networking.k8s.io/v1", "kind": "Ingress", "metadata": {"name": "site"},
             "spec": {"defaultBackend": backend, "tls": [{"hosts": ["a.example.com"], "secretName": "no-pair"}]}}),
     ]);
-    told(lab, "site", "no-pair");
+    await_event(lab, "site", "no-pair");
     all_answer(lab, "pod-1", "10.77.2.2");
 }
 
-/// The changes come more often than the rules are checked, which must not put that check off.
+/// Services change more often than the rules are checked. These changes must not postpone the check.
 fn flushed_policies_return_while_services_keep_changing(lab: &Lab) {
     let spec = json!({"podSelector": {"matchLabels": {"name": "nobody"}}});
     lab.apply(&[
@@ -70,8 +70,8 @@ fn flushed_policies_return_while_services_keep_changing(lab: &Lab) {
     all_answer(lab, "pod-2", "web");
 }
 
-/// As ufw is set up by somebody who has opened only the TCP ports.
-fn a_firewall_is_named_with_the_command_that_opens_it(lab: &Lab) {
+/// Sets up the firewall like a ufw on which the administrator has opened only the TCP ports.
+fn a_firewall_is_reported_with_the_command_that_opens_it(lab: &Lab) {
     let allowed = ["-p tcp", "-i lo"].map(|what| format!("iptables-nft -A INPUT {what} -j ACCEPT"));
     lab.on(
         "n2",
@@ -113,7 +113,7 @@ fn a_machine_dies_while_connections_are_open(lab: &Lab) {
         assert_eq!(living.join().unwrap().unwrap(), "pod-2\n");
         dead.join().unwrap().unwrap_err();
     });
-    told(lab, "n3", "NotReady");
+    await_event(lab, "n3", "NotReady");
     only_answer(lab, "pod-1", "web", &["pod-1", "pod-2"]);
     let refused = lab.ask_from("pod-1", "only-3").unwrap_err();
     assert!(refused.contains("Couldn't connect"), "{refused}");

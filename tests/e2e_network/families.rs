@@ -1,5 +1,5 @@
-//! Clusters with IPv4 alone, IPv6 alone, and both families. Each check asks in all families of its cluster. The pods of the third
-//! machine run in Docker.
+//! Tests clusters with only IPv4, only IPv6, and both address families. Each check sends requests in all families of
+//! its cluster. The pods of the third machine run in Docker.
 
 use serde_json::{Value, json};
 
@@ -10,7 +10,7 @@ use crate::pods::serviceaccount_files_mounted;
 use crate::{
     NODES, addresses, all, all_answer, cluster, cluster_on,
     dns_pod_hostname_and_dns_pod_subdomain_and_dns_etc_hosts, http, ingress, ips, node_port,
-    pods_reach_each_other, records, service, told, traffic,
+    pods_reach_each_other, published, records, service, traffic,
 };
 
 #[test]
@@ -39,7 +39,7 @@ fn a_cluster_works_with_both_families() {
     });
 }
 
-/// Pods ask for the API by IPv6, and the machines have only IPv4.
+/// Pods connect to the API over IPv6, while the machines have only IPv4.
 #[test]
 fn nodes_may_talk_in_another_family_than_pods() {
     let lab = cluster(Setup {
@@ -66,8 +66,8 @@ fn check(setup: Setup) {
     ingress::check(&lab, &pebble);
     a_service_gets_a_taken_port_only_when_it_is_free(&lab);
     pods_reach_the_outside_and_are_reached_at_host_ports(&lab);
-    a_policy_lets_in_only_whom_it_names(&lab);
-    a_policy_lets_out_only_to_its_range_and_ports(&lab);
+    a_policy_admits_only_the_listed_clients(&lab);
+    a_policy_allows_egress_only_to_its_range_and_ports(&lab);
     a_service_without_endpoints_refuses(&lab);
     assert_eq!(
         lab.dropped(),
@@ -109,14 +109,17 @@ fn services_and_their_names(lab: &Lab) {
         }
         let by_udp = lab.run_in("pod-1", &ask_by_udp(address)).unwrap();
         assert!(all().contains(by_udp.trim()), "{by_udp}");
-        let said = records(lab, if *family == V6 { "aaaa" } else { "a" }, "web");
-        assert!(said.contains(address), "{said}");
-        let said = lab.run_in("pod-1", &format!("nslookup {address}")).unwrap();
-        assert!(said.contains("web.default.svc.cluster.local"), "{said}");
+        let printed = records(lab, if *family == V6 { "aaaa" } else { "a" }, "web");
+        assert!(printed.contains(address), "{printed}");
+        let printed = lab.run_in("pod-1", &format!("nslookup {address}")).unwrap();
+        assert!(
+            printed.contains("web.default.svc.cluster.local"),
+            "{printed}"
+        );
     }
     let script = "nslookup web.default.svc.cluster.local kube-dns.kube-system.svc.cluster.local";
-    let said = lab.run_in("pod-1", script).unwrap();
-    assert!(said.contains(&own[0]), "{said}");
+    let printed = lab.run_in("pod-1", script).unwrap();
+    assert!(printed.contains(&own[0]), "{printed}");
     dns_pod_hostname_and_dns_pod_subdomain_and_dns_etc_hosts(lab);
 }
 
@@ -133,10 +136,10 @@ fn clients_outside_reach_services_and_ingresses(lab: &Lab) {
     let nodes: Vec<_> = nodes.map(|node| node.ip().to_string()).collect();
     for object in ["service balanced", "ingress web"] {
         until(&format!("{object} has all nodes' addresses"), SOON, || {
-            let told = ips(&lab.get(1, object)?["status"]["loadBalancer"]["ingress"]);
-            (told == nodes)
+            let published = ips(&lab.get(1, object)?["status"]["loadBalancer"]["ingress"]);
+            (published == nodes)
                 .then_some(())
-                .ok_or_else(|| format!("{told:?}"))
+                .ok_or_else(|| format!("{published:?}"))
         });
     }
     for port in [node_port(lab).parse().unwrap(), 8080, 80] {
@@ -147,7 +150,7 @@ fn clients_outside_reach_services_and_ingresses(lab: &Lab) {
 }
 
 fn a_service_gets_a_taken_port_only_when_it_is_free(lab: &Lab) {
-    // It answers one connection, and ends.
+    // This program holds the port, answers one connection, and exits.
     let program = r#"$server = IO::Socket::IP->new(LocalHost => "::", LocalPort => 8082, Listen => 1, ReuseAddr => 1, V6Only => 0) or die $!;
         exit if fork; close STDOUT; close STDERR; alarm 120;
         $client = $server->accept; sysread $client, $request, 999; print $client "HTTP/1.0 200 OK\r\n\r\nowner""#;
@@ -155,7 +158,7 @@ fn a_service_gets_a_taken_port_only_when_it_is_free(lab: &Lab) {
     let spec = json!({"type": "LoadBalancer", "selector": {"app": "web"}, "ports": [{"port": 8082, "targetPort": 80}]});
     lab.apply(&[service("rival", spec)]);
     let taken = lab.setup.pods[0].at(2, 8082);
-    told(
+    published(
         lab,
         "n2",
         &format!("listens at TCP port 8082 of {}", taken.ip()),
@@ -181,13 +184,13 @@ fn pods_reach_the_outside_and_are_reached_at_host_ports(lab: &Lab) {
         &json!({"containers": [container]}),
     );
     for family in lab.setup.pods {
-        // The way there leads through the router.
+        // The route to this address goes through the router.
         let answer = lab.ask_from("pod-1", &family.at(3, 8081).to_string());
         assert_eq!(answer.unwrap(), "published");
     }
 }
 
-fn a_policy_lets_in_only_whom_it_names(lab: &Lab) {
+fn a_policy_admits_only_the_listed_clients(lab: &Lab) {
     let named = |pod| json!({"matchLabels": {"name": pod}});
     let spec = json!({"podSelector": named("pod-3"), "ingress": [{"from": [{"podSelector": named("pod-1")}]}]});
     apply_policy(lab, &spec);
@@ -200,7 +203,7 @@ fn a_policy_lets_in_only_whom_it_names(lab: &Lab) {
     }
 }
 
-fn a_policy_lets_out_only_to_its_range_and_ports(lab: &Lab) {
+fn a_policy_allows_egress_only_to_its_range_and_ports(lab: &Lab) {
     let [near, far] = ["pod-2", "pod-3"].map(|pod| addresses(lab, pod));
     let block = |far: &String| {
         let (all, bits) = if far.contains(':') {

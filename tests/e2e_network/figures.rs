@@ -1,5 +1,6 @@
-//! Measures a cluster of three machines: how soon all nodes follow a Service, what that costs them, and their memory. It asserts no
-//! figure. The variable `KAGERO` names the program, which should be an optimised one.
+//! Measures a cluster of three machines: how soon all nodes apply a change of a Service, the CPU time that this takes,
+//! and their memory. It only prints the results. The variable `KAGERO` names the program, which should be an optimised
+//! build.
 
 #![allow(
     clippy::disallowed_types,
@@ -26,16 +27,16 @@ use crate::{NODES, PODS, all_answer, cluster_on, http, service};
 
 const SERVICES: &str = "/api/v1/namespaces/default/services";
 const CHANGES: u32 = 200;
-/// Time between two changes, so that each is handled alone.
+/// Time between two changes, so that each is handled separately.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// Moves the calling thread to a machine.
+/// Moves the calling thread into a machine's network namespace.
 fn enter(lab: &Lab, machine: &str) {
     let namespace = File::open(lab.namespace(machine)).unwrap();
     move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network)).unwrap();
 }
 
-/// Makes the Service `measured` select one of two pods, in turns. Returns that pod.
+/// Makes the Service `measured` select one of two pods, alternately. Returns that pod.
 fn change(api: &Client, number: u32) -> &'static str {
     let pod = PODS[number as usize % 2];
     let patch = json!({"spec": {"selector": {"name": pod}}});
@@ -43,7 +44,7 @@ fn change(api: &Client, number: u32) -> &'static str {
     pod
 }
 
-/// Asks the address from a machine until this pod answers.
+/// Sends requests from a machine to the address until this pod answers.
 fn until_answered(lab: &Lab, machine: usize, address: &str, pod: &str) {
     enter(lab, &format!("n{machine}"));
     let begun = Instant::now();

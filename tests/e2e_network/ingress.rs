@@ -1,4 +1,5 @@
-//! An Ingress by its name, with a certificate from an ACME server on the router. Each check asks in all families of its cluster.
+//! Tests requests to an Ingress by its host name, with a certificate from an ACME server on the router. Each check
+//! sends requests in all address families of its cluster.
 
 use std::net::SocketAddr;
 
@@ -10,7 +11,7 @@ use crate::pebble::Pebble;
 use crate::{NODES, all_answer};
 
 const HOST: &str = "shop.example.com";
-/// Opens a WebSocket, sends a word and prints what comes back. Its argument is the address.
+/// A script that opens a WebSocket, sends a word and prints the reply. Its argument is the address.
 const WEB_SOCKET: &str = r#"
     my $server = IO::Socket::IP->new(PeerAddr => $ARGV[0], PeerPort => 80) or die $!;
     alarm 5;
@@ -20,8 +21,8 @@ const WEB_SOCKET: &str = r#"
     print $server "hello\n";
     print scalar <$server>"#;
 
-/// Starts the ACME server, and gives it to the nodes that start later. Its name server is theirs too, and leads every name to the
-/// second node.
+/// Starts the ACME server, and configures it for the nodes that start later. The nodes also use its DNS server, which
+/// resolves every name to the second node.
 pub fn start_pebble(lab: &mut Lab) -> Pebble {
     let family = lab.setup.machines[0];
     let places =
@@ -38,7 +39,7 @@ pub fn start_pebble(lab: &mut Lab) -> Pebble {
     pebble
 }
 
-/// Needs the Services `web` and `by-hand`, and an Ingress that leads all other hosts to `web`.
+/// Needs the Services `web` and `by-hand`, and an Ingress that forwards all other hosts to `web`.
 pub fn check(lab: &Lab, pebble: &Pebble) {
     let path = |path, kind, service| json!({"path": path, "pathType": kind, "backend": {"service": {"name": service, "port": {"number": 80}}}});
     let paths = [

@@ -1,4 +1,4 @@
-//! What programs in pods find there and may do with the API, and changes of pods that run.
+//! Tests how programs in pods get their credentials and use the API, and changes to running pods.
 
 use serde_json::{Value, json};
 
@@ -9,10 +9,10 @@ use crate::workloads::{
     kubectl_guestbook, rc_serves_and_kubectl_rc_create_and_kubectl_rc_scale, replicaset_serves,
 };
 
-/// Where every program in a pod looks for its account's files.
+/// The standard directory of a pod's ServiceAccount files.
 const FILES: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 
-/// `get URL …` asks the API with the pod's own token.
+/// Gives a script the shell function `get URL …`, which calls the API with the pod's own token.
 fn with_token(script: &str) -> String {
     format!(
         r#"get() {{ curl -sS --cacert {FILES}/ca.crt -H "Authorization: Bearer $(cat {FILES}/token)" "$@"; }}
@@ -21,15 +21,15 @@ fn with_token(script: &str) -> String {
 }
 
 /// Sends a change to a pod's subresource from inside of a pod: kubectl has no command for it.
-fn change(lab: &Lab, how: &str, path: &str, body: &Value) -> Value {
-    let (method, kind) = match how {
+fn change(lab: &Lab, verb: &str, path: &str, body: &Value) -> Value {
+    let (method, kind) = match verb {
         "PUT" => ("PUT", "application/json"),
         _ => ("PATCH", "application/strategic-merge-patch+json"),
     };
     let url = format!("https://kubernetes.default.svc/api/v1/namespaces/default/pods/{path}");
     let script = format!("get -X {method} -H 'Content-Type: {kind}' -d '{body}' {url}");
-    let said = lab.run_in("pod-1", &with_token(&script)).unwrap();
-    let answer: Value = serde_json::from_str(&said).unwrap();
+    let printed = lab.run_in("pod-1", &with_token(&script)).unwrap();
+    let answer: Value = serde_json::from_str(&printed).unwrap();
     assert_eq!(answer["kind"], "Pod", "{answer}");
     answer
 }
@@ -40,14 +40,14 @@ pub fn serviceaccount_files_mounted(lab: &Lab) {
 get -X POST -H 'Content-Type: application/json' -d '{{"apiVersion": "authentication.k8s.io/v1", "kind": "SelfSubjectReview"}}' \
     https://kubernetes.default.svc/apis/authentication.k8s.io/v1/selfsubjectreviews"#
     );
-    let said = lab.run_in("pod-1", &with_token(&ask)).unwrap();
-    let (namespace, review) = said.split_once('\n').unwrap();
+    let printed = lab.run_in("pod-1", &with_token(&ask)).unwrap();
+    let (namespace, review) = printed.split_once('\n').unwrap();
     assert_eq!(namespace, "default");
     let user = "system:serviceaccount:default:default";
     assert!(review.contains(user), "{review}");
 }
 
-/// The pod checks the signature of its token with openssl, which wants key and signature in DER.
+/// The pod checks the signature of its token with openssl, which needs the key and the signature in DER.
 fn serviceaccount_oidc(lab: &Lab) {
     let check = format!(
         r#"cd /dev/shm
@@ -71,8 +71,8 @@ both=$(number "$(echo "$signature" | cut -c 1-64)")$(number "$(echo "$signature"
 printf '30%02x%s' $((${{#both}} / 2)) "$both" | xxd -r -p >signature
 printf %s "${{token%.*}}" | openssl dgst -sha256 -verify key -keyform DER -signature signature"#
     );
-    let said = lab.run_in("pod-1", &with_token(&check)).unwrap();
-    assert_eq!(said, "Verified OK\n");
+    let printed = lab.run_in("pod-1", &with_token(&check)).unwrap();
+    assert_eq!(printed, "Verified OK\n");
 }
 
 fn serviceaccount_projected_token(lab: &Lab) {
@@ -96,20 +96,20 @@ fn ephemeral_container_start_and_ephemeral_container_second(lab: &Lab) {
         let patch = json!({"spec": {"ephemeralContainers": [container]}});
         change(lab, "PATCH", "pod-2/ephemeralcontainers", &patch);
         until(&format!("the {name} one runs"), SOON, || {
-            let said = lab.kubectl(1, &format!("logs pod-2 -c {name}"))?;
-            (said == format!("hello from {name}\n"))
+            let printed = lab.kubectl(1, &format!("logs pod-2 -c {name}"))?;
+            (printed == format!("hello from {name}\n"))
                 .then_some(())
-                .ok_or(said)
+                .ok_or(printed)
         });
-        let said = lab.kubectl(1, &format!("exec pod-2 -c {name} -- hostname"));
-        assert_eq!(said.unwrap(), "pod-2\n");
+        let printed = lab.kubectl(1, &format!("exec pod-2 -c {name} -- hostname"));
+        assert_eq!(printed.unwrap(), "pod-2\n");
     }
     let pod = lab.get(1, "pod pod-2").unwrap();
     let all = pod["spec"]["ephemeralContainers"].as_array().unwrap();
     assert_eq!(all.len(), 2);
 }
 
-/// A container's limits, as its cgroup has them: version 1 or 2.
+/// A script that prints a container's limits from its cgroup, version 1 or 2.
 const LIMITS: &str = "cd /sys/fs/cgroup; cat memory/memory.limit_in_bytes cpu/cpu.cfs_quota_us 2>/dev/null || \
     { cat memory.max; cut -d ' ' -f 1 cpu.max; }";
 
@@ -126,8 +126,8 @@ fn await_limits(lab: &Lab, pod: &str, container: &str, cpu: u64, memory: u64) {
         }
         assert_eq!(status["restartCount"], 0);
         let script = ["exec", pod, "-c", container, "--", "/bin/sh", "-c", LIMITS];
-        let said = lab.ask(&script)?;
-        (said == expected).then_some(()).ok_or(said)
+        let printed = lab.ask(&script)?;
+        (printed == expected).then_some(()).ok_or(printed)
     });
 }
 
@@ -147,7 +147,7 @@ fn start(lab: &Lab, name: &str, resources: &[Value]) {
     lab.serve(name, 3, &json!({}), &json!({ "containers": containers }));
 }
 
-/// The first one has no limits before.
+/// The first container has no limits before the resize.
 fn resize_six_containers(lab: &Lab) {
     let before = [(20, 40), (10, 50), (20, 50), (30, 60), (30, 60)];
     let after = [(20, 60), (10, 40), (20, 40), (10, 60), (30, 60), (40, 70)];
@@ -165,7 +165,7 @@ fn resize_six_containers(lab: &Lab) {
     }
 }
 
-/// The kernel's smallest weight is that of 2m.
+/// Requests of 2m and 1m of CPU are equivalent, because 2m already gives the kernel's smallest weight.
 fn resize_by_update_and_resize_equivalent(lab: &Lab) {
     let resources = |cpu: &str| json!({"requests": {"cpu": cpu}, "limits": {"cpu": "50m"}});
     start(lab, "one", &[resources("2m")]);
@@ -192,7 +192,7 @@ fn resize_by_update_and_resize_equivalent(lab: &Lab) {
     assert_eq!(read(path), read(&format!("{path}/resize")));
 }
 
-/// The same for all containers of a pod together. The nodes share this machine's cgroups.
+/// Like [`await_limits`], for the limits of the whole pod. The nodes share this machine's cgroups.
 fn await_limits_of_pod(lab: &Lab, pod: &str, resources: &Value, cpu: u64, memory: u64) {
     let expected = format!("{}\n{}\n", memory << 20, cpu * 100);
     until(&format!("{pod} is resized"), SOON, || {
@@ -208,8 +208,8 @@ fn await_limits_of_pod(lab: &Lab, pod: &str, resources: &Value, cpu: u64, memory
             "cd /sys/fs/cgroup; cat memory/{group}/memory.limit_in_bytes cpu/{group}/cpu.cfs_quota_us 2>/dev/null ||
             {{ cat {group}/memory.max; cut -d ' ' -f 1 {group}/cpu.max; }}"
         );
-        let said = lab.try_on("n3", &script)?;
-        (said == expected).then_some(()).ok_or(said)
+        let printed = lab.try_on("n3", &script)?;
+        (printed == expected).then_some(()).ok_or(printed)
     });
 }
 

@@ -1,4 +1,5 @@
-//! Which pods a Service chooses, and what they see of the client. Each check asks in all families of its cluster.
+//! Tests which pods a Service chooses, and which client address the pods see. Each check sends requests in all address
+//! families of its cluster.
 
 use std::net::SocketAddr;
 
@@ -28,7 +29,7 @@ fn create(lab: &Lab, name: &str, more: &Value) -> Vec<String> {
     own.map(|address| http(address.as_str().unwrap())).collect()
 }
 
-/// They would hang if the pods' MTU left no room for the overlay's headers.
+/// Large responses would hang if the pods' MTU did not allow for the overlay's headers.
 fn large_answers_cross_machines(lab: &Lab) {
     for address in addresses(lab, "pod-3") {
         let script = format!(
@@ -59,10 +60,10 @@ fn local_traffic_from_outside_keeps_the_clients_address(lab: &Lab) {
     });
     let ports = [&spec["ports"][0]["nodePort"], &spec["healthCheckNodePort"]];
     let [node_port, health] = ports.map(|port| port.to_string().parse().unwrap());
-    let curl = |how: &str, place: SocketAddr| {
+    let curl = |options: &str, place: SocketAddr| {
         lab.try_on(
             ROUTER,
-            &format!("curl -sS -m 5 {how} http://{place}/client"),
+            &format!("curl -sS -m 5 {options} http://{place}/client"),
         )
     };
     for family in families {
@@ -74,10 +75,10 @@ fn local_traffic_from_outside_keeps_the_clients_address(lab: &Lab) {
             );
         }
         for (node, code) in [(3, "200"), (1, "503")] {
-            let how = "-o /dev/null -w '%{http_code}'";
+            let options = "-o /dev/null -w '%{http_code}'";
             assert_eq!(
                 until("the check answers", SOON, || curl(
-                    how,
+                    options,
                     family.at(node, health)
                 )),
                 code
@@ -150,7 +151,8 @@ fn slices_made_by_hand_are_served(lab: &Lab) {
     }
 }
 
-/// The Services are younger than the pods' states, so no node can serve an earlier state. They name the pods' port.
+/// The Services are created after the pods have reached their states, so no node can have rules for an earlier state.
+/// The Services refer to the pods' port by name.
 fn pods_that_are_not_ready_or_terminate_serve_only_if_they_must(lab: &Lab) {
     let start = |name: &str, mut container: Value| {
         let common = json!({"name": "c", "image": IMAGE, "imagePullPolicy": "Never", "ports": [{"name": "page", "containerPort": 80}]});

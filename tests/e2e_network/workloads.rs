@@ -1,12 +1,12 @@
-//! Replicas of controllers that answer requests, and an application of several parts.
+//! Tests that the replicas of controllers answer requests, and runs an application with several components.
 
 use serde_json::{Value, json};
 
 use crate::dev::{SOON, items, until};
 use crate::network_lab::{IMAGE, Lab};
 
-/// Three parts of a guest book: `primary` keeps entries, `replica` copies them, and `front` writes to the one and reads from
-/// the other.
+/// The three components of a guest book: `primary` stores entries, `replica` copies them, and `front` writes to
+/// `primary` and reads from `replica`.
 const GUEST_BOOK: &str = r#"
 use IO::Socket::INET;
 my ($part, $all) = ($ARGV[0], "");
@@ -37,7 +37,7 @@ fn template(app: &str, more: &Value) -> Value {
     })
 }
 
-/// Waits until so many replicas run, and each answers with its own name through the API.
+/// Waits until `count` replicas run, and each answers with its own name through the API.
 fn each_serves(lab: &Lab, app: &str, count: usize) {
     until(&format!("{count} replicas serve"), SOON, || {
         let pods = lab.get(1, &format!("pods -l app={app}"))?;
@@ -47,8 +47,8 @@ fn each_serves(lab: &Lab, app: &str, count: usize) {
         let names: Vec<_> = names.collect();
         for name in &names {
             let path = format!("/api/v1/namespaces/default/pods/{name}:80/proxy/");
-            let said = lab.kubectl(1, &format!("get --raw {path}"))?;
-            assert_eq!(said.trim(), name);
+            let printed = lab.kubectl(1, &format!("get --raw {path}"))?;
+            assert_eq!(printed.trim(), name);
         }
         (names.len() == count)
             .then_some(())
@@ -96,13 +96,13 @@ pub fn kubectl_guestbook(lab: &Lab) {
     lab.apply(&parts.into_iter().flat_map(part).collect::<Vec<_>>());
     let is_read = |text: &str| {
         until("the entry reads back", SOON, || {
-            let said = lab.ask_from("pod-1", "front")?;
-            said.contains(text).then_some(()).ok_or(said)
+            let printed = lab.ask_from("pod-1", "front")?;
+            printed.contains(text).then_some(()).ok_or(printed)
         });
     };
     until("an entry is written", SOON, || {
-        let said = lab.ask_from("pod-1", "front/first")?;
-        said.contains("first").then_some(()).ok_or(said)
+        let printed = lab.ask_from("pod-1", "front/first")?;
+        printed.contains("first").then_some(()).ok_or(printed)
     });
     is_read("first");
     lab.ask_from("pod-1", "front/second").unwrap();

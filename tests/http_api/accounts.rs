@@ -43,7 +43,7 @@ impl Network for Secret {
     }
 }
 
-/// The state of a node that wants to know who its clients are.
+/// The state of a node that requires authentication.
 pub fn secured(backend: &Addr<Backend>) -> State {
     let secret = ClusterSecret::parse(&"0123456789abcdef".repeat(2)).unwrap();
     State {
@@ -57,7 +57,7 @@ async fn with_token(api: &impl Api, token: &str, request: TestRequest) -> Answer
     send(api, request.insert_header(header)).await
 }
 
-/// An administrator's API, one that wants to know who asks, and a new token of the ServiceAccount `ci`.
+/// Returns an API for the administrator, an API that requires authentication, and a new token of the ServiceAccount `ci`.
 async fn ci() -> (Addr<Backend>, impl Api, impl Api, String) {
     let (backend, open) = start().await;
     let account = json!({"metadata": {"name": "ci"}});
@@ -83,7 +83,8 @@ async fn ci() -> (Addr<Backend>, impl Api, impl Api, String) {
     (backend, open, strict, token)
 }
 
-/// Whoever breaks into a worker has its certificate and key. `actors/tests/workers.rs` tries what nodes may ask each other.
+/// An attacker who compromises a worker has its certificate and key. `actors/tests/workers.rs` tests the requests
+/// between nodes.
 #[actix_web::test]
 async fn a_workers_certificate_opens_no_resource() {
     let (_backend, _open, strict, _) = ci().await;
@@ -134,7 +135,7 @@ async fn a_workers_certificate_opens_no_resource() {
 async fn serviceaccount_tokenreview() {
     let (_backend, open, strict, token) = ci().await;
     assert!(!token.is_empty());
-    // The account itself may ask, so that this needs no other client.
+    // Allow the account itself to create TokenReviews, so that the test needs no other client.
     let rbac = "/apis/rbac.authorization.k8s.io/v1";
     let rule = json!({"verbs": ["create"], "apiGroups": ["authentication.k8s.io"], "resources": ["tokenreviews"]});
     let role = json!({"metadata": {"name": "r"}, "rules": [rule]});
@@ -168,15 +169,15 @@ async fn serviceaccount_tokenreview() {
 }
 
 #[actix_web::test]
-async fn a_token_says_who_asks_until_its_account_is_gone() {
+async fn a_token_authenticates_until_its_account_is_deleted() {
     let (_backend, open, strict, token) = ci().await;
     let ask = || TestRequest::get().uri(ACCOUNTS);
     let denied = with_token(&strict, &token, ask()).await;
     let status = denied.fails(403, "Forbidden");
-    let told = status["message"].as_str().unwrap();
+    let message_text = status["message"].as_str().unwrap();
     assert!(
-        told.contains("User \"system:serviceaccount:default:ci\" cannot list"),
-        "{told}"
+        message_text.contains("User \"system:serviceaccount:default:ci\" cannot list"),
+        "{message_text}"
     );
     with_token(&strict, "a.b.c", ask())
         .await
@@ -185,10 +186,10 @@ async fn a_token_says_who_asks_until_its_account_is_gone() {
     let status = with_token(&strict, &token, ask())
         .await
         .fails(401, "Unauthorized");
-    let told = status["message"].as_str().unwrap();
+    let message_text = status["message"].as_str().unwrap();
     assert!(
-        told.contains("ended with its ServiceAccount \"ci\""),
-        "{told}"
+        message_text.contains("ended with its ServiceAccount \"ci\""),
+        "{message_text}"
     );
     let request = post(&open, &format!("{ACCOUNTS}/default/token"), &json!({})).await;
     request.fails(400, "BadRequest");
@@ -222,7 +223,7 @@ async fn a_watch_ends_with_the_account_of_its_token() {
 
 /// Thousands of requests at once on one connection would keep the node busy.
 #[actix_web::test]
-async fn a_stranger_gets_one_answer_for_each_connection() {
+async fn an_unauthenticated_client_gets_one_response_per_connection() {
     let (_backend, _open, strict, token) = ci().await;
     for (path, token, code, expected) in [
         ("/version", "", 200, "close"),
@@ -240,7 +241,7 @@ async fn a_stranger_gets_one_answer_for_each_connection() {
 }
 
 #[actix_web::test]
-async fn anybody_can_check_tokens_with_the_published_keys() {
+async fn tokens_can_be_verified_with_the_published_keys() {
     let (_backend, open, strict, token) = ci().await;
     let rbac = "/apis/rbac.authorization.k8s.io/v1";
     let paths = ["/.well-known/openid-configuration", "/openid/v1/jwks"];

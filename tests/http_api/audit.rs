@@ -1,4 +1,4 @@
-//! What `--audit` writes down, and what it never does.
+//! Tests what `--audit` logs, and what it must never log.
 
 use std::io::{self, Write};
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -34,9 +34,9 @@ fn next(lines: &Receiver<Value>) -> Value {
 async fn writes_reads_of_secrets_and_refusals_are_written_down_and_never_a_secret() {
     const SECRETS: &str = "/api/v1/namespaces/default/secrets";
     let backend = Backend::start_new();
-    let (tell, lines) = channel();
+    let (sender, lines) = channel();
     let mut state = state(&backend);
-    state.audit = Some(AuditLog::new(AuditLevel::Writes, Lines(tell)));
+    state.audit = Some(AuditLog::new(AuditLevel::Writes, Lines(sender)));
     let api = init_service(kagero::http::app(state)).await;
     let namespace = json!({"metadata": {"name": "default"}});
     assert_eq!(post(&api, "/api/v1/namespaces", &namespace).await.code, 201);
@@ -81,7 +81,7 @@ async fn writes_reads_of_secrets_and_refusals_are_written_down_and_never_a_secre
     }
 }
 
-/// A namespace, and what lets ann create ConfigMaps in it, and nothing else.
+/// A namespace, and the RBAC objects that allow the user `ann` only to create ConfigMaps in it.
 fn rights_of_ann() -> [(&'static str, Value); 3] {
     let rule = json!({"verbs": ["create"], "apiGroups": [""], "resources": ["configmaps"]});
     let role_ref = json!({"apiGroup": "rbac.authorization.k8s.io", "kind": "Role", "name": "r"});
@@ -103,7 +103,7 @@ fn rights_of_ann() -> [(&'static str, Value); 3] {
     ]
 }
 
-/// A policy that asks what the sender may do, and has an annotation for the audit log.
+/// A policy that checks the sender's permissions, and has an annotation for the audit log.
 fn policy_for_config_maps() -> Value {
     let rule = json!({"operations": ["CREATE"], "apiGroups": [""], "apiVersions": ["v1"], "resources": ["configmaps"]});
     json!({"metadata": {"name": "p"}, "spec": {
@@ -121,9 +121,9 @@ fn policy_for_config_maps() -> Value {
 async fn policies_write_into_the_audit_log_what_the_sender_may_not_do() {
     const GROUP: &str = "/apis/admissionregistration.k8s.io/v1";
     let backend = Backend::start_new();
-    let (tell, lines) = channel();
+    let (sender, lines) = channel();
     let mut state = state(&backend);
-    state.audit = Some(AuditLog::new(AuditLevel::Writes, Lines(tell)));
+    state.audit = Some(AuditLog::new(AuditLevel::Writes, Lines(sender)));
     let api = init_service(kagero::http::app(state)).await;
     let create = async |path: &str, object: Value| {
         let made = post(&api, path, &object).await;
@@ -161,9 +161,9 @@ async fn policies_write_into_the_audit_log_what_the_sender_may_not_do() {
     let assert_noted = |name: &str| {
         let noted = &next(&lines)["annotations"];
         assert_eq!(noted["p/of"], name, "{noted}");
-        let told = noted["validation.policy.admission.k8s.io/validation_failure"].as_str();
-        let told: Value = serde_json::from_str(told.unwrap()).unwrap();
-        assert_eq!(told, failure);
+        let failures = noted["validation.policy.admission.k8s.io/validation_failure"].as_str();
+        let failures: Value = serde_json::from_str(failures.unwrap()).unwrap();
+        assert_eq!(failures, failure);
     };
     assert_noted("m1");
     bind("c", "Deny").await;
@@ -183,11 +183,11 @@ async fn policies_write_into_the_audit_log_what_the_sender_may_not_do() {
 }
 
 #[actix_web::test]
-async fn neither_leaving_early_nor_an_escape_hides_a_request() {
+async fn neither_an_early_disconnect_nor_url_escapes_hide_a_request() {
     let backend = Backend::start_new();
-    let (tell, lines) = channel();
+    let (sender, lines) = channel();
     let mut state = state(&backend);
-    state.audit = Some(AuditLog::new(AuditLevel::Writes, Lines(tell)));
+    state.audit = Some(AuditLog::new(AuditLevel::Writes, Lines(sender)));
     let api = init_service(kagero::http::app(state)).await;
     let namespace = json!({"metadata": {"name": "default"}});
     let left = post(&api, "/api/v1/namespaces", &namespace).now_or_never();

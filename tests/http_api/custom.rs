@@ -1,4 +1,4 @@
-//! Custom resources: their definitions, and their objects.
+//! Tests custom resources: their definitions and their objects.
 
 use actix_web::test::TestRequest;
 use serde_json::{Value, json};
@@ -118,7 +118,7 @@ async fn objects_are_defaulted_pruned_and_validated() {
         .await
         .fails(422, "Invalid");
     let causes = refused["details"]["causes"].as_array().unwrap();
-    let told: Vec<&str> = causes
+    let reported: Vec<&str> = causes
         .iter()
         .map(|cause| cause["message"].as_str().unwrap())
         .collect();
@@ -129,7 +129,7 @@ async fn objects_are_defaulted_pruned_and_validated() {
         r#"Invalid value: "number": spec.port in body must be of type integer,string: "number""#,
         "Invalid value: 20: spec.replicas in body should be less than or equal to 10",
     ];
-    assert_eq!(told, expected);
+    assert_eq!(reported, expected);
     let empty = json!({"metadata": {"name": "c"}});
     let refused = post(&api, CRON_TABS, &empty).await.fails(422, "Invalid");
     let message = r#"CronTab.stable.example.com "c" is invalid: spec: Required value"#;
@@ -254,7 +254,7 @@ async fn built_in_kinds_are_applied_too() {
     apply(&api, uri, "two", &config("{b: x, c: x}")).await;
     let left = apply(&api, uri, "one", &config("{a: y}")).await.json();
     assert_eq!(left["data"], json!({"a": "y", "b": "x", "c": "x"}));
-    // An object that nobody applied belongs to nobody in particular.
+    // An object that was never applied has no field owners.
     let plain = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "d"}, "data": {"a": "x"}});
     let made = post(&api, "/api/v1/namespaces/default/configmaps", &plain)
         .await
@@ -366,14 +366,17 @@ async fn crd_status() {
     );
     let uri = format!("{CRON_TABS}/a");
     let status = json!({"status": {"replicas": 1}, "spec": {"replicas": 9}});
-    let told = patch(&api, &format!("{uri}/status"), MERGE, &status)
+    let reported = patch(&api, &format!("{uri}/status"), MERGE, &status)
         .await
         .json();
     assert_eq!(
-        (&told["status"]["replicas"], &told["spec"]["replicas"]),
+        (
+            &reported["status"]["replicas"],
+            &reported["spec"]["replicas"]
+        ),
         (&json!(1), &json!(2))
     );
-    assert_eq!(told["metadata"]["generation"], 1);
+    assert_eq!(reported["metadata"]["generation"], 1);
     let scale = format!("{uri}/scale");
     let scaled = patch(&api, &scale, MERGE, &json!({"spec": {"replicas": 3}}))
         .await
@@ -548,7 +551,7 @@ async fn crd_list_delete_by_label() {
 }
 
 #[actix_web::test]
-async fn a_definition_that_makes_no_sense_is_refused_by_its_fields() {
+async fn an_invalid_definition_is_refused_with_its_wrong_fields() {
     let (_backend, api) = start().await;
     let mut wrong = definition(&json!({"type": "object", "properties": {
         "a": {"type": "strin"}, "b": {}, "c": {"type": "array"}, "d": {"type": "string", "pattern": "("},

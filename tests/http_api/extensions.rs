@@ -1,4 +1,4 @@
-//! APIServices: a server in a pod answers for resources of its own.
+//! Tests APIServices: a server in a pod serves its own resources.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -48,26 +48,26 @@ const RBAC: &str = "/apis/rbac.authorization.k8s.io/v1";
 type Body = UnsyncBoxBody<Bytes, std::io::Error>;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Mood {
+enum Behaviour {
     Well,
     Hangs,
     Redirects,
     Endless,
 }
 
-/// An API server that stores frogs. It is as strict as Kubernetes' library for such servers: it believes only whom the
-/// ConfigMap `extension-apiserver-authentication` names.
+/// An extension API server that stores frogs. It is as strict as Kubernetes' library for such servers: it trusts only
+/// the clients that the ConfigMap `extension-apiserver-authentication` names.
 struct Frogs {
     authentication: Value,
-    mood: Cell<Mood>,
+    behaviour: Cell<Behaviour>,
     stored: RefCell<BTreeMap<String, Value>>,
     changes: broadcast::Sender<Bytes>,
-    /// Who asked, for what.
+    /// The requests so far, each with its user.
     asked: RefCell<Vec<String>>,
 }
 
 impl Frogs {
-    /// Starts it; returns its port and the authority of its certificate.
+    /// Starts the server; returns its port and its CA certificate.
     async fn start(authentication: Value) -> (Rc<Self>, u16, String) {
         let mut roots = RootCertStore::empty();
         let trusted = authentication["requestheader-client-ca-file"]
@@ -84,7 +84,7 @@ impl Frogs {
         let port = listener.local_addr().unwrap().port();
         let server = Rc::new(Self {
             authentication,
-            mood: Cell::new(Mood::Well),
+            behaviour: Cell::new(Behaviour::Well),
             stored: RefCell::default(),
             changes: broadcast::channel(16).0,
             asked: RefCell::default(),
@@ -110,7 +110,7 @@ impl Frogs {
         serde_json::from_str(self.authentication[key].as_str().unwrap()).unwrap()
     }
 
-    /// Panics unless a certificate is for a name that may name users.
+    /// Panics unless the certificate belongs to a proxy that is allowed to pass on user names.
     fn knows(&self, shown: &CertificateDer<'_>) {
         let allowed = &self.names("requestheader-allowed-names")[0];
         let mut windows = shown.windows(allowed.len());
@@ -140,15 +140,15 @@ impl Frogs {
             let body = Full::from(value.to_string()).map_err(|never| match never {});
             Response::new(body.boxed_unsync())
         };
-        match self.mood.get() {
-            Mood::Well => {}
-            Mood::Hangs => std::future::pending().await,
-            Mood::Redirects => {
+        match self.behaviour.get() {
+            Behaviour::Well => {}
+            Behaviour::Hangs => std::future::pending().await,
+            Behaviour::Redirects => {
                 let mut answer = whole(json!({}));
                 *answer.status_mut() = hyper::StatusCode::FOUND;
                 return Ok(answer);
             }
-            Mood::Endless => {
+            Behaviour::Endless => {
                 let spaces = || Ok(Frame::data(Bytes::from_static(&[b' '; 8 << 10])));
                 let spaces = stream::repeat_with(spaces);
                 return Ok(Response::new(StreamBody::new(spaces).boxed_unsync()));
@@ -194,13 +194,13 @@ impl Frogs {
             }
         };
         let line = format!("{}\n", json!({"type": event, "object": frog}));
-        // Nobody may watch.
+        // Sending fails if there is no watcher.
         let _ = self.changes.send(line.into());
         frog
     }
 }
 
-/// Does what a controller wants for a key.
+/// Runs a controller for a key, and carries out its writes.
 async fn reconcile(backend: &Addr<Backend>, controller: &impl Controller, name: &str) {
     let read = Read(Consistency::AtLeast(0));
     let (cache, _) = Cache::fill(&backend.send(read).await.unwrap().unwrap());
@@ -217,7 +217,7 @@ async fn reconcile(backend: &Addr<Backend>, controller: &impl Controller, name: 
     }
 }
 
-/// Sends a request as a user in a group, who also lies about it.
+/// Sends a request as a user in a group, with forged identity headers in addition.
 async fn ask(api: &impl Api, user: &str, group: &str, request: TestRequest) -> Answer {
     let response = open(api, user, group, request).await;
     let (code, headers) = (response.status().as_u16(), response.headers().clone());
@@ -255,8 +255,8 @@ async fn create(api: &impl Api, uri: &str, object: Value) {
     assert_eq!(made.header("warning"), "");
 }
 
-/// An open API for its administrator, one that wants to know who asks, and the server with its APIService. Cooks may do all
-/// with frogs.
+/// Returns an open API for the administrator, an API that requires authentication, and the server with its APIService.
+/// The group of cooks has all permissions for frogs.
 async fn with_frogs() -> (Addr<Backend>, impl Api, impl Api, Rc<Frogs>) {
     let (backend, admin) = start().await;
     let state = secured(&backend);
@@ -323,7 +323,7 @@ async fn apiservice_extension_server() {
     let expected = format!("ann (cooks+system:authenticated): DELETE {own}");
     assert_eq!(frogs.asked.borrow().last(), Some(&expected));
 
-    let heard = frogs.asked.borrow().len();
+    let requests_before = frogs.asked.borrow().len();
     let refused = ask(&api, "bob", "guests", TestRequest::get().uri(FROGS)).await;
     let why = refused.fails(403, "Forbidden")["message"].to_string();
     assert!(
@@ -334,10 +334,14 @@ async fn apiservice_extension_server() {
     ask(&api, "ann", "cooks", TestRequest::get().uri(&sly))
         .await
         .fails(400, "BadRequest");
-    assert_eq!(frogs.asked.borrow().len(), heard, "nobody has asked it");
+    assert_eq!(
+        frogs.asked.borrow().len(),
+        requests_before,
+        "nobody has asked it"
+    );
 }
 
-/// The version of the server's group in the aggregated form.
+/// The version of the server's group in the aggregated discovery document.
 async fn version(api: &impl Api) -> Value {
     let request = TestRequest::get()
         .uri("/apis")
@@ -387,14 +391,14 @@ async fn discovery_shows_what_other_servers_have() {
 
 #[actix::test]
 async fn an_api_server_that_misbehaves_harms_only_its_own_clients() {
-    for mood in [Mood::Hangs, Mood::Redirects, Mood::Endless] {
+    for behaviour in [Behaviour::Hangs, Behaviour::Redirects, Behaviour::Endless] {
         let (_backend, admin, api, frogs) = with_frogs().await;
         assert_eq!(version(&api).await["freshness"], "Current");
-        // A change, so that it is asked again.
+        // Change the APIService, so that the server is contacted again.
         let uri = format!("{SERVICES}/v1.frogs.example.com");
         let change = json!({"spec": {"versionPriority": 11}});
         patch(&admin, &uri, "application/merge-patch+json", &change).await;
-        frogs.mood.set(mood);
+        frogs.behaviour.set(behaviour);
         let request = TestRequest::get().uri(FROGS);
         let mut waits = Box::pin(open(&api, "ann", "cooks", request));
         let others = async {
@@ -402,7 +406,10 @@ async fn an_api_server_that_misbehaves_harms_only_its_own_clients() {
             let asked = frogs.asked.borrow().len();
             assert_eq!(version(&api).await["freshness"], "Stale");
             let again = frogs.asked.borrow().len() - asked;
-            assert!(again == 0 || mood != Mood::Hangs, "no client waits again");
+            assert!(
+                again == 0 || behaviour != Behaviour::Hangs,
+                "no client waits again"
+            );
             let space = json!({"metadata": {"name": "short"}});
             create(&admin, "/api/v1/namespaces", space).await;
             let gone = TestRequest::delete().uri("/api/v1/namespaces/short");
@@ -417,10 +424,10 @@ async fn an_api_server_that_misbehaves_harms_only_its_own_clients() {
             }
             () = &mut others => None,
         };
-        let expected = match mood {
-            Mood::Hangs => None,
-            Mood::Redirects => Some(503),
-            // It is passed on as it comes, for as long as the client reads.
+        let expected = match behaviour {
+            Behaviour::Hangs => None,
+            Behaviour::Redirects => Some(503),
+            // The response is streamed for as long as the client reads.
             _ => Some(200),
         };
         assert_eq!(answer, expected);
@@ -462,12 +469,17 @@ async fn autoscalers_get_the_metrics_of_other_servers() {
     let read = Read(Consistency::AtLeast(0));
     let view = backend.send(read).await.unwrap().unwrap();
     let (cache, _) = Cache::fill(&view);
-    let (reader, mut told) = MetricsReader::new(servers, move || Some(view.clone()));
+    let (reader, mut outside) = MetricsReader::new(servers, move || Some(view.clone()));
     let reader = reader.start();
     reader.do_send(CacheBegan { term: 1, cache });
-    let told = told.wait_for(|told| told.len() == 2).await.unwrap().clone();
+    let outside = outside
+        .wait_for(|outside| outside.len() == 2)
+        .await
+        .unwrap()
+        .clone();
     let find = |name: &str| {
-        told.iter()
+        outside
+            .iter()
             .find(|(query, _)| query.metric == name)
             .unwrap()
             .1

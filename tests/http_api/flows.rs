@@ -20,11 +20,11 @@ use crate::support::{Backend, state};
 const SCHEMAS: &str = "/apis/flowcontrol.apiserver.k8s.io/v1/flowschemas";
 const LEVELS: &str = "/apis/flowcontrol.apiserver.k8s.io/v1/prioritylevelconfigurations";
 const RBAC: &str = "/apis/rbac.authorization.k8s.io/v1";
-/// A revision that exists, so a read of it keeps its seat; and one that does not.
+/// A read of an existing revision keeps its seat while it waits. `FUTURE` names a revision that does not exist yet.
 const PAST: &str = "?resourceVersion=1";
 const FUTURE: &str = "?resourceVersion=1000000";
 
-/// Never answers a read that names a revision.
+/// A backend that never answers a read that names a revision.
 struct Stuck(Addr<Backend>);
 
 impl Actor for Stuck {
@@ -47,7 +47,8 @@ fn level(shares: u32, response: Value) -> Value {
     json!({"spec": {"type": "Limited", "limited": {"nominalConcurrencyShares": shares, "limitResponse": response}}})
 }
 
-/// The FlowSchema has the name of the administrators' own, as if somebody wanted to lock them out.
+/// An API whose priority level has one seat. The FlowSchema has the same name as the administrators' built-in one, as
+/// in an attempt to lock them out.
 async fn with_one_seat(response: Value) -> impl Api {
     let (backend, _) = start().await;
     let mut state = state(&backend);
@@ -85,7 +86,7 @@ fn list(query: &str) -> TestRequest {
     of_ann(TestRequest::get(), &format!("{CONFIG_MAPS}{query}"))
 }
 
-/// Runs a request until it can only wait. Time must be paused: then it goes on only when no task has work.
+/// Runs a request until it is blocked. Time must be paused, so that it advances only when no task has work.
 async fn waiting<F: Future>(request: F) -> impl Future<Output = F::Output> {
     let idle = pin!(tokio::time::sleep(std::time::Duration::from_millis(10)));
     match select(Box::pin(request), idle).await {

@@ -1,5 +1,5 @@
-//! What clients see of quotas, ranges, autoscalers and of `metrics.k8s.io`. What those do is tested in `src/resource/plan` and
-//! `src/control`.
+//! Tests the API of ResourceQuotas, LimitRanges, autoscalers and `metrics.k8s.io`. Their effects are tested in
+//! `src/resource/plan` and `src/control`.
 
 use actix_web::test::TestRequest;
 use serde_json::{Value, json};
@@ -84,7 +84,7 @@ async fn an_autoscaler_can_be_used_in_both_versions() {
 }
 
 #[actix_web::test]
-async fn usage_is_told_as_by_the_metrics_server() {
+async fn usage_is_reported_like_metrics_server_does() {
     let (_backend, api) = start().await;
     let group = "/apis/metrics.k8s.io/v1beta1";
     let resources = get(&api, group).await.json();
@@ -106,9 +106,9 @@ async fn usage_is_told_as_by_the_metrics_server() {
         201
     );
     let usage = json!({"cpu": "500m", "memory": "64Mi"});
-    let told = get(&api, &format!("{group}/nodes/n1")).await.json();
+    let node_metrics = get(&api, &format!("{group}/nodes/n1")).await.json();
     let node = get(&api, "/api/v1/nodes/n1").await.json();
-    assert_eq!(told["usage"], usage, "{told} {node}");
+    assert_eq!(node_metrics["usage"], usage, "{node_metrics} {node}");
     let pods = get(
         &api,
         &format!("{group}/namespaces/default/pods?labelSelector=app%3Dx"),

@@ -1,4 +1,4 @@
-//! Tests people who log in by an OpenID Connect provider. Its keys are those of another cluster's secret.
+//! Tests users who log in through an OpenID Connect provider. Its keys are derived from another cluster's secret.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -18,7 +18,7 @@ use crate::accounts::secured;
 use crate::hooks::Hooks;
 use crate::support::client::{post, send, start};
 
-/// A provider at this machine, its URL, and the authority of its certificate.
+/// Starts a provider on this machine; returns it with its URL and its CA certificate.
 async fn provider(keys: &TokenKeys) -> (Hooks, String, Vec<u8>) {
     let key = &keys.public()[0];
     let set = json!({"keys": [
@@ -88,8 +88,8 @@ async fn people_log_in_by_a_provider_and_have_the_rights_of_their_groups() {
     };
     assert_eq!(list(&url, "dev", "kagero").await.code, 200);
     let refused = list(&url, "sales", "kagero").await;
-    let told = refused.fails(403, "Forbidden")["message"].to_string();
-    assert!(told.contains("alice@example.com"), "{told}");
+    let message_text = refused.fails(403, "Forbidden")["message"].to_string();
+    assert!(message_text.contains("alice@example.com"), "{message_text}");
     let refused = list(&url, "dev", "other").await;
     refused.fails(401, "Unauthorized");
     let refused = list("https://elsewhere.example", "dev", "kagero").await;

@@ -1,4 +1,4 @@
-//! The resources `bindings` and `componentstatuses`.
+//! Tests the legacy resources `bindings` and `componentstatuses`.
 
 use serde_json::json;
 

@@ -1,4 +1,4 @@
-//! Who owns the fields of a custom resource in rare cases.
+//! Tests field ownership (`managedFields`) of custom resources in rare cases.
 
 use serde_json::{Value, json};
 

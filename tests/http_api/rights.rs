@@ -1,4 +1,4 @@
-//! Tests who may do what. Nobody has to prove who he is here, so an administrator impersonates the others.
+//! Tests authorization. These tests need no authentication, because an administrator impersonates the other users.
 
 use std::rc::Rc;
 
@@ -26,7 +26,7 @@ async fn create(api: &impl Api, uri: &str, object: &Value) {
     assert_eq!(made.header("warning"), "");
 }
 
-/// Gives a user rules in the namespace `default`.
+/// Grants a subject these rules in the namespace `default`.
 async fn allow(api: &impl Api, name: &str, subject: Value, rules: Value) {
     let role = json!({"metadata": {"name": name}, "rules": rules});
     create(api, &format!("{RBAC}/namespaces/default/roles"), &role).await;
@@ -96,7 +96,7 @@ async fn user_without_rights_is_refused_for_every_verb() {
 }
 
 #[actix_web::test]
-async fn a_secured_node_wants_to_know_who_asks() {
+async fn a_secured_node_requires_authentication() {
     let backend = Backend::start_new();
     let api = init_service(kagero::http::app(secured(&backend))).await;
     for path in ["/livez", "/readyz", "/healthz", "/version"] {
@@ -110,7 +110,7 @@ async fn a_secured_node_wants_to_know_who_asks() {
 }
 
 #[actix_web::test]
-async fn a_certificate_says_who_asks() {
+async fn a_certificate_identifies_the_user() {
     let backend = Backend::start_new();
     let api = init_service(kagero::http::app(secured(&backend))).await;
     let ask = async |user: &str, group: &str, problem: Option<&str>| {
@@ -126,20 +126,20 @@ async fn a_certificate_says_who_asks() {
         (code, String::from_utf8(body.to_vec()).unwrap())
     };
     assert_eq!(ask("ann", "system:masters", None).await.0, 200);
-    let (code, told) = ask("ann", "cooks", None).await;
+    let (code, response_body) = ask("ann", "cooks", None).await;
     assert!(
-        code == 403 && told.contains("User \\\"ann\\\" cannot list"),
-        "{told}"
+        code == 403 && response_body.contains("User \\\"ann\\\" cannot list"),
+        "{response_body}"
     );
-    let (code, told) = ask(
+    let (code, response_body) = ask(
         "ann",
         "system:masters",
         Some("this certificate expired on 3 May 2027"),
     )
     .await;
     assert!(
-        code == 401 && told.contains("expired on 3 May 2027"),
-        "{told}"
+        code == 401 && response_body.contains("expired on 3 May 2027"),
+        "{response_body}"
     );
     let (code, _) = ask("system:kagero:node-link", "system:masters", None).await;
     assert_eq!(code, 403, "a client is never a part of the control plane");
@@ -149,8 +149,11 @@ async fn a_certificate_says_who_asks() {
     create(&open, "/api/v1/namespaces", &space).await;
     let map = json!({"metadata": {"name": "kagero-revoked"}, "data": {"users": "carl\nbob\n"}});
     create(&open, "/api/v1/namespaces/kube-system/configmaps", &map).await;
-    let (code, told) = ask("bob", "kagero:admins", None).await;
-    assert!(code == 401 && told.contains("revoked"), "{told}");
+    let (code, response_body) = ask("bob", "kagero:admins", None).await;
+    assert!(
+        code == 401 && response_body.contains("revoked"),
+        "{response_body}"
+    );
     assert_eq!(ask("ann", "kagero:admins", None).await.0, 200);
 }
 
@@ -195,7 +198,7 @@ async fn rules_apply_to_real_requests() {
                 .set_payload("{apiVersion: v1, kind: ServiceAccount}"),
             403,
         ),
-        // WebSockets arrive as GET, but who may only read runs no commands.
+        // WebSockets arrive as GET, but a user with only read access must not run commands.
         (
             TestRequest::get().uri("/api/v1/namespaces/default/pods/p/exec?command=id"),
             403,
@@ -208,7 +211,7 @@ async fn rules_apply_to_real_requests() {
 }
 
 #[actix_web::test]
-async fn no_user_grants_more_than_he_has() {
+async fn users_cannot_grant_rights_that_they_lack() {
     let (_backend, api) = start().await;
     let all = ["get", "list", "create", "update", "patch"];
     let rules = json!([
@@ -252,7 +255,7 @@ async fn no_user_grants_more_than_he_has() {
     assert!(message.contains("secrets"), "{message}");
 }
 
-/// Row `access-reviews` of the conformance list: reviews say what real calls show to be so.
+/// Row `access-reviews` of the conformance list: the results of reviews match those of real requests.
 #[actix_web::test]
 async fn access_reviews() {
     let (_backend, api) = start().await;
@@ -292,7 +295,7 @@ async fn access_reviews() {
 }
 
 #[actix_web::test]
-async fn everybody_can_ask_about_himself() {
+async fn all_users_can_review_their_own_access() {
     let (_backend, api) = start().await;
     let own = json!([{
         "verbs": ["create"], "apiGroups": ["authentication.k8s.io", "authorization.k8s.io"],
@@ -334,7 +337,7 @@ async fn everybody_can_ask_about_himself() {
 }
 
 #[actix_web::test]
-async fn only_who_may_impersonate_does() {
+async fn impersonation_requires_the_permission() {
     let (_backend, api) = start().await;
     let rules = json!([{"verbs": ["impersonate"], "apiGroups": [""], "resources": ["users"], "resourceNames": ["bob"]}]);
     let role = json!({"metadata": {"name": "be-bob"}, "rules": rules});

@@ -1,4 +1,4 @@
-//! Rules of custom resources that compare with the stored object (`oldSelf`), on writes to subresources.
+//! Tests rules of custom resources that compare with the stored object (`oldSelf`), on writes to subresources.
 
 use serde_json::json;
 
@@ -8,7 +8,7 @@ use crate::support::custom::{CRON_TABS, DEFINITIONS, cron_tab, definition, schem
 const MERGE: &str = "application/merge-patch+json";
 
 #[actix_web::test]
-async fn a_transition_rule_also_judges_a_write_to_scale() {
+async fn a_transition_rule_also_applies_to_the_scale_subresource() {
     let (_backend, api) = start().await;
     let mut schema = schema();
     let replicas = &mut schema["properties"]["spec"]["properties"]["replicas"];

@@ -1,5 +1,5 @@
-//! What a webhook must not be able to do to others, and what it must not miss. Kubernetes' own tests of webhooks are in
-//! `conformance_api`.
+//! Tests that a webhook cannot harm unrelated requests, and that no write bypasses it. Kubernetes' own tests of
+//! webhooks are in `conformance_api`.
 
 use actix_web::test::TestRequest;
 use serde_json::{Value, json};
@@ -44,7 +44,7 @@ async fn a_webhook_that_misbehaves_harms_only_the_write_that_needs_it() {
 }
 
 #[actix::test]
-async fn an_object_that_changes_while_its_webhook_thinks_is_judged_again() {
+async fn an_object_that_changes_during_a_webhook_call_is_checked_again() {
     let ((_backend, api), hooks) = (start().await, hooks().await);
     assert_created(&post(&api, MAPS, &good("m")).await);
     configure(&api, VALIDATING, "a", json!([of_maps(hooks.at("/slow"))])).await;
@@ -52,7 +52,7 @@ async fn an_object_that_changes_while_its_webhook_thinks_is_judged_again() {
     let change = json!({"data": {"a": "1"}});
     let first = patch(&api, &uri, MERGE, &change);
     let (first, ()) = futures::join!(first, async {
-        // Without the webhook, so that it is asked about the first write only.
+        // Re-create the object while the webhook is removed, so that the webhook is called for the first write only.
         tokio::time::sleep(SLOW / 2).await;
         delete(&api, &uri).await;
         delete(&api, &format!("{VALIDATING}/a")).await;
@@ -130,9 +130,10 @@ async fn a_policy_warns_and_takes_parameters() {
     let secret = |name: &str| json!({"metadata": {"name": name}, "data": {"a": "", "b": "", "c": "", "d": ""}});
     let warned = post(&api, SECRETS, &secret("a")).await;
     assert_created(&warned);
-    let told = "Validation failed for ValidatingAdmissionPolicy 'p' with binding 'p': too many";
+    let expected_warning =
+        "Validation failed for ValidatingAdmissionPolicy 'p' with binding 'p': too many";
     assert!(
-        warned.header("warning").contains(told),
+        warned.header("warning").contains(expected_warning),
         "{:?}",
         warned.headers
     );

@@ -1,4 +1,4 @@
-//! Logs over a WebSocket.
+//! Tests logs over a WebSocket.
 
 use bytes::Bytes;
 use serde_json::json;
@@ -8,7 +8,7 @@ use crate::in_memory::Server;
 use crate::support::SetLog;
 use crate::{request, send};
 
-/// What a server sends over a WebSocket: its answer, and then its messages until it closes.
+/// Opens a WebSocket, and returns the server's messages until it closes the connection.
 async fn messages(mut stream: DuplexStream, path: &str, protocol: &str) -> Vec<(u8, Vec<u8>)> {
     let request = format!(
         "GET {path} HTTP/1.1\r\nhost: test\r\nconnection: Upgrade\r\nupgrade: websocket\r\n\
@@ -84,11 +84,11 @@ async fn pod_log_websocket() {
         .await
         .unwrap();
     let path = format!("{pods}/p/log?container=a");
-    let said = messages(server.stream().await, &path, "binary.k8s.io").await;
+    let printed = messages(server.stream().await, &path, "binary.k8s.io").await;
     assert_eq!(
-        said,
+        printed,
         [(2, b"container is ".to_vec()), (2, b"alive\n".to_vec())]
     );
-    let said = messages(server.stream().await, &path, "base64.binary.k8s.io").await;
-    assert_eq!(said[1], (1, b"YWxpdmUK".to_vec()));
+    let printed = messages(server.stream().await, &path, "base64.binary.k8s.io").await;
+    assert_eq!(printed[1], (1, b"YWxpdmUK".to_vec()));
 }

@@ -1,4 +1,4 @@
-//! kubectl with custom resources and server-side apply.
+//! Tests kubectl with custom resources and server-side apply.
 
 use serde_json::{Value, json};
 
@@ -9,18 +9,21 @@ use crate::support::kubectl::{Kubectl, programs};
 async fn crd_openapi_schema() {
     for program in programs() {
         let kubectl = Kubectl::new(&program).await;
-        kubectl.apply(&definition(&schema())).await.says("created");
+        kubectl
+            .apply(&definition(&schema()))
+            .await
+            .prints("created");
         let waited =
             "wait --for=condition=Established crd/crontabs.stable.example.com --timeout=5s";
-        kubectl.run(waited).await.says("condition met");
+        kubectl.run(waited).await.prints("condition met");
         kubectl
             .run("explain crontab")
             .await
-            .says("Runs something at certain times.");
+            .prints("Runs something at certain times.");
         kubectl
             .run("explain ct.spec.image")
             .await
-            .says("What runs.");
+            .prints("What runs.");
         let unknown = cron_tab("a", &json!({"frogs": 1}));
         let why = kubectl.apply(&unknown).await.fails();
         assert!(why.contains("spec.frogs"), "{why}");
@@ -36,34 +39,34 @@ async fn crd_openapi_schema() {
         kubectl
             .apply(&cron_tab("a", &json!({"replicas": 2})))
             .await
-            .says("crontab.stable.example.com/a created");
+            .prints("crontab.stable.example.com/a created");
         kubectl
             .apply(&cron_tab("a", &json!({"replicas": 2})))
             .await
-            .says("unchanged");
+            .prints("unchanged");
         kubectl
             .apply(&cron_tab("a", &json!({"replicas": 3})))
             .await
-            .says("configured");
-        kubectl.run("get ct").await.says("SPEC");
+            .prints("configured");
+        kubectl.run("get ct").await.prints("SPEC");
         kubectl
             .run("get crontabs.stable.example.com a")
             .await
-            .says("* * * * */5   3");
+            .prints("* * * * */5   3");
         kubectl
             .run("get all")
             .await
-            .says("crontab.stable.example.com/a");
+            .prints("crontab.stable.example.com/a");
         kubectl
             .run("scale crontab a --replicas=4")
             .await
-            .says("scaled");
-        kubectl.run("describe ct a").await.says("Cron Spec:");
-        kubectl.run("delete ct a").await.says("deleted");
+            .prints("scaled");
+        kubectl.run("describe ct a").await.prints("Cron Spec:");
+        kubectl.run("delete ct a").await.prints("deleted");
         kubectl
             .run("get crd")
             .await
-            .says("crontabs.stable.example.com");
+            .prints("crontabs.stable.example.com");
     }
 }
 
@@ -83,14 +86,14 @@ async fn crd_openapi_preserve_root_and_crd_openapi_preserve_nested_and_crd_opena
     for program in programs() {
         for schema in [&root, &nested, &none] {
             let kubectl = Kubectl::new(&program).await;
-            kubectl.apply(&definition(schema)).await.says("created");
+            kubectl.apply(&definition(schema)).await.prints("created");
             let tab = cron_tab("a", &json!({"frogs": {"a": 1}}));
             let tab = if *schema == root { in_root(tab) } else { tab };
             kubectl
                 .feed(&["create", "-f", "-"], &tab.to_string())
                 .await
-                .says("created");
-            kubectl.apply(&tab).await.says("configured");
+                .prints("created");
+            kubectl.apply(&tab).await.prints("configured");
             let kept = kubectl.get("crontab a").await;
             let frogs = if *schema == root {
                 &kept["frogs"]
@@ -98,9 +101,9 @@ async fn crd_openapi_preserve_root_and_crd_openapi_preserve_nested_and_crd_opena
                 &kept["spec"]["frogs"]
             };
             assert_eq!(frogs, &json!({"a": 1}));
-            kubectl.run("explain crontabs").await.says("DESCRIPTION:");
+            kubectl.run("explain crontabs").await.prints("DESCRIPTION:");
             if *schema != none {
-                kubectl.run("explain crontabs.spec").await.says("Deep.");
+                kubectl.run("explain crontabs.spec").await.prints("Deep.");
             }
         }
     }
@@ -117,11 +120,14 @@ async fn aggregated_discovery_client_and_aggregated_discovery_client_crd() {
                 .any(|line| line.split(' ').next() == Some(kind.plural));
             assert!(found, "{} is missing in {before}", kind.plural);
         }
-        kubectl.apply(&definition(&schema())).await.says("created");
+        kubectl
+            .apply(&definition(&schema()))
+            .await
+            .prints("created");
         kubectl
             .run("api-resources --cached=false")
             .await
-            .says("stable.example.com/v1");
+            .prints("stable.example.com/v1");
     }
 }
 
@@ -130,12 +136,12 @@ async fn server_side_apply_takes_over_what_the_client_applied() {
     for program in programs() {
         let kubectl = Kubectl::new(&program).await;
         let map = |value: &str| json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "a"}, "data": {"k": value}});
-        kubectl.apply(&map("1")).await.says("created");
+        kubectl.apply(&map("1")).await.prints("created");
         let on_server = ["apply", "--server-side", "-f", "-"];
         kubectl
             .feed(&on_server, &map("2").to_string())
             .await
-            .says("serverside-applied");
+            .prints("serverside-applied");
         let shown = kubectl
             .run("get cm a -o yaml --show-managed-fields")
             .await
@@ -160,30 +166,30 @@ async fn server_side_apply_takes_over_what_the_client_applied() {
         kubectl
             .feed(&forced, &map("3").to_string())
             .await
-            .says("serverside-applied");
+            .prints("serverside-applied");
         assert_eq!(kubectl.get("cm a").await["data"]["k"], "3");
     }
 }
 
-/// Kinds on which nothing in Kagero acts are served all the same, and `kubectl explain` says that.
+/// Kinds that Kagero only stores are still served, and `kubectl explain` states that they have no effect.
 #[actix_web::test]
-async fn kubectl_approves_certificates_and_explains_what_is_only_kept() {
+async fn kubectl_approves_certificates_and_explains_kinds_that_are_only_stored() {
     let pem = k8s_openapi::ByteString(include_bytes!("../../src/trust/testdata/p256.csr").to_vec());
     let spec = json!({"request": pem, "signerName": "kubernetes.io/kube-apiserver-client", "usages": ["client auth"]});
     let request = json!({"apiVersion": "certificates.k8s.io/v1", "kind": "CertificateSigningRequest",
         "metadata": {"name": "alice"}, "spec": spec});
     for program in programs() {
         let kubectl = Kubectl::new(&program).await;
-        kubectl.apply(&request).await.says("created");
-        kubectl.run("get csr").await.says("Pending");
+        kubectl.apply(&request).await.prints("created");
+        kubectl.run("get csr").await.prints("Pending");
         kubectl
             .run("certificate approve alice")
             .await
-            .says("alice approved");
-        kubectl.run("get csr alice").await.says("Approved");
+            .prints("alice approved");
+        kubectl.run("get csr alice").await.prints("Approved");
         kubectl
             .run("explain csidriver")
             .await
-            .says("Kagero only keeps it");
+            .prints("Kagero only keeps it");
     }
 }

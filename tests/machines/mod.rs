@@ -1,6 +1,6 @@
 //! [`Machines`]: nodes as separate processes (`kagero run`) that are not restarted, and a way to cut one off.
 //!
-//! Does not use `kagero dev`, because that restarts killed nodes, nor Docker.
+//! It does not use Docker. It also does not use `kagero dev`, because that restarts killed nodes.
 
 #![allow(
     dead_code,
@@ -62,7 +62,7 @@ impl Machine {
     }
 }
 
-/// The processes of a cluster, with their files and kubectl. Dropping it kills the rest.
+/// The processes of a cluster, with their files and kubectl. Dropping it kills the remaining processes.
 pub struct Machines {
     pub all: Vec<Machine>,
     /// Environment variables of all nodes that are started from now on.
@@ -157,7 +157,7 @@ impl Machines {
             .unwrap()
     }
 
-    /// The same, but it must succeed; returns its standard output.
+    /// Runs `kubectl …`, which must succeed; returns its standard output.
     pub fn must(&self, through: &str, arguments: &[&str]) -> String {
         let output = self.kubectl(through, arguments);
         let errors = String::from_utf8_lossy(&output.stderr);
@@ -201,7 +201,7 @@ impl Drop for Machines {
     }
 }
 
-/// Processes whose environment contains this directory. Those of pods do, because their volumes are in it.
+/// Processes whose environment mentions this directory. That includes pods' processes, because their volumes are in it.
 fn processes_in(directory: &str) -> BTreeSet<u32> {
     matching(|variable| {
         variable

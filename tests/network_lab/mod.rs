@@ -1,8 +1,8 @@
-//! [`Lab`]: a cluster of machines that each have a network of their own, behind a router that drops what no machine has sent under its
-//! own address, as clouds do.
+//! [`Lab`]: a cluster of machines that each have their own network, connected by a router. As in a cloud, the router
+//! drops packets whose source address is not that of the sending machine.
 //!
-//! The machines are network namespaces; they share this machine's files and processes. Pods run in Kagero's own containers, from an
-//! image of this machine's programs: `curl`, `perl` and `busybox`.
+//! The machines are network namespaces; they share this machine's files and processes. Pods run in Kagero's own
+//! containers, from an image of this machine's programs: `curl`, `perl` and `busybox`.
 
 #![allow(
     dead_code,
@@ -28,16 +28,16 @@ use tempfile::TempDir;
 
 use crate::dev::{KAGERO, SOON, signal, until};
 
-/// Time between two attempts to end what has just begun.
-const LOOK: Duration = Duration::from_millis(100);
+/// Time between two attempts to stop a runtime's keeper process, which may still be starting.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const ATTEMPTS: u32 = 50;
 /// The router's name among the machines. It has no node, and reaches all of them.
 pub const ROUTER: &str = "router";
 /// The image of all pods.
 pub const IMAGE: &str = "kagero.test/network:1";
 const BUSYBOX: &str = "/bin/busybox";
-/// Answers each HTTP request at port 80, and each UDP packet there, with the pod's name. `/client` is the client's address, `/large` has
-/// a million bytes, `/slow` takes 20 s, and a WebSocket sends its first bytes back.
+/// A server that answers each HTTP request and each UDP packet at port 80 with the pod's name. `/client` returns the
+/// client's address, `/large` returns a million bytes, `/slow` takes 20 s, and a WebSocket echoes its first bytes.
 const SERVER: &str = r#"
 use IO::Socket::IP;
 chomp(my $name = `hostname`);
@@ -110,7 +110,7 @@ pub enum Family {
 }
 
 impl Family {
-    /// An address on the wire between a machine and the router: 1 is the router's, 2 the machine's.
+    /// An address on the link between a machine and the router. `end` is 1 for the router and 2 for the machine.
     pub fn on_wire(self, machine: usize, end: u8) -> IpAddr {
         let text = match self {
             Self::V4 => format!("10.77.{machine}.{end}"),
@@ -119,7 +119,7 @@ impl Family {
         text.parse().unwrap()
     }
 
-    /// A port of a machine.
+    /// The socket address of a port of a machine.
     pub fn at(self, machine: usize, port: u16) -> SocketAddr {
         SocketAddr::new(self.on_wire(machine, 2), port)
     }
@@ -133,10 +133,10 @@ impl Family {
     }
 }
 
-/// What a lab is made of.
+/// The configuration of a lab.
 #[derive(Clone, Copy, Debug)]
 pub struct Setup {
-    /// The families of the machines. Nodes listen in the first.
+    /// The address families of the machines. Nodes listen on the first one.
     pub machines: &'static [Family],
     /// The families of pods and Services, in order.
     pub pods: &'static [Family],
@@ -145,7 +145,7 @@ pub struct Setup {
 }
 
 impl Setup {
-    /// The cluster that one gets without any flag.
+    /// The default cluster, which needs no flags.
     pub const IPV4: Self = Self {
         machines: &[Family::V4],
         pods: &[Family::V4],
@@ -158,7 +158,7 @@ pub struct Lab {
     pub setup: Setup,
     /// The program of the nodes that are started from now on.
     pub program: String,
-    /// Their further options, as `KAGERO_…`, and other environment variables.
+    /// Further options of those nodes, as `KAGERO_…` variables, and other environment variables.
     pub variables: Vec<(&'static str, String)>,
     files: TempDir,
     /// The processes of the nodes that run.
@@ -212,7 +212,7 @@ impl Lab {
         let name = format!("n{number}");
         let (machine, router) = (Self::name(&name), Self::name(ROUTER));
         Self::host(&format!("ip netns add {machine}"));
-        // Without it, IPv6 addresses can be used only after a second.
+        // Without this setting, IPv6 addresses can be used only after a second.
         for end in [&name, ROUTER] {
             self.on(end, "echo 0 >/proc/sys/net/ipv6/conf/default/accept_dad");
         }
@@ -277,13 +277,13 @@ impl Lab {
         run(Command::new("sh").args(["-ec", command]))
     }
 
-    /// What a command prints that succeeds on a machine.
+    /// Runs a command on a machine, which must succeed; returns its output.
     pub fn on(&self, machine: &str, command: &str) -> String {
-        let said = self.try_on(machine, command);
-        said.unwrap_or_else(|error| panic!("{machine}: {command}: {error}"))
+        let printed = self.try_on(machine, command);
+        printed.unwrap_or_else(|error| panic!("{machine}: {command}: {error}"))
     }
 
-    /// What a script prints on a machine; with its errors if it fails.
+    /// Runs a script on a machine; returns its output, or its error output if it fails.
     pub fn try_on(&self, machine: &str, script: &str) -> Result<String, String> {
         output_of(self.command(machine, "sh").args(["-ec", script]))
     }
@@ -311,7 +311,7 @@ impl Lab {
         self.nodes[number - 1].as_ref().unwrap().id()
     }
 
-    /// What a node has logged, if its process has ended with an error.
+    /// A node's log, if its process has exited with an error.
     pub fn failure(&mut self, number: usize) -> Option<String> {
         let ended = self.nodes[number - 1].as_mut()?.try_wait().unwrap()?;
         self.nodes[number - 1] = None;
@@ -374,7 +374,7 @@ impl Lab {
         self.nodes[number - 1] = Some(child.unwrap());
     }
 
-    /// Kills the node's process. Its pods go on.
+    /// Kills the node's process. Its pods keep running.
     pub fn kill(&mut self, number: usize) {
         if let Some(mut child) = self.nodes[number - 1].take() {
             signal(child.id(), Signal::KILL);
@@ -382,7 +382,7 @@ impl Lab {
         }
     }
 
-    /// What `kubectl` prints; these words may have spaces.
+    /// Runs `kubectl` and returns its output. The arguments may contain spaces.
     pub fn ask(&self, words: &[&str]) -> Result<String, String> {
         output_of(self.kubectl_command(1).args(words))
     }
@@ -397,7 +397,7 @@ impl Lab {
         command
     }
 
-    /// What `kubectl` prints, which asks a machine's API. An error has its message.
+    /// Runs `kubectl` against a machine's API; returns its output, or its error message.
     pub fn kubectl(&self, number: usize, arguments: &str) -> Result<String, String> {
         output_of(self.kubectl_command(number).args(arguments.split(' ')))
     }
@@ -411,14 +411,14 @@ impl Lab {
         applied.unwrap();
     }
 
-    /// An object, or a list of them.
+    /// Gets an object, or a list of objects.
     pub fn get(&self, number: usize, what: &str) -> Result<Value, String> {
         let text = self.kubectl(number, &format!("get -o json {what}"))?;
         serde_json::from_str(&text).map_err(|error| error.to_string())
     }
 
-    /// Creates a pod on a machine that answers with its name, and waits until it runs. `more` is merged into its spec. Returns
-    /// its address.
+    /// Creates a pod that answers with its name on the given machine, and waits until it runs. `more` is merged into
+    /// its spec. Returns its address.
     pub fn serve(&self, name: &str, number: usize, labels: &Value, more: &Value) -> String {
         let mut spec = json!({
             "nodeName": format!("n{number}"), "terminationGracePeriodSeconds": 0,
@@ -438,14 +438,14 @@ impl Lab {
         })
     }
 
-    /// What a shell script prints in a pod; with its errors if it fails.
+    /// Runs a shell script in a pod; returns its output, or its error output if it fails.
     pub fn run_in(&self, pod: &str, script: &str) -> Result<String, String> {
         let mut command = self.kubectl_command(1);
         command.args(["exec", pod, "--", "/bin/sh", "-ec", script]);
         output_of(&mut command)
     }
 
-    /// What a pod gets from `http://ADDRESS/`.
+    /// Requests `http://ADDRESS/` from inside a pod, and returns the response.
     pub fn ask_from(&self, pod: &str, address: &str) -> Result<String, String> {
         let answer = self.run_in(pod, &format!("curl -sS -m 5 http://{address}/"))?;
         Ok(answer.trim().to_owned())
@@ -477,7 +477,7 @@ impl Lab {
         self.files.path().join(format!("{node}.{kind}"))
     }
 
-    /// Machine 0 has no node.
+    /// The runtime options of a machine. Machine 0 has no node.
     fn options(&self, number: usize) -> RuntimeOptions {
         let name = format!("n{number}");
         RuntimeOptions {
@@ -490,7 +490,7 @@ impl Lab {
         }
     }
 
-    /// Does something with a machine's containers while its node does not run.
+    /// Runs a closure with a machine's container runtime. The machine's node must not be running.
     fn in_runtime(&self, number: usize, work: impl AsyncFnOnce(&NativeRuntime) + Send) {
         let options = self.options(number);
         let open = || {
@@ -499,13 +499,13 @@ impl Lab {
                 let runtime = NativeRuntime::open_with(KAGERO.into(), options, clock).await;
                 let runtime = runtime.expect("this is root");
                 work(&runtime).await;
-                // Its keeper may just be starting.
+                // Retry, because the runtime's keeper process may still be starting.
                 for attempt in 1.. {
                     match runtime.retire().await {
                         Ok(()) => break,
                         Err(error) => assert!(attempt < ATTEMPTS, "{error}"),
                     }
-                    tokio::time::sleep(LOOK).await;
+                    tokio::time::sleep(POLL_INTERVAL).await;
                 }
             });
         };
@@ -525,14 +525,14 @@ impl Drop for Lab {
                 let last = &lines[lines.len().saturating_sub(30)..];
                 eprintln!("n{number}:\n{}", last.join("\n"));
             }
-            // The pods' devices vanish with the machine; here, in another network, are none of them.
+            // The pods' devices disappear with the machine. This code runs in another namespace, which has none to remove.
             let _ = fs::remove_file(self.options(number).run_dir.join("pod-range"));
             let cleared = catch_unwind(AssertUnwindSafe(|| self.clear(number)));
             assert!(failed || cleared.is_ok(), "n{number} left containers");
         }
         let machines = (1..=self.nodes.len()).map(|number| format!("n{number}"));
         for machine in machines.chain([ROUTER.to_owned()]) {
-            // If the lab was never complete, it is missing.
+            // The namespace may be missing if the lab's setup failed.
             let _ = Command::new("ip")
                 .args(["netns", "del", &Self::name(&machine)])
                 .status();
@@ -540,7 +540,7 @@ impl Drop for Lab {
     }
 }
 
-/// What a command prints; if it fails, its errors.
+/// Runs a command; returns its output, or its error output if it fails.
 fn output_of(command: &mut Command) -> Result<String, String> {
     let output = command.output().unwrap();
     if output.status.success() {

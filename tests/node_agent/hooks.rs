@@ -1,4 +1,4 @@
-//! Lifecycle hooks with real servers, each test by the id of its row in Kubernetes' conformance suite.
+//! Tests lifecycle hooks with real servers. Each conformance test is named after its row in `conformance.tsv`.
 
 use serde_json::{Value, json};
 
@@ -7,7 +7,7 @@ use crate::servers::Server;
 use crate::{deleted, pod, start};
 
 /// Runs a pod with this hook and deletes it. Its container stops at once when it is asked to.
-async fn live_and_die(uid: &str, hook: &str, action: Value, server: &Server) {
+async fn run_and_delete(uid: &str, hook: &str, action: Value, server: &Server) {
     let dir = Home::new();
     let mut node = start(dir.path());
     let mut pod = pod(uid, "exec sleep 1000");
@@ -44,25 +44,25 @@ fn http(server: &Server) -> Value {
 #[actix_web::test]
 async fn hook_poststart_exec() {
     let server = Server::http().await;
-    live_and_die("post-exec", "postStart", exec(&server), &server).await;
+    run_and_delete("post-exec", "postStart", exec(&server), &server).await;
 }
 
 #[actix_web::test]
 async fn hook_poststart_http() {
     let server = Server::http().await;
-    live_and_die("post-http", "postStart", http(&server), &server).await;
+    run_and_delete("post-http", "postStart", http(&server), &server).await;
 }
 
 #[actix_web::test]
 async fn hook_prestop_exec() {
     let server = Server::http().await;
-    live_and_die("pre-exec", "preStop", exec(&server), &server).await;
+    run_and_delete("pre-exec", "preStop", exec(&server), &server).await;
 }
 
 #[actix_web::test]
 async fn hook_prestop_http_and_prestop_reaches_server() {
     let server = Server::http().await;
-    live_and_die("pre-http", "preStop", http(&server), &server).await;
+    run_and_delete("pre-http", "preStop", http(&server), &server).await;
 }
 
 #[actix_web::test]

@@ -1,4 +1,4 @@
-//! Probes of real servers and commands, each test by the id of its row in Kubernetes' conformance suite.
+//! Tests probes with real servers and commands. Each test is named after its row in `conformance.tsv`.
 
 use std::fs;
 
@@ -8,7 +8,7 @@ use crate::common::Home;
 use crate::servers::Server;
 use crate::{Node, deleted, pod, start};
 
-/// A pod whose container has this probe. It is asked each second, and one failure is enough.
+/// A pod whose container has this probe. The probe runs every second, and its failure threshold is 1.
 fn probed(uid: &str, kind: &str, probe: Value) -> Value {
     let mut pod = pod(uid, "exec sleep 1000");
     let container = &mut pod["spec"]["containers"][0];
@@ -45,7 +45,7 @@ fn is_ready(status: &Value) -> bool {
     ready["status"] == "True"
 }
 
-/// Runs a pod until its probe has come to a result three times. It is not restarted.
+/// Runs a pod until its probe has had three results, and asserts that the pod is not restarted.
 async fn stays(uid: &str, probe: Value, asked: impl AsyncFnOnce()) {
     let dir = Home::new();
     let mut node = start(dir.path());
@@ -62,27 +62,27 @@ async fn stays(uid: &str, probe: Value, asked: impl AsyncFnOnce()) {
     remove(&mut node, pod).await;
 }
 
-/// Runs a pod until it was restarted, and returns what people were told.
-async fn is_restarted(uid: &str, probe: Value, falls_ill: impl AsyncFnOnce()) -> Vec<String> {
+/// Runs a pod until it was restarted, and returns its Events.
+async fn is_restarted(uid: &str, probe: Value, make_unhealthy: impl AsyncFnOnce()) -> Vec<String> {
     let dir = Home::new();
     let mut node = start(dir.path());
     let pod = probed(uid, "livenessProbe", probe);
     run(&node, &pod).await;
     node.report(|_, status| status["phase"] == "Running").await;
-    falls_ill().await;
+    make_unhealthy().await;
     let status = node.report(|_, status| restarts(status) == 1).await;
     assert_eq!(status["phase"], "Running");
-    let mut told = Vec::new();
-    while told.len() < 2 {
+    let mut events = Vec::new();
+    while events.len() < 2 {
         let event = node.notes.recv().await.unwrap();
-        told.push(format!("{}: {}", event.reason, event.message));
+        events.push(format!("{}: {}", event.reason, event.message));
     }
     remove(&mut node, pod).await;
     assert_eq!(
-        told[1],
+        events[1],
         "Killing: Container c failed liveness probe, will be restarted"
     );
-    told
+    events
 }
 
 #[actix_web::test]
@@ -125,23 +125,23 @@ async fn liveness_exec_ok() {
 async fn liveness_http_restart() {
     let server = Server::http().await;
     let probe = json!({"httpGet": {"port": server.port, "path": "/healthz"}});
-    let told = is_restarted("http-restart", probe, async || {
+    let events = is_restarted("http-restart", probe, async || {
         server.is_asked(1, "/healthz").await;
         server.status.set(500);
         server.is_asked(2, "/healthz").await;
         server.status.set(200);
     });
     let expected = "Unhealthy: Liveness probe failed: HTTP probe failed with statuscode: 500";
-    assert_eq!(told.await[0], expected);
+    assert_eq!(events.await[0], expected);
 }
 
 #[actix_web::test]
 async fn liveness_grpc_restart() {
     let server = Server::http().await;
     let probe = json!({"grpc": {"port": server.port}, "initialDelaySeconds": 1});
-    let told = is_restarted("grpc-restart", probe, async || {}).await;
+    let events = is_restarted("grpc-restart", probe, async || {}).await;
     let begin = "Unhealthy: Liveness probe failed: ";
-    assert!(told[0].starts_with(begin), "{told:?}");
+    assert!(events[0].starts_with(begin), "{events:?}");
 }
 
 #[actix_web::test]
@@ -149,11 +149,11 @@ async fn liveness_exec_restart() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let path = file.path().to_str().unwrap().to_owned();
     let probe = json!({"exec": {"command": ["cat", path]}});
-    let told = is_restarted("exec-restart", probe, async || {
+    let events = is_restarted("exec-restart", probe, async || {
         fs::remove_file(file.path()).unwrap();
     });
-    let told = told.await;
-    assert!(told[0].contains("No such file"), "{told:?}");
+    let events = events.await;
+    assert!(events[0].contains("No such file"), "{events:?}");
 }
 
 #[actix_web::test]
@@ -168,7 +168,7 @@ async fn readiness_initial_delay() {
     let status = node.report(|_, status| status["phase"] == "Running").await;
     assert!(!is_ready(&status));
     let status = node.report(|_, status| is_ready(status)).await;
-    // The time of the start is known to the second.
+    // The start time has a precision of one second.
     assert!(begun.elapsed().as_secs() >= 2, "{:?}", begun.elapsed());
     assert_eq!(restarts(&status), 0);
     server.status.set(503);

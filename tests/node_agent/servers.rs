@@ -1,4 +1,4 @@
-//! Servers that pods' probes and hooks ask: their answers can be changed, and they remember who asked.
+//! Test servers for pods' probes and hooks. Their responses can be changed, and they record the requests.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -9,15 +9,15 @@ use kagero::env::network::{Listener, Network};
 use kagero::env::tcp::Tcp;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use crate::PATIENCE;
+use crate::TIMEOUT;
 
 /// A server on a port of its own.
 #[derive(Clone, Default)]
 pub struct Server {
     pub port: u16,
-    /// The status of its answers.
+    /// The status code of its responses.
     pub status: Rc<Cell<u16>>,
-    /// The paths that were asked for.
+    /// The paths that were requested.
     pub asked: Rc<RefCell<Vec<String>>>,
 }
 
@@ -51,14 +51,14 @@ impl Server {
                 let answer = format!(
                     "HTTP/1.1 {status} x\r\ncontent-length: 0\r\nconnection: close\r\n\r\n"
                 );
-                // A TCP probe has left already.
+                // A TCP probe has already disconnected.
                 let _ = stream.write_all(answer.as_bytes()).await;
             }
         });
         server
     }
 
-    /// A gRPC server that is well (`grpc.health.v1.Health`).
+    /// A gRPC server that reports itself as healthy (`grpc.health.v1.Health`).
     pub async fn grpc() -> Self {
         let (mut listener, port) = listen().await;
         let server = Self {
@@ -88,7 +88,7 @@ impl Server {
         server
     }
 
-    /// Waits until it was asked so often, for a path that ends so.
+    /// Waits until the server has received `times` requests for a path that ends with `path`.
     pub async fn is_asked(&self, times: usize, path: &str) {
         let asked = async {
             while self
@@ -102,7 +102,7 @@ impl Server {
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
         };
-        let asked = tokio::time::timeout(PATIENCE, asked).await;
+        let asked = tokio::time::timeout(TIMEOUT, asked).await;
         assert!(asked.is_ok(), "{path}: {:?}", self.asked);
     }
 }

@@ -21,12 +21,12 @@ import kinds
 FORMATS = {"apply": "application/apply-patch+yaml", "merge": "application/merge-patch+json",
            "strategic": "application/strategic-merge-patch+json", "json": "application/json-patch+json"}
 MANAGERS = ["one", "two", "three"]
-# What clients write of the metadata.
+# The metadata fields that clients write.
 KEPT = ["labels", "annotations", "finalizers"]
-# What each server makes up by itself.
+# The fields that each server generates itself.
 OWN = ["uid", "resourceVersion", "creationTimestamp", "selfLink", "deletionTimestamp"]
 
-# What Kubernetes adds to a new object after it has noted who owns the fields.
+# The fields that Kubernetes adds to a new object after it has recorded the field owners.
 LATER = {"f:spec": ["f:clusterIPs", "f:ipFamilies", "f:ipFamilyPolicy", "f:preemptionPolicy", "f:priority", "f:serviceAccount",
                     "f:serviceAccountName"]}
 # Some configurations make a handler of kube-apiserver panic.
@@ -34,7 +34,7 @@ CRASHED = 599
 
 
 class Server:
-    """One of the two, by a connection that stays open."""
+    """One of the two servers, with a persistent connection."""
 
     def __init__(self, name, url, context, headers):
         self.name, self.context, self.headers = name, context, headers
@@ -94,7 +94,7 @@ def sequence(chance, kind):
 
 
 def perform(server, kind, name, write, revision):
-    """Sends a write. Who replaces an object of a custom kind must have read its revision."""
+    """Sends a write. To replace an object of a custom kind, the client must first read its revision."""
     body = write["body"]
     path = f"{kind.path}/{name}" + ("/" + write["subresource"] if write.get("subresource") else "")
     query = {"fieldManager": write["manager"]}
@@ -112,7 +112,7 @@ def perform(server, kind, name, write, revision):
 
 
 def owners(kind, fields, noted):
-    """The owners without times. Kagero notes none before the first apply: then only what updates own together counts."""
+    """The owners without times. Kagero records none before the first apply, so for earlier updates only the union of their fields counts."""
     entries = {}
     for entry in fields:
         entry = {name: copy.deepcopy(value) for name, value in entry.items() if name != "time"}
@@ -131,7 +131,7 @@ def owners(kind, fields, noted):
 
 
 def without_traffic_policy(fields):
-    """The owners without that of a field that nobody sets here. Kubernetes adds and removes it, but its owner stays."""
+    """The owners without the owner of a field that no sequence sets. Kubernetes adds and removes that field, but keeps its owner."""
     for entry in fields:
         spec = entry["fieldsV1"].get("f:spec", {})
         if spec.pop("f:externalTrafficPolicy", None) is not None and not spec:
@@ -140,7 +140,7 @@ def without_traffic_policy(fields):
 
 
 def join(fields, more):
-    """Adds fields to others. One without others below it is itself in the set."""
+    """Merges two sets of fields. A field without children is itself a member of the set."""
     if not more:
         fields["."] = {}
     for name, inner in more.items():
@@ -151,7 +151,7 @@ def join(fields, more):
 
 
 def filled(value, of_status=False):
-    """A value without what means the same as nothing in Kubernetes' own types."""
+    """A value without the parts that Kubernetes' own types treat as missing."""
     if isinstance(value, dict):
         members = {name: filled(member, of_status or name == "status") for name, member in value.items()}
         return {name: member for name, member in members.items() if member not in (None, "") and not (of_status and member == {})}
@@ -162,7 +162,7 @@ def comparable(kind, answer, noted):
     code, body = answer
     if body.get("kind") == "Status":
         if code == 500:
-            # Kubernetes says so when a configuration does not fit its type, which is the client's fault.
+            # Kubernetes answers with this code when a configuration does not fit its type, although that is the client's fault.
             return {"code": 400, "reason": "BadRequest"}
         return {"code": code, "reason": body.get("reason")}
     body = copy.deepcopy(body)
@@ -212,7 +212,7 @@ class Comparison:
             if write["how"] == "json" and isinstance(write["body"], dict):
                 write = {**write, "body": kinds.json_patch(chance, live, write["body"], write.get("subresource"))}
             if write["how"] == "replace" and write.get("subresource") and "metadata" not in write["body"]:
-                # As clients do, with the rest as they have read it.
+                # Like real clients, keep the other fields as they were read.
                 write = {**write, "body": {**copy.deepcopy(live), **write["body"]}}
                 write["body"]["metadata"] = {name: live["metadata"][name] for name in KEPT if name in live["metadata"]}
             done.append(write)
@@ -238,7 +238,7 @@ class Comparison:
         return done, [], None
 
     def shortest(self, kind, writes, found):
-        """Leaves out writes as long as the same place differs; if that is the code, in the same way."""
+        """Removes writes as long as the same field still differs. If the status code differs, it must still differ in the same way."""
         kept = lambda one, other: one[0] == other[0] and (one[0] != ".code" or one == other)
         at = 0
         while at < len(writes) - 1:

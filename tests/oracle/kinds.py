@@ -1,4 +1,4 @@
-"""What the sequences are made of: a shape for each kind, and random objects, configurations and patches of a shape.
+"""The building blocks of the sequences: a shape for each kind, and random objects, configurations and patches of a shape.
 
 A shape is a list (one of these values), a dict (an object with these members), `Keyed` (a list of objects), `Words` (a
 list of texts) or `Texts` (a map of texts). A member whose name ends in "!" is always there, one that ends in "*" only in
@@ -239,7 +239,7 @@ def places(value, path=""):
 
 def json_patch(chance, live, another, subresource=None):
     """A random JSON patch for a live object; `another` is an object from which values are taken."""
-    # Some fields are the server's, whatever is said.
+    # The server sets some fields itself, whatever the client sends.
     own = ("clusterIP", "ipFamil", "qosClass", "conditions/", "paused")
     may = lambda path: not any(name in path for name in own) and path.startswith("/status") == bool(subresource) and (path.startswith(CHANGED) or not path.startswith("/metadata"))
     here = [place for place in places(live) if place[0].count("/") > 1 and may(place[0])]

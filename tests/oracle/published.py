@@ -23,7 +23,7 @@ DEPTH_MAX = 12
 WAIT_SECONDS = 30
 ANYTHING = {"x-kubernetes-preserve-unknown-fields": True}
 SCALARS = {"numeric": "number", "string": "string", "boolean": "boolean"}
-# What the library can do, but no request can ask for.
+# Features of the library that no API request can use.
 LEFT_OUT = {"TestWithConverter": "convert with Go code", "ExtractApply{": "test a function for clients",
             "Ignore": "ignore fields by an option of the library"}
 
@@ -90,7 +90,7 @@ def kind(version):
 
 
 def define(server, name, spec):
-    """Changes the definition, and waits until the server follows it: until it knows the field `name`."""
+    """Changes the definition, and waits until the server has applied it, i.e. until it knows the field `name`."""
     whole = {"openAPIV3Schema": {"type": "object", "properties": {"spec": spec, name: {"type": "boolean"}}}}
     versions = [{"name": version, "served": True, "storage": version == "v1", "schema": whole} for version in VERSIONS]
     definitions = types.SimpleNamespace(kind="CustomResourceDefinition", api_version="apiextensions.k8s.io/v1",
@@ -112,7 +112,7 @@ def applied(body):
 def answers(server, name, steps, specs):
     """What a server answers to the writes of a case."""
     revision, labels = None, {"metadata": {"labels": {"first": "yes"}}}
-    # Kagero notes owners from the first apply on.
+    # Kagero records owners only from the first apply on.
     for step in [steps[0], applied(labels), *steps[1:]]:
         if isinstance(step, str):
             define(server, step, specs[step])

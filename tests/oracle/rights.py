@@ -21,7 +21,7 @@ QUESTIONS_OF_A_POLICY = 100
 WAIT_SECONDS = 30
 CURE = ". To allow it: "
 
-# Few words, so that rules and requests often meet; among them those that only look like a pattern.
+# Few values, so that rules and requests often match. Some of them only look like a pattern.
 VERBS = ["get", "list", "create", "GET", "*"]
 GROUPS = ["", "apps", "*"]
 RESOURCES = ["pods", "deployments", "pods/log", "deployments/scale", "*/scale", "pods/*", "*/*", "pod*", "pods/", "*/", "*"]
@@ -104,7 +104,7 @@ def allows(server, asked):
 
 
 def install(server, objects):
-    """Kubernetes learns of each of the four kinds a little later, but in order. So it knows all when the last of each counts."""
+    """Kubernetes applies each of the four kinds with a delay, but in order. So all are in effect once the last of each kind is."""
     for namespace in NAMESPACES:
         create(server, "v1", {"kind": "Namespace", "metadata": {"name": namespace}})
     for made in objects:
@@ -155,7 +155,7 @@ def requests(server):
 
 
 def proposed(server, method, path, headers):
-    """The command that a refusal names; None if rights are not what is missing."""
+    """The command that a refusal suggests; None if the refusal is not about missing rights."""
     server.connection.request(method, path, headers=headers)
     answer = server.connection.getresponse()
     message = json.load(answer)["message"] if answer.status == 403 else ""
@@ -168,11 +168,11 @@ def proposed(server, method, path, headers):
 
 
 def uncured(server, kubeconfig, cache):
-    """One user asks for everything, so the commands must also work one after the other."""
+    """A single user sends all requests, so the commands must also work one after the other."""
     create(server, "v1", {"kind": "ServiceAccount", "metadata": {"namespace": "shop", "name": "ci"}})
     environment = {**os.environ, "KUBECONFIG": kubeconfig, "KUBECACHEDIR": cache}
     token = subprocess.check_output(["kubectl", "create", "token", "ci", "-n", "shop"], env=environment, text=True).strip()
-    # This connection shows no certificate, so the token counts.
+    # This connection has no client certificate, so the token is used.
     account = compare.kubernetes(f"https://{server.connection.host}:{server.connection.port}")
     tried = [(server, method, path, {"Impersonate-User": "Ann O'Neil"}) for method, path in requests(server)]
     for name, group in [("bob", None), ("eve", None), ("eve", "dev"), ("system:serviceaccount:shop:other", None)]:

@@ -1,4 +1,4 @@
-//! [`Pebble`]: the ACME server with which Let's Encrypt tests clients, and a name server for it. Its Debian package is `pebble`.
+//! [`Pebble`]: Let's Encrypt's ACME server for testing clients, and a DNS server for it. Its Debian package is `pebble`.
 
 #![allow(
     dead_code,
@@ -17,22 +17,22 @@ use tempfile::TempDir;
 
 use crate::dev::{SOON, until};
 
-/// Pebble gives no certificate for this host.
+/// Pebble refuses to issue a certificate for this host.
 pub const REFUSED_HOST: &str = "refused.example.com";
 
 /// The two servers. They end when this is dropped.
 pub struct Pebble {
     /// The URL for `--acme-server`.
     pub directory: String,
-    /// The name server. It answers every name with the same address.
+    /// The DNS server. It resolves every name to the same address.
     pub names: SocketAddr,
     files: TempDir,
     servers: [Child; 2],
 }
 
 impl Pebble {
-    /// Starts the servers at four free ports of one address. Pebble asks `asked` for the tokens of all hosts. `command` makes the
-    /// command for a program.
+    /// Starts the servers at four free ports of one address. Pebble sends the challenges for all hosts to `asked`.
+    /// `command` builds the command that runs a program.
     pub fn start(
         places: [SocketAddr; 4],
         asked: SocketAddr,
@@ -78,8 +78,8 @@ impl Pebble {
             servers: [name_server, acme].map(spawn),
             files,
         };
-        // Pebble draws a new authority at each start, and gives its certificate to those who test. An order that came before
-        // it listens would fail, and the next one come two minutes later.
+        // Pebble generates a new CA at each start, and serves its certificate for tests. Wait for it: an order that is
+        // sent before Pebble listens would fail, and the next attempt would come only two minutes later.
         let root = format!("https://{management}/roots/0");
         until("Pebble answers", SOON, || {
             let mut curl = command("curl");
@@ -94,12 +94,12 @@ impl Pebble {
         pebble
     }
 
-    /// The file with the authority that nodes must trust to reach Pebble.
+    /// The file with the CA certificate that nodes must trust to connect to Pebble.
     pub fn own_authority(&self) -> String {
         self.files.path().join("ca.crt").display().to_string()
     }
 
-    /// The file with the authority of the certificates that Pebble issues.
+    /// The file with the CA certificate of the certificates that Pebble issues.
     pub fn issuer(&self) -> String {
         self.files.path().join("issuer.crt").display().to_string()
     }
@@ -115,11 +115,11 @@ impl Drop for Pebble {
     }
 }
 
-/// Writes a certificate authority, and the certificate that it gave to this address.
+/// Writes a CA certificate, and a server certificate for this address that the CA signed.
 fn write_certificates(files: &Path, address: IpAddr) {
     let mut authority = CertificateParams::new(Vec::new()).unwrap();
     authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    // With the default name, which the server's certificate has too, OpenSSL would take that one for its own issuer.
+    // The server's certificate has the default name. If the CA had it too, OpenSSL would treat it as self-signed.
     let name = &mut authority.distinguished_name;
     name.push(DnType::CommonName, "authority of this test");
     let authority = CertifiedIssuer::self_signed(authority, KeyPair::generate().unwrap()).unwrap();

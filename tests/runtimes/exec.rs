@@ -1,4 +1,4 @@
-//! Further commands in running containers.
+//! Tests commands that are executed in running containers (`exec`).
 
 use std::time::Duration;
 
@@ -7,15 +7,15 @@ use kagero::env::exec::{EXEC_PIECES_MAX, Exec, ExecError, ExecOutput, ExecSpec, 
 use kagero::env::runtime::ContainerRuntime;
 
 use crate::node::{Kind, Node};
-use crate::pods::{BUSYBOX, PATIENCE, ended};
+use crate::pods::{BUSYBOX, TIMEOUT, ended};
 use crate::{again, in_pod, start};
 
 with_each_runtime! {
     a_command_runs_in_a_container
     a_command_reads_until_its_input_is_closed
     a_command_has_a_terminal_of_the_clients_size
-    a_command_that_nobody_reads_waits
-    a_command_does_not_wait_for_what_it_leaves_running
+    a_command_blocks_while_its_output_is_unread
+    a_command_does_not_wait_for_its_background_processes
     a_command_needs_a_container_that_runs
 }
 
@@ -38,7 +38,7 @@ async fn outcome(exec: &mut Exec) -> (String, String, Result<i32, ExecError>) {
             }
         }
     };
-    let ended = tokio::time::timeout(PATIENCE, read).await.unwrap();
+    let ended = tokio::time::timeout(TIMEOUT, read).await.unwrap();
     let text = |bytes| String::from_utf8(bytes).unwrap();
     (text(stdout), text(stderr), ended)
 }
@@ -93,7 +93,7 @@ async fn a_command_reads_until_its_input_is_closed(runtime: &dyn ContainerRuntim
     // `head -c 4194304 /dev/zero | tr '\0' x | md5sum`
     assert_eq!(stdout, "44981362d3ba9b5bacaf017c2f29d355  -\nend\n");
     assert_eq!(code, Ok(0));
-    // One without input reads its end at once.
+    // A command without input reads end-of-file at once.
     assert_eq!(run(runtime, &id, "cat; echo end").await.0, "end\n");
 }
 
@@ -110,7 +110,7 @@ async fn a_command_has_a_terminal_of_the_clients_size(runtime: &dyn ContainerRun
         columns: 100,
     };
     exec.size.as_ref().unwrap().send(size).unwrap();
-    // Size and input travel by different ways.
+    // The terminal size and the input are sent over different channels, so wait until the size has arrived.
     tokio::time::sleep(Duration::from_millis(500)).await;
     let stdin = exec.stdin.clone().unwrap();
     stdin.send(Bytes::from("hello\n")).await.unwrap();
@@ -119,8 +119,8 @@ async fn a_command_has_a_terminal_of_the_clients_size(runtime: &dyn ContainerRun
     assert_eq!(code, Ok(4));
 }
 
-/// What a command writes while nobody reads stays small, and the command ends when its client leaves.
-async fn a_command_that_nobody_reads_waits(runtime: &dyn ContainerRuntime, node: &Node) {
+/// Unread output of a command takes little memory, and the command ends when its client disconnects.
+async fn a_command_blocks_while_its_output_is_unread(runtime: &dyn ContainerRuntime, node: &Node) {
     let id = start(runtime, &in_pod(runtime, node, "exec sleep 1000").await).await;
     let exec = runtime.exec(&id, &script("exec yes >&1")).await.unwrap();
     let filled = async {
@@ -128,7 +128,7 @@ async fn a_command_that_nobody_reads_waits(runtime: &dyn ContainerRuntime, node:
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, filled).await.unwrap();
+    tokio::time::timeout(TIMEOUT, filled).await.unwrap();
     drop(exec);
     if node.kind == Kind::Kagero {
         let count = "while pidof yes; do sleep 0.05; done >/dev/null; echo gone";
@@ -136,7 +136,7 @@ async fn a_command_that_nobody_reads_waits(runtime: &dyn ContainerRuntime, node:
     }
 }
 
-async fn a_command_does_not_wait_for_what_it_leaves_running(
+async fn a_command_does_not_wait_for_its_background_processes(
     runtime: &dyn ContainerRuntime,
     node: &Node,
 ) {

@@ -1,4 +1,4 @@
-//! Images: where they come from, what they say, and their files as volumes.
+//! Tests images: pulling them, their default commands, and mounting their files as volumes.
 
 use std::process::Command;
 
@@ -31,7 +31,7 @@ async fn an_image_that_does_not_exist_is_reported(runtime: &dyn ContainerRuntime
         runtime.pull_image(&image, &[]).await,
     );
     if node.kind == Kind::Process {
-        // Its images are only names.
+        // For this runtime, images are only names.
         assert_eq!((known, pulled), (Ok(Some(image.clone())), Ok(image)));
         return;
     }
@@ -97,7 +97,7 @@ async fn a_private_image_needs_credentials(runtime: &dyn ContainerRuntime, node:
     for secrets in [Vec::new(), vec![wrong.clone().into_bytes()]] {
         let pulled = runtime.pull_image(&image, &secrets).await;
         if node.kind == Kind::Process {
-            // It runs no images, so it asks no registry.
+            // This runtime runs no images, so it contacts no registry.
             assert_eq!(pulled.as_ref(), Ok(&image));
             continue;
         }
@@ -139,7 +139,7 @@ async fn the_files_of_an_image_can_be_mounted(runtime: &dyn ContainerRuntime, no
     }
 }
 
-/// Whether the engine is older than 28.
+/// Whether the Docker engine is older than version 28.
 fn docker_is_old() -> bool {
     let version = docker(&["version", "--format", "{{.Server.Version}}"]);
     version.split('.').next().unwrap().parse::<u32>().unwrap() < 28

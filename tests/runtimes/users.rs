@@ -1,4 +1,4 @@
-//! Whose users a pod has (`hostUsers`).
+//! Tests user namespaces of pods (`hostUsers`).
 
 use kagero::agent::{PodUsers, SandboxSpec};
 use kagero::env::runtime::ContainerRuntime;
@@ -16,7 +16,7 @@ async fn another_oci_runtime_gives_no_pod_its_own_users() {
     on_new_node(Kind::Runc, check).await;
 }
 
-/// Starts a pod. Returns the host's id of its root, or why it does not start.
+/// Starts a pod. Returns the host user id to which the pod's root is mapped, or the error if it does not start.
 async fn root_of(
     runtime: &dyn ContainerRuntime,
     node: &Node,
@@ -47,13 +47,13 @@ async fn a_pod_that_needs_its_own_users_never_gets_the_hosts(
         assert_eq!(root(PodUsers::Host).await, Ok(0));
         return;
     }
-    let said = own.unwrap_err();
+    let printed = own.unwrap_err();
     let reason = if node.kind == Kind::Runc {
         assert_eq!(root(PodUsers::default()).await, Ok(0));
         "--oci-runtime"
     } else {
         "--runtime kagero"
     };
-    assert!(said.contains("hostUsers: false"), "{said}");
-    assert!(said.contains(reason), "{said}");
+    assert!(printed.contains("hostUsers: false"), "{printed}");
+    assert!(printed.contains(reason), "{printed}");
 }

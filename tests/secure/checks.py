@@ -1,4 +1,4 @@
-"""One function for each promise. Each prints what it saw. Called by `run`."""
+"""One function for each security guarantee. Each prints what it observed. Called by `run`."""
 
 import contextlib
 import glob
@@ -34,7 +34,7 @@ def streams(packets):
 
 
 def is_tls(stream):
-    """Whether it has nothing but the records of TLS 1.3: hellos, and what is encrypted."""
+    """Whether the data consists only of TLS 1.3 records: hellos and encrypted records."""
     at = 0
     while at + 6 <= len(stream):
         kind, major, size, first = struct.unpack_from("!BBxHB", stream, at)
@@ -45,7 +45,7 @@ def is_tls(stream):
 
 
 def capture():
-    """The same is done without a secret, to show that the check can see."""
+    """The same is done without a secret, to show that the check detects plain text."""
     word, last = "a-word-that-nobody-shall-read", socket.inet_aton("127.77.88.99")
     for is_secure in [False, True]:
         with Cluster(is_secure) as cluster, open(file := cluster.folder / "packets", "wb") as packets:

@@ -19,7 +19,7 @@ WAIT_SECONDS = 60
 
 
 class Broken(Exception):
-    """A promise is not kept."""
+    """A security guarantee is violated."""
 
 
 def expect(is_true, otherwise):
@@ -50,7 +50,7 @@ def api(node):
 
 
 def stranger():
-    """TLS without a certificate, which believes every server: so a refusal is the server's."""
+    """TLS without a client certificate that trusts every server, so any refusal comes from the server."""
     return ssl._create_unverified_context()
 
 
@@ -178,7 +178,7 @@ class Cluster:
 
 
 class Writers:
-    """Writes through all nodes at a fixed rate while a `with` lasts. The first write that fails breaks the promise."""
+    """Writes through all nodes at a fixed rate during a `with` block. Any failed write fails the check."""
 
     COUNT = 12
 

@@ -33,7 +33,7 @@ pub fn schema() -> Value {
     })
 }
 
-/// Its definition, with this schema.
+/// The CustomResourceDefinition of CronTabs, with this schema.
 pub fn definition(schema: &Value) -> Value {
     json!({
         "apiVersion": "apiextensions.k8s.io/v1",

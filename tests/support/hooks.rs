@@ -1,5 +1,5 @@
-//! [`Hooks`]: a server of webhooks, with a certificate of an authority that only its own configurations trust. And the
-//! configurations of Kubernetes' own tests.
+//! [`Hooks`]: a webhook server with its own CA, which only its webhook configurations trust. This file also has the
+//! webhook configurations of Kubernetes' own tests.
 
 #![allow(dead_code, reason = "each suite uses a part of it")]
 
@@ -32,12 +32,12 @@ pub const MUTATING: &str = "/apis/admissionregistration.k8s.io/v1/mutatingwebhoo
 pub const VALIDATING: &str =
     "/apis/admissionregistration.k8s.io/v1/validatingwebhookconfigurations";
 
-/// How long `/slow` thinks.
+/// How long `/slow` takes to answer.
 pub const SLOW: Duration = Duration::from_millis(1_200);
 
-/// What was asked, in order: the path and the body.
+/// The requests so far, in order: the path and the body.
 type Asked = Rc<RefCell<Vec<(String, Value)>>>;
-/// Answers a question at a path.
+/// Computes the response to a request, from its path and body.
 type Judge = Rc<dyn Fn(&str, &Value) -> Value>;
 
 /// A running server. `/hang` never answers, `/endless` never ends, and `/elsewhere` redirects.
@@ -60,7 +60,7 @@ impl Hooks {
             while let Ok((stream, _)) = listener.accept().await {
                 let (acceptor, log, answer) = (acceptor.clone(), log.clone(), answer.clone());
                 actix_rt::spawn(async move {
-                    // Some clients do not trust it.
+                    // The handshake fails with clients that do not trust the certificate.
                     let Ok(stream) = acceptor.accept(stream).await else {
                         return;
                     };
@@ -77,20 +77,20 @@ impl Hooks {
         }
     }
 
-    /// A `clientConfig` that asks at a path.
+    /// A `clientConfig` that calls this path of the server.
     pub fn at(&self, path: &str) -> Value {
         let url = format!("https://127.0.0.1:{}{path}", self.port);
         json!({"url": url, "caBundle": self.ca_bundle})
     }
 
-    /// The same through a Service, whose pods listen at the returned port.
+    /// Like `at`, but through a Service, whose pods must listen at the returned port.
     pub fn behind(&self, service: &str, path: &str) -> (Value, u16) {
         let service = json!({"namespace": "default", "name": service, "path": path});
         let config = json!({"service": service, "caBundle": self.ca_bundle});
         (config, self.port)
     }
 
-    /// The paths that were asked.
+    /// The paths that were requested.
     pub fn paths(&self) -> Vec<String> {
         let asked = self.asked.borrow();
         asked.iter().map(|(path, _)| path.clone()).collect()
@@ -123,7 +123,8 @@ async fn respond(
     Ok(Response::new(Full::new(text.into())))
 }
 
-/// A certificate for this machine and for Services, and the authority that signed it. `clients` judges theirs.
+/// A TLS configuration with a certificate for this machine and for Services, and the CA certificate that signed it.
+/// `clients` verifies client certificates.
 pub fn certificate(clients: Arc<dyn ClientCertVerifier>) -> (rustls::ServerConfig, String) {
     let mut authority = CertificateParams::new(Vec::new()).unwrap();
     authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -157,7 +158,7 @@ fn put(path: &str, value: Value) -> Value {
     json!({"op": "add", "path": path, "value": value})
 }
 
-/// Adds a key to the data of a ConfigMap if it has another.
+/// Adds the key `next` to the data of a ConfigMap if it has the key `before`.
 fn stage(object: &Value, before: &str, next: &str) -> Value {
     let is_next = object["data"][before] == "yes" && object["data"][next].is_null();
     changed(
@@ -168,7 +169,7 @@ fn stage(object: &Value, before: &str, next: &str) -> Value {
     )
 }
 
-/// What Kubernetes' own test webhook does, by path.
+/// Answers like Kubernetes' own test webhook, depending on the path.
 fn judge(path: &str, review: &Value) -> Value {
     let request = &review["request"];
     let (object, before) = (&request["object"], &request["oldObject"]);

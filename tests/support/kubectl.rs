@@ -43,14 +43,14 @@ pub struct Kubectl {
 
 /// The result of a command.
 #[derive(Debug)]
-pub struct Ran {
+pub struct CommandResult {
     command: String,
     pub ok: bool,
     pub out: String,
     pub err: String,
 }
 
-impl Ran {
+impl CommandResult {
     pub fn succeeds(self) -> String {
         assert!(self.ok, "{self:#?}");
         self.out
@@ -62,7 +62,7 @@ impl Ran {
     }
 
     #[track_caller]
-    pub fn says(self, text: &str) -> String {
+    pub fn prints(self, text: &str) -> String {
         assert!(
             self.ok && self.out.contains(text),
             "{text:?} is missing in {self:#?}"
@@ -108,13 +108,13 @@ impl Kubectl {
     }
 
     /// Runs a command line, split at spaces.
-    pub async fn run(&self, line: &str) -> Ran {
+    pub async fn run(&self, line: &str) -> CommandResult {
         self.feed(&line.split_whitespace().collect::<Vec<_>>(), "")
             .await
     }
 
     /// Runs a command with this standard input.
-    pub async fn feed(&self, arguments: &[&str], input: &str) -> Ran {
+    pub async fn feed(&self, arguments: &[&str], input: &str) -> CommandResult {
         let mut child = self.command(arguments).spawn().unwrap();
         let mut stdin = child.stdin.take().unwrap();
         // A kubectl that reads no input may have ended already.
@@ -125,7 +125,7 @@ impl Kubectl {
         let output = output
             .unwrap_or_else(|_| panic!("kubectl {command} hangs"))
             .unwrap();
-        Ran {
+        CommandResult {
             command,
             ok: output.status.success(),
             out: String::from_utf8(output.stdout).unwrap(),
@@ -133,7 +133,7 @@ impl Kubectl {
         }
     }
 
-    pub async fn apply(&self, manifest: &Value) -> Ran {
+    pub async fn apply(&self, manifest: &Value) -> CommandResult {
         self.feed(&["apply", "-f", "-"], &manifest.to_string())
             .await
     }

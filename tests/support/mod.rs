@@ -49,7 +49,7 @@ pub struct Backend {
     history_starts_after: Revision,
     watchers: Vec<(String, mpsc::Sender<Arc<Vec<Event>>>)>,
     logs: BTreeMap<String, Vec<Bytes>>,
-    /// Logs that have readers who follow them and say nothing more, if there are such.
+    /// If set, followed logs stay open without more output. It holds the senders of those logs.
     quiet: Option<Vec<mpsc::Sender<Result<Bytes, Status>>>>,
     kept: Bytes,
 }
@@ -79,7 +79,7 @@ pub struct CutWatchersOff;
 #[rtype(result = "()")]
 pub struct SetLog(pub String, pub Vec<Bytes>);
 
-/// From now on logs that are followed do not end.
+/// Keeps followed logs open from now on.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct KeepLogsOpen;
@@ -230,8 +230,8 @@ impl Handler<KeepLogsOpen> for Backend {
     }
 }
 
-/// There are no containers: `e2e_streams` has some. But each port of a pod answers HTTP, with what it was asked.
-/// High ports are those of this machine.
+/// This backend has no containers (`e2e_streams` tests with real ones). Instead, each port of a pod is an HTTP server
+/// that echoes the request. High ports are forwarded to this machine.
 impl Handler<OpenStream> for Backend {
     type Result = Result<Exec, Status>;
 
@@ -244,16 +244,16 @@ impl Handler<OpenStream> for Backend {
     }
 }
 
-/// Nobody listens there in any pod.
+/// A port on which no pod listens.
 pub const CLOSED_PORT: u16 = 1;
 
-/// From here on, a pod's port is one of this machine.
+/// Pod ports from this number on are forwarded to the same port of this machine.
 const OWN_PORTS_MIN: u16 = 10_000;
 
 /// Connects to a port of this machine.
 fn bridge(port: u16) -> Exec {
     let (stdin, mut input) = mpsc::channel::<Bytes>(1);
-    let (said, output) = mpsc::channel(1);
+    let (output_sender, output) = mpsc::channel(1);
     actix_rt::spawn(async move {
         let stream = Tcp.connect(&format!("127.0.0.1:{port}")).await.unwrap();
         let (mut read, mut write) = tokio::io::split(stream);
@@ -262,16 +262,16 @@ fn bridge(port: u16) -> Exec {
                 write.write_all(&piece).await.unwrap();
             }
         };
-        let tell = async {
+        let copy_output = async {
             let mut piece = vec![0; 16 << 10];
             while let Ok(length @ 1..) = read.read(&mut piece).await {
                 let piece = Bytes::copy_from_slice(&piece[..length]);
-                if said.send(ExecOutput::Stdout(piece)).await.is_err() {
+                if output_sender.send(ExecOutput::Stdout(piece)).await.is_err() {
                     return;
                 }
             }
         };
-        tokio::join!(ask, tell);
+        tokio::join!(ask, copy_output);
     });
     Exec {
         stdin: Some(stdin),
@@ -283,12 +283,12 @@ fn bridge(port: u16) -> Exec {
 /// A web page that contains `POD:PORT METHOD PATH BODY` and a link.
 fn echo(pod: String, port: u16) -> Exec {
     let (stdin, mut input) = mpsc::channel::<Bytes>(1);
-    let (said, output) = mpsc::channel(1);
+    let (output_sender, output) = mpsc::channel(1);
     actix_rt::spawn(async move {
         let mut request = Vec::new();
         let text = loop {
             request.extend(input.recv().await.unwrap());
-            // TLS, which no test uses here.
+            // The request is not text, so it is TLS, which no test uses here.
             let Ok(text) = String::from_utf8(request.clone()) else {
                 return;
             };
@@ -312,9 +312,12 @@ fn echo(pod: String, port: u16) -> Exec {
         let head =
             format!("HTTP/1.1 200 OK\r\nContent-Type: text/html\r\nContent-Length: {length}");
         let answer = Bytes::from(format!("{head}\r\n\r\n{page}"));
-        said.send(ExecOutput::Stdout(answer)).await.unwrap();
-        // A connection that is kept open.
-        said.closed().await;
+        output_sender
+            .send(ExecOutput::Stdout(answer))
+            .await
+            .unwrap();
+        // Keep the connection open until the client closes it.
+        output_sender.closed().await;
     });
     Exec {
         stdin: Some(stdin),
@@ -323,7 +326,7 @@ fn echo(pod: String, port: u16) -> Exec {
     }
 }
 
-/// One node with one pod on it, each with half a CPU and 64 MiB in use.
+/// Reports one node with one pod on it, each with half a CPU and 64 MiB in use.
 impl Handler<MeasureCluster> for Backend {
     type Result = Result<ClusterUsage, Status>;
 

@@ -1,8 +1,8 @@
 //! Counts which of Kubernetes' conformance tests have a test of ours, and checks what `conformance.tsv` and the READMEs say
 //! about it.
 //!
-//! A test stands for the row whose name it has, with `_` for `-`; one that stands for several joins their names by `_and_`.
-//! Rows of a macro at the top level of a module count as tests, too.
+//! A test covers the row with the same name, with `_` in place of `-`. A test that covers several rows joins their
+//! names with `_and_`. Rows of a macro at the top level of a module count as tests, too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -12,7 +12,7 @@ use super::{Violations, sources};
 
 const LIST: &str = "tests/conformance.tsv";
 const COMMAND: &str = "run tests/count-conformance";
-/// The area that stands for all of them.
+/// The name of the pseudo-area that sums up all areas.
 const ALL: &str = "all";
 
 /// A line of the list.
@@ -64,7 +64,7 @@ fn tests(source: &Source) -> Vec<&str> {
     names
 }
 
-/// The rows that a test stands for; `None` if part of its name is unknown.
+/// The rows that a test covers; `None` if part of its name is unknown.
 fn rows_of<'a>(test: &str, known: &BTreeSet<&'a str>) -> Option<Vec<&'a str>> {
     if let Some(row) = known.get(test.replace('_', "-").as_str()) {
         return Some(vec![row]);
@@ -77,7 +77,7 @@ fn rows_of<'a>(test: &str, known: &BTreeSet<&'a str>) -> Option<Vec<&'a str>> {
     })
 }
 
-/// The rows that have tests, and the tests in suites of conformance that stand for no row.
+/// The rows that have tests, and the tests in conformance suites that cover no row.
 fn tested<'a>(sources: &[Source], known: &BTreeSet<&'a str>) -> (BTreeSet<&'a str>, Violations) {
     let (mut found, mut unknown) = (BTreeSet::new(), Violations::new());
     for source in sources {
@@ -94,7 +94,7 @@ fn tested<'a>(sources: &[Source], known: &BTreeSet<&'a str>) -> (BTreeSet<&'a st
     (found, unknown)
 }
 
-/// What is wrong with the list, apart from what the command writes.
+/// The errors in the list, except those that `tests/count-conformance` fixes.
 fn errors(list: &str, tested: &BTreeSet<&str>) -> Violations {
     let explained = list.lines().filter_map(|line| line.strip_prefix("# "));
     let reasons: BTreeSet<_> = explained
@@ -165,7 +165,7 @@ fn with_figures(readme: &str, counts: &BTreeMap<&str, (usize, usize)>) -> String
     settle(&readme.lines().map(write).collect::<String>())
 }
 
-/// Removes the marks of each merge conflict whose two sides have become the same.
+/// Resolves each merge conflict whose two sides have become equal.
 fn settle(text: &str) -> String {
     let mut settled = String::new();
     let mut rest = text;
@@ -181,7 +181,7 @@ fn settle(text: &str) -> String {
                 settled += ours;
                 after
             }
-            // Only a person can choose.
+            // The sides differ, so the conflict must be resolved by hand.
             _ => {
                 settled += "<<<<<<< ";
                 hunk
@@ -256,8 +256,8 @@ fn conformance_lists_are_checked() {
         "api\tb\n",
         "api\tb\twhy\tx\napi\tb\twhy\tx\n",
     ] {
-        let said = errors(&format!("# why: so\n{wrong}"), &tested);
-        assert_eq!(said.len(), 1, "{wrong:?}: {said:?}");
+        let found_violations = errors(&format!("# why: so\n{wrong}"), &tested);
+        assert_eq!(found_violations.len(), 1, "{wrong:?}: {found_violations:?}");
     }
 }
 

@@ -1,8 +1,9 @@
-//! [`Vms`]: machines with a network of their own, and one more for the operator. They are network namespaces, joined by a
-//! bridge.
+//! [`Vms`]: machines with their own network, and one more machine for the operator. They are network namespaces,
+//! connected by a bridge.
 //!
-//! Nodes start by the command of `deploy/kagero.service` and with `deploy/config.yaml`, but without systemd; `tests/three-machines`
-//! has that too. They run plain processes (`--runtime process`), so no machine's kernel is changed. Needs root.
+//! Nodes start with the command of `deploy/kagero.service` and with `deploy/config.yaml`, but without systemd;
+//! `tests/three-machines` tests with systemd. Pods are plain processes (`--runtime process`), so the kernel's settings
+//! are not changed. Needs root.
 
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
 
@@ -21,7 +22,7 @@ const CONFIG: &str = include_str!("../../deploy/config.yaml");
 
 /// How many machines have the cluster's secret.
 pub const MACHINES: usize = 3;
-/// One more, which has a join token at most.
+/// The number of the worker machine, which has at most a join token.
 pub const WORKER: usize = MACHINES + 1;
 
 /// The machines, numbered from 1. Dropping them ends their nodes.
@@ -62,7 +63,7 @@ impl Vms {
         vms
     }
 
-    /// The network namespace of a machine, or of the operator (0). Several runs have different ones.
+    /// The network namespace of a machine, or of the operator (0). The names differ between test runs.
     fn space(machine: usize) -> String {
         let run = std::process::id();
         format!("kagero-{run}-{machine}")
@@ -148,7 +149,7 @@ impl Vms {
         self.nodes.push(node.unwrap());
     }
 
-    /// Takes all machines away at once, with their files.
+    /// Destroys all machines at once, with their files.
     pub fn lose_all(&mut self) {
         for node in &self.nodes {
             signal(node.id(), Signal::KILL);
@@ -161,7 +162,8 @@ impl Vms {
         }
     }
 
-    /// Takes the machine away that was started last, and starts it again without its files. No worker may have started yet.
+    /// Destroys the machine that was started last, and starts it again without its files. Must not be called after a
+    /// worker has started.
     pub fn replace_last(&mut self, secret: &Path) {
         assert_eq!(self.nodes.len(), MACHINES);
         let mut node = self.nodes.pop().unwrap();

@@ -7,9 +7,9 @@ use bytes::Bytes;
 use hyper::Request;
 use serde_json::json;
 
-use crate::{Answer, Power, State, header, is_at, refuse, say};
+use crate::{Answer, Power, State, header, is_at, refuse, text_response};
 
-pub(crate) fn metadata(state: &mut State, asker: &str, request: &Request<Bytes>) -> Answer {
+pub(crate) fn metadata(state: &mut State, caller: &str, request: &Request<Bytes>) -> Answer {
     let path = request.uri().path();
     if path == "/latest/api/token" {
         let ttl = header(request, "x-aws-ec2-metadata-token-ttl-seconds");
@@ -17,7 +17,7 @@ pub(crate) fn metadata(state: &mut State, asker: &str, request: &Request<Bytes>)
             .parse()
             .is_ok_and(|ttl: u32| (1..=21_600).contains(&ttl));
         return match request.method().as_str() {
-            "PUT" if is_good => say(200, format!("t{}", state.token)),
+            "PUT" if is_good => text_response(200, format!("t{}", state.token)),
             "PUT" => refuse(400, "Bad Request"),
             _ => refuse(405, "Not Allowed"),
         };
@@ -27,11 +27,11 @@ pub(crate) fn metadata(state: &mut State, asker: &str, request: &Request<Bytes>)
     }
     let found = match path.trim_start_matches("/latest/") {
         "dynamic/instance-identity/document" => Some(
-            json!({"instanceId": format!("i-{asker}"), "region": "eu-west-1", "availabilityZone": "eu-west-1a",
+            json!({"instanceId": format!("i-{caller}"), "region": "eu-west-1", "availabilityZone": "eu-west-1a",
                 "architecture": "x86_64"})
             .to_string(),
         ),
-        "meta-data/spot/instance-action" => state.end(asker).map(|at| {
+        "meta-data/spot/instance-action" => state.end(caller).map(|at| {
             let at = at.strftime("%Y-%m-%dT%H:%M:%SZ").to_string();
             json!({"action": "stop", "time": at}).to_string()
         }),
@@ -46,15 +46,15 @@ pub(crate) fn metadata(state: &mut State, asker: &str, request: &Request<Bytes>)
         _ => None,
     };
     match found {
-        Some(text) => say(200, text),
-        None => say(404, "<html>404 - Not Found</html>"),
+        Some(text) => text_response(200, text),
+        None => text_response(404, "<html>404 - Not Found</html>"),
     }
 }
 
-/// A refusal of EC2.
-fn no(code: &str) -> Answer {
+/// An error response of EC2.
+fn error_response(code: &str) -> Answer {
     let error = format!("<Error><Code>{code}</Code><Message>no</Message></Error>");
-    say(
+    text_response(
         400,
         format!(
             "<?xml version=\"1.0\"?><Response><Errors>{error}</Errors><RequestID>r</RequestID></Response>"
@@ -75,28 +75,28 @@ pub(crate) fn api(state: &mut State, request: &Request<Bytes>) -> Answer {
         return refuse(404, "no such host");
     }
     if !is_signed(state, request, "eu-west-1", service) {
-        return no("AuthFailure");
+        return error_response("AuthFailure");
     }
     if service == "autoscaling" {
         return scaling(state, &value);
     }
     if value("Version") != "2016-11-15" {
-        return no("InvalidParameterValue");
+        return error_response("InvalidParameterValue");
     }
     let id = value("InstanceId.1").trim_start_matches("i-");
     if !id.is_empty() && !state.machines.contains_key(id) {
-        return no("InvalidInstanceID.NotFound");
+        return error_response("InvalidInstanceID.NotFound");
     }
     match value("Action") {
-        "StartInstances" if state.only_cloud_starts => no("IncorrectSpotRequestState"),
-        "StartInstances" if state.start(id) => say(200, "<StartInstancesResponse/>"),
-        "StartInstances" => no("InsufficientInstanceCapacity"),
+        "StartInstances" if state.only_cloud_starts => error_response("IncorrectSpotRequestState"),
+        "StartInstances" if state.start(id) => text_response(200, "<StartInstancesResponse/>"),
+        "StartInstances" => error_response("InsufficientInstanceCapacity"),
         "StopInstances" => {
             state.machines.get_mut(id).expect("it exists").1 = Power::Off;
-            say(200, "<StopInstancesResponse/>")
+            text_response(200, "<StopInstancesResponse/>")
         }
-        "DescribeInstances" => say(200, described(state, id)),
-        _ => no("InvalidAction"),
+        "DescribeInstances" => text_response(200, described(state, id)),
+        _ => error_response("InvalidAction"),
     }
 }
 
@@ -124,7 +124,7 @@ fn hash(body: &[u8]) -> String {
     })
 }
 
-/// EC2's list of machines: the one with this name, otherwise those that have a pool.
+/// EC2's list of instances: the one with this id, or without an id, all that belong to a pool.
 fn described(state: &State, id: &str) -> String {
     let mut text = String::from(
         "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<DescribeInstancesResponse xmlns=\"http://ec2.amazonaws.com/doc/2016-11-15/\"><requestId>r</requestId><reservationSet>",
@@ -149,13 +149,13 @@ fn described(state: &State, id: &str) -> String {
     text + "</reservationSet></DescribeInstancesResponse>"
 }
 
-/// EC2 Auto Scaling, with another error format than EC2.
+/// EC2 Auto Scaling, whose error format differs from EC2's.
 fn scaling<'a>(state: &mut State, value: &dyn Fn(&str) -> &'a str) -> Answer {
     let refused = |code: &str| {
         let error =
             format!("<Error><Type>Sender</Type><Code>{code}</Code><Message>no</Message></Error>");
         let text = format!("<ErrorResponse>{error}<RequestId>r</RequestId></ErrorResponse>");
-        say(400, text)
+        text_response(400, text)
     };
     let all = value("Filters.member.1.Name") == "tag-key"
         && value("Filters.member.1.Values.member.1") == "kagero-pool";
@@ -168,7 +168,7 @@ fn scaling<'a>(state: &mut State, value: &dyn Fn(&str) -> &'a str) -> Answer {
                     <DesiredCapacity>{size}</DesiredCapacity><Instances/><Tags><member><ResourceId>batch</ResourceId><Key>kagero-pool</Key>\
                     <Value>batch</Value><PropagateAtLaunch>true</PropagateAtLaunch></member></Tags></member>")
             });
-            say(
+            text_response(
                 200,
                 format!(
                     "<DescribeAutoScalingGroupsResponse xmlns=\"http://autoscaling.amazonaws.com/doc/2011-01-01/\"><DescribeAutoScalingGroupsResult>\
@@ -184,10 +184,10 @@ fn scaling<'a>(state: &mut State, value: &dyn Fn(&str) -> &'a str) -> Answer {
                 return refused("ValidationError");
             };
             state.set = Some(wanted);
-            say(200, "<SetDesiredCapacityResponse/>")
+            text_response(200, "<SetDesiredCapacityResponse/>")
         }
         ("DescribeScalingActivities", Some(_)) if value("AutoScalingGroupName") == "batch" => {
-            say(200, activities(state))
+            text_response(200, activities(state))
         }
         ("TerminateInstanceInAutoScalingGroup", Some(size))
             if value("ShouldDecrementDesiredCapacity") == "true" =>
@@ -197,13 +197,13 @@ fn scaling<'a>(state: &mut State, value: &dyn Fn(&str) -> &'a str) -> Answer {
                 return refused("ValidationError");
             }
             state.set = Some(size - 1);
-            say(200, "<TerminateInstanceInAutoScalingGroupResponse/>")
+            text_response(200, "<TerminateInstanceInAutoScalingGroupResponse/>")
         }
         _ => refused("InvalidAction"),
     }
 }
 
-/// What the scale set has done: it has made a machine, deleted it, and tries to make the next one.
+/// The scale set's activities: it has created a machine, deleted it, and is trying to create the next one.
 fn activities(state: &State) -> String {
     let activity = |minute: u8, what: &str, code: &str, why: &str| {
         let message = format!("<StatusMessage>{why}</StatusMessage>");

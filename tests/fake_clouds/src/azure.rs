@@ -5,27 +5,29 @@ use hyper::Request;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use crate::{Answer, Power, State, asks, header, origin, refuse, say, sent, tell, with};
+use crate::{
+    Answer, Power, State, asks, header, json_response, origin, refuse, sent, text_response, with,
+};
 
 /// The subscription and resource group.
 pub const GROUP: &str = "/subscriptions/s1/resourceGroups/rg";
 
-/// An event of a machine. Once it has started it has no time.
+/// A scheduled event of a machine. An event that has already started has no time.
 pub fn event(id: &str, kind: &str, machine: &str, status: &str, at: Option<Timestamp>) -> Value {
     let at = at.map(|at| at.strftime("%a, %d %b %Y %H:%M:%S GMT").to_string());
     json!({"EventId": id, "EventType": kind, "ResourceType": "VirtualMachine", "Resources": [machine], "EventStatus": status,
         "NotBefore": at.unwrap_or_default(), "Description": "", "EventSource": "Platform", "DurationInSeconds": -1})
 }
 
-pub(crate) fn metadata(state: &mut State, asker: &str, request: &Request<Bytes>) -> Answer {
+pub(crate) fn metadata(state: &mut State, caller: &str, request: &Request<Bytes>) -> Answer {
     if header(request, "metadata") != "true" {
         return refuse(400, "Required metadata header not specified");
     }
     let is_version = |version: &str| asks(request, &format!("api-version={version}"));
     match (request.method().as_str(), request.uri().path()) {
-        ("GET", "/metadata/instance/compute") if is_version("2021-02-01") => tell(json!({
-            "name": asker, "subscriptionId": "s1", "resourceGroupName": "rg", "azEnvironment": "AzurePublicCloud",
-            "resourceId": format!("{GROUP}/providers/Microsoft.Compute/virtualMachines/{asker}"),
+        ("GET", "/metadata/instance/compute") if is_version("2021-02-01") => json_response(json!({
+            "name": caller, "subscriptionId": "s1", "resourceGroupName": "rg", "azEnvironment": "AzurePublicCloud",
+            "resourceId": format!("{GROUP}/providers/Microsoft.Compute/virtualMachines/{caller}"),
         })),
         ("GET", "/metadata/identity/oauth2/token") if is_version("2018-02-01") => {
             if state.is_closed {
@@ -34,11 +36,11 @@ pub(crate) fn metadata(state: &mut State, asker: &str, request: &Request<Bytes>)
             let is_for_vaults = asks(request, "resource=https://vault.azure.net");
             let audience = if is_for_vaults { "vault" } else { "t" };
             let token = format!("{audience}{}", state.token);
-            tell(json!({"access_token": token, "expires_on": "4000000000"}))
+            json_response(json!({"access_token": token, "expires_on": "4000000000"}))
         }
         ("GET", "/metadata/scheduledevents") if is_version("2020-07-01") => {
-            state.end(asker);
-            // All machines of a group are told of each other's events.
+            state.end(caller);
+            // Every machine of a group receives the events of all machines in the group.
             let ends = state.ends.iter().map(|(name, at)| {
                 event(
                     &format!("end-{name}"),
@@ -49,14 +51,14 @@ pub(crate) fn metadata(state: &mut State, asker: &str, request: &Request<Bytes>)
                 )
             });
             let events: Vec<_> = state.events.iter().cloned().chain(ends).collect();
-            tell(json!({"DocumentIncarnation": 1, "Events": events}))
+            json_response(json!({"DocumentIncarnation": 1, "Events": events}))
         }
         ("POST", "/metadata/scheduledevents") if is_version("2020-07-01") => {
             let body = sent(request);
             let starts = body["StartRequests"].as_array().into_iter().flatten();
             let ids = starts.filter_map(|start| start["EventId"].as_str());
             state.acknowledged.extend(ids.map(str::to_owned));
-            say(200, "")
+            text_response(200, "")
         }
         _ => refuse(400, "Bad request. api-version is invalid"),
     }
@@ -66,10 +68,10 @@ pub(crate) fn api(state: &mut State, request: &Request<Bytes>) -> Answer {
     if !state.is_allowed(request) {
         return refuse(401, "ExpiredAuthenticationToken");
     }
-    // Azure does not care how the group's name is written.
+    // Azure ignores the case of the group's name.
     let path = &request.uri().path().replace("/RG/", "/rg/");
     if let Some(name) = path.strip_prefix("/operations/") {
-        return tell(if state.refused.contains(name) {
+        return json_response(if state.refused.contains(name) {
             json!({"status": "Failed", "error": {"code": "AllocationFailed", "message": "no room"}})
         } else {
             json!({"status": "Succeeded"})
@@ -94,7 +96,7 @@ pub(crate) fn api(state: &mut State, request: &Request<Bytes>) -> Answer {
             json!({"id": format!("{all}/{name}"), "name": name, "tags": tags,
                 "properties": {"hardwareProfile": {"vmSize": "Standard_B2s"}}})
         });
-        return tell(json!({ "value": machines.collect::<Vec<_>>() }));
+        return json_response(json!({ "value": machines.collect::<Vec<_>>() }));
     }
     let mut parts = rest.trim_start_matches('/').split('/');
     let (name, verb) = (parts.next().unwrap_or_default(), parts.next());
@@ -102,7 +104,7 @@ pub(crate) fn api(state: &mut State, request: &Request<Bytes>) -> Answer {
 }
 
 fn machine(state: &mut State, request: &Request<Bytes>, name: &str, verb: Option<&str>) -> Answer {
-    // A scale set keeps a machine that it could not make. It has no power state.
+    // A scale set keeps a machine that it could not create. Such a machine has no power state.
     let is_missing = name.starts_with("batch") && state.refused.contains(name);
     let Some((_, power)) = state.machines.get_mut(name) else {
         return refuse(404, "ResourceNotFound");
@@ -110,7 +112,9 @@ fn machine(state: &mut State, request: &Request<Bytes>, name: &str, verb: Option
     match (request.method().as_str(), verb) {
         ("GET", Some("instanceView")) if is_missing => {
             let code = "ProvisioningState/failed/AllocationFailed";
-            tell(json!({"statuses": [{"code": code, "level": "Error", "message": "no room"}]}))
+            json_response(
+                json!({"statuses": [{"code": code, "level": "Error", "message": "no room"}]}),
+            )
         }
         ("GET", Some("instanceView")) => {
             let code = match power {
@@ -123,26 +127,26 @@ fn machine(state: &mut State, request: &Request<Bytes>, name: &str, verb: Option
                 format!("PowerState/{code}"),
             ];
             let statuses = codes.map(|code| json!({ "code": code }));
-            tell(json!({ "statuses": statuses }))
+            json_response(json!({ "statuses": statuses }))
         }
         ("POST", Some("start")) => {
-            // It is accepted in any case; the operation tells what became of it.
+            // The request is always accepted; the operation reports its result later.
             state.start(name);
             let operation = format!("{}/operations/{name}", origin(request));
-            with(say(202, ""), "azure-asyncoperation", &operation)
+            with(text_response(202, ""), "azure-asyncoperation", &operation)
         }
         ("POST", Some("deallocate")) => {
             *power = Power::Off;
-            say(202, "")
+            text_response(202, "")
         }
         _ => refuse(405, "MethodNotAllowed"),
     }
 }
 
-/// Scale sets, with the machines that only they list.
+/// The API of scale sets, including the machines that are listed only there.
 fn scale_sets(state: &mut State, request: &Request<Bytes>, rest: &str, sets: &str) -> Answer {
     let Some(size) = state.set else {
-        return tell(json!({ "value": [] }));
+        return json_response(json!({ "value": [] }));
     };
     let set = |size: usize| {
         json!({"id": format!("{sets}/batch").replace("/rg/", "/RG/"), "name": "batch", "tags": {"kagero-pool": "batch"},
@@ -150,8 +154,8 @@ fn scale_sets(state: &mut State, request: &Request<Bytes>, rest: &str, sets: &st
     };
     let parts: Vec<_> = rest.split('/').skip(1).collect();
     match (request.method().as_str(), parts.as_slice()) {
-        ("GET", []) => tell(json!({ "value": [set(size)] })),
-        ("GET", ["batch"]) => tell(set(size)),
+        ("GET", []) => json_response(json!({ "value": [set(size)] })),
+        ("GET", ["batch"]) => json_response(set(size)),
         ("PATCH", ["batch"]) => {
             let sku = &sent(request)["sku"];
             let is_whole = sku["name"] == "Standard_B2s" && sku["tier"] == "Standard";
@@ -159,14 +163,14 @@ fn scale_sets(state: &mut State, request: &Request<Bytes>, rest: &str, sets: &st
                 return refuse(400, "InvalidParameter");
             };
             state.set = Some(wanted as usize);
-            // It is accepted in any case; the operation tells what became of it.
+            // The request is always accepted; the operation reports its result later.
             if state.full {
                 state.refused.insert("batch".to_owned());
             } else {
                 state.refused.remove("batch");
             }
             let operation = format!("{}/operations/batch", origin(request));
-            let accepted = say(202, set(size).to_string());
+            let accepted = text_response(202, set(size).to_string());
             with(accepted, "azure-asyncoperation", &operation)
         }
         ("GET", ["batch", "virtualMachines"]) => {
@@ -174,7 +178,7 @@ fn scale_sets(state: &mut State, request: &Request<Bytes>, rest: &str, sets: &st
             let machines = machines.filter(|name| name.starts_with("batch")).map(|name| {
                 json!({"id": format!("{sets}/batch/virtualMachines/{name}"), "name": name, "sku": {"name": "Standard_B2s"}})
             });
-            tell(json!({ "value": machines.collect::<Vec<_>>() }))
+            json_response(json!({ "value": machines.collect::<Vec<_>>() }))
         }
         (_, ["batch", "virtualMachines", name, verb]) => machine(state, request, name, Some(verb)),
         _ => refuse(404, "ResourceNotFound"),

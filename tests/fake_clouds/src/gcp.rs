@@ -4,12 +4,12 @@ use bytes::Bytes;
 use hyper::Request;
 use serde_json::{Value, json};
 
-use crate::{Answer, Power, State, asks, header, refuse, say, sent, tell, with};
+use crate::{Answer, Power, State, asks, header, json_response, refuse, sent, text_response, with};
 
-/// The project, as links name it.
+/// The project's URL, as it appears in links.
 const PROJECT: &str = "https://www.googleapis.com/compute/v1/projects/p";
 
-pub(crate) fn metadata(state: &mut State, asker: &str, request: &Request<Bytes>) -> Answer {
+pub(crate) fn metadata(state: &mut State, caller: &str, request: &Request<Bytes>) -> Answer {
     if header(request, "metadata-flavor") != "Google" {
         return refuse(403, "Missing Metadata-Flavor:Google header.");
     }
@@ -17,8 +17,8 @@ pub(crate) fn metadata(state: &mut State, asker: &str, request: &Request<Bytes>)
     let text = match path.trim_start_matches("/computeMetadata/v1/") {
         "instance/zone" => "projects/7/zones/europe-west1-b".to_owned(),
         "project/project-id" => "p".to_owned(),
-        "instance/name" => asker.to_owned(),
-        "instance/preempted" if state.end(asker).is_some() => "TRUE".to_owned(),
+        "instance/name" => caller.to_owned(),
+        "instance/preempted" if state.end(caller).is_some() => "TRUE".to_owned(),
         "instance/preempted" => "FALSE".to_owned(),
         "instance/maintenance-event" => state.maintenance.unwrap_or("NONE").to_owned(),
         "instance/service-accounts/default/token" if !state.is_closed => {
@@ -27,7 +27,7 @@ pub(crate) fn metadata(state: &mut State, asker: &str, request: &Request<Bytes>)
         }
         _ => return refuse(404, "not found"),
     };
-    with(say(200, text), "metadata-flavor", "Google")
+    with(text_response(200, text), "metadata-flavor", "Google")
 }
 
 fn instance(name: &str, (pool, power): &(Option<&str>, Power)) -> Value {
@@ -59,14 +59,14 @@ pub(crate) fn api(state: &mut State, request: &Request<Bytes>) -> Answer {
             .map(|(name, machine)| instance(name, machine))
             .collect();
         let empty = json!({"warning": {"code": "NO_RESULTS_ON_PAGE"}});
-        return tell(
+        return json_response(
             json!({"items": {"zones/a": empty, "zones/europe-west1-b": {"instances": ours}}}),
         );
     }
     if path == "aggregated/instanceGroupManagers" {
         let all = |size| json!({ "instanceGroupManagers": [group(size)] });
         let zone = state.set.map_or(json!({}), all);
-        return tell(json!({"items": {"zones/europe-west1-b": zone}}));
+        return json_response(json!({"items": {"zones/europe-west1-b": zone}}));
     }
     let Some(path) = path.strip_prefix("zones/europe-west1-b/") else {
         return refuse(404, "notFound");
@@ -76,7 +76,7 @@ pub(crate) fn api(state: &mut State, request: &Request<Bytes>) -> Answer {
         return batch(state, request, verb, size);
     }
     if let Some(name) = path.strip_prefix("operations/") {
-        return tell(if state.refused.contains(name) {
+        return json_response(if state.refused.contains(name) {
             let error = json!({"code": "ZONE_RESOURCE_POOL_EXHAUSTED", "message": "no room"});
             json!({"status": "DONE", "error": {"errors": [error]}})
         } else {
@@ -91,15 +91,15 @@ pub(crate) fn api(state: &mut State, request: &Request<Bytes>) -> Answer {
     let link = format!("{PROJECT}/zones/europe-west1-b/operations/{name}");
     let operation = json!({"status": "RUNNING", "selfLink": link});
     match (request.method().as_str(), verb) {
-        ("GET", None) => tell(instance(name, machine)),
+        ("GET", None) => json_response(instance(name, machine)),
         ("POST", Some("start")) => {
-            // It is accepted in any case; the operation tells what became of it.
+            // The request is always accepted; the operation reports its result later.
             state.start(name);
-            tell(operation)
+            json_response(operation)
         }
         ("POST", Some("stop")) => {
             machine.1 = Power::Off;
-            tell(operation)
+            json_response(operation)
         }
         _ => refuse(405, "not allowed"),
     }
@@ -114,7 +114,7 @@ fn group(size: usize) -> Value {
 fn batch(state: &mut State, request: &Request<Bytes>, verb: &str, size: usize) -> Answer {
     let done = json!({"status": "RUNNING", "selfLink": ""});
     match (request.method().as_str(), verb) {
-        ("GET", "") => tell(group(size)),
+        ("GET", "") => json_response(group(size)),
         ("POST", "/resize") => {
             let query = request.uri().query().unwrap_or_default();
             let size = query.strip_prefix("size=");
@@ -122,7 +122,7 @@ fn batch(state: &mut State, request: &Request<Bytes>, verb: &str, size: usize) -
                 return refuse(400, "required");
             };
             state.set = Some(size);
-            tell(done)
+            json_response(done)
         }
         ("POST", "/listManagedInstances") => {
             let there = state.machines.keys();
@@ -133,7 +133,7 @@ fn batch(state: &mut State, request: &Request<Bytes>, verb: &str, size: usize) -
             let attempt = json!({"errors": {"errors": errors}});
             let wanted = json!({"currentAction": "CREATING", "lastAttempt": attempt});
             let machines = (0..size).map(|number| if number < there { &made } else { &wanted });
-            tell(json!({ "managedInstances": machines.collect::<Vec<_>>() }))
+            json_response(json!({ "managedInstances": machines.collect::<Vec<_>>() }))
         }
         ("POST", "/deleteInstances") => {
             let body = sent(request);
@@ -143,7 +143,7 @@ fn batch(state: &mut State, request: &Request<Bytes>, verb: &str, size: usize) -
                 return refuse(400, "invalid");
             }
             state.set = Some(size - 1);
-            tell(done)
+            json_response(done)
         }
         _ => refuse(404, "notFound"),
     }

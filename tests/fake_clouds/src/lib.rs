@@ -1,9 +1,9 @@
-//! The metadata services and APIs of Azure, AWS and Google Cloud in one fake, as strict as the public documentation says:
-//! about headers, versions, hosts, tokens that end, and who may ask.
+//! A fake of the metadata services and APIs of Azure, AWS and Google Cloud. It is as strict as their public
+//! documentation about headers, versions, hosts, token expiry and permissions.
 //!
-//! [`State::answer`] is a pure function: no clock, no socket, no chance. The library's tests and `tests/spot` serve it on
-//! loopback (`server.rs`), the simulation calls it. It does not check AWS' signature itself, only who signed what for which
-//! service.
+//! [`State::answer`] uses no clock, socket or random numbers. The simulation calls it directly; the library's tests and
+//! `tests/spot` serve it on loopback (`server.rs`). It does not verify AWS signatures cryptographically. It checks only
+//! the signer, the signed content and the service.
 
 mod aws;
 pub mod azure;
@@ -20,7 +20,7 @@ use hyper::{Request, Response, StatusCode};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-/// An answer with its whole body.
+/// An HTTP response with its complete body.
 pub type Answer = Response<Bytes>;
 
 /// Whether a machine runs.
@@ -34,46 +34,46 @@ pub enum Power {
     Off,
 }
 
-/// What the clouds know, and how they answer.
+/// The state of the fake clouds, and settings that control their responses.
 #[derive(Clone, Debug, Default)]
 pub struct State {
-    /// Machines with their pool and power.
+    /// Each machine's pool and power state.
     pub machines: BTreeMap<String, (Option<&'static str>, Power)>,
-    /// When which machines will be taken away.
+    /// The announced termination time of each machine that has one.
     pub ends: BTreeMap<String, Timestamp>,
-    /// Machines that have asked since their end was announced.
+    /// Machines that have received their termination notice.
     pub heard: BTreeSet<String>,
-    /// More of Azure's events: see [`azure::event`].
+    /// Additional scheduled events of Azure: see [`azure::event`].
     pub events: Vec<Value>,
-    /// What AWS says of a rebalance.
+    /// The rebalance recommendation that AWS returns.
     pub rebalance: Option<String>,
-    /// What Google says of maintenance.
+    /// The maintenance event that Google Cloud returns.
     pub maintenance: Option<&'static str>,
-    /// How many machines the scale set `batch` shall have, if there is one. Its machines are those whose names begin so.
+    /// The target size of the scale set `batch`, if it exists. Its machines have names that begin with `batch`.
     pub set: Option<usize>,
     /// Azure's events that were acknowledged.
     pub acknowledged: Vec<String>,
-    /// Answers with which the next requests to a metadata service fail.
+    /// Status codes with which the next requests to a metadata service fail.
     pub failures: Vec<u16>,
-    /// How long the next question for Azure's events takes. Whoever serves the fake waits.
+    /// The delay of the next request for Azure's events. The code that serves the fake does the waiting.
     pub slow_first: Option<Duration>,
-    /// The number of the token that is valid now. All clouds count the same one.
+    /// The number of the currently valid token; all clouds share it.
     pub token: u32,
     /// The machines have no identity, so they may not use the API.
     pub is_closed: bool,
-    /// No machine can be started for lack of room.
+    /// The cloud has no capacity, so no machine can be started.
     pub full: bool,
     /// Only EC2 itself may start machines.
     pub only_cloud_starts: bool,
-    /// Machines that somebody has started.
+    /// Machines that were started through the API.
     pub started: BTreeSet<String>,
-    /// Machines whose last start found no room, which Azure and Google tell only later.
+    /// Machines whose last start failed for lack of capacity. Azure and Google report that only later.
     pub refused: BTreeSet<String>,
     /// The cluster's secret.
     pub vault: vaults::Vault,
 }
 
-/// Whether a request is for the metadata service, which is on the machine's own host.
+/// Whether a request is for the metadata service, which runs on the machine's own host.
 pub fn is_metadata(request: &Request<Bytes>) -> bool {
     let path = request.uri().path();
     let starts = ["/metadata/", "/latest/", "/computeMetadata/"];
@@ -82,7 +82,7 @@ pub fn is_metadata(request: &Request<Bytes>) -> bool {
 
 impl State {
     /// Answers a request of one of the machines.
-    pub fn answer(&mut self, asker: &str, request: &Request<Bytes>) -> Answer {
+    pub fn answer(&mut self, caller: &str, request: &Request<Bytes>) -> Answer {
         if is_metadata(request) {
             if request.headers().contains_key("x-forwarded-for") {
                 return refuse(400, "no proxies");
@@ -100,12 +100,12 @@ impl State {
         let path = request.uri().path();
         let local = "169.254.169.254";
         match path.split('/').nth(1) {
-            Some("metadata") if is_at(request, &[local]) => azure::metadata(self, asker, request),
+            Some("metadata") if is_at(request, &[local]) => azure::metadata(self, caller, request),
             Some("latest") if is_at(request, &[local, "[fd00:ec2::254]"]) => {
-                aws::metadata(self, asker, request)
+                aws::metadata(self, caller, request)
             }
             Some("computeMetadata") if is_at(request, &["metadata.google.internal"]) => {
-                gcp::metadata(self, asker, request)
+                gcp::metadata(self, caller, request)
             }
             Some("subscriptions" | "operations") if is_at(request, &["management.azure.com"]) => {
                 azure::api(self, request)
@@ -118,16 +118,16 @@ impl State {
         }
     }
 
-    /// When this machine will be taken away. Notes that it knows.
-    fn end(&mut self, asker: &str) -> Option<Timestamp> {
-        let end = self.ends.get(asker).copied();
+    /// Returns this machine's termination time, and records that the machine has received the notice.
+    fn end(&mut self, caller: &str) -> Option<Timestamp> {
+        let end = self.ends.get(caller).copied();
         if end.is_some() {
-            self.heard.insert(asker.to_owned());
+            self.heard.insert(caller.to_owned());
         }
         end
     }
 
-    /// Starts a machine that exists, if there is room.
+    /// Starts an existing machine, if the cloud has capacity.
     fn start(&mut self, name: &str) -> bool {
         if self.full {
             self.refused.insert(name.to_owned());
@@ -148,13 +148,13 @@ impl State {
     }
 }
 
-/// Whether a request went to one of these hosts. Over loopback its address does not say.
+/// Whether a request went to one of these hosts. This cannot be checked for requests over loopback.
 fn is_at(request: &Request<Bytes>, hosts: &[&str]) -> bool {
     let host = request.uri().host();
     host.is_none_or(|host| hosts.contains(&host))
 }
 
-/// Where the asked service is, for links that lead back to it.
+/// The base URL of the requested service, for links that point back to it.
 fn origin(request: &Request<Bytes>) -> String {
     let uri = request.uri();
     match (uri.scheme_str(), uri.authority()) {
@@ -175,24 +175,24 @@ fn asks(request: &Request<Bytes>, query: &str) -> bool {
     all.split('&').any(|part| part == query)
 }
 
-/// The body as JSON; null if it is none.
+/// The request's body as JSON; null if it is not JSON.
 fn sent(request: &Request<Bytes>) -> Value {
     serde_json::from_slice(request.body()).unwrap_or_default()
 }
 
-fn say(code: u16, text: impl Into<Bytes>) -> Answer {
+fn text_response(code: u16, text: impl Into<Bytes>) -> Answer {
     let mut answer = Response::new(text.into());
     *answer.status_mut() = StatusCode::from_u16(code).expect("a valid code");
     answer
 }
 
-fn tell(value: Value) -> Answer {
-    say(200, value.to_string())
+fn json_response(value: Value) -> Answer {
+    text_response(200, value.to_string())
 }
 
-/// A refusal.
+/// An error response.
 pub fn refuse(code: u16, why: &str) -> Answer {
-    say(code, json!({ "error": why }).to_string())
+    text_response(code, json!({ "error": why }).to_string())
 }
 
 fn with(mut answer: Answer, name: &'static str, value: &str) -> Answer {

@@ -1,7 +1,7 @@
-//! `fake_clouds MACHINE FOLDER`: the metadata service of an Azure machine, at its address. For `tests/spot`.
+//! `fake_clouds MACHINE FOLDER`: serves the metadata service of an Azure machine at its usual address, for `tests/spot`.
 //!
-//! The machine's end is announced for 30 s after the file `FOLDER/MACHINE.announced` was written. When the machine first
-//! learns of one, `FOLDER/told` gets the time in milliseconds since 1970.
+//! It announces the machine's termination for 30 s after the file `FOLDER/MACHINE.announced` was written. When the
+//! machine first receives a notice, the time is written to `FOLDER/told`, in milliseconds since 1970.
 
 #![allow(
     clippy::disallowed_methods,
@@ -30,10 +30,10 @@ fn answer(state: &mut State, machine: &str, folder: &Path, request: &Request<Byt
         .into_iter()
         .collect();
     let answer = state.answer(machine, request);
-    let told = folder.join("told");
-    if state.heard.contains(machine) && !told.exists() {
+    let time_file = folder.join("told");
+    if state.heard.contains(machine) && !time_file.exists() {
         let now = Timestamp::now().as_millisecond().to_string();
-        fs::write(told, now).expect("the folder is the test's own");
+        fs::write(time_file, now).expect("the folder is the test's own");
     }
     answer
 }

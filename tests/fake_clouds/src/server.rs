@@ -1,4 +1,4 @@
-//! Serves the fake over HTTP, for tests of the clients' way over a network.
+//! Serves the fake over HTTP, to test the cloud clients over a real connection.
 
 #![allow(
     clippy::disallowed_types,
@@ -20,9 +20,9 @@ use tokio::task::JoinHandle;
 
 use crate::{Answer, State};
 
-/// A server on loopback, which the machine `n1` asks. It stops when this is dropped.
+/// A server on loopback that treats all requests as coming from the machine `n1`. It stops when this is dropped.
 pub struct Server {
-    /// Where it is.
+    /// The server's URL.
     pub url: String,
     state: Arc<Mutex<State>>,
     task: JoinHandle<()>,
@@ -68,7 +68,7 @@ fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
     state.lock().expect("nobody panicked")
 }
 
-/// Answers all requests that come in here.
+/// Answers all requests that arrive at this listener.
 pub async fn serve<A, F>(listener: StdListener, answer: A)
 where
     A: Fn(Request<Bytes>) -> F + Clone + Send + 'static,
@@ -89,7 +89,7 @@ where
             }
         });
         let served = http1::Builder::new().serve_connection(TokioIo::new(stream), service);
-        // A client that goes is no error.
+        // A client that disconnects is not an error.
         tokio::spawn(async move { drop(served.await) });
     }
 }

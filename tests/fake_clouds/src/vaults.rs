@@ -1,4 +1,4 @@
-//! Azure Key Vault, AWS Secrets Manager and Google's Secret Manager. All three have the same one secret.
+//! Azure Key Vault, AWS Secrets Manager and Google's Secret Manager. All three store the same single secret.
 
 use std::collections::BTreeSet;
 
@@ -7,9 +7,9 @@ use bytes::Bytes;
 use hyper::Request;
 use serde_json::json;
 
-use crate::{Answer, State, asks, header, refuse, sent, tell};
+use crate::{Answer, State, asks, header, json_response, refuse, sent};
 
-/// Where the secret is. Region and project are not the machine's own.
+/// The secret's address in each cloud. Their region and project differ from the machine's own.
 pub const ADDRESSES: [&str; 3] = [
     "azure://safe/kagero",
     "aws://eu-north-1/shop/kagero",
@@ -19,25 +19,25 @@ pub const ADDRESSES: [&str; 3] = [
 /// The secret.
 #[derive(Clone, Debug, Default)]
 pub struct Vault {
-    /// Its texts, the newest last.
+    /// The secret's versions, the newest last.
     pub versions: Vec<String>,
-    /// What the machines may do with it.
+    /// The machines' permissions for the secret.
     pub rights: Rights,
-    /// How often somebody wanted to read it.
+    /// Number of attempts to read the secret.
     pub reads: usize,
     /// The ids of AWS' versions.
     ids: BTreeSet<String>,
 }
 
-/// What a machine may do with the secret.
+/// A machine's permissions for the secret.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Rights {
-    /// Not even read it.
+    /// No access.
     Nothing,
-    /// Read it.
+    /// It may read the secret.
     #[default]
     Read,
-    /// Also add versions.
+    /// It may read the secret and add versions.
     Write,
 }
 
@@ -56,7 +56,7 @@ impl Vault {
             _ if self.rights != Rights::Write => refuse(403, "AccessDenied"),
             Some(text) => {
                 self.versions.push(text.to_owned());
-                tell(json!({}))
+                json_response(json!({}))
             }
             None => refuse(400, "BadParameter"),
         }
@@ -75,7 +75,9 @@ pub(crate) fn azure(state: &mut State, request: &Request<Bytes>) -> Answer {
         return refuse(400, "BadParameter");
     }
     match (request.method().as_str(), request.uri().path()) {
-        ("GET", "/secrets/kagero") => state.vault.read(|text| tell(json!({ "value": text }))),
+        ("GET", "/secrets/kagero") => state
+            .vault
+            .read(|text| json_response(json!({ "value": text }))),
         ("PUT", "/secrets/kagero") if is_json(request) => {
             state.vault.write(sent(request)["value"].as_str())
         }
@@ -99,7 +101,9 @@ pub(crate) fn aws(state: &mut State, request: &Request<Bytes>) -> Answer {
         return refuse(400, "ResourceNotFoundException");
     }
     match header(request, "x-amz-target") {
-        "secretsmanager.GetSecretValue" => vault.read(|text| tell(json!({ "SecretString": text }))),
+        "secretsmanager.GetSecretValue" => {
+            vault.read(|text| json_response(json!({ "SecretString": text })))
+        }
         "secretsmanager.PutSecretValue" => {
             let id = body["ClientRequestToken"].as_str().unwrap_or_default();
             if !(32..=64).contains(&id.len()) || !vault.ids.insert(id.to_owned()) {
@@ -120,7 +124,7 @@ pub(crate) fn gcp(state: &mut State, request: &Request<Bytes>) -> Answer {
     match (request.method().as_str(), verb) {
         ("GET", Some("/versions/latest:access")) => state
             .vault
-            .read(|text| tell(json!({"payload": {"data": BASE64_STANDARD.encode(text)}}))),
+            .read(|text| json_response(json!({"payload": {"data": BASE64_STANDARD.encode(text)}}))),
         ("POST", Some(":addVersion")) if is_json(request) => {
             let body = sent(request);
             let data = body["payload"]["data"].as_str();

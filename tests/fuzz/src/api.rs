@@ -47,7 +47,7 @@ impl Answer {
     }
 }
 
-/// Calls `ask` with this thread's application, after undoing all earlier writes.
+/// Calls `ask` with this thread's application, after resetting the state to undo all earlier writes.
 pub fn with_api<T>(ask: impl FnOnce(&Api) -> T) -> T {
     thread_local! {
         // Never dropped, because actix-web would use other thread-local variables that may be gone by then.
@@ -55,8 +55,8 @@ pub fn with_api<T>(ask: impl FnOnce(&Api) -> T) -> T {
     }
     API.with(|api| {
         let api = api.get_or_init(|| ManuallyDrop::new(Api::start()));
-        let gone_back = api.system.block_on(api.backend.send(GoBack));
-        gone_back.expect("the backend runs as long as the thread");
+        let restored = api.system.block_on(api.backend.send(GoBack));
+        restored.expect("the backend runs as long as the thread");
         ask(api)
     })
 }
@@ -95,7 +95,7 @@ impl Api {
         self.ask_as(method, uri, content_type, "", body)
     }
 
-    /// The same with an `Accept` header.
+    /// Like `ask`, with an `Accept` header.
     pub fn ask_as(
         &self,
         method: &str,

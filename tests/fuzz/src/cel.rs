@@ -1,14 +1,14 @@
-//! Target `cel`: an expression, as a rule of a custom resource has it. It is computed for a fixed object.
+//! Target `cel`: a CEL expression, as in a validation rule of a custom resource. It is evaluated for a fixed object.
 
 use std::collections::BTreeMap;
 
 use kagero::resource::cel::{Patterns, Program, object};
 use serde_json::json;
 
-/// Steps that an expression may take: a part of what a rule may, so that many are tried.
+/// The step limit of an expression. It is lower than that of a real rule, so that more inputs are tried.
 const STEPS_MAX: usize = 200_000;
 
-/// Computes the expression twice, which must give the same.
+/// Evaluates the expression twice; both results must be equal.
 pub fn run(data: &[u8]) {
     let Ok(text) = std::str::from_utf8(data) else {
         return;

@@ -4,7 +4,7 @@
 use serde_json::{Value, json};
 
 use crate::api::{JSON, with_api};
-use crate::patch::how;
+use crate::patch::content_type_and_query;
 
 const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
 const THINGS: &str = "/apis/example.com/v1/namespaces/default/things";
@@ -41,7 +41,7 @@ pub fn run(data: &[u8]) {
             let answer = if format == "create" {
                 api.ask("POST", THINGS, JSON, body.as_bytes())
             } else {
-                let (content_type, query) = how(format);
+                let (content_type, query) = content_type_and_query(format);
                 let uri = format!("{object}{query}");
                 api.ask("PATCH", &uri, &content_type, body.as_bytes())
             };

@@ -1,7 +1,7 @@
 //! Fuzz targets: functions that pass arbitrary bytes to the code that reads them in a node, and panic if it misbehaves.
 //! `README.md` here explains how to run them.
 //!
-//! They use the program as a stranger would: the API over HTTP, and peers over a connection.
+//! They use the interfaces that an attacker could reach: the API over HTTP, and the peer protocol over a connection.
 
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
 

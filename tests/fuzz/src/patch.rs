@@ -26,7 +26,7 @@ pub fn run(data: &[u8]) {
         let mut taken = false;
         for line in lines {
             let (format, patch) = line.split_once(' ').unwrap_or_default();
-            let (content_type, query) = how(format);
+            let (content_type, query) = content_type_and_query(format);
             let uri = format!("{patched}{query}");
             let answer = api.ask("PATCH", &uri, &content_type, patch.as_bytes());
             taken |= answer.code == 200;
@@ -38,9 +38,9 @@ pub fn run(data: &[u8]) {
     });
 }
 
-/// The content type of a format, and the query that it needs. Both kinds of configuration come from different people, so that
-/// they can conflict.
-pub fn how(format: &str) -> (String, &'static str) {
+/// The content type of a format, and the query that it needs. `apply` and `force` use different field managers, so
+/// that they can conflict.
+pub fn content_type_and_query(format: &str) -> (String, &'static str) {
     let apply = "application/apply-patch+yaml".to_owned();
     match format {
         "apply" => (apply, "?fieldManager=one"),

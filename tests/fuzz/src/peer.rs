@@ -22,10 +22,10 @@ const CLUSTER: u64 = 0xab;
 
 /// Parses data as a node does when a peer or the object store sends it.
 pub fn run(data: &[u8]) {
-    let Some((what, rest)) = data.split_first() else {
+    let Some((kind_byte, rest)) = data.split_first() else {
         return;
     };
-    match what {
+    match kind_byte {
         // Everything that is sent over a connection, beginning with the greeting.
         b'c' => connection(rest),
         // One message, of either direction.
@@ -41,7 +41,7 @@ pub fn run(data: &[u8]) {
     }
 }
 
-/// How many turns the tasks of a closed connection get to end; otherwise they would accumulate.
+/// How many turns of the event loop the tasks of a closed connection get to finish; otherwise they would accumulate.
 const LAST_TURNS: usize = 4;
 
 /// Runs a future on the thread's event loop.
@@ -59,10 +59,10 @@ fn block_on<T>(work: impl Future<Output = T>) -> T {
     SYSTEM.with(|system| system.get_or_init(actix_rt::System::new).block_on(work))
 }
 
-/// The local end of a connection whose other end has sent all this and was closed.
+/// The local end of a connection whose other end has sent these pieces and was then closed.
 async fn written(pieces: &[&[u8]]) -> DuplexStream {
     let bytes = pieces.iter().map(|piece| piece.len()).sum::<usize>();
-    // Enough room for the data and for the answers.
+    // Enough capacity for the data and for the responses.
     let (near, mut far) = duplex(bytes + 1);
     for piece in pieces {
         far.write_all(piece).await.expect("there is room");
@@ -109,19 +109,19 @@ fn entry(payload: &[u8]) {
     assert_eq!(again.encode(), command.encode(), "{command:?}");
     let mut store = Store::new();
     store.apply(&command);
-    survives(&store);
+    assert_round_trip(&store);
 }
 
 fn snapshot(body: &[u8]) {
     let sealed = [body, &checksum(body).to_le_bytes()].concat();
     if let Ok(store) = Store::restore(&sealed) {
-        goes_on(store);
+        assert_accepts_a_write(store);
     }
 }
 
 /// Checks that a restored store accepts the next write, as every node that begins with it must.
-fn goes_on(mut store: Store) {
-    survives(&store);
+fn assert_accepts_a_write(mut store: Store) {
+    assert_round_trip(&store);
     let keys: Vec<String> = store
         .view()
         .range("")
@@ -148,11 +148,11 @@ fn goes_on(mut store: Store) {
         time_ms: 0,
         transaction,
     });
-    survives(&store);
+    assert_round_trip(&store);
 }
 
 /// Checks that a store is the same after encoding and restoring its snapshot.
-fn survives(store: &Store) {
+fn assert_round_trip(store: &Store) {
     let snapshot = store.snapshot().encode();
     let again = Store::restore(&snapshot).expect("what was written can be read");
     assert_eq!(again.view().digest(), store.view().digest());
@@ -206,7 +206,7 @@ fn object(data: &[u8]) {
         let _ = archive.claim_of(0).await;
         let _ = archive.newest_node_list(CLUSTER).await;
         if let Ok(Some(found)) = archive.newest_snapshot(None).await {
-            goes_on(found.store);
+            assert_accepts_a_write(found.store);
         }
     });
 }
@@ -220,9 +220,9 @@ mod tests {
 
     use super::*;
 
-    fn write(name: &str, what: u8, content: &[u8]) {
+    fn write(name: &str, kind_byte: u8, content: &[u8]) {
         let corpus = Path::new(env!("CARGO_MANIFEST_DIR")).join("corpus/peer");
-        std::fs::write(corpus.join(name), [&[what], content].concat()).unwrap();
+        std::fs::write(corpus.join(name), [&[kind_byte], content].concat()).unwrap();
     }
 
     fn sent<M: Serialize + DeserializeOwned>(message: Value) -> Vec<u8> {

@@ -1,5 +1,6 @@
-//! Target `proof`: the credentials that a stranger sends. An input that begins with `{` is what a token says, which is
-//! signed here, since no other gets past the signature; all others are a token and a client's certificate.
+//! Target `proof`: the credentials that an unauthenticated client sends. An input that begins with `{` is used as a
+//! token's claims and is signed here, because an unsigned token never gets past the signature check. Any other input is
+//! tried both as a token and as a client certificate.
 
 use std::time::{Duration, SystemTime};
 
@@ -8,7 +9,7 @@ use kagero::resource::account_token::Claims;
 use kagero::store::Store;
 use kagero_trust::{Authorities, ClusterSecret, Realm, TokenKeys};
 
-/// Judges both.
+/// Checks the input as claims, or as a token and a certificate.
 pub fn run(data: &[u8]) {
     let secret = ClusterSecret::parse("0123456789abcdefghijklmnopqrstuv").unwrap();
     let keys = TokenKeys::new(&secret);

@@ -1,4 +1,4 @@
-"""An operator with kopf: it makes a ConfigMap of each Greeting, counts by a timer, and says goodbye."""
+"""An operator with kopf: it creates a ConfigMap for each Greeting, counts with a timer, and handles deletions."""
 
 import kopf
 import kubernetes

@@ -10,7 +10,7 @@ trap 'kubectl delete namespace definitions-task --ignore-not-found; kubectl dele
 kubectl create namespace definitions-task
 k() { kubectl -n definitions-task "$@"; }
 k apply -f files/third-party.yaml
-# Also Kubernetes finds a change in the route, whose lists have defaults.
+# Kubernetes also reports a change in the route, because its lists have defaults.
 k apply -f files/third-party.yaml | grep -c unchanged | grep -x 6
 
 # refused KIND PATCH TEXT: a change that must be refused with this text.

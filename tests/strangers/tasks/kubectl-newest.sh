@@ -1,2 +1,2 @@
-# The same day with the newest kubectl.
+# The commands of kubectl.sh, with the newest kubectl.
 PATH="$TOOLS/programs/bin:$PATH" exec bash tasks/kubectl.sh

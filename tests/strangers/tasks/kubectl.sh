@@ -1,4 +1,4 @@
-# A day with kubectl: deploy, look, change, undo, debug, delete.
+# Everyday commands with kubectl: deploy, inspect, change, undo, debug, delete.
 set -euxo pipefail
 namespace=kubectl-task
 k() { kubectl -n "$namespace" "$@"; }

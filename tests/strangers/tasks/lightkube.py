@@ -27,7 +27,7 @@ spec:
 
 
 def refused(reason, action, *arguments, **options):
-    """The answer to what must be refused."""
+    """Runs an action that must be refused, and returns the error response."""
     try:
         action(*arguments, **options)
     except ApiError as error:

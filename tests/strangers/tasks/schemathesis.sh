@@ -1,4 +1,4 @@
-# Made-up requests for the API as its own OpenAPI document describes it. None may be answered with 5xx.
+# Requests that are generated from the API's own OpenAPI document. None may be answered with 5xx.
 set -euo pipefail
 cd "$TOOLS"
 kubectl create serviceaccount fuzz

@@ -1,5 +1,5 @@
-//! What the tests of the crate `kube` leave out: attach, port-forward, and watchers that list in pages or as a stream.
-//! Its controller runs in `deploy/examples/operator.rs`.
+//! Tests features that the crate `kube` does not test itself: attach, port-forward, and watchers that list in pages or
+//! as a stream. Its controller runtime is used in `deploy/examples/operator.rs`.
 #![cfg(test)]
 
 use futures::{StreamExt, TryStreamExt};
