@@ -1,5 +1,5 @@
-//! Tests what is special to the Docker runtime, with a real engine; `tests/run` starts one. The suite `runtimes` checks what
-//! all runtimes do.
+//! Tests what is special to the Docker runtime, with a real engine; `tests/run` starts one. The suite `runtimes` checks
+//! what all runtimes do.
 //!
 //! The tests import Debian's busybox-static as their image. Each test has its own scope label and removes what it
 //! created.

@@ -172,7 +172,8 @@ fn plays(stage: Stage, runtime: &str) {
             .lines()
             .find(|line| line.trim_start().starts_with(node));
         let line = line.unwrap_or_else(|| panic!("no line of {node} in:\n{report}"));
-        // Kagero's own runtime writes its lists of images and containers to disk. Docker does that in its own processes.
+        // Kagero's own runtime writes its lists of images and containers to disk. Docker does that in its own
+        // processes.
         assert!(
             line.ends_with(" 0 bytes") || runtime == "kagero",
             "the control plane wrote to disk: {line}"

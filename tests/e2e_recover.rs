@@ -1,5 +1,5 @@
-//! Kills a majority of real processes permanently, and tests `kagero recover`: its refusals, its plan, its confirmation,
-//! and the cluster afterwards.
+//! Kills a majority of real processes permanently, and tests `kagero recover`: its refusals, its plan, its
+//! confirmation, and the cluster afterwards.
 
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
 

@@ -176,7 +176,8 @@ impl Drop for Running {
     }
 }
 
-/// The example in `deploy/examples` defines a custom resource. It connects to the first node, which may be the lost one.
+/// The example in `deploy/examples` defines a custom resource. It connects to the first node, which may be the lost
+/// one.
 #[test]
 fn an_operator_survives_the_loss_of_the_leader() {
     /// The pods of a lost node are replaced after 15 s of silence.

@@ -2,8 +2,8 @@
 //! engine and with Kagero's own containers, which need root. A runtime must refuse features that it does not support,
 //! and the check verifies that refusal.
 //!
-//! Files are below `$CONTAINER_SANDBOX_MOUNT_POINT` for plain processes, and below `/` in containers, where the variable
-//! is not set. Features of a single runtime are tested in `process_runtime` and `docker_runtime`.
+//! Files are below `$CONTAINER_SANDBOX_MOUNT_POINT` for plain processes, and below `/` in containers, where the
+//! variable is not set. Features of a single runtime are tested in `process_runtime` and `docker_runtime`.
 
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
 

@@ -212,7 +212,7 @@ impl World {
         }
     }
 
-    /// Notes that a node's process started or, with `None`, that it ended. The counters of ended processes are kept.
+    /// Records that a node's process started or, with `None`, that it ended. The counters of ended processes are kept.
     pub(crate) fn set_process(&self, node: &str, process: Option<Process>) {
         self.measure_process(node, process.as_ref().map(|process| process.id));
         let mut all = self.inner.processes.borrow_mut();
@@ -375,7 +375,7 @@ impl World {
         f(&mut self.inner.meter.borrow_mut(), &seen);
     }
 
-    /// Notes that a client's write was acknowledged.
+    /// Records that a client's write was acknowledged.
     pub(crate) fn measure_write(&self, revision: u64) {
         let now = turmoil::sim_elapsed().unwrap_or_default();
         self.inner.quiet_period.borrow_mut().on_served(now);
@@ -400,7 +400,7 @@ impl World {
         self.with_seen(|meter, seen| meter.on_recovery(now, seen));
     }
 
-    /// Notes that nothing prevents the cluster from serving any more, e.g. that the snapshot store has failed for the
+    /// Records that nothing prevents the cluster from serving any more, e.g. that the snapshot store has failed for the
     /// last time.
     pub fn note_can_serve(&self) {
         self.inner.quiet_period.borrow_mut().enable(self.elapsed());
@@ -446,7 +446,7 @@ impl World {
         self.inner.elapsed.set(elapsed);
     }
 
-    /// Notes that a fault began or ended; the quiet period begins after the last one.
+    /// Records that a fault began or ended; the quiet period begins after the last one.
     pub(crate) fn note_fault(&self, now: Duration, fault: &DriverAction) {
         self.inner.quiet_period.borrow_mut().on_fault(now, fault);
     }
@@ -474,7 +474,7 @@ impl World {
         }
     }
 
-    /// Notes what the scenario waits for, for the error of a run that reaches its time limit.
+    /// Records what the scenario waits for, for the error of a run that reaches its time limit.
     pub(crate) fn wait_for(&self, text: &str) {
         text.clone_into(&mut self.inner.waiting.borrow_mut());
     }
@@ -537,7 +537,7 @@ impl World {
         self.inner.workload_changes.get() || may
     }
 
-    /// Notes that a process ended itself, with its reason.
+    /// Records that a process ended itself, with its reason.
     pub(crate) fn note_self_ended(&self, machine: &str, reason: &str) {
         let mut ends = self.inner.ends.borrow_mut();
         ends.push((machine.to_owned(), reason.to_owned()));

@@ -34,7 +34,7 @@ fn a_worker_forwards_requests_to_a_replica() {
     holds("ten_nodes", 1);
 }
 
-/// A voter that was replaced while it was cut off kept its replica for ever: it served old data, or no requests.
+/// A voter that was replaced while it was cut off kept its replica forever: it served old data, or no requests.
 #[test]
 fn a_replaced_voter_continues_as_a_worker() {
     holds("voter_demoted", 1);

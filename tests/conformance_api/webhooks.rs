@@ -247,7 +247,7 @@ async fn webhook_mutate_storage_switch() {
     (v2["name"], v2["storage"]) = (json!("v2"), json!(false));
     two["spec"]["versions"].as_array_mut().unwrap().push(v2);
     assert_created(&post(&api, DEFINITIONS, &two).await);
-    // The webhook's rule names only v1, but it must be called for every version.
+    // The webhook's rule names only v1, but it must be called forevery version.
     let mut of_tabs = hook(
         hooks.at("/add-fields"),
         json!(["UPDATE"]),

@@ -30,7 +30,7 @@ use tokio::time::Instant;
 pub const KAGERO: &str = env!("CARGO_BIN_EXE_kagero");
 /// A cluster must form within this time, on a busy machine and in a debug build.
 pub const FORMED_WITHIN: Duration = Duration::from_secs(90);
-/// Time limit for everything that does not wait for the failure detector.
+/// Time limit foreverything that does not wait for the failure detector.
 pub const SOON: Duration = Duration::from_secs(30);
 /// How often to check a condition.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);

@@ -57,7 +57,8 @@ async fn with_token(api: &impl Api, token: &str, request: TestRequest) -> Answer
     send(api, request.insert_header(header)).await
 }
 
-/// Returns an API for the administrator, an API that requires authentication, and a new token of the ServiceAccount `ci`.
+/// Returns an API for the administrator, an API that requires authentication, and a new token of the ServiceAccount
+/// `ci`.
 async fn ci() -> (Addr<Backend>, impl Api, impl Api, String) {
     let (backend, open) = start().await;
     let account = json!({"metadata": {"name": "ci"}});

@@ -525,7 +525,8 @@ impl Drop for Lab {
                 let last = &lines[lines.len().saturating_sub(30)..];
                 eprintln!("n{number}:\n{}", last.join("\n"));
             }
-            // The pods' devices disappear with the machine. This code runs in another namespace, which has none to remove.
+            // The pods' devices disappear with the machine. This code runs in another namespace, which has none to
+            // remove.
             let _ = fs::remove_file(self.options(number).run_dir.join("pod-range"));
             let cleared = catch_unwind(AssertUnwindSafe(|| self.clear(number)));
             assert!(failed || cleared.is_ok(), "n{number} left containers");

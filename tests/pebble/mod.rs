@@ -1,4 +1,5 @@
-//! [`Pebble`]: Let's Encrypt's ACME server for testing clients, and a DNS server for it. Its Debian package is `pebble`.
+//! [`Pebble`]: Let's Encrypt's ACME server for testing clients, and a DNS server for it. Its Debian package is
+//! `pebble`.
 
 #![allow(
     dead_code,

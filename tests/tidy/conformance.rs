@@ -1,5 +1,5 @@
-//! Counts which of Kubernetes' conformance tests have a test of ours, and checks what `conformance.tsv` and the READMEs say
-//! about it.
+//! Counts which of Kubernetes' conformance tests have a test of ours, and checks what `conformance.tsv` and the READMEs
+//! say about it.
 //!
 //! A test covers the row with the same name, with `_` in place of `-`. A test that covers several rows joins their
 //! names with `_and_`. Rows of a macro at the top level of a module count as tests, too.

@@ -42,7 +42,7 @@ impl Meter {
         self.lost.is_some()
     }
 
-    /// Notes the leader and the voters that a leader reported, when all voters run.
+    /// Records the leader and the voters that a leader reported, when all voters run.
     pub(super) fn on_whole(&mut self, leader: &str, voters: BTreeSet<String>, now: Duration) {
         leader.clone_into(&mut self.leader);
         self.voters = voters;
@@ -56,13 +56,13 @@ impl Meter {
         }
     }
 
-    /// Notes the leader and the voters that a leader reported, when not all voters run.
+    /// Records the leader and the voters that a leader reported, when not all voters run.
     pub(super) fn on_status(&mut self, leader: &str, voters: BTreeSet<String>) {
         leader.clone_into(&mut self.leader);
         self.voters = voters;
     }
 
-    /// Notes that a machine's process was killed.
+    /// Records that a machine's process was killed.
     pub(super) fn on_death(&mut self, name: &str, now: Duration) {
         self.on_end(name, now);
         if self.leader == name {
@@ -73,7 +73,7 @@ impl Meter {
         }
     }
 
-    /// Notes that a machine's process ended, killed or not. A process that stops in order transfers its leadership
+    /// Records that a machine's process ended, killed or not. A process that stops in order transfers its leadership
     /// first.
     pub(super) fn on_end(&mut self, name: &str, now: Duration) {
         if self.voters.contains(name) && self.lost.is_none() {
@@ -82,14 +82,14 @@ impl Meter {
         }
     }
 
-    /// Notes that a machine's process starts.
+    /// Records that a machine's process starts.
     pub(super) fn on_start(&mut self, name: &str, now: Duration) {
         if self.lost.as_ref().is_some_and(|(lost, _)| lost == name) {
             self.proof = Some(now);
         }
     }
 
-    /// Notes that a write was acknowledged that was sent during this outage. Returns the outage's duration if it was
+    /// Records that a write was acknowledged that was sent during this outage. Returns the outage's duration if it was
     /// still open.
     pub(super) fn on_served(&mut self, outage: u64, now: Duration) -> Option<Duration> {
         if outage != self.outages {

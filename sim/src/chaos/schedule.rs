@@ -74,7 +74,7 @@ pub(super) const SECONDS_MIN: u64 = (KINDS.len() as u64 * PAUSE_MS.1).div_ceil(1
 /// A single fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Planned {
-    /// Milliseconds from the begin of the storm.
+    /// Milliseconds from the start of the storm.
     pub(super) at_ms: u64,
     /// What happens.
     pub(super) kind: Kind,

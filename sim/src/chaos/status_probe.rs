@@ -1,4 +1,5 @@
-//! [`StatusProbe`]: asks the machines over HTTP which node leads and which vote, and decides whether another fault is safe.
+//! [`StatusProbe`]: asks the machines over HTTP which node leads and which vote, and decides whether another fault is
+//! safe.
 //!
 //! Each answer is also checked: there must be one cluster, and one leader per term.
 

@@ -68,7 +68,7 @@ pub struct GaveUp {
 }
 
 impl Ends {
-    /// Notes a node's epoch, and whether it leads.
+    /// Records a node's epoch, and whether it leads.
     pub fn observe(&mut self, known: &ClusterView) {
         let soft_state = &known.soft_state;
         self.add(soft_state.id, soft_state.cluster.epoch, soft_state.leads);
@@ -81,7 +81,7 @@ impl Ends {
         }
     }
 
-    /// Notes a running process, which may have no replica.
+    /// Records a running process, which may have no replica.
     pub fn observe_process(&mut self, id: PeerId) {
         let newest = self.newest().unwrap_or_default();
         self.belongs.entry(id).or_insert(newest);

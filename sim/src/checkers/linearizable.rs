@@ -354,7 +354,7 @@ impl Judge<'_> {
             .states_of(name)
             .iter()
             .filter(|point| point.content.is_none())
-            // An object that is missing at the begin of an epoch was not deleted.
+            // An object that is missing at the start of an epoch was not deleted.
             .filter(|point| {
                 !self
                     .applied_history

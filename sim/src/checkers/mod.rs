@@ -1,8 +1,8 @@
 //! The properties that every run must have, one per file: pure functions of the world's state or of the recorded
 //! history.
 //!
-//! The driver calls [`Checks::observe`] after every step, so that a run stops where a property breaks. `settle.rs` calls
-//! the checks that need the whole history, when the cluster has settled.
+//! The driver calls [`Checks::observe`] after every step, so that a run stops where a property breaks. `settle.rs`
+//! calls the checks that need the whole history, when the cluster has settled.
 
 pub mod acknowledged;
 pub mod addresses;

@@ -55,7 +55,7 @@ impl Unique {
         self.stopped.insert(name);
     }
 
-    /// Notes the unique pods that were lost with their machine.
+    /// Records the unique pods that were lost with their machine.
     pub fn on_loss(&mut self, pods: Vec<Name>) {
         self.lost.extend(pods);
     }

@@ -36,12 +36,12 @@ pub(crate) trait Environment: Clone + 'static {
     fn count(&self, text: &str, times: u64);
     /// Reports that a client saw a property violated.
     fn report_broken(&self, text: String);
-    /// Notes that a write was acknowledged.
+    /// Records that a write was acknowledged.
     fn measure_write(&self, revision: u64);
     /// The number of the outage that is being measured, if there is one.
     fn outage(&self) -> Option<u64>;
 
-    /// Notes that a write was acknowledged that was sent during this outage.
+    /// Records that a write was acknowledged that was sent during this outage.
     fn measure_probe(&self, _outage: u64, revision: u64) {
         self.measure_write(revision);
     }

@@ -92,7 +92,7 @@ impl History {
         }
     }
 
-    /// Notes a new peer.
+    /// Records a new peer.
     pub fn begin(&mut self, peer: PeerId, raft: &Raft) {
         self.held.insert(peer, PeerLog::new(raft.log().base()));
     }

@@ -90,7 +90,8 @@ impl Weather {
             changes: if planned { 0 } else { pick(rng, &[0, 30, 150]) },
             cuts: pick(rng, &[0, 20, 100]),
             repairs: pick(rng, &[20, 60]),
-            // No jumps: before a promotion the plan measures one second on the leader's clock, and a checker relies on that.
+            // No jumps: before a promotion the plan measures one second on the leader's clock, and a checker relies on
+            // that.
             jumps: if planned { 0 } else { pick(rng, &[0, 0, 10]) },
             transfers: pick(rng, &[0, 10, 40, 250]),
             foreign_messages: pick(rng, &[0, 5, 20]),

@@ -30,7 +30,7 @@ pub const CLUSTER: ClusterId = ClusterId { id: 7, epoch: 3 };
 const TICK_GAP_MIN: Duration = Duration::from_micros(500);
 /// How many steps lie between two checks of a whole log.
 const AUDIT_EVERY_STEPS: u64 = 64;
-/// Maximum number of steps; a run that needs more loops for ever.
+/// Maximum number of steps; a run that needs more loops forever.
 const STEPS_MAX: u64 = 400_000;
 /// Maximum number of steps of a run that continues after violations; about twenty times the usual number.
 const STEPS_ALONE_MAX: u64 = 10_000;
@@ -445,7 +445,7 @@ impl World {
             .choose(&mut self.rng)
     }
 
-    /// Notes a violation; the run ends.
+    /// Records a violation; the run ends.
     pub(super) fn fail(&mut self, property: &'static str, text: String) {
         self.note(|_| format!("VIOLATED {property}: {text}"));
         if let Err(violation) = self.verdicts.take(property, Err(text)) {

@@ -5,7 +5,8 @@
 //! [`AppliedHistory::gaps`] returns it and the run fails, because requests in the gap cannot be checked.
 //!
 //! A later epoch begins with a survivor's state or with a snapshot, whatever the epoch before it did after that point.
-//! This initial state is part of the history ([`AppliedHistory::initial_states`]), as if every object had changed at once.
+//! This initial state is part of the history ([`AppliedHistory::initial_states`]), as if every object had changed at
+//! once.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -250,7 +251,7 @@ impl AppliedHistory {
         &self.beginnings
     }
 
-    /// Notes how far a replica had applied its log.
+    /// Records how far a replica had applied its log.
     pub fn reach(&mut self, reach: Reach) {
         let entry = (reach.epoch, reach.applied);
         let known = self.reached.entry(entry);
@@ -267,7 +268,7 @@ impl AppliedHistory {
             .map(|((_, index), (_, revision))| (*index, *revision))
     }
 
-    /// Notes that a process showed this revision.
+    /// Records that a process showed this revision.
     pub fn hold(&mut self, id: PeerId, revision: Revision) {
         let held = self.held.entry((epoch_of(revision), id)).or_default();
         *held = revision.max(*held);
@@ -281,7 +282,7 @@ impl AppliedHistory {
             .map_or(0, |(_, revision)| *revision)
     }
 
-    /// Notes that a replica's history begins after this revision.
+    /// Records that a replica's history begins after this revision.
     pub fn add_floor(&mut self, revision: Revision) {
         self.floors.insert(revision);
     }
@@ -372,7 +373,7 @@ impl AppliedHistory {
         gaps
     }
 
-    /// Notes that this revision exists, whatever changed there.
+    /// Records that this revision exists, whatever changed there.
     pub fn note_revision(&mut self, revision: Revision) {
         self.newest_answered = self.newest_answered.max(revision);
     }

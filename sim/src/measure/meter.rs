@@ -79,12 +79,12 @@ impl Meter {
         !self.outages.is_empty()
     }
 
-    /// Notes that a process started.
+    /// Records that a process started.
     pub(crate) fn on_start(&mut self, now: Duration, id: PeerId) {
         self.started.insert(id, now);
     }
 
-    /// Notes that a process dies; `seen` is the state of all processes, including this one.
+    /// Records that a process dies; `seen` is the state of all processes, including this one.
     pub(crate) fn on_death(&mut self, now: Duration, id: PeerId, seen: &[Seen<'_>]) {
         let newest = seen.iter().max_by_key(|(soft_state, _)| term(soft_state));
         let Some((newest, _)) = leader(seen).or(newest.copied()) else {
@@ -99,7 +99,7 @@ impl Meter {
         }
     }
 
-    /// Notes that a disaster happens now; lost writes are counted only after one.
+    /// Records that a disaster happens now; lost writes are counted only after one.
     pub(crate) fn on_disaster(&mut self, now: Duration) {
         self.disaster.get_or_insert(now);
     }
@@ -121,7 +121,7 @@ impl Meter {
         });
     }
 
-    /// Notes an acknowledged write, which may end outages.
+    /// Records an acknowledged write, which may end outages.
     pub(crate) fn on_acknowledged(&mut self, now: Duration, revision: Revision) {
         self.acknowledged.insert(revision, now);
         let figures = &mut self.figures;

@@ -60,7 +60,7 @@ fn effect(fault: &DriverAction) -> (Vec<&str>, Option<(&'static str, bool)>) {
 }
 
 impl QuietPeriod {
-    /// Notes that a fault began or ended.
+    /// Records that a fault began or ended.
     pub(crate) fn on_fault(&mut self, now: Duration, fault: &DriverAction) {
         if matches!(fault, DriverAction::StartNext(_)) {
             return;
@@ -96,7 +96,7 @@ impl QuietPeriod {
         self.since
     }
 
-    /// Notes that nothing prevents the cluster from serving any more: a fault ended, or an operator gave a command.
+    /// Records that nothing prevents the cluster from serving any more: a fault ended, or an operator gave a command.
     pub(crate) fn enable(&mut self, now: Duration) {
         (self.able, self.served) = (Some(now), None);
     }
@@ -106,7 +106,7 @@ impl QuietPeriod {
         self.able
     }
 
-    /// Notes that a client's write was acknowledged.
+    /// Records that a client's write was acknowledged.
     pub(crate) fn on_served(&mut self, now: Duration) {
         self.served.get_or_insert(now);
     }

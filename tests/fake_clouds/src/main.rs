@@ -1,4 +1,5 @@
-//! `fake_clouds MACHINE FOLDER`: serves the metadata service of an Azure machine at its usual address, for `tests/spot`.
+//! `fake_clouds MACHINE FOLDER`: serves the metadata service of an Azure machine at its usual address, for
+//! `tests/spot`.
 //!
 //! It announces the machine's termination for 30 s after the file `FOLDER/MACHINE.announced` was written. When the
 //! machine first receives a notice, the time is written to `FOLDER/told`, in milliseconds since 1970.

@@ -1,5 +1,5 @@
-//! Target `custom`: the first line is the schema of a custom resource (`openAPIV3Schema`), with its rules in CEL. Each further
-//! line creates an object (`create {…}`) or patches it, in the formats of the target `patch`.
+//! Target `custom`: the first line is the schema of a custom resource (`openAPIV3Schema`), with its rules in CEL. Each
+//! further line creates an object (`create {…}`) or patches it, in the formats of the target `patch`.
 
 use serde_json::{Value, json};
 

@@ -103,7 +103,7 @@ pub struct Before {
     pub term: Term,
     /// The leader that it followed.
     pub leader: Option<PeerId>,
-    /// The last index before the begin of its log.
+    /// The last index before the start of its log.
     pub base: Index,
     /// The last index of its log.
     pub last: Index,

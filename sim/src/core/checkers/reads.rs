@@ -31,7 +31,7 @@ pub struct Reads {
 }
 
 impl Reads {
-    /// Notes a read request. `floor` is the last committed index, and `state` the newest revision of any store.
+    /// Records a read request. `floor` is the last committed index, and `state` the newest revision of any store.
     pub fn ask(&mut self, tag: Tag, peer: PeerId, (floor, state): (Index, Revision)) {
         self.asked.insert(tag, Asked { peer, floor, state });
     }

@@ -22,7 +22,7 @@ const INDEXES: usize = 9;
 /// Every third index fails on every attempt. An index has two attempts.
 const FAILING: usize = 3;
 const LOSSES: usize = 3;
-/// Time from the begin of the Job, or of the machine's return, to the next loss.
+/// Time from the start of the Job, or of the machine's return, to the next loss.
 const INTO_MS: (u64, u64) = (500, 8_000);
 const AWAY_MS: (u64, u64) = (2_000, 30_000);
 /// How often the simulated programs check whether they are done.

@@ -26,8 +26,9 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     world.sleep_random(0..=5_000).await;
     let kept = world.machine(&survivor).running_containers();
     let others = world.others(&survivor);
-    // At most one of the machines declared dead may be alive. Two would form a majority of the old epoch as soon as they
-    // reach each other, and the writes that they acknowledge would be lost because of the operator's false declaration.
+    // At most one of the machines declared dead may be alive. Two would form a majority of the old epoch as soon as
+    // they reach each other, and the writes that they acknowledge would be lost because of the operator's false
+    // declaration.
     let lives = world.chance(0..=1) == 1;
     lose(&world, &others, lives);
     until(&world, "a refusal for want of proof", async || {

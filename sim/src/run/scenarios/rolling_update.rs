@@ -14,7 +14,7 @@ use crate::world::{DriverAction, World};
 const PODS: usize = 8;
 const NEW_IMAGE: &str = "kagero.dev/web:2";
 const REPLICA_SETS: &str = "/apis/apps/v1/namespaces/default/replicasets";
-/// Time from the begin of the rollout to the loss of the machine.
+/// Time from the start of the rollout to the loss of the machine.
 const INTO_MS: (u64, u64) = (0, 4_000);
 const AWAY_MS: (u64, u64) = (5_000, 40_000);
 /// How often to check the pods.

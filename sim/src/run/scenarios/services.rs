@@ -1,6 +1,6 @@
-//! A Service keeps forwarding to its pods while a follower's machine vanishes and returns. Then the Service is scaled to
-//! one pod, whose machine is evicted: every request must succeed within a client's retries. Finally, without pods, the
-//! Service has no endpoints. The checkers (`checkers/services`, `checkers/policies`) verify in between that no node
+//! A Service keeps forwarding to its pods while a follower's machine vanishes and returns. Then the Service is scaled
+//! to one pod, whose machine is evicted: every request must succeed within a client's retries. Finally, without pods,
+//! the Service has no endpoints. The checkers (`checkers/services`, `checkers/policies`) verify in between that no node
 //! keeps wrong rules for long.
 
 use std::time::Duration;

@@ -24,7 +24,8 @@ const MACHINES: (u64, u64) = (5, 10);
 const LIMIT: Duration = Duration::from_secs(300);
 /// A separate random stream for the bounds.
 const BOUNDS_STREAM: u64 = 0xb0d5_5a11;
-/// The limit on uncommitted bytes in runs with small bounds: many times what a storm's clients and controllers have in flight.
+/// The limit on uncommitted bytes in runs with small bounds: many times what a storm's clients and controllers have in
+/// flight.
 const UNCOMMITTED_BYTES_MAX: usize = 64 << 10;
 
 /// Coverage counters that must not be zero after a batch of runs.

@@ -88,7 +88,7 @@ impl SimClock {
     }
 }
 
-/// Simulated time since the begin of the run.
+/// Simulated time since the start of the run.
 fn elapsed() -> Duration {
     turmoil::sim_elapsed().expect("the clock is read inside the simulated world only")
 }

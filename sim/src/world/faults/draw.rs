@@ -44,7 +44,7 @@ const GROUP_MAX: usize = 4;
 pub struct Shape {
     /// Number of machines.
     pub machines: u8,
-    /// Latest begin of a fault, in milliseconds.
+    /// Latest start of a fault, in milliseconds.
     pub last_ms: u64,
     /// Whether the schedule contains termination notices.
     pub notices: bool,

@@ -108,7 +108,7 @@ pub enum Pattern {
 /// One fault of a schedule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Planned {
-    /// Milliseconds from the begin of the schedule.
+    /// Milliseconds from the start of the schedule.
     pub at_ms: u64,
     /// What happens.
     pub fault: Fault,
