@@ -11,7 +11,7 @@ use kagero::store::HistoryBounds;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
-use super::services::{keep_apart, serve};
+use super::services::{isolate_pods, serve};
 use super::steps::{all_running, deploy, formed, leader};
 use super::until;
 use crate::world::faults::draw::{Shape, draw};
@@ -24,7 +24,8 @@ const MACHINES: (u64, u64) = (5, 10);
 const LIMIT: Duration = Duration::from_secs(300);
 /// A separate random stream for the bounds.
 const BOUNDS_STREAM: u64 = 0xb0d5_5a11;
-/// The limit on uncommitted bytes in runs with small bounds: many times what a storm's clients and controllers have in flight.
+/// The limit on uncommitted bytes in runs with small bounds: many times what a storm's clients and controllers have in
+/// flight.
 const UNCOMMITTED_BYTES_MAX: usize = 64 << 10;
 
 /// Coverage counters that must not be zero after a batch of runs.
@@ -64,7 +65,7 @@ pub(super) const COVERS: &[&str] = &[
     "client: conflict",
 ];
 
-/// The same for a batch with termination notices.
+/// Like [`COVERS`], for a batch with termination notices.
 pub(super) const NOTICED_COVERS: &[&str] = &[
     "fault: notice",
     "fault: lose",
@@ -82,7 +83,7 @@ pub(super) const NOTICED_COVERS: &[&str] = &[
     "membership: promotion",
 ];
 
-/// The same for a batch with a pod network.
+/// Like [`COVERS`], for a batch with a pod network.
 pub(super) const NETWORK_COVERS: &[&str] = &[
     "fault: lose",
     "fault: restart",
@@ -153,7 +154,7 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     let api = world.client(&first);
     if world.plan().pod_network {
         serve(&api).await?;
-        keep_apart(&world, &api).await?;
+        isolate_pods(&world, &api).await?;
     }
     deploy(&world, &api, PODS).await?;
     world.start_faults();
