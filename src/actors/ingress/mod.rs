@@ -41,7 +41,7 @@ use crate::env::clock::Clock;
 use crate::env::entropy::Entropy;
 use crate::env::workers::contain_future;
 use crate::raft::PeerId;
-use crate::resource::cache::ingresses::{SERVES, is_ours};
+use crate::resource::cache::ingresses::{SERVES, is_ours, serves};
 use crate::resource::cache::nodes::INCARNATION;
 use crate::resource::{ObjectKey, Request, Writer};
 use crate::store::{Revision, View};
@@ -476,12 +476,6 @@ impl routes::Services for IngressServer {
     fn users(&self, namespace: &str, passwords: &annotations::Passwords) -> Found {
         self.users.get(namespace, passwords)
     }
-}
-
-/// Whether a Node says that its current process serves Ingresses.
-pub(super) fn serves(meta: &ObjectMeta) -> bool {
-    let get = |name: &str| meta.annotations.as_ref()?.get(name);
-    get(SERVES).is_some() && get(SERVES) == get(INCARNATION)
 }
 
 /// The address of a Node's process, without its port. Nodes with the same one share the machine's ports.

@@ -22,7 +22,6 @@ use self::health::HealthChecks;
 use self::routes::{HEADLESS, NodeLocation, Service, Slice, health, outside_addresses, routes};
 use self::slices::SlicesOf;
 use self::table::{Changes, ServiceTable};
-use super::ingress::serves;
 use super::protocol::messages::Submit;
 use super::protocol::registration::registered;
 use super::replica::{News, Objects, Replica};
@@ -34,6 +33,7 @@ use crate::env::data_plane::{DataPlane, OVERLAY_PORT, Problems, WIREGUARD_PORT};
 use crate::env::entropy::Entropy;
 use crate::env::network::Network;
 use crate::resource::ObjectKey;
+use crate::resource::cache::ingresses::serves;
 use crate::resource::cache::nodes::address_of;
 
 /// How much is computed without a pause: a Service, or a hundred of its endpoints, counted at each of its ports. Then

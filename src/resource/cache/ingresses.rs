@@ -2,6 +2,7 @@
 
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::networking::v1::{Ingress, IngressClass};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use super::nodes::{INCARNATION, is_ready, outside_addresses};
 use crate::resource::validate::ingress::CLASS_ANNOTATION;
@@ -41,4 +42,10 @@ pub fn addresses(node: &Node) -> Option<impl Iterator<Item = &str>> {
         return None;
     }
     Some(outside_addresses(node))
+}
+
+/// Whether a Node's annotations say that its current process serves Ingresses.
+pub fn serves(meta: &ObjectMeta) -> bool {
+    let get = |name: &str| meta.annotations.as_ref()?.get(name);
+    get(SERVES).is_some() && get(SERVES) == get(INCARNATION)
 }
