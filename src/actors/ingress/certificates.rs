@@ -11,6 +11,7 @@ use serde::Deserialize;
 
 use super::PIECE;
 use super::routes::in_order;
+use super::secrets::{revision, store_key};
 use crate::resource::ObjectKey;
 use crate::store::{Revision, View};
 
@@ -59,15 +60,6 @@ pub(super) fn secrets_of(key: &ObjectKey, ingress: &Ingress) -> Vec<(ObjectKey, 
         Some((ObjectKey::new(&key.namespace, name), hosts.collect()))
     });
     tls.collect()
-}
-
-pub(super) fn store_key(secret: &ObjectKey) -> String {
-    format!("secrets/{}/{}", secret.namespace, secret.name)
-}
-
-pub(super) fn revision(view: &View, secret: &ObjectKey) -> Revision {
-    let record = view.get(&store_key(secret));
-    record.map_or(0, |record| record.mod_revision)
 }
 
 impl Secrets {

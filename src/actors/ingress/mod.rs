@@ -10,6 +10,7 @@ mod annotations;
 mod certificates;
 mod passwords;
 mod routes;
+mod secrets;
 #[cfg(test)]
 mod tests;
 mod validity;

@@ -8,7 +8,7 @@ use kagero_ingress::Users;
 use serde::Deserialize;
 
 use super::annotations::Passwords;
-use super::certificates::{revision, store_key};
+use super::secrets::{revision, store_key};
 use crate::resource::ObjectKey;
 use crate::store::{Revision, View};
 
