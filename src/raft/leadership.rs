@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::message::Message;
+use super::pending_reads::{Readers, Round};
 use super::progress::{Progress, State};
-use super::read::{Readers, Round};
 use super::types::{ClusterId, Configuration, Envelope, Index, PeerId, Ready, Snapshot, Term};
 
 /// The sender's identity and term, and the output of the current step.
@@ -93,6 +93,11 @@ impl Leadership {
             snapshot: None,
             snapshot_asked: None,
         }
+    }
+
+    /// Number of reads and batches in the current round and for the next one.
+    pub fn reads_waiting(&self) -> usize {
+        self.readers.len() + self.asked.as_ref().map_or(0, |round| round.readers.len())
     }
 
     /// True if this peer and the peers for which `said_yes` is true form a quorum.

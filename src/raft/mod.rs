@@ -6,7 +6,8 @@
 //!
 //! - `node.rs`: the peer [`Raft`] and its step function. The rules are `impl Raft` blocks in `election.rs`,
 //!   `replication.rs`, `read.rs`, `snapshot.rs`, `membership.rs` and `transfer.rs`.
-//! - `log.rs`, `progress.rs`, `leadership.rs`: the data that the rules work on; `quorum.rs` counts votes.
+//! - `log.rs`, `progress.rs`, `leadership.rs`, `pending_reads.rs`, `incoming.rs`: the data that the rules work on.
+//!   `quorum.rs` counts votes.
 //! - `membership_plan.rs`: which membership change to propose next. The leader's actor calls it, not the core.
 //! - `recovery.rs`: whether a cluster that lost its majority may start a new epoch, with new peers.
 //! - `show.rs` and getters such as [`Raft::log`]: for the simulation's checkers and traces (`sim/src/core`).
@@ -14,12 +15,14 @@
 //! Followers do not forward proposals (their caller does), and there are no lease reads, because these trust clocks.
 
 mod election;
+mod incoming;
 mod leadership;
 mod log;
 mod membership;
 mod membership_plan;
 mod message;
 mod node;
+mod pending_reads;
 mod progress;
 mod quorum;
 mod read;

@@ -11,11 +11,11 @@ use std::time::Duration;
 use rand::Rng;
 use rand::rngs::StdRng;
 
+use super::incoming::Incoming;
 use super::leadership::{Leadership, Outbox};
 use super::log::Log;
 use super::message::Message;
-use super::read::Forwarding;
-use super::snapshot::Incoming;
+use super::pending_reads::Forwarding;
 use super::types::{
     BOOTSTRAP_INDEX, BOOTSTRAP_TERM, ClusterId, Config, Configuration, Counters, Envelope, Input,
     PeerId, Ready, Rejected, Role, Start, Status, Term, Usage,

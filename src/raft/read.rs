@@ -5,72 +5,13 @@
 //! round is in progress at a time, and it serves all reads that came before it. In the same way a follower has only one
 //! batch of reads at its leader. There are no lease reads, because they would trust clocks.
 
-use std::collections::BTreeMap;
-use std::time::Duration;
-
-use super::leadership::Leadership;
 use super::message::Message;
 use super::node::{Raft, RoleState};
+use super::pending_reads::{Asked, Round};
 use super::types::{Index, PeerId, Rejected, Tag};
 
 /// Maximum reads that wait for a round or for the leader's answer; more are refused. About 1 MiB of memory.
 const READS_WAITING_MAX: usize = 65_536;
-
-/// Reads that wait for a read index.
-#[derive(Clone, Debug, Default)]
-pub struct Readers {
-    /// Reads of this peer's own callers.
-    own: Vec<Tag>,
-    /// The newest batch of each follower. A follower has only one batch in progress and may repeat its request. So a
-    /// newer batch replaces an older one, and a repeated request is answered once.
-    batches: BTreeMap<PeerId, u64>,
-}
-
-/// A read round in progress.
-#[derive(Clone, Debug)]
-pub struct Round {
-    /// Its number; a quorum must return this number or a later one.
-    pub number: u64,
-    /// The commit index when it began.
-    pub index: Index,
-    /// The reads that it serves.
-    pub readers: Readers,
-}
-
-/// A follower's reads that wait for the leader.
-#[derive(Clone, Debug, Default)]
-pub struct Forwarding {
-    batch: u64,
-    waiting: Vec<Tag>,
-    asked: Option<Asked>,
-}
-
-#[derive(Clone, Debug)]
-struct Asked {
-    tags: Vec<Tag>,
-    since: Duration,
-    sent: Duration,
-}
-
-impl Forwarding {
-    /// Number of reads that wait, whether or not the leader has been asked.
-    pub fn waiting(&self) -> usize {
-        self.waiting.len() + self.asked.as_ref().map_or(0, |asked| asked.tags.len())
-    }
-}
-
-impl Readers {
-    fn len(&self) -> usize {
-        self.own.len() + self.batches.len()
-    }
-}
-
-impl Leadership {
-    /// Number of reads and batches in the current round and for the next one.
-    pub fn reads_waiting(&self) -> usize {
-        self.readers.len() + self.asked.as_ref().map_or(0, |round| round.readers.len())
-    }
-}
 
 impl Raft {
     pub(super) fn on_read(&mut self, tag: Tag) {

@@ -9,11 +9,12 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 
+use super::incoming::Incoming;
 use super::leadership::Leadership;
 use super::message::{Chunk, Message};
 use super::node::{Raft, RoleState};
 use super::progress::{State, Transfer};
-use super::types::{Config, Configuration, Index, PeerId, Snapshot, Term};
+use super::types::{Config, Configuration, Index, PeerId, Snapshot};
 
 /// After this silence of a member, its transfer releases the snapshot's memory.
 const TRANSFER_SILENT_MAX: Duration = Duration::from_secs(10);
@@ -22,21 +23,6 @@ const SNAPSHOT_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Memory reserved at once for an incoming snapshot. A larger one grows as it arrives, so a damaged length does no
 /// harm.
 const INCOMING_RESERVE_BYTES_MAX: u64 = 64 << 20;
-
-/// A snapshot that is being received.
-///
-/// Invariant: `data.len() ≤ total`.
-#[derive(Clone, Debug)]
-pub struct Incoming {
-    /// The leader that sends it. Another leader may encode the same state differently.
-    pub from: PeerId,
-    /// Index of the last entry that it includes.
-    pub index: Index,
-    term: Term,
-    configuration: Configuration,
-    total: u64,
-    data: BytesMut,
-}
 
 impl Raft {
     /// Takes the snapshot that the state machine made. Ignores it if the log no longer has the entries after it.

@@ -1,0 +1,24 @@
+//! The part of a snapshot that a follower has received so far. The rules are in `snapshot.rs`.
+
+use bytes::BytesMut;
+
+use super::types::{Configuration, Index, PeerId, Term};
+
+/// A snapshot that is being received.
+///
+/// Invariant: `data.len() ≤ total`.
+#[derive(Clone, Debug)]
+pub struct Incoming {
+    /// The leader that sends it. Another leader may encode the same state differently.
+    pub from: PeerId,
+    /// Index of the last entry that it includes.
+    pub index: Index,
+    /// Term of that entry.
+    pub term: Term,
+    /// The configuration at that entry.
+    pub configuration: Configuration,
+    /// Size of the whole snapshot, in bytes.
+    pub total: u64,
+    /// The bytes received so far.
+    pub data: BytesMut,
+}

@@ -1,0 +1,63 @@
+//! The reads that wait for a read index, on the leader and on a follower. The rules are in `read.rs`.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::types::{Index, PeerId, Tag};
+
+/// Reads that wait for a read index.
+#[derive(Clone, Debug, Default)]
+pub struct Readers {
+    /// Reads of this peer's own callers.
+    pub own: Vec<Tag>,
+    /// The newest batch of each follower. A follower has only one batch in progress and may repeat its request. So a
+    /// newer batch replaces an older one, and a repeated request is answered once.
+    pub batches: BTreeMap<PeerId, u64>,
+}
+
+/// A read round in progress.
+#[derive(Clone, Debug)]
+pub struct Round {
+    /// Its number; a quorum must return this number or a later one.
+    pub number: u64,
+    /// The commit index when it began.
+    pub index: Index,
+    /// The reads that it serves.
+    pub readers: Readers,
+}
+
+/// A follower's reads that wait for the leader.
+#[derive(Clone, Debug, Default)]
+pub struct Forwarding {
+    /// The number of the newest batch.
+    pub batch: u64,
+    /// Reads for the next batch.
+    pub waiting: Vec<Tag>,
+    /// The batch that the leader has not answered yet.
+    pub asked: Option<Asked>,
+}
+
+/// The batch of reads that a follower has sent to the leader.
+#[derive(Clone, Debug)]
+pub struct Asked {
+    /// The reads in the batch.
+    pub tags: Vec<Tag>,
+    /// When the batch was first sent.
+    pub since: Duration,
+    /// When the batch was last sent.
+    pub sent: Duration,
+}
+
+impl Forwarding {
+    /// Number of reads that wait, whether or not the leader has been asked.
+    pub fn waiting(&self) -> usize {
+        self.waiting.len() + self.asked.as_ref().map_or(0, |asked| asked.tags.len())
+    }
+}
+
+impl Readers {
+    /// Number of own reads plus number of batches.
+    pub(super) fn len(&self) -> usize {
+        self.own.len() + self.batches.len()
+    }
+}
