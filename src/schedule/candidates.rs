@@ -11,9 +11,10 @@ use rand::RngCore;
 
 use super::affinity;
 use super::cluster::Cluster;
-use super::filters::{Reason, Wanted, may_fit};
+use super::filters::{Wanted, may_fit};
 use super::neighbours::{Neighbours, Part};
 use super::plan::weight;
+use super::reason::Reason;
 use super::scores::{Cost, add_place, cost};
 
 /// A node that can run the class's next pod, as far as that does not depend on the pods placed before.

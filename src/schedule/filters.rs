@@ -3,14 +3,13 @@
 //! The first filter that refuses a node gives the reasons. `scores.rs` compares the nodes that are left. What pods say about
 //! each other (`neighbours.rs`) comes last.
 
-use std::fmt;
-
 use k8s_openapi::api::core::v1::{Node, Pod, Taint};
 
 use super::affinity;
 use super::cluster::{NodeState, allocatable};
 use super::demand::Demand;
 use super::neighbours::Neighbours;
+use super::reason::Reason;
 use super::storage::Needs;
 use crate::resource::cache::pods::EPHEMERAL_STORAGE;
 use crate::resource::cache::taints::{NOT_READY, UNSCHEDULABLE, taints, tolerates};
@@ -38,67 +37,6 @@ impl<'a> Wanted<'a> {
             demand,
             needs,
             neighbours,
-        }
-    }
-}
-
-/// Why a node cannot run a pod.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Reason {
-    Unschedulable,
-    Untolerated { key: String, value: String },
-    Evicting,
-    Affinity,
-    Ports,
-    TooManyPods,
-    Insufficient(String),
-    VolumeElsewhere,
-    NoVolume,
-    Spread,
-    SpreadWithoutLabel,
-    NotNear,
-    NotApart,
-    ApartFromOthers,
-}
-
-impl Reason {
-    /// Whether it may end when pods leave the node.
-    pub(super) fn ends_with_pods(&self) -> bool {
-        use Reason::{ApartFromOthers, Insufficient, NotApart, Ports, Spread, TooManyPods};
-        matches!(
-            self,
-            Ports | TooManyPods | Insufficient(_) | Spread | NotApart | ApartFromOthers
-        )
-    }
-}
-
-impl fmt::Display for Reason {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Unschedulable => f.write_str("node(s) were unschedulable"),
-            Self::Untolerated { key, value } => {
-                write!(f, "node(s) had untolerated taint {{{key}: {value}}}")
-            }
-            Self::Evicting => f.write_str("node(s) had a termination notice"),
-            Self::Affinity => f.write_str("node(s) didn't match Pod's node affinity/selector"),
-            Self::Ports => {
-                f.write_str("node(s) didn't have free ports for the requested pod ports")
-            }
-            Self::TooManyPods => f.write_str("Too many pods"),
-            Self::VolumeElsewhere => f.write_str("node(s) had volume node affinity conflict"),
-            Self::NoVolume => {
-                f.write_str("node(s) didn't find available persistent volumes to bind")
-            }
-            Self::Insufficient(resource) => write!(f, "Insufficient {resource}"),
-            Self::Spread => f.write_str("node(s) didn't match pod topology spread constraints"),
-            Self::SpreadWithoutLabel => f.write_str(
-                "node(s) didn't match pod topology spread constraints (missing required label)",
-            ),
-            Self::NotNear => f.write_str("node(s) didn't match pod affinity rules"),
-            Self::NotApart => f.write_str("node(s) didn't match pod anti-affinity rules"),
-            Self::ApartFromOthers => {
-                f.write_str("node(s) didn't satisfy existing pods anti-affinity rules")
-            }
         }
     }
 }

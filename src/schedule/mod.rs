@@ -14,6 +14,7 @@ mod plan;
 mod pods_by_traits;
 mod preemption;
 mod queue;
+mod reason;
 mod requests;
 mod scores;
 mod storage;

@@ -11,8 +11,8 @@ use k8s_openapi::api::core::v1::{Node, Pod, TopologySpreadConstraint};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 
 use super::cluster::Cluster;
-use super::filters::Reason;
 use super::pods_by_traits::{PodTraits, Term, Wish, with_own_values};
+use super::reason::Reason;
 use super::tally::Tally;
 use super::topology_map::{Counted, TopologyMap, TopologyMaps, label};
 use crate::resource::Cache;

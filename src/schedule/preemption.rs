@@ -15,9 +15,10 @@ use rand::{Rng, RngCore};
 
 use super::cluster::{Cluster, NodeState};
 use super::demand::Demand;
-use super::filters::{Reason, Wanted, refusals};
+use super::filters::{Wanted, refusals};
 use super::neighbours::Neighbours;
 use super::pods_by_traits::PodTraits;
+use super::reason::Reason;
 use super::storage::Needs;
 use crate::resource::cache::pods::is_terminating;
 use crate::resource::selector::selects;

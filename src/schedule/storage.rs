@@ -9,7 +9,7 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
 use serde_json::json;
 
-use super::filters::Reason;
+use super::reason::Reason;
 use crate::resource::cache::nodes::join_token;
 use crate::resource::cache::storage::{
     LOCAL_PATH, SELECTED_NODE, annotation, bound_volume, claims_of, class_of, free_volume, phase,
