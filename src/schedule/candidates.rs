@@ -13,9 +13,9 @@ use super::affinity;
 use super::cluster::Cluster;
 use super::filters::{Wanted, may_fit};
 use super::neighbours::{Neighbours, Part};
-use super::plan::weight;
 use super::reason::Reason;
 use super::scores::{Cost, add_place, cost};
+use super::work::weight;
 
 /// A node that can run the class's next pod, as far as that does not depend on the pods placed before.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]

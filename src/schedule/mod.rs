@@ -4,11 +4,13 @@
 
 mod affinity;
 mod candidates;
+mod classes;
 mod cluster;
 mod demand;
 mod filters;
 mod neighbours;
 mod numbered_nodes;
+mod outcome;
 mod placing;
 mod plan;
 mod pods_by_traits;
@@ -22,10 +24,13 @@ mod tally;
 #[cfg(test)]
 mod tests;
 mod topology_map;
+mod work;
 
 pub use cluster::{Cluster, Retry};
-pub use plan::{Binding, Plan, looks, minds_others, plan};
+pub use outcome::{Binding, Plan};
+pub use plan::plan;
 pub use preemption::Preemption;
 pub use queue::{PODS_PER_PLAN_MAX, PendingPods, wants_node};
 pub use requests::{bind, evict, mark_unschedulable};
 pub use storage::{AwaitedClaims, select_node};
+pub use work::{looks, minds_others};

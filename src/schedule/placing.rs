@@ -10,11 +10,12 @@ use std::sync::Arc;
 use rand::RngCore;
 
 use super::candidates::{Candidates, Search};
+use super::classes::Class;
 use super::cluster::Cluster;
 use super::demand::Demand;
 use super::filters::{Wanted, refusals};
 use super::neighbours::Neighbours;
-use super::plan::{Binding, Class, Plan};
+use super::outcome::{Binding, Plan};
 use super::preemption::{Budgets, Preemptor};
 use super::reason::Reason;
 use super::storage::Needs;

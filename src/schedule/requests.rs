@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::{Value, json};
 
-use super::plan::Binding;
+use super::outcome::Binding;
 use crate::resource::request::time;
 use crate::resource::{ObjectKey, PatchType, Request, ResourceName, Verb, Writer};
 

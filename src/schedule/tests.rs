@@ -472,7 +472,10 @@ fn pods_of_one_controller_are_alike_whatever_their_containers_do() {
     let pods: Vec<_> = (0..30)
         .map(|n| (ObjectKey::new("default", format!("web-{n:04}")), one(n)))
         .collect();
-    assert_eq!(super::plan::classes(&pods, false, &mut Vec::new()).len(), 1);
+    assert_eq!(
+        super::classes::classes(&pods, false, &mut Vec::new()).len(),
+        1
+    );
     assert_eq!(counts(&run(&cache, &pods)), [10, 10, 10]);
 }
 

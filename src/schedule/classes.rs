@@ -1,0 +1,112 @@
+//! Groups pending pods into classes. Pods of one controller with the same requirements form a class.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use k8s_openapi::api::core::v1::Pod;
+
+use super::demand::{Demand, controller_uid};
+use super::pods_by_traits::PodTraits;
+use super::work::{asked, asked_of_others};
+use crate::resource::ObjectKey;
+use crate::resource::schema::quantity::QuantityError;
+
+/// Most requirements of all pods in one plan, which take some milliseconds to read and compare. A usual pod has ten.
+const ASKED_MAX: usize = 50_000;
+
+/// With how many classes of its controller a pod is compared, the latest first. A roll-out has two.
+const CLASSES_COMPARED_MAX: usize = 4;
+
+/// Pods that are alike for every node.
+pub(super) struct Class<'a> {
+    /// At least one.
+    pub(super) pods: Vec<&'a (ObjectKey, Arc<Pod>)>,
+    /// What other pods see of each.
+    pub(super) traits: Vec<Arc<PodTraits>>,
+    pub(super) demand: Result<Arc<Demand>, QuantityError>,
+}
+
+impl Class<'_> {
+    /// Whether this pod, which has the same controller, belongs to the class. It compares only what filters and scores
+    /// read, because the rest of a spec may have hundreds of kilobytes.
+    fn has(
+        &self,
+        pod: &Pod,
+        demand: &Result<Arc<Demand>, QuantityError>,
+        traits: &PodTraits,
+        by_name: bool,
+    ) -> bool {
+        let (Some(one), Some(other)) = (&self.pods[0].1.spec, &pod.spec) else {
+            return false;
+        };
+        let same_labels = || {
+            let exactly = by_name || asked_of_others(one) > 0;
+            if exactly {
+                *self.traits[0] == *traits
+            } else {
+                self.traits[0].is_like(traits)
+            }
+        };
+        demand.is_ok()
+            && *demand == self.demand
+            && one.preemption_policy == other.preemption_policy
+            && one.tolerations == other.tolerations
+            && one.node_selector == other.node_selector
+            && one.affinity == other.affinity
+            && one.topology_spread_constraints == other.topology_spread_constraints
+            && same_labels()
+    }
+}
+
+/// Groups pods into classes, in order of priority. Pods that are too much for one plan are postponed. `by_name`: some pod
+/// with a node says something about a single pod of a controller.
+pub(super) fn classes<'a>(
+    pending: &'a [(ObjectKey, Arc<Pod>)],
+    by_name: bool,
+    postponed: &mut Vec<ObjectKey>,
+) -> Vec<Class<'a>> {
+    let mut ordered: Vec<_> = pending.iter().collect();
+    ordered.sort_by_key(|(_, pod)| Reverse(priority(pod)));
+    let mut classes: Vec<Class<'_>> = Vec::new();
+    let mut of_controller = BTreeMap::<(&str, &str), Vec<usize>>::new();
+    let mut read = 0;
+    for item in ordered {
+        let (key, pod) = item;
+        // The first pod is always taken.
+        if read > ASKED_MAX {
+            postponed.push(key.clone());
+            continue;
+        }
+        read += asked(pod);
+        let demand = Demand::of(pod).map(Arc::new);
+        let traits = Arc::new(PodTraits::of(key, pod));
+        let mut known =
+            controller_uid(pod).map(|uid| of_controller.entry((&key.namespace, uid)).or_default());
+        let latest = known.iter().flat_map(|known| known.iter().rev());
+        let mut latest = latest.take(CLASSES_COMPARED_MAX);
+        if let Some(&at) = latest.find(|at| classes[**at].has(pod, &demand, &traits, by_name)) {
+            classes[at].pods.push(item);
+            classes[at].traits.push(traits);
+            continue;
+        }
+        if let Some(known) = &mut known {
+            known.push(classes.len());
+        }
+        let (pods, traits) = (vec![item], vec![traits]);
+        classes.push(Class {
+            pods,
+            traits,
+            demand,
+        });
+    }
+    classes
+}
+
+/// The priority of a pod; 0 if it has none.
+pub(super) fn priority(pod: &Pod) -> i32 {
+    pod.spec
+        .as_ref()
+        .and_then(|spec| spec.priority)
+        .unwrap_or(0)
+}

@@ -1,0 +1,94 @@
+//! Estimates how much work it is to schedule a pod, so that the work of one plan can be limited.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use k8s_openapi::api::core::v1::{Pod, PodSpec};
+
+use super::affinity;
+use super::cluster::Cluster;
+use super::neighbours::TRAITS_PER_CHECK;
+use crate::resource::ObjectKey;
+
+/// This many requirements on a node's taints and labels take as long to check as everything else.
+const ASKED_PER_LOOK: usize = 4;
+
+/// How many checks of a node for a simple pod a plan may take at most.
+pub fn looks(cluster: &Cluster, pending: &[(ObjectKey, Arc<Pod>)]) -> usize {
+    let nodes = cluster.nodes.len();
+    let work = pending.iter();
+    work.map(|(_, pod)| nodes * weight(pod) + comparisons(cluster, pod))
+        .sum()
+}
+
+/// The cost of checking a node for this pod, in checks for a simple pod.
+pub(super) fn weight(pod: &Pod) -> usize {
+    let asked = pod
+        .spec
+        .as_ref()
+        .map_or(0, |spec| asked_of_node(spec) + asked_of_others(spec));
+    1 + asked / ASKED_PER_LOOK
+}
+
+/// The most that it costs to find its neighbours, in the same unit.
+fn comparisons(cluster: &Cluster, pod: &Pod) -> usize {
+    let said = pod.spec.as_ref().map_or(0, asked_of_others);
+    cluster.pods_by_traits.len() * said / TRAITS_PER_CHECK
+}
+
+/// Whether the pod's node depends on other pods, by affinity or topology spread.
+pub fn minds_others(pod: &Pod) -> bool {
+    pod.spec
+        .as_ref()
+        .is_some_and(|spec| asked_of_others(spec) > 0)
+}
+
+/// The number of things that a pod says about other pods.
+pub(super) fn asked_of_others(spec: &PodSpec) -> usize {
+    let affinity = spec.affinity.as_ref();
+    let near = affinity.and_then(|affinity| affinity.pod_affinity.as_ref());
+    let apart = affinity.and_then(|affinity| affinity.pod_anti_affinity.as_ref());
+    let near = near.map(|near| {
+        let required = near
+            .required_during_scheduling_ignored_during_execution
+            .as_ref();
+        let preferred = near
+            .preferred_during_scheduling_ignored_during_execution
+            .as_ref();
+        required.map_or(0, Vec::len) + preferred.map_or(0, Vec::len)
+    });
+    let apart = apart.map(|apart| {
+        let required = apart
+            .required_during_scheduling_ignored_during_execution
+            .as_ref();
+        let preferred = apart
+            .preferred_during_scheduling_ignored_during_execution
+            .as_ref();
+        required.map_or(0, Vec::len) + preferred.map_or(0, Vec::len)
+    });
+    let spread = spec.topology_spread_constraints.as_ref();
+    near.unwrap_or(0) + apart.unwrap_or(0) + spread.map_or(0, Vec::len)
+}
+
+/// The number of a pod's requirements on a node's taints and labels.
+fn asked_of_node(spec: &PodSpec) -> usize {
+    let tolerations = spec.tolerations.as_ref().map_or(0, Vec::len);
+    let labels = spec.node_selector.as_ref().map_or(0, BTreeMap::len);
+    tolerations + labels + affinity::size(spec)
+}
+
+/// The number of all requirements of a pod. One with tens of thousands must not delay the others.
+pub(super) fn asked(pod: &Pod) -> usize {
+    let Some(spec) = &pod.spec else { return 0 };
+    let containers = spec.containers.iter();
+    let containers = containers.chain(spec.init_containers.iter().flatten());
+    let of_each = containers.map(|container| {
+        let requests = container
+            .resources
+            .as_ref()
+            .and_then(|r| r.requests.as_ref());
+        let ports = container.ports.as_ref();
+        1 + requests.map_or(0, BTreeMap::len) + ports.map_or(0, Vec::len)
+    });
+    asked_of_node(spec) + asked_of_others(spec) + of_each.sum::<usize>()
+}
