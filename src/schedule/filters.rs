@@ -6,9 +6,9 @@
 use k8s_openapi::api::core::v1::{Node, Pod, Taint};
 
 use super::affinity;
-use super::cluster::{NodeState, allocatable};
 use super::demand::Demand;
 use super::neighbours::Neighbours;
+use super::node_state::{NodeState, allocatable};
 use super::reason::Reason;
 use super::storage::Needs;
 use crate::resource::cache::pods::EPHEMERAL_STORAGE;

@@ -9,6 +9,7 @@ mod cluster;
 mod demand;
 mod filters;
 mod neighbours;
+mod node_state;
 mod numbered_nodes;
 mod outcome;
 mod placing;

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use super::cluster::NodeState;
+use super::node_state::NodeState;
 
 /// The nodes that have a Node object, in order. Empty, except in the copy of a cluster for a plan.
 #[derive(Clone, Debug, Default)]

@@ -13,10 +13,11 @@ use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use rand::{Rng, RngCore};
 
-use super::cluster::{Cluster, NodeState};
+use super::cluster::Cluster;
 use super::demand::Demand;
 use super::filters::{Wanted, refusals};
 use super::neighbours::Neighbours;
+use super::node_state::NodeState;
 use super::pods_by_traits::PodTraits;
 use super::reason::Reason;
 use super::storage::Needs;

@@ -4,10 +4,10 @@
 //! outweigh spreading a controller's pods over machines that will not last. `plan.rs` breaks ties.
 
 use super::affinity;
-use super::cluster::NodeState;
 use super::filters::Wanted;
 #[cfg(doc)]
 use super::neighbours::Neighbours;
+use super::node_state::NodeState;
 use crate::resource::cache::taints::{taints, tolerates};
 
 /// Costs of one node for one pod, the most important first; lower is better.

@@ -1,0 +1,143 @@
+//! [`NodeState`]: the capacity of one node, and the sum of what its pods use.
+
+use std::sync::Arc;
+
+use imbl::OrdMap;
+use k8s_openapi::api::core::v1::Node;
+
+use super::demand::{Demand, HostPort};
+use crate::resource::cache::nodes::{eviction, is_ready};
+use crate::resource::schema::quantity::Quantity;
+
+/// Most pods on a node that does not report a limit: Kubernetes' default.
+const PODS_MAX_DEFAULT: u64 = 110;
+
+/// How many images are remembered for a node (Kubernetes' `nodeStatusMaxImages`).
+const IMAGES_MAX: usize = 50;
+
+/// One node, with the sum of what its pods use.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct NodeState {
+    /// `None` if pods are bound to a name that has no Node object (yet, or any more).
+    pub(crate) node: Option<Arc<Node>>,
+    pub(crate) ready: bool,
+    /// Whether its machine has a termination notice.
+    pub(crate) evicting: bool,
+    pub(crate) cpu_millis_max: u64,
+    pub(crate) memory_bytes_max: u64,
+    pub(crate) pods_max: u64,
+    /// Sums over its pods. They are wider than one pod's request, because a client may bind any number of pods itself.
+    pub(crate) cpu_millis: u128,
+    pub(crate) memory_bytes: u128,
+    pub(crate) likely_cpu_millis: u128,
+    pub(crate) likely_memory_bytes: u128,
+    pub(crate) pods: u64,
+    /// Space on the disk, huge pages and devices in use, by resource.
+    pub(crate) others: OrdMap<String, u128>,
+    /// Host ports in use, with the number of pods that use each.
+    ports: OrdMap<HostPort, u32>,
+    /// The number of its pods of each controller, by the controller's UID.
+    pub(crate) owners: OrdMap<String, u32>,
+    /// The images of the pods that it ran last, the latest last. A pod starts sooner where its image is.
+    pub(super) images: Arc<[u64]>,
+    /// The number of its pods of each priority.
+    pub(super) priorities: OrdMap<i32, u32>,
+}
+
+impl NodeState {
+    pub(super) fn describe(&mut self, node: Option<Arc<Node>>) {
+        let amount = |name: &str| allocatable(node.as_deref(), name);
+        self.cpu_millis_max = amount("cpu").map_or(0, Quantity::millis);
+        self.memory_bytes_max = amount("memory").map_or(0, Quantity::value);
+        self.pods_max = amount("pods").map_or(PODS_MAX_DEFAULT, Quantity::value);
+        self.ready = node.as_deref().is_some_and(is_ready);
+        self.evicting = node.as_deref().and_then(eviction).is_some();
+        self.node = node;
+    }
+
+    pub(super) fn add(&mut self, demand: &Demand) {
+        self.remember(&demand.images);
+        *self.priorities.entry(demand.priority).or_default() += 1;
+        self.cpu_millis += u128::from(demand.cpu_millis);
+        self.memory_bytes += u128::from(demand.memory_bytes);
+        self.likely_cpu_millis += u128::from(demand.likely_cpu_millis);
+        self.likely_memory_bytes += u128::from(demand.likely_memory_bytes);
+        self.pods += 1;
+        for (name, amount) in &demand.others {
+            *self.others.entry(name.clone()).or_default() += u128::from(*amount);
+        }
+        for port in &demand.ports {
+            *self.ports.entry(port.clone()).or_default() += 1;
+        }
+        if let Some(owner) = &demand.owner {
+            *self.owners.entry(owner.clone()).or_default() += 1;
+        }
+    }
+
+    /// Pods with these images ran here.
+    pub(super) fn remember(&mut self, images: &[u64]) {
+        let news = images.iter().filter(|image| !self.images.contains(image));
+        let news: Vec<u64> = news.copied().collect();
+        if !news.is_empty() {
+            let excess = (self.images.len() + news.len()).saturating_sub(IMAGES_MAX);
+            let known = self.images.iter().copied().chain(news);
+            self.images = known.skip(excess).collect();
+        }
+    }
+
+    /// Whether a host port is in use. A port on all addresses conflicts with the same port on any address.
+    pub(crate) fn has_taken(&self, wanted: &HostPort) -> bool {
+        let everywhere = HostPort {
+            address: String::new(),
+            ..wanted.clone()
+        };
+        if *wanted != everywhere {
+            return self.ports.contains_key(wanted) || self.ports.contains_key(&everywhere);
+        }
+        let first = self.ports.range(everywhere..).next();
+        first
+            .is_some_and(|(port, _)| (port.port, &port.protocol) == (wanted.port, &wanted.protocol))
+    }
+
+    pub(super) fn subtract(&mut self, demand: &Demand) {
+        assert!(self.pods > 0, "only what was added is subtracted");
+        let left = self.priorities.remove(&demand.priority).unwrap_or_default();
+        if left > 1 {
+            self.priorities.insert(demand.priority, left - 1);
+        }
+        self.cpu_millis -= u128::from(demand.cpu_millis);
+        self.memory_bytes -= u128::from(demand.memory_bytes);
+        self.likely_cpu_millis -= u128::from(demand.likely_cpu_millis);
+        self.likely_memory_bytes -= u128::from(demand.likely_memory_bytes);
+        self.pods -= 1;
+        for (name, amount) in &demand.others {
+            let taken = self.others.remove(name).unwrap_or_default();
+            let left = taken - u128::from(*amount);
+            if left > 0 {
+                self.others.insert(name.clone(), left);
+            }
+        }
+        for port in &demand.ports {
+            let left = self.ports.remove(port).unwrap_or_default();
+            if left > 1 {
+                self.ports.insert(port.clone(), left - 1);
+            }
+        }
+        if let Some(owner) = &demand.owner {
+            let left = self
+                .owners
+                .remove(owner)
+                .unwrap_or_default()
+                .saturating_sub(1);
+            if left > 0 {
+                self.owners.insert(owner.clone(), left);
+            }
+        }
+    }
+}
+
+pub(crate) fn allocatable(node: Option<&Node>, name: &str) -> Option<Quantity> {
+    let status = node?.status.as_ref()?;
+    let amounts = status.allocatable.as_ref().or(status.capacity.as_ref())?;
+    Quantity::parse(&amounts.get(name)?.0).ok()
+}
