@@ -14,6 +14,7 @@ mod container;
 pub(crate) mod endpoints;
 pub(crate) mod event;
 pub(crate) mod extension;
+mod fields;
 pub(crate) mod flow_control;
 pub mod ingress;
 pub(crate) mod kept;

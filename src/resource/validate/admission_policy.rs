@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::Causes;
-use super::pod::{each, one_of};
+use super::fields::{each, one_of};
 use super::webhook::matching;
 use crate::resource::request::names;
 use crate::resource::schema::json::{filled_text, is_filled};

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
-use super::pod::{each, one_of};
+use super::fields::{each, one_of};
 use super::{Causes, complain};
 use crate::resource::limits::NEIGHBOUR_REQUIREMENTS_MAX;
 use crate::resource::request::names;

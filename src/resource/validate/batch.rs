@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
-use super::pod::{each, one_of};
+use super::fields::{each, one_of};
 use super::workload::{pod_template, selector};
 use super::{Causes, at_most, non_negative};
 use crate::resource::cron::{Schedule, time_zone};

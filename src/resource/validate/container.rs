@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
-use super::pod::{each, one_of};
+use super::fields::{each, one_of};
 use super::{Causes, complain, non_negative};
 use crate::resource::request::names;
 use crate::resource::schema::quantity::Quantity;

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 
 use super::container::port_number;
-use super::pod::{each, one_of};
+use super::fields::{each, one_of};
 use super::{Causes, address, at_most, complain};
 use crate::resource::request::names;
 use crate::resource::schema::json::{filled_text, is_filled};

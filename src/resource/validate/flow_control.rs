@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 
 use serde_json::Value;
 
-use super::pod::{each, one_of};
+use super::fields::{each, one_of};
 use super::{Causes, kept};
 use crate::resource::schema::json::is_filled;
 

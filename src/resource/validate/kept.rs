@@ -4,7 +4,7 @@
 use serde_json::Value;
 
 use super::Causes;
-use super::pod::each;
+use super::fields::each;
 use crate::resource::schema::json::{filled_text, is_filled};
 use crate::resource::schema::{self, Leaf, Presence, Shape, Type};
 

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use serde_json::Value;
 
 use super::container::port_number_or_name;
-use super::pod::{each, one_of};
+use super::fields::{each, one_of};
 use super::{Causes, address};
 use crate::resource::schema::json::filled_text;
 use crate::resource::selector::Labels;

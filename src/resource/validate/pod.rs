@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 
 use super::affinity;
 use super::container::{self, Volumes};
+use super::fields::{each, one_of};
 use super::node::EFFECTS;
 use super::pod_certificate;
 use super::pod_counts;
@@ -115,35 +116,6 @@ const NAMES: [(&str, names::Rule); 6] = [
     ("priorityClassName", names::dns_subdomain),
     ("runtimeClassName", names::dns_subdomain),
 ];
-
-/// The items of a list, with their paths.
-pub(super) fn each<'a>(object: &'a Value, path: &str, field: &str) -> Vec<(String, &'a Value)> {
-    let items = object[field].as_array().into_iter().flatten().enumerate();
-    let path = member(path, field);
-    items
-        .map(|(index, item)| (format!("{path}[{index}]"), item))
-        .collect()
-}
-
-/// The path of a member; the object itself has the path "".
-fn member(path: &str, field: &str) -> String {
-    let dot = if path.is_empty() { "" } else { "." };
-    format!("{path}{dot}{field}")
-}
-
-/// Adds an error if the field is set to any other value than these.
-pub(super) fn one_of(
-    object: &Value,
-    path: &str,
-    field: &str,
-    allowed: &[&str],
-    causes: &mut Causes,
-) {
-    let value = &object[field];
-    if !value.is_null() && !allowed.iter().any(|one| value == one) {
-        causes.not_supported(member(path, field), value, allowed);
-    }
-}
 
 /// Requires a name that is a DNS label and differs from those in `seen`.
 fn unique_label(item: &Value, path: &str, seen: &mut BTreeSet<String>, causes: &mut Causes) {

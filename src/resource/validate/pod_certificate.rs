@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use super::pod::{each, one_of};
+use super::fields::{each, one_of};
 use super::{Causes, annotations, at_most, certificates};
 use crate::resource::pod_certificate::carrier::MARK;
 use crate::resource::schema::json::filled_text;

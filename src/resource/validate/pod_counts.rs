@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
-use super::pod::each;
+use super::fields::each;
 use super::{Causes, at_most as check_count};
 
 /// Maximum containers in each of a pod's two lists. Each needs at least one process, plus another one of the container

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::pod::each;
+use super::fields::each;
 use super::{Causes, address, complain};
 use crate::resource::request::names;
 

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::Causes;
-use super::pod::one_of;
+use super::fields::one_of;
 use crate::resource::kinds::priority_class::SYSTEM_CLASSES;
 
 /// The highest priority that a user may define, as in Kubernetes.

@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use serde_json::{Map, Value, json};
 
 use super::container::{port_number, port_number_or_name};
-use super::pod::{each, one_of};
+use super::fields::{each, one_of};
 use super::{Causes, address, at_most, complain, labels};
 use crate::resource::defaults::service::{has_health_check, is_reached_from_outside};
 use crate::resource::limits::SELECTOR_REQUIREMENTS_MAX;

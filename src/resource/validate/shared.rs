@@ -4,7 +4,7 @@ use serde_json::Value;
 
 use super::Causes;
 use super::container;
-use super::pod::each;
+use super::fields::each;
 use crate::resource::admission::quota::text;
 use crate::resource::cache::pods::{Part, is_shared};
 use crate::resource::defaults::shared::of_containers;

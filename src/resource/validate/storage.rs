@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::Causes;
-use super::pod::{each, one_of};
+use super::fields::{each, one_of};
 use crate::resource::cache::storage::{
     ENFORCED, FOLLOW, LOCAL_PATH, NODE_LOST, RECREATE_EMPTY, SIZE, WAIT,
 };

@@ -5,7 +5,7 @@ use serde_json::Value;
 
 use super::Causes;
 use super::container::no_long_path;
-use super::pod::{each, one_of};
+use super::fields::{each, one_of};
 
 /// Maximum file mode. The decimal number 600 is larger; its author meant 0600.
 const MODE_MAX: i64 = 0o777;

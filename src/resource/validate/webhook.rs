@@ -7,7 +7,7 @@ use url::Url;
 
 use super::Causes;
 use super::container::port_number;
-use super::pod::{each, one_of};
+use super::fields::{each, one_of};
 use crate::resource::outside::decoded;
 use crate::resource::request::names;
 use crate::resource::schema::json::{filled_text, is_filled};

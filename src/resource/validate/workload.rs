@@ -2,8 +2,8 @@
 
 use serde_json::{Value, json};
 
+use super::fields::{each, one_of};
 use super::pod;
-use super::pod::one_of;
 use super::{Causes, annotations, complain, labels, non_negative};
 use crate::resource::cache::templates::HASH_LABEL;
 use crate::resource::request::names;
@@ -116,7 +116,7 @@ pub(crate) fn stateful_set(object: &Value, causes: &mut Causes) {
     for field in ["whenDeleted", "whenScaled"] {
         one_of(retention, path, field, &["Retain", "Delete"], causes);
     }
-    for (path, claim) in pod::each(spec, "spec", "volumeClaimTemplates") {
+    for (path, claim) in each(spec, "spec", "volumeClaimTemplates") {
         let name = claim["metadata"]["name"].as_str().unwrap_or_default();
         if name.is_empty() {
             causes.required(format!("{path}.metadata.name"), "");
