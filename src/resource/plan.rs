@@ -5,7 +5,8 @@
 //! the revision of its namespace, so an object can never appear in a namespace that is absent or terminating at the
 //! commit.
 //!
-//! `metadata.managedFields` is stored only for objects to which somebody applied a configuration (`apply.rs`).
+//! `metadata.managedFields` is stored only for objects to which somebody applied a configuration
+//! (`managed_fields.rs`).
 
 use std::cell::{Cell, OnceCell, RefCell};
 
@@ -34,6 +35,7 @@ mod apply;
 mod certificates;
 mod claims;
 pub mod codec;
+mod conditions;
 mod conversion;
 mod create;
 mod decode;
@@ -41,6 +43,7 @@ mod definitions;
 mod delete;
 mod escalation;
 mod eviction;
+mod managed_fields;
 mod patch;
 mod pod_range;
 mod policies;
@@ -49,6 +52,7 @@ mod read_by_all;
 mod registration;
 mod resize;
 mod runtime_class;
+mod subresource_steps;
 mod subresources;
 #[cfg(test)]
 mod tests;

@@ -1,13 +1,14 @@
-//! Server-side apply requests, and what all other writes do to the owners of fields. The rules are in `resource/apply`.
+//! Server-side apply requests. The rules are in `resource/apply`.
 
 use serde_json::Value;
 
-use super::super::apply::{self, Conflict, Form, Managers, Set, Writer};
+use super::super::apply::{self, Conflict, Form, Managers, Set};
 use super::super::request::{Plan, Stamp, Status};
 use super::super::schema::document;
 use super::super::schema::json::{filled_text, remove};
 use super::super::validate::Causes;
-use super::decode::{Decoded, Managed};
+use super::decode::{Decoded, Managed, unfit};
+use super::managed_fields::writer;
 use super::update::{expect_current, replace};
 use super::{Job, Stored, create};
 use crate::resource::rbac::{Access, Policy};
@@ -137,71 +138,6 @@ fn config(job: &Job<'_>, body: &Value) -> Result<Value, Status> {
         }
     }
     Ok(config)
-}
-
-/// The refusal of a configuration that does not fit its type. Kubernetes says the same with the code 500.
-pub(super) fn unfit(job: &Job<'_>, why: &str) -> Status {
-    let (namespace, name) = (
-        job.namespace().unwrap_or_default(),
-        job.name().unwrap_or_default(),
-    );
-    let (version, kind) = (job.kind.api_version(), job.kind.kind);
-    Status::bad_request(format!(
-        "failed to create typed patch object ({namespace}/{name}; {version}, Kind={kind}): {why}"
-    ))
-}
-
-/// Notes in an updated object who owns its fields now. Only objects to which a configuration was applied have owners.
-pub(super) fn note(
-    job: &Job<'_>,
-    object: &mut Value,
-    current: &Value,
-    managed: Managed,
-    now: jiff::Timestamp,
-) {
-    let stored = &current["metadata"]["managedFields"];
-    let managers = match managed {
-        Managed::Applied(fields) => {
-            set_owners(object, fields);
-            return;
-        }
-        _ if stored.is_null() => return,
-        // An empty list means the same as none; `[{}]` removes all owners.
-        Managed::Sent(fields) if fields.as_array().is_some_and(|list| !list.is_empty()) => {
-            Managers::read(&fields)
-        }
-        _ => Managers::read(stored),
-    };
-    if managers.is_empty() {
-        return;
-    }
-    let mut managers = managers;
-    let api_version = job.kind.api_version();
-    managers.update(
-        current,
-        object,
-        Form::of(job.kind),
-        writer(job, &api_version, now),
-    );
-    set_owners(object, managers.to_json());
-}
-
-/// Writes who owns the fields of an object. Without owners it has no list, as after an update.
-pub(super) fn set_owners(object: &mut Value, owners: Value) {
-    if owners.as_array().is_none_or(Vec::is_empty) {
-        remove(&mut object["metadata"], "managedFields");
-    } else {
-        object["metadata"]["managedFields"] = owners;
-    }
-}
-
-fn writer<'a>(job: &'a Job<'_>, api_version: &'a str, now: jiff::Timestamp) -> Writer<'a> {
-    Writer {
-        manager: &job.request.options.field_manager,
-        api_version,
-        subresource: job.request.subresource.as_deref().unwrap_or_default(),
-        now,
-    }
 }
 
 fn conflict(conflicts: &[Conflict]) -> Status {

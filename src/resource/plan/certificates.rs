@@ -1,14 +1,12 @@
 //! Checks the roles in the life of a certificate: a request names its sender, some users approve it, others sign it,
 //! and others say whom to trust. Kubernetes' admission plug-ins of these names check the same.
 
-use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use super::super::kinds::certificates::GROUP;
-use super::super::request::time;
-use super::super::request::{Plan, Status};
+use super::super::request::Status;
 use super::super::schema::json::{carry, filled_text, remove};
-use super::{Job, subresources};
+use super::Job;
 use crate::resource::rbac::{Access, Policy};
 
 /// The conditions that an approver sets. The third one, `Failed`, is set by the signer.
@@ -46,36 +44,6 @@ pub(super) fn attests(job: &Job<'_>, bundle: &Value) -> Result<(), Status> {
         }
         _ => Ok(()),
     }
-}
-
-/// Changes only the conditions of a request.
-pub(super) fn approval(job: &Job<'_>, now: Timestamp) -> Result<Plan, Status> {
-    let stored = job.load()?;
-    let (decoded, conditional) = subresources::body(job, &stored, now)?;
-    let signer = stored.object["spec"]["signerName"].as_str();
-    may(job, job.name()?, "approve", signer.unwrap_or_default())?;
-    let mut object = stored.object.clone();
-    let (before, mut conditions) = (
-        stored.object["status"]["conditions"].clone(),
-        decoded.object["status"]["conditions"].clone(),
-    );
-    for condition in conditions.as_array_mut().into_iter().flatten() {
-        for field in ["lastTransitionTime", "lastUpdateTime"] {
-            if condition[field].is_null() {
-                condition[field] = time::text(now).into();
-            }
-        }
-    }
-    keeps(job, &before, &conditions, &["Approved", "Denied", "Failed"])?;
-    if conditions.is_null() {
-        remove(&mut object["status"], "conditions");
-    } else {
-        object["status"]["conditions"] = conditions;
-    }
-    subresources::refuse_new_faults(job, &stored.object, &object)?;
-    let mut plan = job.put(stored, &object, conditional)?;
-    plan.reply.warnings = decoded.warnings;
-    Ok(plan)
 }
 
 /// Checks a status that a signer writes. It must leave the approvers' decisions as they are.
@@ -118,7 +86,12 @@ fn decides_nothing(before: &Value, now: &mut Value) {
 }
 
 /// What was decided cannot be taken back.
-fn keeps(job: &Job<'_>, before: &Value, now: &Value, types: &[&str]) -> Result<(), Status> {
+pub(super) fn keeps(
+    job: &Job<'_>,
+    before: &Value,
+    now: &Value,
+    types: &[&str],
+) -> Result<(), Status> {
     let has = |conditions: &Value, kind: &str| {
         let mut conditions = conditions.as_array().into_iter().flatten();
         conditions.any(|one| one["type"] == kind)
@@ -132,7 +105,7 @@ fn keeps(job: &Job<'_>, before: &Value, now: &Value, types: &[&str]) -> Result<(
 }
 
 /// The right to do something in the name of a signer: one for itself, or one for all of its domain.
-fn may(job: &Job<'_>, name: &str, verb: &str, signer: &str) -> Result<(), Status> {
+pub(super) fn may(job: &Job<'_>, name: &str, verb: &str, signer: &str) -> Result<(), Status> {
     let Some(user) = job.limited_user() else {
         return Ok(());
     };

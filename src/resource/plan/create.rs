@@ -69,7 +69,7 @@ pub(super) fn create(
     let given = pod_range::give(job, &mut object);
     definitions::establish(job, &mut object, stamp.now);
     if let Managed::Applied(fields) = decoded.managed {
-        super::apply::set_owners(&mut object, fields);
+        super::managed_fields::set_owners(&mut object, fields);
     }
     let value = codec::encode(&object);
     super::bounded(value.len(), super::OBJECT_BYTES_MAX)?;

@@ -113,7 +113,7 @@ impl Job<'_> {
         {
             Some(path) => {
                 let why = format!(".{path}: field not declared in schema");
-                Err(super::apply::unfit(self, &why))
+                Err(unfit(self, &why))
             }
             None => Ok(config),
         }
@@ -394,4 +394,16 @@ pub(super) fn claimed_revision<'a>(
         return Err(Status::invalid(kind, name, &causes));
     }
     Ok(Some(text))
+}
+
+/// The refusal of a configuration that does not fit its type. Kubernetes says the same with the code 500.
+pub(super) fn unfit(job: &Job<'_>, why: &str) -> Status {
+    let (namespace, name) = (
+        job.namespace().unwrap_or_default(),
+        job.name().unwrap_or_default(),
+    );
+    let (version, kind) = (job.kind.api_version(), job.kind.kind);
+    Status::bad_request(format!(
+        "failed to create typed patch object ({namespace}/{name}; {version}, Kind={kind}): {why}"
+    ))
 }

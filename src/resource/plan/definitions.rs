@@ -11,7 +11,7 @@ use super::super::custom;
 use super::super::request::Status;
 use super::super::request::time;
 use super::Job;
-use super::subresources::set_condition;
+use super::conditions::set_condition;
 use crate::store::Compare;
 
 /// The finalizer that keeps a definition until all objects of its kind are gone, as in Kubernetes.

@@ -15,9 +15,9 @@ use super::super::validate::Causes;
 use super::Job;
 use super::allocation;
 use super::codec;
+use super::conditions::mark_evicted;
 use super::conversion;
 use super::definitions;
-use super::eviction;
 use super::update::is_held;
 use super::webhooks;
 use crate::store::{Compare, Operation, Revision, Transaction};
@@ -233,7 +233,7 @@ fn removal(job: &Job<'_>, object: &Value, deletion: &Deletion, now: Timestamp) -
         definitions::keep_until_empty(&mut marked, now);
     }
     if job.request.subresource.as_deref() == Some("eviction") {
-        eviction::mark(&mut marked, now);
+        mark_evicted(&mut marked, now);
     }
     let already = !object["metadata"]["deletionTimestamp"].is_null();
     let grace = if job.kind.kind == "Pod" {

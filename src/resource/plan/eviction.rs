@@ -6,7 +6,7 @@ use super::super::kinds::registry;
 use super::super::request::time;
 use super::super::request::{Deletion, Plan, Stamp, Status};
 use super::super::selector::Labels;
-use super::subresources::{created, posted, set_condition, typed};
+use super::subresource_steps::{created, posted, typed};
 use super::{Job, Stored, codec, delete, join};
 use crate::store::{Compare, Operation};
 
@@ -28,18 +28,6 @@ pub(super) fn plan(job: &Job<'_>, body: &Value, stamp: &Stamp<'_>) -> Result<Pla
     join(&mut plan.transactions, paid);
     created(&mut plan);
     Ok(plan)
-}
-
-/// Notes on a pod that it is evicted, and does not end by its own fault.
-pub(super) fn mark(pod: &mut Value, stamp: jiff::Timestamp) {
-    let condition = json!({
-        "type": "DisruptionTarget",
-        "status": "True",
-        "reason": "EvictionByEvictionAPI",
-        "message": "Eviction API: evicting",
-        "lastTransitionTime": time::text(stamp),
-    });
-    set_condition(&mut pod["status"], condition);
 }
 
 /// Takes one disruption from the pod's budget, if it has one. Pods that do not run, or are already being deleted, need none.

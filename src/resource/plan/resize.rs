@@ -7,7 +7,7 @@ use super::super::defaults::pod::quality_of_service;
 use super::super::request::{Plan, Stamp, Status};
 use super::super::schema::json::{carry, items};
 use super::super::validate::Causes;
-use super::subresources::{body, put_spec};
+use super::subresource_steps::{body, put_spec};
 use super::{Job, webhooks};
 
 /// The only resources that a running container can get more or less of.

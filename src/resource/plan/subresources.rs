@@ -1,27 +1,27 @@
-//! Writes to subresources: status, scale, binding, finalize. Evictions are in `eviction.rs`.
+//! Writes to subresources: status, approval, ephemeral containers, scale, binding and finalize.
+//!
+//! Evictions are in `eviction.rs`, and the resizing of pods is in `resize.rs`.
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use super::super::kinds::registry::Row;
 use super::super::request::time;
-use super::super::request::{PatchType, Plan, Stamp, Status, Verb};
-use super::super::schema;
-use super::super::schema::json::{carry, filled_text, is_filled};
+use super::super::request::{Plan, Stamp, Status, Verb};
+use super::super::schema::json::{carry, filled_text, is_filled, remove};
 use super::super::selector;
 use super::super::validate::{Causes, non_negative};
 use super::codec;
-use super::decode::{self, Decoded, Wanted};
-use super::update::{count_generation, expect_current, must_have_read, put_or_remove};
-use super::{
-    Job, Stored, admission, apply, certificates, create, eviction, patch, resize,
-    unsupported_fields, webhooks,
-};
+use super::conditions::set_condition;
+use super::decode::{self, Wanted};
+use super::subresource_steps::{body, created, posted, put_spec, refuse_new_faults, typed};
+use super::update::{count_generation, expect_current, put_or_remove};
+use super::{Job, certificates, create, eviction, managed_fields, patch, resize, webhooks};
 
 pub(super) fn plan(job: &Job<'_>, name: &str, stamp: &mut Stamp<'_>) -> Result<Plan, Status> {
     match (name, &job.request.verb) {
         ("status", _) => status(job, stamp.now),
-        ("approval", _) => certificates::approval(job, stamp.now),
+        ("approval", _) => approval(job, stamp.now),
         ("scale", _) => scale(job),
         ("ephemeralcontainers", _) => ephemeral_containers(job, stamp),
         ("resize", _) => resize::plan(job, stamp),
@@ -30,31 +30,6 @@ pub(super) fn plan(job: &Job<'_>, name: &str, stamp: &mut Stamp<'_>) -> Result<P
         ("eviction", Verb::Create(body)) => eviction::plan(job, body, stamp),
         _ => Err(Status::method_not_allowed()),
     }
-}
-
-/// The body of a PUT or PATCH as an object of the job's kind, and whether it requires a certain revision.
-pub(super) fn body(
-    job: &Job<'_>,
-    stored: &Stored,
-    now: Timestamp,
-) -> Result<(Decoded, bool), Status> {
-    let (mut decoded, conditional) = match &job.request.verb {
-        Verb::Patch(PatchType::Apply, body) => {
-            (apply::merged(job, stored, body, now)?, Some(false))
-        }
-        Verb::Update(body) => (job.decode(body)?, None),
-        Verb::Patch(how, body) => {
-            let decoded = patch::decoded(job, stored, *how, body)?;
-            (decoded, Some(patch::is_conditional(*how, body)))
-        }
-        _ => return Err(Status::method_not_allowed()),
-    };
-    job.match_path(&mut decoded.object)?;
-    let named = expect_current(job, stored, &decoded.object)?;
-    if matches!(job.request.verb, Verb::Update(_)) {
-        must_have_read(job, named)?;
-    }
-    Ok((decoded, conditional.unwrap_or(named)))
 }
 
 /// Changes only the status.
@@ -87,7 +62,37 @@ fn status(job: &Job<'_>, now: Timestamp) -> Result<Plan, Status> {
     }
     // What the control plane writes itself is not noted: it changes often, and has one writer.
     if !job.request.is_own() {
-        apply::note(job, &mut object, current, decoded.managed.of_part(), now);
+        managed_fields::note(job, &mut object, current, decoded.managed.of_part(), now);
+    }
+    refuse_new_faults(job, &stored.object, &object)?;
+    let mut plan = job.put(stored, &object, conditional)?;
+    plan.reply.warnings = decoded.warnings;
+    Ok(plan)
+}
+
+/// Changes only the conditions of a certificate request.
+fn approval(job: &Job<'_>, now: Timestamp) -> Result<Plan, Status> {
+    let stored = job.load()?;
+    let (decoded, conditional) = body(job, &stored, now)?;
+    let signer = stored.object["spec"]["signerName"].as_str();
+    certificates::may(job, job.name()?, "approve", signer.unwrap_or_default())?;
+    let mut object = stored.object.clone();
+    let (before, mut conditions) = (
+        stored.object["status"]["conditions"].clone(),
+        decoded.object["status"]["conditions"].clone(),
+    );
+    for condition in conditions.as_array_mut().into_iter().flatten() {
+        for field in ["lastTransitionTime", "lastUpdateTime"] {
+            if condition[field].is_null() {
+                condition[field] = time::text(now).into();
+            }
+        }
+    }
+    certificates::keeps(job, &before, &conditions, &["Approved", "Denied", "Failed"])?;
+    if conditions.is_null() {
+        remove(&mut object["status"], "conditions");
+    } else {
+        object["status"]["conditions"] = conditions;
     }
     refuse_new_faults(job, &stored.object, &object)?;
     let mut plan = job.put(stored, &object, conditional)?;
@@ -126,54 +131,6 @@ fn ephemeral_containers(job: &Job<'_>, stamp: &Stamp<'_>) -> Result<Plan, Status
         }
     }
     put_spec(job, stored, object, sent, &mut causes, stamp)
-}
-
-/// Stores a pod whose spec a subresource has changed, if nothing is wrong with it. `sent` is what [`body`] has returned.
-pub(super) fn put_spec(
-    job: &Job<'_>,
-    stored: Stored,
-    mut object: Value,
-    sent: (Decoded, bool),
-    causes: &mut Causes,
-    stamp: &Stamp<'_>,
-) -> Result<Plan, Status> {
-    let (decoded, conditional) = sent;
-    let ignored = unsupported_fields::check(job.kind, &object, Some(&stored.object), causes);
-    if !causes.is_empty() {
-        return Err(Status::invalid(job.kind, job.name()?, causes));
-    }
-    // A privileged container that is added later could take over the node like any other one.
-    let admitted = admission::admit(job, &object, Some(&stored.object), stamp)?;
-    count_generation(job, &mut object, &stored.object);
-    let mut plan = job.put(stored, &object, conditional)?;
-    plan.reply.warnings = decoded.warnings;
-    plan.reply.warnings.extend(ignored);
-    let warnings = admitted.join(job, &mut plan.transactions);
-    plan.reply.warnings.extend(warnings);
-    Ok(plan)
-}
-
-/// Refuses what breaks a rule that the stored object keeps. The control plane's own writes are not checked.
-pub(super) fn refuse_new_faults(
-    job: &Job<'_>,
-    stored: &Value,
-    object: &Value,
-) -> Result<(), Status> {
-    if job.request.is_own() {
-        return Ok(());
-    }
-    // A custom resource's rules may compare with the stored object, and tell old faults from new ones themselves.
-    let before = job.kind.rules.custom.map(|_| stored);
-    let faults = |object: &Value| {
-        let mut causes = Causes::default();
-        job.check_object(object, before, &mut causes);
-        causes
-    };
-    let now = faults(object);
-    if now.is_empty() || before.is_none() && now == faults(stored) {
-        return Ok(());
-    }
-    Err(Status::invalid(job.kind, job.name()?, &now))
 }
 
 /// Changes only a namespace's finalizers. When the last is removed, the namespace is deleted.
@@ -328,46 +285,4 @@ fn binding(job: &Job<'_>, body: &Value, stamp: &Stamp<'_>) -> Result<Plan, Statu
     let mut plan = job.put(stored, &object, conditional)?;
     created(&mut plan);
     Ok(plan)
-}
-
-/// Sets a condition in a status, and replaces the one with the same type.
-pub(super) fn set_condition(status: &mut Value, condition: Value) {
-    let mut conditions = status["conditions"].as_array().cloned().unwrap_or_default();
-    conditions.retain(|other| other["type"] != condition["type"]);
-    conditions.push(condition);
-    status["conditions"] = conditions.into();
-}
-
-pub(super) fn typed(
-    job: &Job<'_>,
-    body: &Value,
-    api_version: &str,
-    kind: &str,
-) -> Result<Decoded, Status> {
-    let wanted = Wanted { api_version, kind };
-    debug_assert!(
-        schema::root(api_version, kind).is_some(),
-        "{kind} is in the schema"
-    );
-    decode::decode(body, &wanted, &job.request.options.field_validation)
-}
-
-/// Lets webhooks change and judge an object that is posted to a subresource.
-pub(super) fn posted(job: &Job<'_>, object: Value) -> Result<Value, Status> {
-    let [api_version, kind] = ["apiVersion", "kind"].map(|field| object[field].clone());
-    webhooks::admit_part(job, object, &Value::Null, &mut |patched| {
-        let wanted = Wanted {
-            api_version: api_version.as_str().unwrap_or_default(),
-            kind: kind.as_str().unwrap_or_default(),
-        };
-        Ok(decode::decode(patched, &wanted, "Ignore")?.object)
-    })
-}
-
-/// The answer to a POST that creates no object of its own.
-pub(super) fn created(plan: &mut Plan) {
-    let body = json!({"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Success", "code": 201});
-    plan.reply.code = 201;
-    plan.reply.object = body.to_string().into();
-    plan.reply.splice = None;
 }

@@ -12,8 +12,8 @@ use super::decode::{Decoded, claimed_revision};
 use super::escalation;
 use super::unsupported_fields;
 use super::{
-    Job, Stored, admission, allocation, apply, certificates, claims, definitions, pod_range,
-    registration, webhooks,
+    Job, Stored, admission, allocation, certificates, claims, definitions, managed_fields,
+    pod_range, registration, webhooks,
 };
 
 /// Metadata that clients cannot change.
@@ -111,7 +111,7 @@ pub(super) fn replace(
     warnings.extend(kept);
     let given = pod_range::give(job, &mut object);
     definitions::establish(job, &mut object, stamp.now);
-    apply::note(job, &mut object, current, decoded.managed, stamp.now);
+    managed_fields::note(job, &mut object, current, decoded.managed, stamp.now);
     let mut plan = put_or_remove(job, stored, &object, conditional)?;
     super::join(&mut plan.transactions, given);
     // A removed object has given everything back.

@@ -1,0 +1,25 @@
+//! Sets conditions in the status of an object.
+
+use serde_json::{Value, json};
+
+use super::super::request::time;
+
+/// Sets a condition in a status, and replaces the one with the same type.
+pub(super) fn set_condition(status: &mut Value, condition: Value) {
+    let mut conditions = status["conditions"].as_array().cloned().unwrap_or_default();
+    conditions.retain(|other| other["type"] != condition["type"]);
+    conditions.push(condition);
+    status["conditions"] = conditions.into();
+}
+
+/// Notes on a pod that it is evicted, and does not end by its own fault.
+pub(super) fn mark_evicted(pod: &mut Value, stamp: jiff::Timestamp) {
+    let condition = json!({
+        "type": "DisruptionTarget",
+        "status": "True",
+        "reason": "EvictionByEvictionAPI",
+        "message": "Eviction API: evicting",
+        "lastTransitionTime": time::text(stamp),
+    });
+    set_condition(&mut pod["status"], condition);
+}

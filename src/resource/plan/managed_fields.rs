@@ -1,0 +1,66 @@
+//! Updates `metadata.managedFields`, the record of which field manager owns which field, after a write.
+
+use serde_json::Value;
+
+use super::super::apply::{Form, Managers, Writer};
+use super::super::schema::json::remove;
+use super::Job;
+use super::decode::Managed;
+
+/// Notes in an updated object who owns its fields now. Only objects to which a configuration was applied have owners.
+pub(super) fn note(
+    job: &Job<'_>,
+    object: &mut Value,
+    current: &Value,
+    managed: Managed,
+    now: jiff::Timestamp,
+) {
+    let stored = &current["metadata"]["managedFields"];
+    let managers = match managed {
+        Managed::Applied(fields) => {
+            set_owners(object, fields);
+            return;
+        }
+        _ if stored.is_null() => return,
+        // An empty list means the same as none; `[{}]` removes all owners.
+        Managed::Sent(fields) if fields.as_array().is_some_and(|list| !list.is_empty()) => {
+            Managers::read(&fields)
+        }
+        _ => Managers::read(stored),
+    };
+    if managers.is_empty() {
+        return;
+    }
+    let mut managers = managers;
+    let api_version = job.kind.api_version();
+    managers.update(
+        current,
+        object,
+        Form::of(job.kind),
+        writer(job, &api_version, now),
+    );
+    set_owners(object, managers.to_json());
+}
+
+/// Writes who owns the fields of an object. Without owners it has no list, as after an update.
+pub(super) fn set_owners(object: &mut Value, owners: Value) {
+    if owners.as_array().is_none_or(Vec::is_empty) {
+        remove(&mut object["metadata"], "managedFields");
+    } else {
+        object["metadata"]["managedFields"] = owners;
+    }
+}
+
+/// The field manager of the job's request.
+pub(super) fn writer<'a>(
+    job: &'a Job<'_>,
+    api_version: &'a str,
+    now: jiff::Timestamp,
+) -> Writer<'a> {
+    Writer {
+        manager: &job.request.options.field_manager,
+        api_version,
+        subresource: job.request.subresource.as_deref().unwrap_or_default(),
+        now,
+    }
+}

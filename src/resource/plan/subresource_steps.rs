@@ -1,0 +1,118 @@
+//! The steps that writes to different subresources share: decode the body, validate the result, build the reply.
+
+use jiff::Timestamp;
+use serde_json::{Value, json};
+
+use super::super::request::{PatchType, Plan, Stamp, Status, Verb};
+use super::super::schema;
+use super::super::validate::Causes;
+use super::decode::{self, Decoded, Wanted};
+use super::update::{count_generation, expect_current, must_have_read};
+use super::{Job, Stored, admission, apply, patch, unsupported_fields, webhooks};
+
+/// The body of a PUT or PATCH as an object of the job's kind, and whether it requires a certain revision.
+pub(super) fn body(
+    job: &Job<'_>,
+    stored: &Stored,
+    now: Timestamp,
+) -> Result<(Decoded, bool), Status> {
+    let (mut decoded, conditional) = match &job.request.verb {
+        Verb::Patch(PatchType::Apply, body) => {
+            (apply::merged(job, stored, body, now)?, Some(false))
+        }
+        Verb::Update(body) => (job.decode(body)?, None),
+        Verb::Patch(how, body) => {
+            let decoded = patch::decoded(job, stored, *how, body)?;
+            (decoded, Some(patch::is_conditional(*how, body)))
+        }
+        _ => return Err(Status::method_not_allowed()),
+    };
+    job.match_path(&mut decoded.object)?;
+    let named = expect_current(job, stored, &decoded.object)?;
+    if matches!(job.request.verb, Verb::Update(_)) {
+        must_have_read(job, named)?;
+    }
+    Ok((decoded, conditional.unwrap_or(named)))
+}
+
+/// Stores a pod whose spec a subresource has changed, if nothing is wrong with it. `sent` is what [`body`] has returned.
+pub(super) fn put_spec(
+    job: &Job<'_>,
+    stored: Stored,
+    mut object: Value,
+    sent: (Decoded, bool),
+    causes: &mut Causes,
+    stamp: &Stamp<'_>,
+) -> Result<Plan, Status> {
+    let (decoded, conditional) = sent;
+    let ignored = unsupported_fields::check(job.kind, &object, Some(&stored.object), causes);
+    if !causes.is_empty() {
+        return Err(Status::invalid(job.kind, job.name()?, causes));
+    }
+    // A privileged container that is added later could take over the node like any other one.
+    let admitted = admission::admit(job, &object, Some(&stored.object), stamp)?;
+    count_generation(job, &mut object, &stored.object);
+    let mut plan = job.put(stored, &object, conditional)?;
+    plan.reply.warnings = decoded.warnings;
+    plan.reply.warnings.extend(ignored);
+    let warnings = admitted.join(job, &mut plan.transactions);
+    plan.reply.warnings.extend(warnings);
+    Ok(plan)
+}
+
+/// Refuses what breaks a rule that the stored object keeps. The control plane's own writes are not checked.
+pub(super) fn refuse_new_faults(
+    job: &Job<'_>,
+    stored: &Value,
+    object: &Value,
+) -> Result<(), Status> {
+    if job.request.is_own() {
+        return Ok(());
+    }
+    // A custom resource's rules may compare with the stored object, and tell old faults from new ones themselves.
+    let before = job.kind.rules.custom.map(|_| stored);
+    let faults = |object: &Value| {
+        let mut causes = Causes::default();
+        job.check_object(object, before, &mut causes);
+        causes
+    };
+    let now = faults(object);
+    if now.is_empty() || before.is_none() && now == faults(stored) {
+        return Ok(());
+    }
+    Err(Status::invalid(job.kind, job.name()?, &now))
+}
+
+pub(super) fn typed(
+    job: &Job<'_>,
+    body: &Value,
+    api_version: &str,
+    kind: &str,
+) -> Result<Decoded, Status> {
+    let wanted = Wanted { api_version, kind };
+    debug_assert!(
+        schema::root(api_version, kind).is_some(),
+        "{kind} is in the schema"
+    );
+    decode::decode(body, &wanted, &job.request.options.field_validation)
+}
+
+/// Lets webhooks change and judge an object that is posted to a subresource.
+pub(super) fn posted(job: &Job<'_>, object: Value) -> Result<Value, Status> {
+    let [api_version, kind] = ["apiVersion", "kind"].map(|field| object[field].clone());
+    webhooks::admit_part(job, object, &Value::Null, &mut |patched| {
+        let wanted = Wanted {
+            api_version: api_version.as_str().unwrap_or_default(),
+            kind: kind.as_str().unwrap_or_default(),
+        };
+        Ok(decode::decode(patched, &wanted, "Ignore")?.object)
+    })
+}
+
+/// The answer to a POST that creates no object of its own.
+pub(super) fn created(plan: &mut Plan) {
+    let body = json!({"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Success", "code": 201});
+    plan.reply.code = 201;
+    plan.reply.object = body.to_string().into();
+    plan.reply.splice = None;
+}
