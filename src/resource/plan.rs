@@ -33,6 +33,7 @@ mod admission;
 mod allocation;
 mod apply;
 mod certificates;
+mod change;
 mod claims;
 pub mod codec;
 mod conditions;

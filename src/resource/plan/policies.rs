@@ -4,7 +4,7 @@
 use serde_json::{Value, json};
 
 use super::Job;
-use super::webhooks::Change;
+use super::change::Change;
 use crate::resource::apply::{Form, merge};
 use crate::resource::kinds::registry::{AnyKind, Row};
 use crate::resource::patch;

@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 
+use super::change::Change;
 use super::{Job, conversion, policies as rules};
 use crate::resource::kinds::registry::{AnyKind, Row};
 use crate::resource::outside::Question;
@@ -39,31 +40,6 @@ impl Status {
     /// Whether a write was planned without answers that it needs.
     pub fn is_unheard(&self) -> bool {
         self.message == UNHEARD
-    }
-}
-
-/// What happens to an object. It is null after its deletion, and what was before is null for a new one.
-#[derive(Clone, Copy)]
-pub(super) struct Change<'a> {
-    pub operation: &'static str,
-    pub name: &'a str,
-    pub object: &'a Value,
-    pub before: &'a Value,
-}
-
-impl<'a> Change<'a> {
-    pub(super) fn of(object: &'a Value, before: &'a Value) -> Self {
-        let shown = if object.is_null() { before } else { object };
-        Self {
-            operation: match (object.is_null(), before.is_null()) {
-                (true, _) => "DELETE",
-                (_, true) => "CREATE",
-                _ => "UPDATE",
-            },
-            name: shown["metadata"]["name"].as_str().unwrap_or_default(),
-            object,
-            before,
-        }
     }
 }
 
