@@ -15,7 +15,7 @@ pub(crate) fn of(spec: &PodSpec) -> Option<&NodeAffinity> {
     spec.affinity.as_ref()?.node_affinity.as_ref()
 }
 
-/// The number of requirements and values in it. Each is checked for every node.
+/// The number of requirements and values in a pod's node affinity. Each is checked for every node.
 pub(crate) fn size(spec: &PodSpec) -> usize {
     let preferred = preferred(spec).iter().map(|term| &term.preference);
     let requirements = |term: &NodeSelectorTerm| {
@@ -29,7 +29,7 @@ pub(crate) fn size(spec: &PodSpec) -> usize {
     terms.map(|term| 1 + requirements(term)).sum()
 }
 
-/// The names of the only nodes that the pod accepts, if its affinity names them. That of a DaemonSet's pod does.
+/// The names of the only nodes that the pod accepts, if its affinity selects nodes by name, as for a DaemonSet's pod.
 pub(super) fn named(pod: &Pod) -> Option<BTreeSet<&str>> {
     let terms = required_terms(pod.spec.as_ref()?)?;
     let named = terms.iter().map(|term| {

@@ -1,7 +1,7 @@
 //! [`Candidates`] finds the best node for each pod of a class.
 //!
-//! Nodes are checked only as far as needed. They lie in groups (see `topology_map.rs`), of which each has a heap of the nodes that
-//! were found possible, the best first. So a pod costs a look at each group, and not at each node.
+//! Nodes are checked lazily. They are divided into groups (see `topology_map.rs`), and each group has a heap of the
+//! feasible nodes found so far, with the best on top. So placing a pod takes one step per group, not one per node.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
@@ -17,18 +17,18 @@ use super::reason::Reason;
 use super::scores::{Cost, add_place, cost};
 use super::work::weight;
 
-/// A node that can run the class's next pod, as far as that does not depend on the pods placed before.
+/// A node that passes the filters for the class's next pod. Rules that depend on earlier placements are checked later.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Candidate {
-    /// Without what its group costs.
+    /// The node's own cost, without the cost of its group.
     cost: Cost,
     tie: u32,
     node: usize,
-    /// It counts only if it is the node's latest.
+    /// A sequence number. Only the latest candidate of a node is valid.
     number: u32,
 }
 
-/// What a search may read, and how far it goes.
+/// The inputs of a search, and the counter of its work.
 pub(super) struct Search<'a, 'b> {
     pub(super) wanted: Wanted<'a>,
     pub(super) cluster: &'a Cluster,
@@ -41,30 +41,30 @@ pub(super) struct Search<'a, 'b> {
 #[derive(Default)]
 struct Group {
     best: BinaryHeap<Reverse<Candidate>>,
-    /// How many of its nodes were checked.
+    /// The number of nodes in this group that were checked.
     seen: usize,
 }
 
-/// Nodes for the pods of one class.
+/// The feasible nodes for the pods of one class.
 pub(super) struct Candidates {
     groups: Vec<Group>,
-    /// Nodes with too many pods for a topology spread constraint, by its number and by how many pods its emptiest domain must
-    /// have before they are possible.
+    /// Nodes that have too many pods for a topology spread constraint. The key is the constraint's index, and the
+    /// number of pods that its emptiest domain must reach before these nodes become feasible.
     parked: BTreeMap<(usize, i64), Vec<Candidate>>,
-    /// The number of each node's latest candidate.
+    /// The sequence number of each node's latest candidate.
     latest: Vec<u32>,
     count: u32,
-    /// With which node each group begins.
+    /// The position in each group at which the search starts.
     first: usize,
-    /// How many possible nodes are found at a time in a group.
+    /// How many feasible nodes to find in a group before pausing the search there.
     at_a_time: usize,
     /// The cost of one check.
     weight: usize,
 }
 
 impl Candidates {
-    /// Begins a search that compares this many nodes, or all if there are not many more. In each group it begins with the node
-    /// of this number.
+    /// Starts a search that compares `enough` nodes, or all nodes if there are not many more. In each group it starts
+    /// at the position `first`.
     pub(super) fn new(search: &mut Search<'_, '_>, enough: usize, first: usize) -> Self {
         let topology_map = search.wanted.neighbours.topology_map().clone();
         let groups = topology_map.groups().len();
@@ -95,7 +95,7 @@ impl Candidates {
             }
         } else if !is_small {
             let drawn =
-                (0..topology_map.len()).filter(|node| search.wanted.neighbours.draws(*node));
+                (0..topology_map.len()).filter(|node| search.wanted.neighbours.attracts(*node));
             for node in drawn.take(enough) {
                 candidates.check(node, search);
             }
@@ -103,13 +103,13 @@ impl Candidates {
         candidates
     }
 
-    /// With which node the next search should begin, so that all nodes are found equally often.
+    /// The position at which the next search should start, so that all nodes are considered equally often.
     pub(super) fn next_first(&self) -> usize {
         let seen = self.groups.iter().map(|group| group.seen).max();
         self.first + seen.unwrap_or(0)
     }
 
-    /// Takes out the best node for the next pod.
+    /// Removes and returns the best node for the next pod.
     pub(super) fn pop(&mut self, search: &mut Search<'_, '_>) -> Option<Arc<str>> {
         let neighbours = search.wanted.neighbours;
         self.release(neighbours);
@@ -118,7 +118,7 @@ impl Candidates {
             if neighbours.refuse_for(Part::OfGroup, nodes[0]).is_some() {
                 continue;
             }
-            let Some(first) = self.first_of(group, search) else {
+            let Some(first) = self.best_of_group(group, search) else {
                 continue;
             };
             let place = neighbours.cost(Part::OfGroup, nodes[0]);
@@ -129,20 +129,20 @@ impl Candidates {
         Some(neighbours.topology_map().name(best.node).clone())
     }
 
-    /// A pod was placed on this node: what it and others are worth has changed.
+    /// Checks this node again after a pod was placed on it, and also the other nodes whose cost has changed.
     pub(super) fn on_placed(&mut self, node: &str, search: &mut Search<'_, '_>) {
         let topology_map = search.wanted.neighbours.topology_map().clone();
         for node in topology_map
             .find(node)
             .into_iter()
-            .flat_map(|node| topology_map.fellows(node))
+            .flat_map(|node| topology_map.affected_nodes(node))
         {
             self.check(node, search);
         }
     }
 
-    /// The best possible node of a group.
-    fn first_of(&mut self, group: usize, search: &mut Search<'_, '_>) -> Option<&Candidate> {
+    /// The best feasible node of a group.
+    fn best_of_group(&mut self, group: usize, search: &mut Search<'_, '_>) -> Option<&Candidate> {
         let neighbours = search.wanted.neighbours;
         if self.groups[group].seen == 0 {
             // The group may have a candidate already, because a pod was placed near that node.
@@ -171,7 +171,7 @@ impl Candidates {
         }
     }
 
-    /// Checks more nodes of a group. Returns whether some are possible.
+    /// Checks more nodes of a group. Returns whether any of them is feasible.
     fn check_more(&mut self, group: usize, search: &mut Search<'_, '_>) -> bool {
         let topology_map = search.wanted.neighbours.topology_map().clone();
         let nodes = &topology_map.groups()[group];
@@ -184,13 +184,13 @@ impl Candidates {
         found > 0
     }
 
-    /// Adds a node if it can run the next pod, or may later. Returns whether it was added.
+    /// Adds a node if it can run the next pod now or after other placements. Returns whether it was added.
     fn check(&mut self, node: usize, search: &mut Search<'_, '_>) -> bool {
         let neighbours = search.wanted.neighbours;
         *search.looks += self.weight;
         self.count += 1;
         self.latest[node] = self.count;
-        // The other reasons last.
+        // Only a refusal by topology spread can end after later placements.
         let refused = neighbours.refuse_for(Part::OfNode, node);
         if refused.is_some_and(|reason| reason != Reason::Spread) {
             return false;
@@ -213,7 +213,7 @@ impl Candidates {
         fits
     }
 
-    /// Takes back the nodes that are possible now, because the emptiest domains have more pods.
+    /// Returns parked nodes to their heaps if they are feasible now, because the emptiest domains have more pods.
     fn release(&mut self, neighbours: &Neighbours<'_>) {
         if self.parked.is_empty() {
             return;

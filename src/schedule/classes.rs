@@ -8,21 +8,22 @@ use k8s_openapi::api::core::v1::Pod;
 
 use super::demand::{Demand, controller_uid};
 use super::pods_by_traits::PodTraits;
-use super::work::{asked, asked_of_others};
+use super::work::{asked, pod_rule_count};
 use crate::resource::ObjectKey;
 use crate::resource::schema::quantity::QuantityError;
 
-/// Most requirements of all pods in one plan, which take some milliseconds to read and compare. A usual pod has ten.
-const ASKED_MAX: usize = 50_000;
+/// The maximum number of requirements of all pods in one plan. Reading and comparing that many takes a few
+/// milliseconds. A typical pod has ten.
+const REQUIREMENTS_MAX: usize = 50_000;
 
-/// With how many classes of its controller a pod is compared, the latest first. A roll-out has two.
+/// The maximum number of its controller's classes that a pod is compared with, newest first. A rollout has two.
 const CLASSES_COMPARED_MAX: usize = 4;
 
-/// Pods that are alike for every node.
+/// Pods that get the same filter results and scores on every node.
 pub(super) struct Class<'a> {
-    /// At least one.
+    /// The pods. Never empty.
     pub(super) pods: Vec<&'a (ObjectKey, Arc<Pod>)>,
-    /// What other pods see of each.
+    /// The traits of each pod, which other pods' rules select on.
     pub(super) traits: Vec<Arc<PodTraits>>,
     pub(super) demand: Result<Arc<Demand>, QuantityError>,
 }
@@ -41,7 +42,7 @@ impl Class<'_> {
             return false;
         };
         let same_labels = || {
-            let exactly = by_name || asked_of_others(one) > 0;
+            let exactly = by_name || pod_rule_count(one) > 0;
             if exactly {
                 *self.traits[0] == *traits
             } else {
@@ -59,8 +60,9 @@ impl Class<'_> {
     }
 }
 
-/// Groups pods into classes, in order of priority. Pods that are too much for one plan are postponed. `by_name`: some pod
-/// with a node says something about a single pod of a controller.
+/// Groups pods into classes, in order of priority. Pods beyond the work limit of one plan are postponed.
+///
+/// `by_name` is true if a bound pod has a rule that selects one single pod of a controller.
 pub(super) fn classes<'a>(
     pending: &'a [(ObjectKey, Arc<Pod>)],
     by_name: bool,
@@ -70,15 +72,15 @@ pub(super) fn classes<'a>(
     ordered.sort_by_key(|(_, pod)| Reverse(priority(pod)));
     let mut classes: Vec<Class<'_>> = Vec::new();
     let mut of_controller = BTreeMap::<(&str, &str), Vec<usize>>::new();
-    let mut read = 0;
+    let mut requirements_read = 0;
     for item in ordered {
         let (key, pod) = item;
         // The first pod is always taken.
-        if read > ASKED_MAX {
+        if requirements_read > REQUIREMENTS_MAX {
             postponed.push(key.clone());
             continue;
         }
-        read += asked(pod);
+        requirements_read += asked(pod);
         let demand = Demand::of(pod).map(Arc::new);
         let traits = Arc::new(PodTraits::of(key, pod));
         let mut known =

@@ -19,11 +19,11 @@ use crate::resource::{Cache, ObjectKey};
 /// Which waiting pods are tried again after a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Retry {
-    /// None.
+    /// No pods.
     None,
-    /// Those with rules about other pods (affinity, topology spread): one of the others got a node or new labels.
+    /// Pods with rules about other pods (affinity, topology spread), because another pod got a node or new labels.
     WithPodRules,
-    /// All: a node was added or changed, or a pod left one.
+    /// All pods, because a node was added or changed, or a pod left a node.
     All,
 }
 
@@ -37,33 +37,34 @@ struct Placed {
     assumed: bool,
 }
 
-/// The node that others leave for a pod.
+/// The nominated node of a pod: the node on which other pods are preempted for it.
 #[derive(Clone, Debug)]
 struct Nominated {
     node: String,
-    /// Whether the cache does not show it yet.
+    /// Whether the nomination is not in the cache yet.
     assumed: bool,
 }
 
 /// All nodes, with what their pods use.
 ///
-/// Invariant: each node's sums, and `pods_by_traits`, are those of exactly the pods in `placed`. A node's images may be of pods
-/// that have ended.
+/// Invariant: each node's sums, and `pods_by_traits`, count exactly the pods in `placed`. A node's list of images may
+/// include images of pods that have ended.
 #[derive(Clone, Debug, Default)]
 pub struct Cluster {
     pub(crate) nodes: OrdMap<Arc<str>, Arc<NodeState>>,
     placed: OrdMap<ObjectKey, Placed>,
     pub(super) pods_by_traits: PodsByTraits,
-    /// Pods without a node, with the nodes that others leave for them.
+    /// The pods that have no node yet but have a nominated node.
     nominated: OrdMap<ObjectKey, Nominated>,
-    /// The claims and volumes, only in the copy for a plan: a cache that is kept would keep old pods in memory.
+    /// The claims and volumes. Only set in the copy for a plan, because a long-lived cache would keep old pods in
+    /// memory.
     pub(super) storage: Cache,
-    /// The nodes by number, also only in that copy.
+    /// The nodes by index. Also only set in the copy for a plan.
     numbered_nodes: NumberedNodes,
 }
 
 impl Cluster {
-    /// Builds it from the objects in a cache.
+    /// Builds the view from the objects in a cache.
     pub fn of(cache: &Cache) -> Self {
         let mut cluster = Self::default();
         for (key, _) in cache.list::<Node>() {
@@ -84,20 +85,20 @@ impl Cluster {
         }
     }
 
-    /// A copy for one plan, which has the nodes by number.
-    pub(super) fn lined_up(&self) -> Self {
+    /// A copy for one plan, in which nodes can be looked up by index.
+    pub(super) fn with_numbered_nodes(&self) -> Self {
         Self {
             numbered_nodes: NumberedNodes::of(self.nodes.iter()),
             ..self.clone()
         }
     }
 
-    /// The names of the nodes that have a Node object, by number.
+    /// The names of the nodes that have a Node object, by index.
     pub(super) fn names(&self) -> &Arc<[Arc<str>]> {
         self.numbered_nodes.names()
     }
 
-    /// The state of the node with this number.
+    /// The state of the node with this index.
     pub(super) fn state(&self, node: usize) -> &NodeState {
         let known = self.numbered_nodes.state(node);
         known.unwrap_or_else(|| &self.nodes[&self.numbered_nodes.names()[node]])
@@ -134,7 +135,7 @@ impl Cluster {
         } else if change.prefix == Namespace::PREFIX {
             room(change.labels_before.is_some())
         } else {
-            // A volume that nobody has claimed may be the one that a pod waits for.
+            // An unclaimed volume may be the one that a pod waits for.
             let volume = (change.prefix == PersistentVolume::PREFIX)
                 .then(|| cache.get::<PersistentVolume>(&change.key));
             let spec = volume.flatten().and_then(|volume| volume.spec.as_ref());
@@ -149,7 +150,7 @@ impl Cluster {
         self.put(key, node, Arc::new(demand_of(pod)), traits, true);
     }
 
-    /// Notes for which pod others leave a node; `None` if nobody does any more.
+    /// Sets the nominated node of a pod, or clears it with `None`.
     pub fn nominate(&mut self, key: &ObjectKey, node: Option<&str>) {
         match node {
             Some(node) => {
@@ -166,14 +167,14 @@ impl Cluster {
         self.placed.contains_key(key)
     }
 
-    /// The pods for which others leave their nodes.
+    /// The pods that have a nominated node, each with that node.
     pub(super) fn nominated(&self) -> impl Iterator<Item = (&ObjectKey, &str)> {
         self.nominated
             .iter()
             .map(|(key, of)| (key, of.node.as_str()))
     }
 
-    /// What a pod uses that the cache shows on this node.
+    /// The demand and traits of a pod, if the cache shows the pod on this node.
     pub(super) fn placed_on(
         &self,
         key: &ObjectKey,
@@ -184,7 +185,7 @@ impl Cluster {
         Some((placed.demand.clone(), placed.traits.clone()))
     }
 
-    /// The binding failed: counts the pod as the cache shows it.
+    /// Undoes [`assume`](Self::assume) after a failed binding: counts the pod as the cache shows it.
     pub fn withdraw(&mut self, cache: &Cache, key: &ObjectKey) {
         self.forget(key);
         self.refresh_pod(cache, key);
@@ -283,7 +284,7 @@ impl Cluster {
     }
 }
 
-/// An unreadable request is refused when the pod is written. If one is stored nevertheless, it counts as nothing.
+/// The demand of a pod. Validation rejects unparsable resource requests; if one is stored anyway, the demand is zero.
 fn demand_of(pod: &Pod) -> Demand {
     Demand::of(pod).unwrap_or_default()
 }

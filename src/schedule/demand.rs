@@ -28,23 +28,23 @@ pub(crate) struct HostPort {
 /// What a pod uses.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Demand {
-    /// Which pods it may take the place of.
+    /// The pod's priority. It may preempt pods with a lower one.
     pub(crate) priority: i32,
-    /// Requested, for the filter.
+    /// Requested CPU, used by the filter.
     pub(crate) cpu_millis: u64,
-    /// Requested, for the filter.
+    /// Requested memory, used by the filter.
     pub(crate) memory_bytes: u64,
-    /// Requested or assumed, for the score.
+    /// Requested CPU, or the default if there is no request. Used by the score.
     pub(crate) likely_cpu_millis: u64,
-    /// Requested or assumed, for the score.
+    /// Requested memory, or the default if there is no request. Used by the score.
     pub(crate) likely_memory_bytes: u64,
-    /// Space on the disk, huge pages and devices requested, by resource.
+    /// Requested ephemeral storage, huge pages and devices, by resource name.
     pub(crate) others: BTreeMap<String, u64>,
     /// Ports on the host.
     pub(crate) ports: Vec<HostPort>,
     /// The hashes of its images' names, in order.
     pub(crate) images: Vec<u64>,
-    /// Its claims, by name.
+    /// The names of its PersistentVolumeClaims.
     pub(crate) claims: Vec<String>,
     /// UID of the controller; `None` if the pod is being deleted, so that its replacement may run on the same node.
     pub owner: Option<String>,

@@ -1,7 +1,7 @@
 //! Which nodes can run a pod: a table of filters, with Kubernetes' order and messages.
 //!
-//! The first filter that refuses a node gives the reasons. `scores.rs` compares the nodes that are left. What pods say about
-//! each other (`neighbours.rs`) comes last.
+//! The first filter that rejects a node gives the reasons. Rules between pods (`neighbours.rs`) are checked last.
+//! `scores.rs` compares the nodes that pass.
 
 use k8s_openapi::api::core::v1::{Node, Pod, Taint};
 
@@ -20,7 +20,7 @@ use crate::resource::schema::quantity::Quantity;
 pub(crate) struct Wanted<'a> {
     pub(crate) pod: &'a Pod,
     pub(crate) demand: &'a Demand,
-    /// What its claims ask of the node.
+    /// What the pod's PersistentVolumeClaims require of the node.
     pub(super) needs: &'a Needs<'a>,
     pub(super) neighbours: &'a Neighbours<'a>,
 }
@@ -43,7 +43,7 @@ impl<'a> Wanted<'a> {
 
 type Filter = fn(Wanted<'_>, &Node, &NodeState) -> Vec<Reason>;
 
-/// Kubernetes' order. The filter `eviction` is Kagero's own.
+/// The filters, in Kubernetes' order. The filter `eviction` is Kagero's own.
 const FILTERS: [Filter; 8] = [
     cordon, readiness, taint, eviction, selection, ports, resources, volumes,
 ];
@@ -60,8 +60,8 @@ pub(crate) fn refusals(wanted: Wanted<'_>, state: &NodeState) -> Option<Vec<Reas
     Some(refused)
 }
 
-/// Whether the node can run the pod, but for what the pod says about other pods: each placement may change that for all
-/// nodes.
+/// Whether the node can run the pod, ignoring the pod's own rules about other pods. The result of those rules can
+/// change for all nodes with each placement.
 pub(super) fn may_fit(wanted: Wanted<'_>, state: &NodeState) -> bool {
     let node = state.node.as_deref();
     node.is_some_and(|node| {
@@ -128,7 +128,8 @@ fn ports(wanted: Wanted<'_>, _: &Node, state: &NodeState) -> Vec<Reason> {
     Vec::new()
 }
 
-/// Names everything that is lacking, so that people see it all at once. What is not requested is never lacking.
+/// Lists every insufficient resource, so that users see all at once. Resources that the pod does not request are
+/// ignored.
 fn resources(wanted: Wanted<'_>, node: &Node, state: &NodeState) -> Vec<Reason> {
     let Demand {
         cpu_millis,

@@ -1,8 +1,8 @@
-//! [`Neighbours`] has what a pod and the pods that have nodes say about each other: affinity, anti-affinity and topology
-//! spread.
+//! [`Neighbours`] evaluates the rules between one pending pod and the bound pods: pod affinity, pod anti-affinity and
+//! topology spread.
 //!
-//! The pods that matter are counted once for a class of pods, by the values of the nodes' labels (the domains of a
-//! topology), and then kept up to date with each placement. The rules and messages are Kubernetes'.
+//! The matching pods are counted once per class of pods, per topology domain (a value of a node label). The counts are
+//! then updated with each placement. The rules and messages are the same as in Kubernetes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,64 +11,65 @@ use k8s_openapi::api::core::v1::{Node, Pod, TopologySpreadConstraint};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 
 use super::cluster::Cluster;
-use super::pods_by_traits::{PodTraits, Term, Wish, with_own_values};
+use super::pods_by_traits::{PodTraits, Term, TermKind, with_own_values};
 use super::reason::Reason;
 use super::tally::Tally;
 use super::topology_map::{Counted, TopologyMap, TopologyMaps, label};
 use crate::resource::Cache;
 use crate::resource::selector::selects;
 
-/// How much a pod is drawn to a node where a pod is that requires to be near it (Kubernetes' `hardPodAffinityWeight`).
+/// The score weight of a bound pod that has a required affinity to the pending pod (Kubernetes'
+/// `hardPodAffinityWeight`).
 const NEAR_WEIGHT: i64 = 1;
-/// The cost of a node without the label by which pods shall be spread, if they need not be.
+/// The cost of a node that lacks the topology label of a `ScheduleAnyway` spread constraint.
 const NOWHERE: i64 = i64::MAX / 1_000;
 
-/// To compare a selector with this many kinds of pods takes as long as to check a node.
+/// Matching a selector against this many [`PodTraits`] takes as long as checking one node.
 pub(super) const TRAITS_PER_CHECK: usize = 8;
 
-/// What a pod and its neighbours say about each other.
+/// The rules of a pending pod about other pods, and the rules of bound pods that select it.
 pub(super) struct Neighbours<'a> {
     cache: &'a Cache,
     traits: &'a PodTraits,
     topology_map: Arc<TopologyMap>,
     rules: Vec<Rule<'a>>,
-    /// The number of pods that refuse to have this one near, by label and value of their nodes.
-    refusing: Sums,
-    /// How much pods want to have this one near, in the same way.
-    inviting: Sums,
+    /// The number of pods whose required anti-affinity selects this pod, by topology key and domain.
+    anti_affinity_counts: Sums,
+    /// The summed weights of the other affinity terms of bound pods that select this pod, by topology key and domain.
+    affinity_weights: Sums,
 }
 
 type Sums = BTreeMap<String, BTreeMap<String, i64>>;
 
-/// Some of a pod's rules.
+/// A subset of a pod's rules.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Part {
     All,
-    /// Those about topologies in which the nodes of a group have the same domain.
+    /// The rules about topologies in which all nodes of a group are in the same domain.
     OfGroup,
-    /// The others.
+    /// All other rules.
     OfNode,
 }
 
-/// One thing that the pod says about others.
+/// One affinity term, anti-affinity term or topology spread constraint of the pod.
 struct Rule<'a> {
     key: &'a str,
-    /// Its number in the [`TopologyMap`].
+    /// The index of the rule's topology in the [`TopologyMap`].
     topology: usize,
     is_wide: bool,
-    asks: Asks<'a>,
-    /// Whether the pod itself is one of those that it means.
-    means_itself: bool,
-    /// Whether the next pod of the class counts the ones placed before.
+    asks: RuleKind<'a>,
+    /// Whether the rule selects the pod itself.
+    selects_itself: bool,
+    /// Whether a placed pod of this class counts for the next pod of the class.
     counts_itself: bool,
-    /// The number of pods that it means in each domain.
+    /// The number of selected pods in each domain.
     tally: Tally,
-    /// The number of the class's own pods that were placed in each domain. They want the next one near, or apart, as much as
-    /// that one wants it.
+    /// The number of this class's pods that were placed in each domain. They have the same rule, so it also applies
+    /// from them to the next pod.
     placed: BTreeMap<usize, i64>,
 }
 
-enum Asks<'a> {
+enum RuleKind<'a> {
     Term(&'a Term),
     Spread(Spread<'a>),
 }
@@ -76,11 +77,11 @@ enum Asks<'a> {
 struct Spread<'a> {
     constraint: &'a TopologySpreadConstraint,
     selector: Option<LabelSelector>,
-    /// `DoNotSchedule`.
+    /// Whether `whenUnsatisfiable` is `DoNotSchedule`.
     required: bool,
 }
 
-impl Asks<'_> {
+impl RuleKind<'_> {
     fn counted(&self) -> Option<Counted> {
         match self {
             Self::Term(_) => None,
@@ -88,7 +89,7 @@ impl Asks<'_> {
         }
     }
 
-    /// As in Kubernetes, an empty selector of a topology spread constraint counts nobody.
+    /// The rule's selector. As in Kubernetes, an empty selector of a topology spread constraint selects no pods.
     fn selector(&self) -> Option<&LabelSelector> {
         match self {
             Self::Term(term) => term.selector.as_ref(),
@@ -96,16 +97,16 @@ impl Asks<'_> {
         }
     }
 
-    fn wish(&self) -> Option<Wish> {
+    fn term_kind(&self) -> Option<TermKind> {
         match self {
-            Self::Term(term) => Some(term.wish),
+            Self::Term(term) => Some(term.term_kind),
             Self::Spread(_) => None,
         }
     }
 }
 
 impl<'a> Neighbours<'a> {
-    /// Counts the neighbours of a pod. Returns also how much work it was, in checks of a node.
+    /// Counts the pods that matter for a pod's rules. Also returns the work done, measured in node checks.
     pub(super) fn of(
         cluster: &Cluster,
         cache: &'a Cache,
@@ -119,26 +120,26 @@ impl<'a> Neighbours<'a> {
         for rule in &mut rules {
             rule.topology = topology_map.topology(rule.key);
             rule.is_wide = topology_map.is_wide(rule.topology);
-            rule.tally = Tally::new(topology_map.no_pods(rule.topology, rule.asks.counted()));
+            rule.tally = Tally::new(topology_map.zero_counts(rule.topology, rule.asks.counted()));
         }
         let mut neighbours = Self {
             cache,
             traits,
             topology_map,
             rules,
-            refusing: Sums::new(),
-            inviting: Sums::new(),
+            anti_affinity_counts: Sums::new(),
+            affinity_weights: Sums::new(),
         };
-        for at in neighbours.meant(traits) {
+        for at in neighbours.matching_rules(traits) {
             neighbours.rules[at].counts_itself = true;
         }
-        for (term, crowd) in cluster.pods_by_traits.terms_about(traits) {
+        for (term, pods_per_node) in cluster.pods_by_traits.terms_about(traits) {
             work += 1;
-            if term.means(traits, cache) {
-                for (node, pods) in crowd {
+            if term.selects_pod(traits, cache) {
+                for (node, pods) in pods_per_node {
                     let state = cluster.nodes.get(node);
                     let node = state.and_then(|state| state.node.as_deref());
-                    neighbours.hear(term, node, i64::from(*pods));
+                    neighbours.add_term_of_other(term, node, i64::from(*pods));
                 }
             }
         }
@@ -147,12 +148,12 @@ impl<'a> Neighbours<'a> {
             .iter()
             .filter_map(|rule| rule.asks.selector().cloned())
             .collect();
-        for (other, crowd) in cluster.pods_by_traits.with_labels(selectors.iter()) {
+        for (other, pods_per_node) in cluster.pods_by_traits.with_labels(selectors.iter()) {
             work += 1;
-            let meant = neighbours.meant(other);
-            if !meant.is_empty() {
-                for (node, pods) in crowd {
-                    neighbours.count(&meant, node, i64::from(*pods));
+            let matching_rules = neighbours.matching_rules(other);
+            if !matching_rules.is_empty() {
+                for (node, pods) in pods_per_node {
+                    neighbours.count(&matching_rules, node, i64::from(*pods));
                 }
             }
         }
@@ -163,14 +164,14 @@ impl<'a> Neighbours<'a> {
         &self.topology_map
     }
 
-    fn hear(&mut self, term: &Term, node: Option<&Node>, pods: i64) {
+    fn add_term_of_other(&mut self, term: &Term, node: Option<&Node>, pods: i64) {
         let Some(value) = node.and_then(|node| label(node, &term.topology_key)) else {
             return;
         };
-        let (sums, weight) = match term.wish {
-            Wish::Apart => (&mut self.refusing, 1),
-            Wish::Near => (&mut self.inviting, NEAR_WEIGHT),
-            Wish::Prefer(weight) => (&mut self.inviting, weight),
+        let (sums, weight) = match term.term_kind {
+            TermKind::Apart => (&mut self.anti_affinity_counts, 1),
+            TermKind::Near => (&mut self.affinity_weights, NEAR_WEIGHT),
+            TermKind::Prefer(weight) => (&mut self.affinity_weights, weight),
         };
         if !sums.contains_key(&term.topology_key) {
             sums.insert(term.topology_key.clone(), BTreeMap::new());
@@ -182,12 +183,12 @@ impl<'a> Neighbours<'a> {
         }
     }
 
-    /// The rules that mean another pod. One that is required to be near must be meant by all such terms.
-    fn meant(&self, other: &PodTraits) -> Vec<usize> {
-        let near = |rule: &Rule<'_>| rule.asks.wish() == Some(Wish::Near);
-        let means = |rule: &Rule<'_>| match &rule.asks {
-            Asks::Term(term) => term.means(other, self.cache),
-            Asks::Spread(_) => {
+    /// The indexes of the rules that select another pod. Required affinity terms count only if all of them select it.
+    fn matching_rules(&self, other: &PodTraits) -> Vec<usize> {
+        let near = |rule: &Rule<'_>| rule.asks.term_kind() == Some(TermKind::Near);
+        let selects_pod = |rule: &Rule<'_>| match &rule.asks {
+            RuleKind::Term(term) => term.selects_pod(other, self.cache),
+            RuleKind::Spread(_) => {
                 !other.leaving
                     && other.namespace == self.traits.namespace
                     && rule
@@ -198,7 +199,7 @@ impl<'a> Neighbours<'a> {
         };
         let rules = || self.rules.iter().enumerate();
         let mut found: Vec<usize> = rules()
-            .filter(|(_, rule)| means(rule))
+            .filter(|(_, rule)| selects_pod(rule))
             .map(|(at, _)| at)
             .collect();
         if rules().any(|(at, rule)| near(rule) && !found.contains(&at)) {
@@ -207,11 +208,11 @@ impl<'a> Neighbours<'a> {
         found
     }
 
-    fn count(&mut self, meant: &[usize], node: &str, pods: i64) {
+    fn count(&mut self, matching_rules: &[usize], node: &str, pods: i64) {
         let Some(node) = self.topology_map.find(node) else {
             return;
         };
-        for &at in meant {
+        for &at in matching_rules {
             let rule = &mut self.rules[at];
             if let Some(domain) = self.topology_map.domain(rule.topology, node)
                 && self.topology_map.counts(rule.asks.counted(), node)
@@ -221,51 +222,58 @@ impl<'a> Neighbours<'a> {
         }
     }
 
-    /// Another pod like this one has got this node.
+    /// Records that a pod of the same class was placed on this node.
     pub(super) fn on_placed(&mut self, node: &str) {
         if self.rules.is_empty() {
             return;
         }
         let rules = self.rules.iter().enumerate();
-        let meant: Vec<usize> = rules
+        let matching_rules: Vec<usize> = rules
             .filter(|(_, rule)| rule.counts_itself)
             .map(|(at, _)| at)
             .collect();
-        self.count(&meant, node, 1);
+        self.count(&matching_rules, node, 1);
         let Some(node) = self.topology_map.find(node) else {
             return;
         };
-        for rule in self.rules.iter_mut().filter(|rule| rule.means_itself) {
+        for rule in self.rules.iter_mut().filter(|rule| rule.selects_itself) {
             if let Some(domain) = self.topology_map.domain(rule.topology, node) {
                 *rule.placed.entry(domain).or_default() += 1;
             }
         }
     }
 
-    /// Another pod has got this node (1), or leaves it (-1).
+    /// Records that another pod was added to this node (`pods` is 1) or removed from it (-1).
     pub(super) fn on_change(&mut self, other: &PodTraits, node: &Node, pods: i64) {
         for term in &other.terms {
-            if term.means(self.traits, self.cache) {
-                self.hear(term, Some(node), pods);
+            if term.selects_pod(self.traits, self.cache) {
+                self.add_term_of_other(term, Some(node), pods);
             }
         }
-        let meant = self.meant(other);
-        if let Some(name) = node.metadata.name.as_deref().filter(|_| !meant.is_empty()) {
-            self.count(&meant, name, pods);
+        let matching_rules = self.matching_rules(other);
+        if let Some(name) = node
+            .metadata
+            .name
+            .as_deref()
+            .filter(|_| !matching_rules.is_empty())
+        {
+            self.count(&matching_rules, name, pods);
         }
     }
 
-    /// Why no pod may be placed there, whatever is placed with it.
+    /// Rejects the node if the anti-affinity of a bound pod forbids it. Placing more pods cannot change that.
     pub(super) fn refused_by_others(&self, node: &Node) -> Option<Reason> {
-        let mut refusing = self.refusing.iter();
+        let mut anti_affinity_counts = self.anti_affinity_counts.iter();
         let refuses = |(key, values): (&String, &BTreeMap<String, i64>)| {
             let pods = label(node, key).and_then(|value| values.get(value));
             pods.is_some_and(|pods| *pods > 0)
         };
-        refusing.any(refuses).then_some(Reason::ApartFromOthers)
+        anti_affinity_counts
+            .any(refuses)
+            .then_some(Reason::ApartFromOthers)
     }
 
-    /// Why the pod itself does not want to be on a node now.
+    /// Why the pod's own rules reject this node now, if they do.
     pub(super) fn refuse(&self, node: &Node) -> Option<Reason> {
         if self.rules.is_empty() {
             return None;
@@ -278,34 +286,34 @@ impl<'a> Neighbours<'a> {
         self.refuse_for(Part::All, node?)
     }
 
-    /// Why the pod does not want to be on a node now, by some of its rules.
+    /// Why a subset of the pod's own rules rejects this node now, if it does.
     pub(super) fn refuse_for(&self, part: Part, node: usize) -> Option<Reason> {
-        let (mut alone, mut apart) = (false, false);
+        let (mut lacks_neighbour, mut apart) = (false, false);
         for rule in self.part(part) {
             let domain = self.topology_map.domain(rule.topology, node);
             let count = domain.and_then(|domain| rule.tally.get(domain));
             match &rule.asks {
-                Asks::Spread(spread) if spread.required => {
+                RuleKind::Spread(spread) if spread.required => {
                     let Some(count) = count else {
                         return Some(Reason::SpreadWithoutLabel);
                     };
-                    if rule.least_for(spread, count) > rule.least(spread) {
+                    if rule.least_needed_for(spread, count) > rule.least(spread) {
                         return Some(Reason::Spread);
                     }
                 }
-                Asks::Term(term) if term.wish == Wish::Near => {
+                RuleKind::Term(term) if term.term_kind == TermKind::Near => {
                     if domain.is_none() {
                         return Some(Reason::NotNear);
                     }
-                    alone |= count.is_none_or(|count| count <= 0);
+                    lacks_neighbour |= count.is_none_or(|count| count <= 0);
                 }
-                Asks::Term(term) if term.wish == Wish::Apart => {
+                RuleKind::Term(term) if term.term_kind == TermKind::Apart => {
                     apart |= count.is_some_and(|count| count > 0);
                 }
                 _ => {}
             }
         }
-        if alone && !self.is_first() {
+        if lacks_neighbour && !self.is_first() {
             return Some(Reason::NotNear);
         }
         apart.then_some(Reason::NotApart)
@@ -320,16 +328,16 @@ impl<'a> Neighbours<'a> {
         })
     }
 
-    /// For a node that its own rules refuse because of topology spread: the rule, and how many pods its emptiest domain must
-    /// have before the node is possible.
+    /// For a node that a topology spread constraint rejects: the index of that rule, and the number of pods that its
+    /// emptiest domain must reach before the node is feasible.
     pub(super) fn waits_for(&self, node: usize) -> Option<(usize, i64)> {
         let rules = self.rules.iter().enumerate();
         let mut waits = rules.filter_map(|(at, rule)| {
-            let Asks::Spread(spread) = &rule.asks else {
+            let RuleKind::Spread(spread) = &rule.asks else {
                 return None;
             };
             let domain = self.topology_map.domain(rule.topology, node)?;
-            let least = rule.least_for(spread, rule.tally.get(domain)?);
+            let least = rule.least_needed_for(spread, rule.tally.get(domain)?);
             (!rule.is_wide && spread.required && least > rule.least(spread)).then_some((at, least))
         });
         waits.next()
@@ -339,28 +347,28 @@ impl<'a> Neighbours<'a> {
     pub(super) fn least(&self) -> impl Iterator<Item = (usize, i64)> {
         let rules = self.rules.iter().enumerate();
         rules.filter_map(|(at, rule)| match &rule.asks {
-            Asks::Spread(spread) if spread.required => Some((at, rule.least(spread))),
+            RuleKind::Spread(spread) if spread.required => Some((at, rule.least(spread))),
             _ => None,
         })
     }
 
-    /// Whether it wants to be near pods like itself, and is the first of them.
+    /// Whether the pod has a required affinity to pods like itself, and is the first of them.
     fn is_first(&self) -> bool {
         let mut near = self
             .rules
             .iter()
-            .filter(|rule| rule.asks.wish() == Some(Wish::Near));
-        near.all(|rule| rule.means_itself && rule.tally.is_empty())
+            .filter(|rule| rule.asks.term_kind() == Some(TermKind::Near));
+        near.all(|rule| rule.selects_itself && rule.tally.is_empty())
     }
 
-    /// How little the pods there want this one.
-    pub(super) fn uninvited(&self, node: &Node) -> i64 {
-        let inviting = self.inviting.iter();
-        let weights = inviting.filter_map(|(key, values)| values.get(label(node, key)?));
+    /// The cost that the affinity terms of bound pods give to this node. Negative if they attract the pod.
+    pub(super) fn affinity_cost_from_others(&self, node: &Node) -> i64 {
+        let affinity_weights = self.affinity_weights.iter();
+        let weights = affinity_weights.filter_map(|(key, values)| values.get(label(node, key)?));
         -weights.sum::<i64>()
     }
 
-    /// How little the pod wants to be there: because of preferred affinity, and of preferred spreading.
+    /// The costs that the pod's own preferences give to a node: first for affinity, then for topology spread.
     pub(super) fn cost(&self, part: Part, node: usize) -> [i64; 2] {
         let mut cost = [0, 0];
         for rule in self.part(part) {
@@ -371,10 +379,12 @@ impl<'a> Neighbours<'a> {
                 .copied()
                 .unwrap_or(0);
             match &rule.asks {
-                Asks::Spread(spread) if !spread.required => cost[1] += count.unwrap_or(NOWHERE),
-                asks => match asks.wish() {
-                    Some(Wish::Prefer(weight)) => cost[0] -= weight * (count.unwrap_or(0) + placed),
-                    Some(Wish::Near) => cost[0] -= NEAR_WEIGHT * placed,
+                RuleKind::Spread(spread) if !spread.required => cost[1] += count.unwrap_or(NOWHERE),
+                asks => match asks.term_kind() {
+                    Some(TermKind::Prefer(weight)) => {
+                        cost[0] -= weight * (count.unwrap_or(0) + placed)
+                    }
+                    Some(TermKind::Near) => cost[0] -= NEAR_WEIGHT * placed,
                     _ => {}
                 },
             }
@@ -382,15 +392,16 @@ impl<'a> Neighbours<'a> {
         cost
     }
 
-    /// Whether it is drawn to some nodes more than to others of their group.
-    pub(super) fn draws(&self, node: usize) -> bool {
+    /// Whether a preferred affinity makes this node better than other nodes of its group.
+    pub(super) fn attracts(&self, node: usize) -> bool {
         let mut rules = self.part(Part::OfNode);
         rules.any(|rule| {
-            let draws = matches!(rule.asks.wish(), Some(Wish::Prefer(weight)) if weight > 0);
+            let attracts =
+                matches!(rule.asks.term_kind(), Some(TermKind::Prefer(weight)) if weight > 0);
             let domain = self
                 .topology_map
                 .domain(rule.topology, node)
-                .filter(|_| draws);
+                .filter(|_| attracts);
             domain
                 .and_then(|domain| rule.tally.get(domain))
                 .is_some_and(|pods| pods > 0)
@@ -406,28 +417,32 @@ impl Rule<'_> {
         if enough { self.tally.least() } else { 0 }
     }
 
-    /// How many pods it must have at least, so that one more can be where so many are.
-    fn least_for(&self, spread: &Spread<'_>, count: i64) -> i64 {
-        count + i64::from(self.means_itself) - i64::from(spread.constraint.max_skew)
+    /// The number of pods that the emptiest domain must have before a domain with `count` pods may get another.
+    fn least_needed_for(&self, spread: &Spread<'_>, count: i64) -> i64 {
+        count + i64::from(self.selects_itself) - i64::from(spread.constraint.max_skew)
     }
 }
 
-/// What a pod says about others, without the places.
+/// The pod's rules about other pods, with all counts still empty.
 fn rules<'a>(pod: &'a Pod, traits: &'a PodTraits, cache: &Cache) -> Vec<Rule<'a>> {
-    let rule = |key, asks, means_itself| Rule {
+    let rule = |key, asks, selects_itself| Rule {
         key,
         topology: 0,
         is_wide: false,
         asks,
-        means_itself,
+        selects_itself,
         counts_itself: false,
         tally: Tally::default(),
         placed: BTreeMap::new(),
     };
     let terms = traits.terms.iter();
     let terms = terms.map(|term| {
-        let means_itself = term.means(traits, cache);
-        rule(term.topology_key.as_str(), Asks::Term(term), means_itself)
+        let selects_itself = term.selects_pod(traits, cache);
+        rule(
+            term.topology_key.as_str(),
+            RuleKind::Term(term),
+            selects_itself,
+        )
     });
     let constraints = pod
         .spec
@@ -438,7 +453,7 @@ fn rules<'a>(pod: &'a Pod, traits: &'a PodTraits, cache: &Cache) -> Vec<Rule<'a>
         let keys = constraint.match_label_keys.as_deref();
         let selector = constraint.label_selector.clone();
         let selector = selector.map(|selector| with_own_values(selector, "In", keys, labels));
-        let means_itself = selector.as_ref().is_some_and(|s| selects(s, Some(labels)));
+        let selects_itself = selector.as_ref().is_some_and(|s| selects(s, Some(labels)));
         let spread = Spread {
             selector,
             required: constraint.when_unsatisfiable != "ScheduleAnyway",
@@ -446,8 +461,8 @@ fn rules<'a>(pod: &'a Pod, traits: &'a PodTraits, cache: &Cache) -> Vec<Rule<'a>
         };
         rule(
             constraint.topology_key.as_str(),
-            Asks::Spread(spread),
-            means_itself,
+            RuleKind::Spread(spread),
+            selects_itself,
         )
     });
     terms.chain(spreads).collect()

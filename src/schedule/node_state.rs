@@ -9,7 +9,7 @@ use super::demand::{Demand, HostPort};
 use crate::resource::cache::nodes::{eviction, is_ready};
 use crate::resource::schema::quantity::Quantity;
 
-/// Most pods on a node that does not report a limit: Kubernetes' default.
+/// The maximum number of pods on a node that does not report a limit. This is Kubernetes' default.
 const PODS_MAX_DEFAULT: u64 = 110;
 
 /// How many images are remembered for a node (Kubernetes' `nodeStatusMaxImages`).
@@ -26,21 +26,23 @@ pub(crate) struct NodeState {
     pub(crate) cpu_millis_max: u64,
     pub(crate) memory_bytes_max: u64,
     pub(crate) pods_max: u64,
-    /// Sums over its pods. They are wider than one pod's request, because a client may bind any number of pods itself.
+    /// Sums over the node's pods. The type is wider than one pod's request, because a client may bind any number of
+    /// pods itself.
     pub(crate) cpu_millis: u128,
     pub(crate) memory_bytes: u128,
     pub(crate) likely_cpu_millis: u128,
     pub(crate) likely_memory_bytes: u128,
     pub(crate) pods: u64,
-    /// Space on the disk, huge pages and devices in use, by resource.
+    /// Ephemeral storage, huge pages and devices in use, by resource name.
     pub(crate) others: OrdMap<String, u128>,
     /// Host ports in use, with the number of pods that use each.
     ports: OrdMap<HostPort, u32>,
-    /// The number of its pods of each controller, by the controller's UID.
+    /// The number of pods on this node per controller, by the controller's UID.
     pub(crate) owners: OrdMap<String, u32>,
-    /// The images of the pods that it ran last, the latest last. A pod starts sooner where its image is.
+    /// The images of the pods that ran here most recently, newest last. A pod starts faster on a node that has its
+    /// image.
     pub(super) images: Arc<[u64]>,
-    /// The number of its pods of each priority.
+    /// The number of pods on this node per priority.
     pub(super) priorities: OrdMap<i32, u32>,
 }
 
@@ -74,13 +76,13 @@ impl NodeState {
         }
     }
 
-    /// Pods with these images ran here.
+    /// Records that pods with these images ran here.
     pub(super) fn remember(&mut self, images: &[u64]) {
-        let news = images.iter().filter(|image| !self.images.contains(image));
-        let news: Vec<u64> = news.copied().collect();
-        if !news.is_empty() {
-            let excess = (self.images.len() + news.len()).saturating_sub(IMAGES_MAX);
-            let known = self.images.iter().copied().chain(news);
+        let added = images.iter().filter(|image| !self.images.contains(image));
+        let added: Vec<u64> = added.copied().collect();
+        if !added.is_empty() {
+            let excess = (self.images.len() + added.len()).saturating_sub(IMAGES_MAX);
+            let known = self.images.iter().copied().chain(added);
             self.images = known.skip(excess).collect();
         }
     }

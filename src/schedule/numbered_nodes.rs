@@ -1,5 +1,5 @@
-//! [`NumberedNodes`]: the nodes by number, because a plan looks at some hundred nodes for each pod, and to find one by its name
-//! takes as long as to check it.
+//! [`NumberedNodes`] looks up nodes by index. A plan checks hundreds of nodes for each pod, and a lookup by name would
+//! take as long as the check itself.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use super::node_state::NodeState;
 #[derive(Clone, Debug, Default)]
 pub(super) struct NumberedNodes {
     names: Arc<[Arc<str>]>,
-    /// `None` for those that have changed since.
+    /// `None` for nodes that have changed since this list was built.
     states: Vec<Option<Arc<NodeState>>>,
 }
 
@@ -25,7 +25,7 @@ impl NumberedNodes {
         }
     }
 
-    /// A node is about to change.
+    /// Drops the cached state of a node that is about to change.
     pub(super) fn forget(&mut self, name: &str) {
         if let Some(node) = find(&self.names, name) {
             self.states[node] = None;
@@ -42,7 +42,7 @@ impl NumberedNodes {
     }
 }
 
-/// The number of a node.
+/// The index of a node.
 pub(super) fn find(names: &[Arc<str>], name: &str) -> Option<usize> {
     names.binary_search_by(|known| (**known).cmp(name)).ok()
 }

@@ -21,12 +21,12 @@ pub struct Plan {
     pub bindings: Vec<Binding>,
     /// Pods that fit on no node, and why, with Kubernetes' messages.
     pub unschedulable: Vec<(ObjectKey, String)>,
-    /// Pods that were not considered, because the others were enough work.
+    /// Pods that were not considered, because the plan reached its work limit.
     pub postponed: Vec<ObjectKey>,
-    /// Pods that get their node once their volumes are there.
+    /// Pods that can be bound only when their volumes exist.
     pub awaiting_volumes: Vec<ObjectKey>,
-    /// Claims whose volumes shall be made, and the node for each.
+    /// Claims that need a volume, each with the node on which to create it.
     pub selections: BTreeMap<ObjectKey, String>,
-    /// Who leaves a node for some of the pods that fit nowhere.
+    /// The preemptions for some of the pods that fit on no node.
     pub preemptions: Vec<Preemption>,
 }

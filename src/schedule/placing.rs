@@ -1,6 +1,7 @@
 //! Chooses a node for each pod of a class.
 //!
-//! `candidates.rs` finds the best node for each pod; here the pods are counted, and other pods leave if there is no room.
+//! `candidates.rs` finds the best node for each pod. This file records the placements, and preempts other pods if no
+//! node has enough capacity.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -22,23 +23,23 @@ use super::storage::Needs;
 use super::topology_map::TopologyMaps;
 use crate::resource::{Cache, ObjectKey};
 
-/// Most reasons in the message about a pod without a node, those of most nodes first. Each node may have its own
-/// reason.
+/// The maximum number of reasons in the message about an unschedulable pod; the most frequent come first. Without a
+/// limit, each node could add its own reason.
 const REASONS_MAX: usize = 10;
-/// How many nodes are compared at least, if so many can run a pod. Smaller clusters are always searched as a whole.
+/// The minimum number of feasible nodes to compare, if there are that many. Smaller clusters are always searched fully.
 pub(super) const NODES_COMPARED_MIN: usize = 300;
-/// For how many pods others leave their nodes in one plan. Each takes as long as some hundred pods that find room.
+/// The maximum number of preemptions in one plan. Each takes as long as placing a few hundred pods normally.
 const PREEMPTIONS_MAX: usize = 10;
 
-/// What the classes of one plan share.
+/// The search state that all classes of one plan share.
 pub(super) struct Effort<'a> {
     pub(super) budgets: Budgets,
     /// How many times a node was checked so far. A check for a complex pod counts as several.
     pub(super) looks: usize,
     pub(super) topology_maps: TopologyMaps<'a>,
-    /// How many possible nodes are compared at least.
+    /// The minimum number of feasible nodes to compare.
     compared_min: usize,
-    /// With which node the next class begins to search, so that all nodes are found equally often.
+    /// The position at which the next class starts its search, so that all nodes are considered equally often.
     first: usize,
 }
 
@@ -53,14 +54,14 @@ impl Effort<'_> {
         }
     }
 
-    /// How many possible nodes are compared for this many pods. As in Kubernetes, not all nodes of a large cluster are: the
-    /// best of some hundred is hardly worse. If none of them is possible in the end, the search goes on.
+    /// The number of feasible nodes to compare for this many pods. As in Kubernetes, a large cluster is not searched
+    /// fully, because the best of a few hundred nodes is almost as good. If these nodes run out, the search continues.
     pub(super) fn enough_nodes(&self, pods: usize) -> usize {
         self.compared_min.saturating_add(2 * pods)
     }
 }
 
-/// Places the pods of a class, or says why they fit nowhere.
+/// Places the pods of a class, or records why they fit on no node.
 pub(super) fn place<'a>(
     cluster: &mut Cluster,
     storage: &'a Cache,
@@ -152,7 +153,7 @@ impl Placing<'_> {
                 };
                 known.on_placed(&best, &mut search);
             } else {
-                if !self.make_room(at, cluster, &mut effort.budgets, entropy, plan) {
+                if !self.try_preemption(at, cluster, &mut effort.budgets, entropy, plan) {
                     return;
                 }
                 // All nodes have to be checked again.
@@ -171,7 +172,7 @@ impl Placing<'_> {
         self.class.pods[at + 1..].iter().map(|(key, _)| key.clone())
     }
 
-    /// Counts a pod on a node for the pods that follow.
+    /// Counts a pod on a node, so that the following placements take it into account.
     fn count(&mut self, at: usize, node: &str, cluster: &mut Cluster) {
         let (key, traits) = (self.class.pods[at].0.clone(), self.class.traits[at].clone());
         cluster.place(key, node, self.demand.clone(), traits);
@@ -203,9 +204,9 @@ impl Placing<'_> {
         true
     }
 
-    /// A pod fits nowhere: says why, and finds less important pods that can leave a node for it. Returns whether the pods
-    /// that follow can be placed.
-    fn make_room(
+    /// Handles a pod that fits on no node: records the reason, and looks for lower-priority pods to preempt. Returns
+    /// whether the following pods can be placed.
+    fn try_preemption(
         &mut self,
         at: usize,
         cluster: &mut Cluster,

@@ -15,12 +15,12 @@ use super::placing::{Effort, NODES_COMPARED_MIN, place};
 use super::work::weight;
 use crate::resource::ObjectKey;
 
-/// Most checks of a node for a class in one plan, which take some milliseconds. With thousands of nodes and no two pods
-/// alike, one plan places few pods.
-const LOOKS_MAX: usize = 20_000;
+/// The maximum number of node checks in one plan. That many take a few milliseconds. With thousands of nodes and pods
+/// that all differ, one plan places only a few pods.
+const CHECKS_MAX: usize = 20_000;
 
-/// Places pods in order of priority, then of `pending`. A whole class is placed when its first pod is due. Ties between
-/// nodes are broken at random, so that the first nodes of a cluster do not always fill first.
+/// Places pods in order of priority, then in the order of `pending`. A whole class is placed at the position of its
+/// first pod. Ties between nodes are broken at random, so that the first nodes of a cluster do not always fill first.
 pub fn plan(
     cluster: &Cluster,
     pending: &[(ObjectKey, Arc<Pod>)],
@@ -29,14 +29,14 @@ pub fn plan(
     plan_comparing(NODES_COMPARED_MIN, cluster, pending, entropy)
 }
 
-/// The same, with another least number of nodes that are compared for a pod.
+/// Like [`plan`], but compares at least `nodes_min` nodes for each pod.
 pub(super) fn plan_comparing(
     nodes_min: usize,
     cluster: &Cluster,
     pending: &[(ObjectKey, Arc<Pod>)],
     entropy: &mut dyn RngCore,
 ) -> Plan {
-    let mut cluster = cluster.lined_up();
+    let mut cluster = cluster.with_numbered_nodes();
     // Not a clone of the cluster: its nodes would be copied when the first pods are placed.
     let storage = cluster.storage.clone();
     let mut plan = Plan::default();
@@ -50,7 +50,7 @@ pub(super) fn plan_comparing(
             .min(cluster.nodes.len());
         let more = nodes * weight(&class.pods[0].1);
         // The first class is always considered.
-        if effort.looks == 0 || effort.looks + more <= LOOKS_MAX {
+        if effort.looks == 0 || effort.looks + more <= CHECKS_MAX {
             reserved.begin(&mut cluster, class);
             place(
                 &mut cluster,
@@ -69,11 +69,11 @@ pub(super) fn plan_comparing(
     plan
 }
 
-/// Pods for which others leave their nodes. They have this room before all less important pods.
+/// The pods that have a nominated node. Their capacity there is reserved against all pods of lower priority.
 struct Reserved {
-    /// With their nodes, the least important first.
+    /// Pods that are not counted yet, with their nodes, lowest priority first.
     later: Vec<(i32, ObjectKey, String)>,
-    /// Those that are counted on their nodes already.
+    /// Pods that are already counted on their nominated nodes.
     now: BTreeMap<ObjectKey, String>,
 }
 
@@ -91,7 +91,7 @@ impl Reserved {
         }
     }
 
-    /// Counts those that are at least as important as this class, but not its own pods.
+    /// Reserves capacity for the pods whose priority is at least that of this class, except for the class's own pods.
     fn begin(&mut self, cluster: &mut Cluster, class: &Class<'_>) {
         let least = priority(&class.pods[0].1);
         while let Some((_, key, node)) = self.later.pop_if(|(priority, ..)| *priority >= least) {
@@ -107,7 +107,7 @@ impl Reserved {
         }
     }
 
-    /// Counts the class's own pods again that still have no node.
+    /// Reserves capacity again for the class's own pods that still have no node.
     fn end(&self, cluster: &mut Cluster, class: &Class<'_>) {
         for (key, _) in &class.pods {
             if let Some(node) = self.now.get(key).filter(|_| !cluster.counts(key)) {

@@ -1,7 +1,7 @@
 //! [`PodsByTraits`] counts pods by node, for affinity between pods and for topology spread.
 //!
-//! Pods that are the same to all others (those of one controller, usually) are one [`PodTraits`]. So a selector is compared
-//! with some thousand of them and not with each of a hundred thousand pods.
+//! Pods that look the same to other pods (usually the pods of one controller) share one [`PodTraits`]. So a selector is
+//! matched against a few thousand traits, and not against a hundred thousand pods.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,23 +17,23 @@ use crate::resource::selector::selects;
 use crate::resource::{Cache, ObjectKey};
 
 /// Labels that differ between the pods of one controller.
-const OF_ONE_POD: [&str; 3] = [
+const PER_POD_LABELS: [&str; 3] = [
     "apps.kubernetes.io/pod-index",
     "batch.kubernetes.io/job-completion-index",
     "statefulset.kubernetes.io/pod-name",
 ];
 
-/// What other pods can see of a pod: its namespace and labels, and what it says about them.
+/// The properties of a pod that matter to other pods: its namespace, its labels and its pod affinity terms.
 #[derive(Clone, Debug, Default)]
 pub(super) struct PodTraits {
     pub(super) namespace: String,
     pub(super) labels: BTreeMap<String, String>,
-    /// It is being deleted.
+    /// Whether the pod is being deleted.
     pub(super) leaving: bool,
     /// Its affinity and anti-affinity to other pods.
     pub(super) terms: Vec<Term>,
-    /// The same as text, to compare them.
-    said: String,
+    /// The terms as text, for comparison.
+    terms_text: String,
 }
 
 impl PodTraits {
@@ -42,40 +42,46 @@ impl PodTraits {
         let affinity = pod.spec.as_ref().and_then(|spec| spec.affinity.as_ref());
         let others = affinity.map(|affinity| (&affinity.pod_affinity, &affinity.pod_anti_affinity));
         let others = others.filter(|(near, apart)| near.is_some() || apart.is_some());
-        let said = others.map(|said| serde_json::to_string(&said).expect("it came as JSON"));
-        let terms = match (&said, &pod.spec) {
+        let terms_text =
+            others.map(|terms_text| serde_json::to_string(&terms_text).expect("it came as JSON"));
+        let terms = match (&terms_text, &pod.spec) {
             (Some(_), Some(spec)) => terms(spec, &key.namespace, &labels),
             _ => Vec::new(),
         };
         Self {
             namespace: key.namespace.clone(),
             leaving: is_terminating(pod),
-            said: said.unwrap_or_default(),
+            terms_text: terms_text.unwrap_or_default(),
             labels,
             terms,
         }
     }
 
-    /// Whether no node can tell the two apart, if nobody asks for the labels that each pod of a controller has for itself.
+    /// Whether the two are equal except for the per-pod labels in [`PER_POD_LABELS`].
     pub(super) fn is_like(&self, other: &Self) -> bool {
         let common = |traits: &Self| {
             let labels = traits.labels.clone().into_iter();
             labels
-                .filter(|(key, _)| !OF_ONE_POD.contains(&key.as_str()))
+                .filter(|(key, _)| !PER_POD_LABELS.contains(&key.as_str()))
                 .collect::<Vec<_>>()
         };
         self.namespace == other.namespace
-            && self.said == other.said
+            && self.terms_text == other.terms_text
             && (self.labels == other.labels || common(self) == common(other))
     }
 
-    /// Whether it asks for labels that each pod of a controller has for itself.
+    /// Whether one of the terms selects on a per-pod label.
     fn names_one_pod(&self) -> bool {
         self.terms.iter().any(Term::names_one_pod)
     }
 
     fn rank(&self) -> (&str, &BTreeMap<String, String>, bool, &str) {
-        (&self.namespace, &self.labels, self.leaving, &self.said)
+        (
+            &self.namespace,
+            &self.labels,
+            self.leaving,
+            &self.terms_text,
+        )
     }
 }
 
@@ -99,31 +105,31 @@ impl Ord for PodTraits {
     }
 }
 
-/// What a pod asks for in a term of its affinity.
+/// The type of a pod affinity or anti-affinity term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Wish {
-    /// It runs only where such pods are.
+pub(super) enum TermKind {
+    /// Required affinity: the pod runs only near the selected pods.
     Near,
-    /// It runs only where no such pods are.
+    /// Required anti-affinity: the pod does not run near the selected pods.
     Apart,
-    /// It prefers to be near them, or apart from them if this is negative.
+    /// Preferred affinity with this weight, or preferred anti-affinity if the weight is negative.
     Prefer(i64),
 }
 
 /// A term of a pod's affinity or anti-affinity.
 #[derive(Clone, Debug)]
 pub(super) struct Term {
-    pub(super) wish: Wish,
+    pub(super) term_kind: TermKind,
     pub(super) topology_key: String,
     pub(super) selector: Option<LabelSelector>,
-    /// These namespaces, and those that `namespace_selector` selects.
+    /// The term applies to these namespaces, and to those that `namespace_selector` selects.
     namespaces: BTreeSet<String>,
     namespace_selector: Option<LabelSelector>,
 }
 
 impl Term {
     fn of(
-        wish: Wish,
+        term_kind: TermKind,
         term: &PodAffinityTerm,
         namespace: &str,
         labels: &BTreeMap<String, String>,
@@ -144,7 +150,7 @@ impl Term {
                 })
         });
         Self {
-            wish,
+            term_kind,
             topology_key: term.topology_key.clone(),
             selector,
             namespaces,
@@ -152,8 +158,8 @@ impl Term {
         }
     }
 
-    /// Whether it is about this pod. The cache has the namespaces' labels.
-    pub(super) fn means(&self, traits: &PodTraits, cache: &Cache) -> bool {
+    /// Whether the term selects a pod with these traits. The cache provides the labels of namespaces.
+    pub(super) fn selects_pod(&self, traits: &PodTraits, cache: &Cache) -> bool {
         let selector = self.selector.as_ref();
         selector.is_some_and(|selector| selects(selector, Some(&traits.labels)))
             && (self.namespaces.contains(&traits.namespace)
@@ -169,16 +175,16 @@ impl Term {
     }
 }
 
-/// Whether the selector asks for a label that each pod of a controller has for itself.
+/// Whether the selector uses a label that differs between the pods of one controller.
 fn names_one_pod(selector: &LabelSelector) -> bool {
     let labels = selector.match_labels.iter().flatten().map(|(key, _)| key);
     let expressions = selector.match_expressions.iter().flatten();
     let mut keys = labels.chain(expressions.map(|expression| &expression.key));
-    keys.any(|key| OF_ONE_POD.contains(&key.as_str()))
+    keys.any(|key| PER_POD_LABELS.contains(&key.as_str()))
 }
 
-/// The selector, with a requirement for each of these labels that the pod itself has: its own value (`In`), or any other
-/// (`NotIn`).
+/// Adds a requirement to the selector for each of these keys that the pod has as a label. With `In` the value must
+/// equal the pod's own; with `NotIn` it must differ.
 pub(super) fn with_own_values(
     mut selector: LabelSelector,
     operator: &str,
@@ -204,81 +210,86 @@ fn terms(spec: &PodSpec, namespace: &str, labels: &BTreeMap<String, String>) -> 
     let Some(affinity) = &spec.affinity else {
         return terms;
     };
-    let term = |wish, term| Term::of(wish, term, namespace, labels);
+    let term = |term_kind, term| Term::of(term_kind, term, namespace, labels);
     if let Some(near) = &affinity.pod_affinity {
         let required = near
             .required_during_scheduling_ignored_during_execution
             .iter();
-        terms.extend(required.flatten().map(|one| term(Wish::Near, one)));
+        terms.extend(required.flatten().map(|one| term(TermKind::Near, one)));
         let preferred = near
             .preferred_during_scheduling_ignored_during_execution
             .iter();
         let preferred = preferred.flatten();
         terms.extend(
-            preferred.map(|one| term(Wish::Prefer(one.weight.into()), &one.pod_affinity_term)),
+            preferred.map(|one| term(TermKind::Prefer(one.weight.into()), &one.pod_affinity_term)),
         );
     }
     if let Some(apart) = &affinity.pod_anti_affinity {
         let required = apart
             .required_during_scheduling_ignored_during_execution
             .iter();
-        terms.extend(required.flatten().map(|one| term(Wish::Apart, one)));
+        terms.extend(required.flatten().map(|one| term(TermKind::Apart, one)));
         let preferred = apart
             .preferred_during_scheduling_ignored_during_execution
             .iter();
         let preferred = preferred.flatten();
-        terms.extend(
-            preferred.map(|one| term(Wish::Prefer(-i64::from(one.weight)), &one.pod_affinity_term)),
-        );
+        terms.extend(preferred.map(|one| {
+            term(
+                TermKind::Prefer(-i64::from(one.weight)),
+                &one.pod_affinity_term,
+            )
+        }));
     }
     terms
 }
 
 /// The number of pods with the same traits on each node.
-pub(super) type Crowd = OrdMap<Arc<str>, u32>;
+pub(super) type PodsPerNode = OrdMap<Arc<str>, u32>;
 
 /// The hash of a label and its value.
 type Label = u64;
 
-/// Stands for no label, for terms that ask for none in particular.
+/// The index key for terms that require no specific label.
 const NO_LABEL: Label = 0;
 
-/// With the label that is chosen for a search, at most this many traits are counted.
+/// A search uses the selector's rarest label. To find that label, at most this many traits are counted per label.
 const COUNTED_MAX: usize = 1_000;
 
-/// Traits, and where the pods that have them are.
+/// One set of traits, and the nodes of the pods that have it.
 #[derive(Clone, Debug)]
 struct PodCount {
     traits: Arc<PodTraits>,
-    crowd: Crowd,
+    pods_per_node: PodsPerNode,
 }
 
 /// All pods that have a node. Cheap to clone.
 ///
-/// Two indexes find the traits that a selector means, and the terms that may mean a pod, without a look at the others: in
-/// a large cluster there are ten thousands of them. Hashes may collide, so what is found must be compared.
+/// Two indexes avoid scanning all traits, of which a large cluster has tens of thousands. One finds the traits that a
+/// selector may match; the other finds the terms that may match a pod. Hashes may collide, so the caller must check
+/// each result.
 ///
-/// Invariant: `numbers` and `counts` hold the same traits. `labels` holds each label of each, `terms` each of its terms.
+/// Invariant: `numbers` and `counts` hold the same traits. `labels` holds all their labels, and `terms` all their
+/// terms.
 #[derive(Clone, Debug, Default)]
 pub(super) struct PodsByTraits {
     numbers: OrdMap<Arc<PodTraits>, u64>,
     counts: OrdMap<u64, PodCount>,
     labels: OrdSet<(Label, u64)>,
-    /// By one of the labels that each term asks for: label, traits, index of the term.
+    /// The terms, indexed by one label that each requires: (label, number of the traits, index of the term).
     terms: OrdSet<(Label, u64, usize)>,
-    /// How many traits ask for labels that each pod of a controller has for itself.
+    /// The number of traits that have a term which selects on a per-pod label.
     name_one_pod: usize,
     next: u64,
 }
 
 impl PodsByTraits {
-    /// Counts one more pod on a node. Returns its traits, as all pods that have them share them.
+    /// Counts one more pod on a node. Returns the shared instance of its traits.
     pub(super) fn add(&mut self, traits: Arc<PodTraits>, node: &Arc<str>) -> Arc<PodTraits> {
         let known = self.numbers.get(&traits).copied();
-        let number = known.unwrap_or_else(|| self.begin(traits));
+        let number = known.unwrap_or_else(|| self.register(traits));
         let count = self.counts.get_mut(&number);
         let count = count.expect("each number has its traits");
-        *count.crowd.entry(node.clone()).or_default() += 1;
+        *count.pods_per_node.entry(node.clone()).or_default() += 1;
         count.traits.clone()
     }
 
@@ -288,16 +299,19 @@ impl PodsByTraits {
             return;
         };
         let count = self.counts.get_mut(&number);
-        let crowd = &mut count.expect("each number has its traits").crowd;
-        let left = crowd.remove(node).unwrap_or_default().saturating_sub(1);
+        let pods_per_node = &mut count.expect("each number has its traits").pods_per_node;
+        let left = pods_per_node
+            .remove(node)
+            .unwrap_or_default()
+            .saturating_sub(1);
         if left > 0 {
-            crowd.insert(node.clone(), left);
-        } else if crowd.is_empty() {
-            self.end(traits, number);
+            pods_per_node.insert(node.clone(), left);
+        } else if pods_per_node.is_empty() {
+            self.unregister(traits, number);
         }
     }
 
-    fn begin(&mut self, traits: Arc<PodTraits>) -> u64 {
+    fn register(&mut self, traits: Arc<PodTraits>) -> u64 {
         let number = self.next;
         self.next += 1;
         self.labels
@@ -305,12 +319,18 @@ impl PodsByTraits {
         self.terms.extend(terms_of(&traits, number));
         self.name_one_pod += usize::from(traits.names_one_pod());
         self.numbers.insert(traits.clone(), number);
-        let crowd = Crowd::new();
-        self.counts.insert(number, PodCount { traits, crowd });
+        let pods_per_node = PodsPerNode::new();
+        self.counts.insert(
+            number,
+            PodCount {
+                traits,
+                pods_per_node,
+            },
+        );
         number
     }
 
-    fn end(&mut self, traits: &Arc<PodTraits>, number: u64) {
+    fn unregister(&mut self, traits: &Arc<PodTraits>, number: u64) {
         for label in labels_of(traits) {
             self.labels.remove(&(label, number));
         }
@@ -322,11 +342,11 @@ impl PodsByTraits {
         self.counts.remove(&number);
     }
 
-    /// Those that one of the selectors may mean, with their nodes. Each comes once.
+    /// The traits that one of the selectors may match, with their nodes. There are no duplicates.
     pub(super) fn with_labels<'a>(
         &self,
         selectors: impl Iterator<Item = &'a LabelSelector>,
-    ) -> impl Iterator<Item = (&Arc<PodTraits>, &Crowd)> {
+    ) -> impl Iterator<Item = (&Arc<PodTraits>, &PodsPerNode)> {
         let mut numbers = BTreeSet::new();
         for selector in selectors {
             let with = |label| self.labels.range((label, 0)..=(label, u64::MAX));
@@ -341,11 +361,15 @@ impl PodsByTraits {
         let counts = numbers
             .into_iter()
             .filter_map(|number| self.counts.get(&number));
-        counts.map(|count| (&count.traits, &count.crowd))
+        counts.map(|count| (&count.traits, &count.pods_per_node))
     }
 
-    /// The terms of others that may mean this one, with the nodes of those who have them. Each comes once.
-    pub(super) fn terms_about(&self, traits: &PodTraits) -> impl Iterator<Item = (&Term, &Crowd)> {
+    /// The terms that may select a pod with these traits, each with the nodes of the pods that have the term. There are
+    /// no duplicates.
+    pub(super) fn terms_about(
+        &self,
+        traits: &PodTraits,
+    ) -> impl Iterator<Item = (&Term, &PodsPerNode)> {
         let mut found = BTreeSet::new();
         for label in labels_of(traits).chain([NO_LABEL]) {
             let terms = self
@@ -355,16 +379,16 @@ impl PodsByTraits {
         }
         found.into_iter().filter_map(|(number, term)| {
             let count = self.counts.get(&number)?;
-            Some((count.traits.terms.get(term)?, &count.crowd))
+            Some((count.traits.terms.get(term)?, &count.pods_per_node))
         })
     }
 
-    /// How many there are.
+    /// The number of distinct traits.
     pub(super) fn len(&self) -> usize {
         self.counts.len()
     }
 
-    /// Whether one asks for labels that each pod of a controller has for itself.
+    /// Whether any bound pod has a term that selects on a per-pod label.
     pub(super) fn name_one_pod(&self) -> bool {
         self.name_one_pod > 0
     }
@@ -389,7 +413,7 @@ fn terms_of(traits: &PodTraits, number: u64) -> impl Iterator<Item = (Label, u64
     })
 }
 
-/// The labels that a pod must have with a certain value, if the selector means it.
+/// The labels, with their values, that a pod must have to match the selector.
 fn equalities(selector: &LabelSelector) -> impl Iterator<Item = Label> {
     let labels = selector.match_labels.iter().flatten();
     let expressions = selector.match_expressions.iter().flatten();

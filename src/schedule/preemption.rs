@@ -1,8 +1,11 @@
-//! Preemption: which pods leave a node, so that a more important one can run there.
+//! Preemption: chooses pods to evict from a node, so that a pod of higher priority can run there.
 //!
-//! On each node that could run the pod without less important ones, as many of them stay as there is room for. The node with
-//! the cheapest victims is chosen, by Kubernetes' order. It always ends: only less important pods are victims, and while they
-//! stop, their node costs nothing, so it is chosen again and nobody else has to leave.
+//! The search considers each node that could run the pod if all pods of lower priority were gone. It keeps as many of
+//! those pods as fit; the rest are the victims. It then chooses the node with the cheapest victims, in Kubernetes'
+//! order.
+//!
+//! Preemption always terminates, because victims always have a lower priority. While they shut down, their node costs
+//! nothing, so it is chosen again and no further pods are evicted.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -25,17 +28,17 @@ use crate::resource::cache::pods::is_terminating;
 use crate::resource::selector::selects;
 use crate::resource::{Cache, ObjectKey};
 
-/// Among how many nodes with possible victims the cheapest is searched (Kubernetes' `minCandidateNodesAbsolute`).
+/// The maximum number of nodes with possible victims to compare (Kubernetes' `minCandidateNodesAbsolute`).
 const NODES_COMPARED_MAX: usize = 100;
 
-/// The pods that leave a node for another one.
+/// The pods to evict from a node, so that another pod can run there.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Preemption {
-    /// Who shall run there.
+    /// The pod that will run on the node.
     pub pod: ObjectKey,
     /// The node's name.
     pub node: String,
-    /// Those who leave, without those that stop already.
+    /// The pods to evict, without those that are already terminating.
     pub victims: Vec<ObjectKey>,
 }
 
@@ -44,7 +47,7 @@ pub struct Preemption {
 pub(super) struct Budgets(BTreeMap<ObjectKey, i32>);
 
 impl Budgets {
-    /// Takes one disruption from each budget of a pod. Returns whether all of them had one.
+    /// Takes one disruption from each budget that selects the pod. Returns whether all of them allowed one.
     fn spend(&mut self, cache: &Cache, key: &ObjectKey, pod: &Pod) -> bool {
         let mut allowed = true;
         for (of, budget) in cache.in_namespace::<PodDisruptionBudget>(&key.namespace) {
@@ -69,16 +72,16 @@ impl Budgets {
     }
 }
 
-/// A pod that may have to leave.
-struct Tenant<'a> {
+/// A pod that may be evicted.
+struct PossibleVictim<'a> {
     key: &'a ObjectKey,
     pod: &'a Pod,
     demand: Arc<Demand>,
     traits: Arc<PodTraits>,
 }
 
-impl Tenant<'_> {
-    /// The less important first: by priority, then the youngest.
+impl PossibleVictim<'_> {
+    /// The sort key. Less important pods come first: lower priority, then younger.
     fn importance(&self) -> (i32, Reverse<Timestamp>) {
         let status = self.pod.status.as_ref();
         let started = status.and_then(|status| status.start_time.as_ref());
@@ -87,10 +90,10 @@ impl Tenant<'_> {
     }
 }
 
-/// What a node's victims cost; the least is best. The last entry prefers the node that was chosen before.
+/// The cost of a node's victims; lower is better. The last element prefers the node that was nominated before.
 type Price = (usize, i32, i64, usize, Reverse<Timestamp>, bool);
 
-/// The pod, as a search for victims sees it.
+/// The pod for which victims are searched.
 pub(super) struct Preemptor<'a, 'b> {
     pub(super) key: &'a ObjectKey,
     pub(super) pod: &'a Pod,
@@ -100,7 +103,7 @@ pub(super) struct Preemptor<'a, 'b> {
 }
 
 impl Preemptor<'_, '_> {
-    /// Finds the node where the cheapest pods have to leave. The budgets pay for them.
+    /// Finds the node with the cheapest victims, and subtracts these victims from the disruption budgets.
     pub(super) fn search(
         mut self,
         cluster: &Cluster,
@@ -142,7 +145,8 @@ impl Preemptor<'_, '_> {
         })
     }
 
-    /// Those who must leave a node, with the number of them that a budget protects. `None` if that does not help.
+    /// The pods to evict from a node, and how many of them violate a disruption budget. `None` if evicting does not
+    /// help.
     fn victims<'c>(
         &mut self,
         name: &str,
@@ -150,7 +154,7 @@ impl Preemptor<'_, '_> {
         cluster: &Cluster,
         cache: &'c Cache,
         budgets: &Budgets,
-    ) -> Option<(Vec<Tenant<'c>>, usize)> {
+    ) -> Option<(Vec<PossibleVictim<'c>>, usize)> {
         let priority = self.demand.priority;
         if state
             .priorities
@@ -163,52 +167,52 @@ impl Preemptor<'_, '_> {
         if !reasons.iter().all(Reason::ends_with_pods) {
             return None;
         }
-        let tenants = cache.pods_on(name).filter_map(|(key, pod)| {
+        let others = cache.pods_on(name).filter_map(|(key, pod)| {
             let (demand, traits) = cluster.placed_on(key, name)?;
-            (demand.priority < priority).then(|| Tenant {
+            (demand.priority < priority).then(|| PossibleVictim {
                 key,
                 pod,
                 demand,
                 traits,
             })
         });
-        let (leaving, mut tenants): (Vec<_>, Vec<_>) =
-            tenants.partition(|tenant| is_terminating(tenant.pod));
+        let (leaving, mut others): (Vec<_>, Vec<_>) =
+            others.partition(|other| is_terminating(other.pod));
         let mut state = state.clone();
-        for tenant in leaving.iter().chain(&tenants) {
-            self.change(&mut state, tenant, false);
+        for other in leaving.iter().chain(&others) {
+            self.change(&mut state, other, false);
         }
         let found = self.fits(&state).then(|| {
-            tenants.sort_by_key(|tenant| Reverse(tenant.importance()));
+            others.sort_by_key(|other| Reverse(other.importance()));
             let mut budgets = budgets.copy();
-            // Those whom a budget protects are the first to stay.
-            let (free, protected): (Vec<_>, Vec<_>) = tenants
+            // Pods that a budget protects get the first chance to stay.
+            let (free, protected): (Vec<_>, Vec<_>) = others
                 .drain(..)
-                .partition(|tenant| budgets.spend(cache, tenant.key, tenant.pod));
+                .partition(|other| budgets.spend(cache, other.key, other.pod));
             let mut victims = Vec::new();
             let mut violations = 0;
-            for (tenant, is_protected) in protected
+            for (other, is_protected) in protected
                 .into_iter()
-                .map(|tenant| (tenant, true))
-                .chain(free.into_iter().map(|tenant| (tenant, false)))
+                .map(|other| (other, true))
+                .chain(free.into_iter().map(|other| (other, false)))
             {
-                self.change(&mut state, &tenant, true);
+                self.change(&mut state, &other, true);
                 if !self.fits(&state) {
-                    self.change(&mut state, &tenant, false);
+                    self.change(&mut state, &other, false);
                     violations += usize::from(is_protected);
-                    victims.push(tenant);
+                    victims.push(other);
                 }
             }
             (victims, violations)
         });
-        // What pods say about each other counts for all nodes.
+        // Add the removed pods to `neighbours` again, because its counts are shared by all nodes.
         let gone = match &found {
             Some((victims, _)) => leaving.iter().chain(victims),
-            None => leaving.iter().chain(&tenants),
+            None => leaving.iter().chain(&others),
         };
         let node = state.node.clone()?;
-        for tenant in gone {
-            self.neighbours.on_change(&tenant.traits, &node, 1);
+        for other in gone {
+            self.neighbours.on_change(&other.traits, &node, 1);
         }
         found
     }
@@ -221,24 +225,25 @@ impl Preemptor<'_, '_> {
         refusals(self.wanted(), state).is_some_and(|reasons| reasons.is_empty())
     }
 
-    /// Lets a tenant come back, or leave.
-    fn change(&mut self, state: &mut NodeState, tenant: &Tenant<'_>, stays: bool) {
+    /// Adds a possible victim to the node's state again if `stays` is true, and removes it otherwise.
+    fn change(&mut self, state: &mut NodeState, other: &PossibleVictim<'_>, stays: bool) {
         if stays {
-            state.add(&tenant.demand);
+            state.add(&other.demand);
         } else {
-            state.subtract(&tenant.demand);
+            state.subtract(&other.demand);
         }
         if let Some(node) = &state.node {
             let pods = if stays { 1 } else { -1 };
-            self.neighbours.on_change(&tenant.traits, node, pods);
+            self.neighbours.on_change(&other.traits, node, pods);
         }
     }
 }
 
-fn price(victims: &[Tenant<'_>], violations: usize, is_other: bool) -> Price {
+fn price(victims: &[PossibleVictim<'_>], violations: usize, is_other: bool) -> Price {
     let highest = victims.iter().map(|victim| victim.demand.priority).max();
     // Priorities may be negative, but each victim must cost something.
-    let cost = |victim: &Tenant<'_>| i64::from(victim.demand.priority) - i64::from(i32::MIN) + 1;
+    let cost =
+        |victim: &PossibleVictim<'_>| i64::from(victim.demand.priority) - i64::from(i32::MIN) + 1;
     let important = victims
         .iter()
         .filter(|victim| Some(victim.demand.priority) == highest);

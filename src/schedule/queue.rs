@@ -21,10 +21,10 @@ const BACKOFF_MAX: Duration = Duration::from_secs(10);
 const UNSCHEDULABLE_RETRY: Duration = Duration::from_secs(60);
 /// After this many attempts the back-off is no longer doubled: 2^4 times the first one is more than `BACKOFF_MAX`.
 const ATTEMPTS_COUNTED_MAX: u32 = 4;
-/// Most pods in one plan. This limits how long one message blocks the node's thread.
+/// The maximum number of pods in one plan. This limits how long one message blocks the node's thread.
 pub const PODS_PER_PLAN_MAX: usize = 100;
-/// Most pods that become due in one call after a change that may have made room. If a hundred thousand wait, the others
-/// follow in the next calls, so that nothing else is delayed.
+/// The maximum number of pods that become due in one call after a change that may have freed capacity. If a hundred
+/// thousand pods wait, the rest follow in later calls, so that other work is not delayed.
 const FREED_PER_CALL_MAX: usize = 1_000;
 
 /// Whether Kagero's scheduler must place a pod: it has no node, has not ended, is not being deleted, has no gates, and
@@ -47,16 +47,16 @@ struct Waiting {
     not_before: Duration,
     /// When it will be tried again; `None` while a plan is being made for it.
     due: Option<Duration>,
-    /// The value of `room_changes` when the pod last did not fit; `None` if it does not wait for room.
+    /// The value of `capacity_changes` when the pod last did not fit; `None` if it does not wait for capacity.
     parked: Option<u64>,
-    /// The last reason why it did not fit. Pods that wait for the same thing have equal ones.
+    /// The last reason why the pod did not fit. Pods that wait for the same thing have the same message.
     message: String,
 }
 
 /// Pods that wait for a node.
 ///
-/// Invariant: `due` and `parked` hold exactly the pairs of those entries of `waiting` that have one.
-/// `awaiting_neighbours` are some of those in `parked`.
+/// Invariant: `due` has one entry for each pod in `waiting` whose field `due` is set, and `parked` likewise.
+/// `awaiting_neighbours` is a subset of the pods in `parked`.
 #[derive(Debug, Default)]
 pub struct PendingPods {
     waiting: BTreeMap<ObjectKey, Waiting>,
@@ -64,8 +64,8 @@ pub struct PendingPods {
     parked: BTreeSet<(u64, ObjectKey)>,
     /// Pods that may fit as soon as another pod gets a node.
     awaiting_neighbours: BTreeSet<ObjectKey>,
-    /// The number of changes so far that may have made room.
-    room_changes: u64,
+    /// The number of changes so far that may have freed capacity.
+    capacity_changes: u64,
 }
 
 impl PendingPods {
@@ -113,23 +113,23 @@ impl PendingPods {
         let Some(waiting) = self.waiting.get_mut(key) else {
             return false;
         };
-        waiting.parked = Some(self.room_changes);
-        self.parked.insert((self.room_changes, key.clone()));
+        waiting.parked = Some(self.capacity_changes);
+        self.parked.insert((self.capacity_changes, key.clone()));
         let news = waiting.message != message;
         message.clone_into(&mut waiting.message);
         news
     }
 
-    /// The pod that was just given back may also fit as soon as another pod gets a node, because it says something
-    /// about other pods.
+    /// Marks a pod that was just given back as having rules about other pods. It may fit as soon as another pod gets a
+    /// node.
     pub fn await_neighbours(&mut self, key: &ObjectKey) {
         if self.waiting.get(key).is_some_and(|w| w.parked.is_some()) {
             self.awaiting_neighbours.insert(key.clone());
         }
     }
 
-    /// Another pod got a node: pods that wait for that are tried again as soon as their back-off allows. If very many wait,
-    /// the others follow at the next such change.
+    /// Called when another pod got a node. Pods that wait for this are retried as soon as their back-off allows. If
+    /// very many wait, the rest are retried after the next such change.
     pub fn on_new_neighbour(&mut self, now: Duration) {
         for _ in 0..FREED_PER_CALL_MAX {
             let Some(key) = self.awaiting_neighbours.pop_first() else {
@@ -153,12 +153,13 @@ impl PendingPods {
         self.set_due(key, now);
     }
 
-    /// Gives back a pod whose volumes are being made. It is due when its claims change, or after a minute.
+    /// Gives back a pod whose volumes are being created. It is due when its claims change, or after a minute.
     pub fn await_volumes(&mut self, key: &ObjectKey, now: Duration) {
         self.set_due(key, now + UNSCHEDULABLE_RETRY);
     }
 
-    /// Makes a pod due whose claims have changed. Returns false if it is in work, and so may still be given back.
+    /// Makes a pod due because its claims have changed. Returns false if the pod is unknown, or is being planned and
+    /// may still be given back.
     pub fn wake(&mut self, key: &ObjectKey, now: Duration) -> bool {
         let is_idle = self
             .waiting
@@ -171,9 +172,9 @@ impl PendingPods {
         is_idle
     }
 
-    /// Something changed that may make room: all pods are tried again as soon as their back-off allows.
+    /// Called after a change that may have freed capacity. All pods are retried as soon as their back-off allows.
     pub fn on_room(&mut self) {
-        self.room_changes += 1;
+        self.capacity_changes += 1;
     }
 
     /// When there will be work. A time not after `now` means at once.
@@ -184,16 +185,16 @@ impl PendingPods {
         self.due.first().map(|(at, _)| *at)
     }
 
-    /// The next pod that did not fit before room was made.
+    /// The next pod whose last failed attempt was before the last change of capacity.
     fn next_freed(&self) -> Option<&ObjectKey> {
         let first = self
             .parked
             .first()
-            .filter(|(count, _)| *count < self.room_changes);
+            .filter(|(count, _)| *count < self.capacity_changes);
         first.map(|(_, key)| key)
     }
 
-    /// Makes some pods due for which there may be room now.
+    /// Makes a limited number of parked pods due, because they may fit now.
     fn free(&mut self, now: Duration) {
         for _ in 0..FREED_PER_CALL_MAX {
             let Some(key) = self.next_freed().cloned() else {
@@ -276,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_that_does_not_fit_waits_for_room_or_a_minute() {
+    fn a_pod_that_does_not_fit_waits_for_capacity_or_a_minute() {
         let mut entropy = StdRng::seed_from_u64(1);
         let mut pods = PendingPods::default();
         pods.add(key("a"), seconds(0));
@@ -299,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn room_for_a_hundred_thousand_pods_is_made_known_to_some_at_a_time() {
+    fn a_hundred_thousand_waiting_pods_become_due_in_batches() {
         let mut entropy = StdRng::seed_from_u64(1);
         let mut pods = PendingPods::default();
         let count = 3 * FREED_PER_CALL_MAX;
@@ -359,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_removed_in_work_does_not_come_back() {
+    fn a_pod_removed_while_being_planned_does_not_come_back() {
         let mut entropy = StdRng::seed_from_u64(1);
         let mut pods = PendingPods::default();
         pods.add(key("a"), seconds(0));

@@ -22,7 +22,7 @@ pub(crate) enum Reason {
 }
 
 impl Reason {
-    /// Whether it may end when pods leave the node.
+    /// Whether evicting pods from the node may remove this reason.
     pub(super) fn ends_with_pods(&self) -> bool {
         use Reason::{ApartFromOthers, Insufficient, NotApart, Ports, Spread, TooManyPods};
         matches!(

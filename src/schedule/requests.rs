@@ -29,8 +29,8 @@ pub fn bind(pod: &Pod, binding: &Binding) -> Request {
     request(&binding.pod, "binding", Verb::Create(body))
 }
 
-/// Sets the condition `PodScheduled` to false, with the reason, and the node that others leave for the pod, if there is one.
-/// `None` if the pod's status says so already.
+/// Sets the condition `PodScheduled` to false with the reason, and sets the pod's nominated node if it has one. Returns
+/// `None` if the pod's status already has these values.
 pub fn mark_unschedulable(
     key: &ObjectKey,
     pod: &Pod,
@@ -69,7 +69,7 @@ pub fn mark_unschedulable(
     ))
 }
 
-/// Lets a pod leave its node for a more important one. The condition tells its Job that this was not its fault.
+/// Evicts a pod for one of higher priority. The condition shows the pod's Job that the pod did not fail by itself.
 pub fn evict(key: &ObjectKey, pod: &Pod, now: Timestamp) -> [Request; 2] {
     let condition = json!({
         "type": "DisruptionTarget",

@@ -1,7 +1,8 @@
-//! Which of the nodes that can run a pod is the best: a table of costs.
+//! A table of costs that ranks the nodes which can run a pod.
 //!
-//! Costs are compared one after the other, not summed with weights as in Kubernetes: a few percent of load must not
-//! outweigh spreading a controller's pods over machines that will not last. `plan.rs` breaks ties.
+//! Costs are compared one after the other, not summed with weights as in Kubernetes. Machines may disappear at any
+//! time, so a few percent of load must not outweigh spreading a controller's pods. `candidates.rs` breaks ties at
+//! random.
 
 use super::affinity;
 use super::filters::Wanted;
@@ -13,7 +14,7 @@ use crate::resource::cache::taints::{taints, tolerates};
 /// Costs of one node for one pod, the most important first; lower is better.
 pub(crate) type Cost = [i64; SCORES.len()];
 
-/// Of nodes that differ by less than about this in use, the one is better that has the pod's images.
+/// Utilization is compared in steps of this size. Within one step, a node that has the pod's images is better.
 const ABOUT_EQUAL_PERMILLE: i64 = 100;
 
 type Score = fn(Wanted<'_>, &NodeState) -> i64;
@@ -21,7 +22,7 @@ type Score = fn(Wanted<'_>, &NodeState) -> i64;
 const SCORES: [Score; 9] = [
     avoided_taints,
     missed_preferences,
-    uninvited,
+    affinity_cost_from_others,
     |_, _| 0, // topology spread that is not required, see `add_place`
     replicas_here,
     |wanted, state| allocated_permille(wanted, state) / ABOUT_EQUAL_PERMILLE,
@@ -35,7 +36,7 @@ pub(crate) fn cost(wanted: Wanted<'_>, state: &NodeState) -> Cost {
     SCORES.map(|score| score(wanted, state))
 }
 
-/// Adds the costs of a node's place among other pods ([`Neighbours::cost`]).
+/// Adds the costs that come from the pod's rules about other pods ([`Neighbours::cost`]).
 pub(super) fn add_place(mut cost: Cost, [preferred, spread]: [i64; 2]) -> Cost {
     cost[2] = cost[2].saturating_add(preferred);
     cost[3] = cost[3].saturating_add(spread);
@@ -53,9 +54,9 @@ fn missed_preferences(wanted: Wanted<'_>, state: &NodeState) -> i64 {
     node.map_or(0, |node| affinity::preference_missed(wanted.pod, node))
 }
 
-fn uninvited(wanted: Wanted<'_>, state: &NodeState) -> i64 {
+fn affinity_cost_from_others(wanted: Wanted<'_>, state: &NodeState) -> i64 {
     let node = state.node.as_deref();
-    node.map_or(0, |node| wanted.neighbours.uninvited(node))
+    node.map_or(0, |node| wanted.neighbours.affinity_cost_from_others(node))
 }
 
 fn replicas_here(wanted: Wanted<'_>, state: &NodeState) -> i64 {

@@ -1,7 +1,7 @@
-//! What a pod's claims ask of its node: that their volumes can be used there, or can be made there.
+//! Checks that the volumes of a pod's PersistentVolumeClaims can be used on a node, or can be created there.
 //!
-//! A pod whose claims have no volumes yet is not bound at once. Its node is written into the claims, so that the volumes
-//! are made there, and the pod is placed again when they exist.
+//! A pod whose claims have no volumes yet is not bound at once. The chosen node is written into the claims, so that the
+//! volumes are created there. The pod is placed again when they exist.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,15 +20,15 @@ use crate::resource::{Cache, ObjectKey, Request, Writer};
 const WRITER: Writer = Writer {
     user: "system:kagero:scheduler",
 };
-/// The condition of a claim in which its controller says why it has no volume, or cannot use it.
+/// The condition in which a claim's controller reports why the claim has no volume, or cannot use it.
 const BOUND: &str = "kagero.dev/Bound";
 
-/// What a pod's claims ask of every node.
+/// What a pod's claims require of a node.
 #[derive(Debug, Default)]
 pub(super) struct Needs<'a> {
     /// The volumes of those claims that have one.
     volumes: Vec<&'a PersistentVolume>,
-    /// Claims whose volumes are made, or found, on the node that is chosen for the pod.
+    /// Unbound claims. Their volumes will be created or found on the node that is chosen for the pod.
     open: Vec<(ObjectKey, &'a PersistentVolumeClaim)>,
     /// Only one pod at a time may use one of the claims.
     pub(super) alone: bool,
@@ -36,8 +36,8 @@ pub(super) struct Needs<'a> {
 }
 
 impl<'a> Needs<'a> {
-    /// Reads a pod's claims, or says why no node can run the pod now.
-    /// `is_used` tells whether another pod uses a claim.
+    /// Reads a pod's claims. The error explains why no node can run the pod now. `is_used` returns whether another pod
+    /// uses a claim.
     pub(super) fn of(
         cache: &'a Cache,
         is_used: impl Fn(&ObjectKey) -> bool,
@@ -120,7 +120,7 @@ impl<'a> Needs<'a> {
         })
     }
 
-    /// The claims whose volumes must be there before the pod can be bound.
+    /// The claims whose volumes must exist before the pod can be bound.
     pub(super) fn open(&self) -> impl Iterator<Item = &ObjectKey> {
         self.open.iter().map(|(key, _)| key)
     }
@@ -143,13 +143,13 @@ fn why(claim: &PersistentVolumeClaim) -> Option<&str> {
     condition.message.as_deref()
 }
 
-/// Writes into a claim on which node its volume shall be made.
+/// Writes into a claim the node on which its volume must be created.
 pub fn select_node(claim: &ObjectKey, node: &str) -> Request {
     let patch = json!({"metadata": {"annotations": {SELECTED_NODE: node}}});
     WRITER.patch::<PersistentVolumeClaim>(claim, patch)
 }
 
-/// Which pods without a node use which claim, so that they are placed as soon as the claim has its volume.
+/// Tracks which claims each pending pod uses, so that the pod is placed as soon as its claims have volumes.
 #[derive(Debug, Default)]
 pub struct AwaitedClaims {
     /// Each pod's claims.

@@ -5,7 +5,7 @@
 /// Invariant: `least` is the smallest count, and `emptiest` the number of domains that have it.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Tally {
-    /// `None` for a domain that does not count.
+    /// `None` for a domain that is not eligible.
     counts: Vec<Option<i64>>,
     domains: usize,
     least: i64,
@@ -14,7 +14,7 @@ pub(super) struct Tally {
 }
 
 impl Tally {
-    /// Begins with these domains.
+    /// Starts with these counts, one per domain.
     pub(super) fn new(counts: Vec<Option<i64>>) -> Self {
         let mut tally = Self {
             domains: counts.iter().flatten().count(),
@@ -26,7 +26,7 @@ impl Tally {
         tally
     }
 
-    /// Counts more pods in a domain, or less.
+    /// Adds `pods`, which may be negative, to the count of a domain.
     pub(super) fn add(&mut self, domain: usize, pods: i64) {
         let Some(Some(count)) = self.counts.get_mut(domain) else {
             return;
@@ -52,7 +52,7 @@ impl Tally {
         self.least = least;
     }
 
-    /// The number of pods in a domain, if that counts.
+    /// The number of pods in a domain; `None` if the domain is not eligible.
     pub(super) fn get(&self, domain: usize) -> Option<i64> {
         self.counts.get(domain).copied().flatten()
     }
@@ -62,7 +62,7 @@ impl Tally {
         self.least
     }
 
-    /// How many domains count.
+    /// The number of eligible domains.
     pub(super) fn domains(&self) -> usize {
         self.domains
     }

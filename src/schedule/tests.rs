@@ -310,7 +310,7 @@ fn schedule_hostport_conflict() {
 }
 
 #[test]
-fn a_host_port_is_given_once_a_node() {
+fn a_host_port_is_assigned_once_per_node() {
     let cache = cache(&[node("n1", "4", "8Gi"), node("n2", "4", "8Gi")]);
     let port =
         json!({"containers": [{"name": "c", "ports": [{"containerPort": 80, "hostPort": 80}]}]});
@@ -342,7 +342,7 @@ fn hostport_no_conflict() {
 }
 
 #[test]
-fn soft_taints_and_preferences_decide_among_those_that_can() {
+fn soft_taints_and_preferences_decide_among_feasible_nodes() {
     let soft = json!({"spec": {"taints": [{"key": "a", "effect": "PreferNoSchedule"}]}});
     let nodes = cache(&[node("n1", "1", "1Gi"), with(node("n2", "64", "64Gi"), soft)]);
     assert_eq!(run(&nodes, &[pod("p", json!({}))]).bindings[0].node, "n1");
@@ -363,7 +363,7 @@ fn the_more_important_pod_goes_first() {
 }
 
 #[test]
-fn the_picture_follows_changes_and_assumptions() {
+fn the_cluster_view_follows_changes_and_assumed_pods() {
     let bound = json!({"metadata": {"name": "b", "namespace": "default"}, "spec": {"nodeName": "n1", "containers": asking("1", "1Mi")["containers"]}});
     let cache_with = cache(&[node("n1", "1", "1Gi"), ("pods", bound)]);
     let cache_without = cache(&[node("n1", "1", "1Gi")]);
@@ -397,7 +397,7 @@ fn the_picture_follows_changes_and_assumptions() {
 }
 
 #[test]
-fn devices_are_where_a_node_says_so_and_as_many_as_it_says() {
+fn devices_are_limited_to_what_a_node_reports() {
     let bare = node("n1", "8", "32Gi");
     let wants =
         json!({"containers": [{"name": "c", "resources": {"requests": {"nvidia.com/gpu": "1"}}}]});
@@ -416,9 +416,9 @@ fn devices_are_where_a_node_says_so_and_as_many_as_it_says() {
     );
 }
 
-/// A node that does not say how large its disk is takes the pod.
+/// A node that does not report its disk size accepts the pod.
 #[test]
-fn the_disk_of_a_node_is_given_once() {
+fn the_disk_of_a_node_is_not_overcommitted() {
     let disk = json!({"status": {"allocatable": {"ephemeral-storage": "10Gi"}}});
     let one = with(node("n1", "8", "32Gi"), disk);
     let wants = json!({"containers": [{"name": "c", "resources": {"requests": {"ephemeral-storage": "4Gi"}}}]});

@@ -1,6 +1,6 @@
-//! [`TopologyMap`] knows where the nodes are: in which domain of each topology, and which nodes lie together.
+//! [`TopologyMap`] maps each node to its domain in each topology, and groups the nodes that share domains.
 //!
-//! It is made once for a plan, and for all its pods that ask the same of nodes, because nodes do not change while pods are
+//! A plan builds it once for all pods with the same requirements on nodes, because nodes do not change while pods are
 //! placed.
 
 use std::collections::BTreeMap;
@@ -13,16 +13,17 @@ use super::cluster::Cluster;
 use super::numbered_nodes;
 use crate::resource::cache::taints::{taints, tolerates};
 
-/// For how many kinds of pods a plan remembers the map. A cluster has few kinds, and each takes some hundred kilobytes if
-/// it has thousands of nodes.
+/// The maximum number of maps that a plan caches. A cluster needs few different maps, and each takes a few hundred
+/// kilobytes if there are thousands of nodes.
 const KEPT_MAX: usize = 8;
-/// To note where this many nodes are takes as long as to check one for a pod.
+/// Mapping this many nodes takes as long as checking one node for a pod.
 const NODES_PER_CHECK: usize = 8;
 
-/// On which nodes the pods count for a topology spread constraint.
+/// Defines the nodes whose pods count for a topology spread constraint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Counted {
-    /// `DoNotSchedule`. The nodes must have the topology keys of all such constraints, or of all others.
+    /// Whether the constraint is `DoNotSchedule`. A node must have the topology keys of all constraints of the same
+    /// type.
     required: bool,
     /// Only on nodes that the pod's node affinity accepts.
     by_affinity: bool,
@@ -47,7 +48,7 @@ impl Counted {
     }
 }
 
-/// What a rule about other pods asks of the nodes: a topology key, and for topology spread which nodes count.
+/// What a rule about other pods needs from the map: a topology key and, for topology spread, which nodes count.
 pub(super) type Ask<'a> = (&'a str, Option<Counted>);
 
 /// One topology: the values of a label are its domains.
@@ -55,21 +56,21 @@ pub(super) type Ask<'a> = (&'a str, Option<Counted>);
 struct Topology {
     key: String,
     /// The domain of each node; empty if no node has the label.
-    homes: Vec<Option<usize>>,
+    domain_of: Vec<Option<usize>>,
     domains: usize,
     /// The nodes of each domain; empty if each node has a domain of its own.
     members: Vec<Vec<usize>>,
-    /// Whether the nodes of a group have the same domain.
+    /// Whether all nodes of a group are in the same domain of this topology.
     is_wide: bool,
 }
 
-/// The nodes, by number, and where they are.
+/// The nodes, by index, and their domains.
 #[derive(Debug, Default)]
 pub(super) struct TopologyMap {
-    /// In order.
+    /// The nodes' names, sorted.
     names: Arc<[Arc<str>]>,
     topologies: Vec<Topology>,
-    /// For each kind of constraint whether the pods on a node count.
+    /// For each type of constraint and each node: whether the node's pods count.
     counted: BTreeMap<Counted, Vec<bool>>,
     /// Nodes with the same domain in all wide topologies.
     groups: Vec<Vec<usize>>,
@@ -79,7 +80,7 @@ pub(super) struct TopologyMap {
 impl TopologyMap {
     fn of(cluster: &Cluster, pod: &Pod, asks: &[Ask<'_>]) -> Self {
         let names = cluster.names().clone();
-        // Most pods ask nothing.
+        // Most pods have no rules about other pods.
         let asked = if asks.is_empty() { 0 } else { names.len() };
         let nodes = (0..asked).filter_map(|at| cluster.state(at).node.as_deref());
         let nodes: Vec<&Node> = nodes.collect();
@@ -109,13 +110,16 @@ impl TopologyMap {
                 .entry(*counted)
                 .or_insert_with(|| nodes.iter().map(counts).collect());
         }
-        topology_map.gather();
+        topology_map.build_groups();
         topology_map
     }
 
-    /// Puts nodes into groups. A placement changes what all nodes of its domains are worth. So for each pod either all groups
-    /// are compared, or the nodes of one domain are: the topologies with few domains are wide, those with small ones are not.
-    fn gather(&mut self) {
+    /// Divides the nodes into groups.
+    ///
+    /// A placement changes the cost of all nodes in the same domain. A topology with few domains is called wide: it
+    /// defines the groups, and its cost is computed once per group. The other topologies have small domains, so the
+    /// nodes of the affected domain are checked again one by one.
+    fn build_groups(&mut self) {
         let nodes = self.names.len();
         let mut groups = 1;
         let mut order: Vec<usize> = (0..self.topologies.len()).collect();
@@ -126,7 +130,7 @@ impl TopologyMap {
             topology.is_wide = groups * domains * domains <= nodes;
             if topology.is_wide && domains > 0 {
                 let mut known = BTreeMap::new();
-                for (group, home) in self.group_of.iter_mut().zip(&topology.homes) {
+                for (group, home) in self.group_of.iter_mut().zip(&topology.domain_of) {
                     let next = known.len();
                     *group = *known.entry((*group, *home)).or_insert(next);
                 }
@@ -139,7 +143,7 @@ impl TopologyMap {
         }
     }
 
-    /// A node's number.
+    /// A node's index.
     pub(super) fn find(&self, name: &str) -> Option<usize> {
         numbered_nodes::find(&self.names, name)
     }
@@ -152,7 +156,7 @@ impl TopologyMap {
         self.names.len()
     }
 
-    /// The nodes that lie together.
+    /// The groups: nodes that share their domain in all wide topologies.
     pub(super) fn groups(&self) -> &[Vec<usize>] {
         &self.groups
     }
@@ -161,7 +165,7 @@ impl TopologyMap {
         self.group_of[node]
     }
 
-    /// The number of the topology with this key.
+    /// The index of the topology with this key.
     pub(super) fn topology(&self, key: &str) -> usize {
         let mut topologies = self.topologies.iter();
         let known = topologies.position(|topology| topology.key == key);
@@ -172,9 +176,13 @@ impl TopologyMap {
         self.topologies[topology].is_wide
     }
 
-    /// In which domain a node is, if it has the label.
+    /// The domain of a node, if the node has the label.
     pub(super) fn domain(&self, topology: usize, node: usize) -> Option<usize> {
-        self.topologies[topology].homes.get(node).copied().flatten()
+        self.topologies[topology]
+            .domain_of
+            .get(node)
+            .copied()
+            .flatten()
     }
 
     /// Whether the pods of a node count.
@@ -182,14 +190,18 @@ impl TopologyMap {
         counted.is_none_or(|counted| self.counted[&counted][node])
     }
 
-    /// No pods in each domain that has a node where pods count.
-    pub(super) fn no_pods(&self, topology: usize, counted: Option<Counted>) -> Vec<Option<i64>> {
+    /// The initial counts of a topology: zero for each domain that has an eligible node, and `None` for the others.
+    pub(super) fn zero_counts(
+        &self,
+        topology: usize,
+        counted: Option<Counted>,
+    ) -> Vec<Option<i64>> {
         let topology = &self.topologies[topology];
         let Some(counted) = counted else {
             return vec![Some(0); topology.domains];
         };
         let mut counts = vec![None; topology.domains];
-        for (home, counted) in topology.homes.iter().zip(&self.counted[&counted]) {
+        for (home, counted) in topology.domain_of.iter().zip(&self.counted[&counted]) {
             if let Some(domain) = home.filter(|_| *counted) {
                 counts[domain] = Some(0);
             }
@@ -197,34 +209,34 @@ impl TopologyMap {
         counts
     }
 
-    /// The nodes that are worth something else when a pod was placed on one, and that one.
-    pub(super) fn fellows(&self, node: usize) -> Vec<usize> {
+    /// This node, and all other nodes whose cost changes when a pod is placed on it.
+    pub(super) fn affected_nodes(&self, node: usize) -> Vec<usize> {
         let narrow = self.topologies.iter().filter(|topology| !topology.is_wide);
         let members = narrow.filter_map(|topology| {
-            let domain = topology.homes.get(node).copied().flatten()?;
+            let domain = topology.domain_of.get(node).copied().flatten()?;
             topology.members.get(domain)
         });
-        let mut fellows: Vec<usize> = members.flatten().copied().chain([node]).collect();
-        fellows.sort_unstable();
-        fellows.dedup();
-        fellows
+        let mut affected_nodes: Vec<usize> = members.flatten().copied().chain([node]).collect();
+        affected_nodes.sort_unstable();
+        affected_nodes.dedup();
+        affected_nodes
     }
 }
 
 impl Topology {
     fn of(key: &str, nodes: &[&Node]) -> Self {
         let mut known = BTreeMap::new();
-        let homes = nodes.iter().map(|node| {
+        let domain_of = nodes.iter().map(|node| {
             let value = label(node, key)?;
             let next = known.len();
             Some(*known.entry(value).or_insert(next))
         });
-        let homes: Vec<_> = homes.collect();
+        let domain_of: Vec<_> = domain_of.collect();
         let domains = known.len();
         let mut members = Vec::new();
-        if domains < homes.iter().flatten().count() {
+        if domains < domain_of.iter().flatten().count() {
             members.resize(domains, Vec::new());
-            for (node, home) in homes.iter().enumerate() {
+            for (node, home) in domain_of.iter().enumerate() {
                 if let Some(domain) = home {
                     members[*domain].push(node);
                 }
@@ -232,7 +244,7 @@ impl Topology {
         }
         Self {
             key: key.to_owned(),
-            homes: if domains > 0 { homes } else { Vec::new() },
+            domain_of: if domains > 0 { domain_of } else { Vec::new() },
             domains,
             members,
             is_wide: false,
@@ -244,12 +256,12 @@ pub(super) fn label<'a>(node: &'a Node, key: &str) -> Option<&'a str> {
     node.metadata.labels.as_ref()?.get(key).map(String::as_str)
 }
 
-/// The maps of one plan, the latest last.
+/// The cached maps of one plan, newest last.
 #[derive(Default)]
 pub(super) struct TopologyMaps<'a>(Vec<(&'a Pod, Vec<Ask<'a>>, Arc<TopologyMap>)>);
 
 impl<'a> TopologyMaps<'a> {
-    /// The map for a pod and what its rules ask, and the work that it took.
+    /// Returns the map for a pod and its rules, and the work that this took.
     pub(super) fn find(
         &mut self,
         cluster: &Cluster,
@@ -259,7 +271,7 @@ impl<'a> TopologyMaps<'a> {
         let counts = asks.iter().any(|(_, counted)| counted.is_some());
         let mut known = self.0.iter();
         let same = |(other, its, _): &&(&Pod, Vec<Ask<'_>>, _)| {
-            *its == asks && (!counts || ask_alike(pod, other))
+            *its == asks && (!counts || have_same_eligible_nodes(pod, other))
         };
         if let Some((_, _, topology_map)) = known.find(same) {
             return (topology_map.clone(), 0);
@@ -274,8 +286,8 @@ impl<'a> TopologyMaps<'a> {
     }
 }
 
-/// Whether the same nodes count for both.
-fn ask_alike(one: &Pod, other: &Pod) -> bool {
+/// Whether the same nodes are eligible for both pods.
+fn have_same_eligible_nodes(one: &Pod, other: &Pod) -> bool {
     let (Some(one_spec), Some(other_spec)) = (&one.spec, &other.spec) else {
         return false;
     };

@@ -10,10 +10,10 @@ use super::cluster::Cluster;
 use super::neighbours::TRAITS_PER_CHECK;
 use crate::resource::ObjectKey;
 
-/// This many requirements on a node's taints and labels take as long to check as everything else.
-const ASKED_PER_LOOK: usize = 4;
+/// Checking this many requirements on a node's taints and labels takes as long as the rest of a node check.
+const REQUIREMENTS_PER_CHECK: usize = 4;
 
-/// How many checks of a node for a simple pod a plan may take at most.
+/// An upper bound for the work of planning these pods. The unit is one node check for a simple pod.
 pub fn looks(cluster: &Cluster, pending: &[(ObjectKey, Arc<Pod>)]) -> usize {
     let nodes = cluster.nodes.len();
     let work = pending.iter();
@@ -23,28 +23,27 @@ pub fn looks(cluster: &Cluster, pending: &[(ObjectKey, Arc<Pod>)]) -> usize {
 
 /// The cost of checking a node for this pod, in checks for a simple pod.
 pub(super) fn weight(pod: &Pod) -> usize {
-    let asked = pod
-        .spec
-        .as_ref()
-        .map_or(0, |spec| asked_of_node(spec) + asked_of_others(spec));
-    1 + asked / ASKED_PER_LOOK
+    let asked = pod.spec.as_ref().map_or(0, |spec| {
+        node_requirement_count(spec) + pod_rule_count(spec)
+    });
+    1 + asked / REQUIREMENTS_PER_CHECK
 }
 
-/// The most that it costs to find its neighbours, in the same unit.
+/// An upper bound for the work of finding the pods that this pod's rules select, in the same unit.
 fn comparisons(cluster: &Cluster, pod: &Pod) -> usize {
-    let said = pod.spec.as_ref().map_or(0, asked_of_others);
-    cluster.pods_by_traits.len() * said / TRAITS_PER_CHECK
+    let rules = pod.spec.as_ref().map_or(0, pod_rule_count);
+    cluster.pods_by_traits.len() * rules / TRAITS_PER_CHECK
 }
 
 /// Whether the pod's node depends on other pods, by affinity or topology spread.
 pub fn minds_others(pod: &Pod) -> bool {
     pod.spec
         .as_ref()
-        .is_some_and(|spec| asked_of_others(spec) > 0)
+        .is_some_and(|spec| pod_rule_count(spec) > 0)
 }
 
-/// The number of things that a pod says about other pods.
-pub(super) fn asked_of_others(spec: &PodSpec) -> usize {
+/// The number of a pod's rules about other pods: affinity terms and topology spread constraints.
+pub(super) fn pod_rule_count(spec: &PodSpec) -> usize {
     let affinity = spec.affinity.as_ref();
     let near = affinity.and_then(|affinity| affinity.pod_affinity.as_ref());
     let apart = affinity.and_then(|affinity| affinity.pod_anti_affinity.as_ref());
@@ -71,7 +70,7 @@ pub(super) fn asked_of_others(spec: &PodSpec) -> usize {
 }
 
 /// The number of a pod's requirements on a node's taints and labels.
-fn asked_of_node(spec: &PodSpec) -> usize {
+fn node_requirement_count(spec: &PodSpec) -> usize {
     let tolerations = spec.tolerations.as_ref().map_or(0, Vec::len);
     let labels = spec.node_selector.as_ref().map_or(0, BTreeMap::len);
     tolerations + labels + affinity::size(spec)
@@ -90,5 +89,5 @@ pub(super) fn asked(pod: &Pod) -> usize {
         let ports = container.ports.as_ref();
         1 + requests.map_or(0, BTreeMap::len) + ports.map_or(0, Vec::len)
     });
-    asked_of_node(spec) + asked_of_others(spec) + of_each.sum::<usize>()
+    node_requirement_count(spec) + pod_rule_count(spec) + of_each.sum::<usize>()
 }

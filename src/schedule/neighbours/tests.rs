@@ -90,7 +90,7 @@ fn pods_that_avoid_each_other_get_a_node_each() {
 }
 
 #[test]
-fn a_pod_stays_away_from_those_that_do_not_want_it() {
+fn a_pod_respects_the_anti_affinity_of_bound_pods() {
     let apart = asks("podAntiAffinity", REQUIRED, &term("web", "zone"));
     let mut objects = zones(&["a", "a", "b"]);
     objects.push(bound("db", "db", "n0", &apart));
@@ -220,8 +220,8 @@ fn too_few_domains_take_no_more_than_the_skew() {
     );
 }
 
-/// Nodes of random zones, with room for few pods and with random pods on them. Each placement must keep the skew that the
-/// pods ask for, counted anew from the plan.
+/// Uses nodes in random zones, with capacity for few pods and with random pods on them. Each placement must keep the
+/// requested skew, which the test computes again from the plan.
 #[test]
 fn the_skew_holds_after_each_placement() {
     let mut entropy = StdRng::seed_from_u64(11);
@@ -268,7 +268,7 @@ fn the_skew_holds_after_each_placement() {
 }
 
 #[test]
-fn soft_spreading_is_even_and_stops_nobody() {
+fn soft_spreading_is_even_and_blocks_no_pod() {
     let constraint = json!({"maxSkew": 1, "topologyKey": "zone", "whenUnsatisfiable": "ScheduleAnyway",
         "labelSelector": {"matchLabels": {"app": "web"}}});
     let spread = json!({"topologySpreadConstraints": [constraint]});

@@ -1,4 +1,4 @@
-//! Which pods have to leave for more important ones, and that this comes to an end.
+//! Tests which pods are evicted for pods of higher priority, and that preemption terminates.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -42,7 +42,7 @@ fn run(cache: &Cache, pending: &[Value]) -> Plan {
 }
 
 /// `pod<node:victims`, one for each preemption.
-fn told(plan: &Plan) -> Vec<String> {
+fn preemptions_of(plan: &Plan) -> Vec<String> {
     let preemptions = plan.preemptions.iter();
     let victims = |keys: &[ObjectKey]| {
         let names: Vec<&str> = keys.iter().map(|key| key.name.as_str()).collect();
@@ -62,7 +62,7 @@ fn preemption_basic() {
         on("n2", "middle", 100, 3),
     ];
     let plan = run(&cache(&objects), &[object("high", 1_000, 3)]);
-    assert_eq!(told(&plan), ["high<n1:low"]);
+    assert_eq!(preemptions_of(&plan), ["high<n1:low"]);
     assert_eq!(
         plan.unschedulable[0].1,
         "0/2 nodes are available: 2 Insufficient cpu. Less important pods leave node n1 for it."
@@ -79,11 +79,11 @@ fn preemption_replicasets() {
         }
     }
     let plan = run(&cache(&objects), &[object("high", 4, 4)]);
-    assert_eq!(told(&plan), ["high<n1:p2-0,p2-1,p1-0,p1-1"]);
+    assert_eq!(preemptions_of(&plan), ["high<n1:p2-0,p2-1,p1-0,p1-1"]);
 }
 
 #[test]
-fn as_few_as_possible_leave_and_equals_never() {
+fn fewest_pods_are_evicted_and_none_of_equal_priority() {
     let objects = [
         node("n1", "4", "8Gi"),
         on("n1", "a", 1, 1),
@@ -92,12 +92,15 @@ fn as_few_as_possible_leave_and_equals_never() {
         on("n1", "d", 9, 1),
     ];
     let cache = cache(&objects);
-    assert_eq!(told(&run(&cache, &[object("p", 9, 2)])), ["p<n1:b,a"]);
-    assert_eq!(told(&run(&cache, &[object("p", 9, 4)])), [""; 0]);
-    assert_eq!(told(&run(&cache, &[object("p", 1, 1)])), [""; 0]);
+    assert_eq!(
+        preemptions_of(&run(&cache, &[object("p", 9, 2)])),
+        ["p<n1:b,a"]
+    );
+    assert_eq!(preemptions_of(&run(&cache, &[object("p", 9, 4)])), [""; 0]);
+    assert_eq!(preemptions_of(&run(&cache, &[object("p", 1, 1)])), [""; 0]);
     let mut never = object("p", 9, 1);
     never["spec"]["preemptionPolicy"] = json!("Never");
-    assert_eq!(told(&run(&cache, &[never])), [""; 0]);
+    assert_eq!(preemptions_of(&run(&cache, &[never])), [""; 0]);
 }
 
 #[test]
@@ -119,7 +122,7 @@ fn a_budget_is_kept_if_another_node_can_help() {
             .cloned()
             .chain([budget(allowed)])
             .collect();
-        told(&run(&cache(&objects), &[object("p", 9, 2)]))
+        preemptions_of(&run(&cache(&objects), &[object("p", 9, 2)]))
     };
     assert_eq!(run(1), ["p<n1:a"]);
     assert_eq!(
@@ -129,7 +132,7 @@ fn a_budget_is_kept_if_another_node_can_help() {
     );
     let alone = [nodes[0].clone(), pods[0].clone(), budget(0)];
     assert_eq!(
-        told(&self::run(&cache(&alone), &[object("p", 9, 2)])),
+        preemptions_of(&self::run(&cache(&alone), &[object("p", 9, 2)])),
         ["p<n1:a"]
     );
 }
@@ -145,13 +148,13 @@ fn pod_preempts_a_less_important_one_with_anti_affinity() {
     );
     let objects = [node("n1", "4", "8Gi"), loner, on("n1", "other", 1, 1)];
     assert_eq!(
-        told(&run(&cache(&objects), &[object("p", 9, 1)])),
+        preemptions_of(&run(&cache(&objects), &[object("p", 9, 1)])),
         ["p<n1:loner"]
     );
 }
 
 #[test]
-fn while_the_victims_stop_nobody_else_has_to_leave_or_takes_the_room() {
+fn while_victims_stop_no_other_pod_is_evicted_or_takes_the_capacity() {
     let deleted = json!({"metadata": {"deletionTimestamp": "2026-01-01T00:00:00Z"}});
     let nominated = json!({"status": {"nominatedNodeName": "n1"}});
     let (_, high) = with(("pods", object("high", 9, 2)), nominated);
@@ -163,7 +166,7 @@ fn while_the_victims_stop_nobody_else_has_to_leave_or_takes_the_room() {
         ("pods", high.clone()),
     ];
     let plan = run(&cache(&objects), std::slice::from_ref(&high));
-    assert_eq!(told(&plan), ["high<n1:"]);
+    assert_eq!(preemptions_of(&plan), ["high<n1:"]);
     objects.remove(2);
     let plan = run(&cache(&objects), &[object("young", 1, 2)]);
     assert!(plan.bindings.is_empty(), "the room is for the other pod");
@@ -171,8 +174,8 @@ fn while_the_victims_stop_nobody_else_has_to_leave_or_takes_the_room() {
     assert_eq!(plan.bindings[0].node, "n1");
 }
 
-/// Random pods of random priorities on full nodes; victims come back as new pods. After few rounds nobody leaves any more,
-/// and no pod waits that could take the place of a less important one.
+/// Runs pods of random priorities on full nodes; victims come back as new pods. After a few rounds there must be no
+/// more evictions, and no waiting pod that could preempt one of lower priority.
 #[test]
 fn preemption_ends() {
     let mut entropy = StdRng::seed_from_u64(5);
@@ -182,7 +185,7 @@ fn preemption_ends() {
             .map(|n| node(&format!("n{n}"), "4", "8Gi"))
             .collect();
         let mut pods: BTreeMap<String, Value> = BTreeMap::new();
-        // The more important ones come later, when there is no room left.
+        // The pods of higher priority arrive later, when the nodes are full.
         let count = entropy.random_range(5..30);
         let mut coming = (0..count).map(|at| {
             let (name, priority) = (format!("p{at:02}"), at / 8);

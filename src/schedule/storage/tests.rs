@@ -1,4 +1,4 @@
-//! Pods with claims: where they go, and what is said about those that must wait.
+//! Tests where pods with claims are placed, and the messages for pods that must wait.
 
 use rand::SeedableRng;
 use rand::rngs::StdRng;

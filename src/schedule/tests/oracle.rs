@@ -1,6 +1,6 @@
-//! The quick way to place pods must have the same results as a slow and obvious one, on random small clusters.
+//! Compares the scheduler with a slow and obviously correct implementation, on small random clusters.
 //!
-//! [`World`] knows Kubernetes' rules and nothing else: it looks at each pod and each node again for every question.
+//! [`World`] implements only Kubernetes' rules, without optimizations: every query scans all pods and nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use crate::schedule::{Cluster, Plan};
 
 /// Nodes have none, one or more of these labels.
 const KEYS: [&str; 3] = ["host", "rack", "zone"];
-/// What it costs to have no label by which pods shall be spread.
+/// The cost of a node that lacks the topology label of a spread constraint.
 const NOWHERE: i64 = i64::MAX / 1_000;
 
 #[derive(Clone, Debug)]
@@ -30,32 +30,32 @@ struct Machine {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Wish {
+enum TermKind {
     Near,
     Apart,
-    /// Or apart, if this is negative.
+    /// Preferred affinity with this weight, or anti-affinity if the weight is negative.
     Prefer(i64),
-    /// With this skew.
+    /// A spread constraint with this maximum skew.
     Spread(i64),
     SpreadIfPossible,
 }
 
-/// What a pod says about the pods of an app, in the topology of this number.
+/// A pod's rule about the pods of an app, in the topology with this index.
 #[derive(Clone, Copy, Debug)]
-struct Says {
-    wish: Wish,
+struct PodRule {
+    term_kind: TermKind,
     app: u8,
     topology: usize,
 }
 
-/// Some equal pods of one controller.
+/// Identical pods of one controller.
 #[derive(Clone, Debug)]
 struct Group {
     app: u8,
     count: usize,
     cpu: i64,
     wants_disk: bool,
-    says: Vec<Says>,
+    says: Vec<PodRule>,
 }
 
 fn machine() -> impl Strategy<Value = Machine> {
@@ -73,16 +73,16 @@ fn machine() -> impl Strategy<Value = Machine> {
 }
 
 fn group() -> impl Strategy<Value = Group> {
-    let wish = prop_oneof![
-        Just(Wish::Near),
-        Just(Wish::Apart),
-        prop_oneof![-100..0_i64, 1..101_i64].prop_map(Wish::Prefer),
-        (1..3_i64).prop_map(Wish::Spread),
-        Just(Wish::SpreadIfPossible),
+    let term_kind = prop_oneof![
+        Just(TermKind::Near),
+        Just(TermKind::Apart),
+        prop_oneof![-100..0_i64, 1..101_i64].prop_map(TermKind::Prefer),
+        (1..3_i64).prop_map(TermKind::Spread),
+        Just(TermKind::SpreadIfPossible),
     ];
-    let says = (wish, 0..3_u8, 0..3_usize);
-    let says = says.prop_map(|(wish, app, topology)| Says {
-        wish,
+    let says = (term_kind, 0..3_u8, 0..3_usize);
+    let says = says.prop_map(|(term_kind, app, topology)| PodRule {
+        term_kind,
         app,
         topology,
     });
@@ -100,7 +100,7 @@ fn group() -> impl Strategy<Value = Group> {
 /// A pod that has a node.
 struct Placed {
     key: ObjectKey,
-    /// The number of its group.
+    /// The index of the pod's group.
     of: usize,
     node: usize,
 }
@@ -126,11 +126,13 @@ impl World {
     }
 
     /// The nodes whose pods count for a topology spread constraint of this pod.
-    fn counted(&self, pod: &Group, says: Says) -> Vec<usize> {
-        let is_soft = |wish| wish == Wish::SpreadIfPossible;
+    fn counted(&self, pod: &Group, says: PodRule) -> Vec<usize> {
+        let is_soft = |term_kind| term_kind == TermKind::SpreadIfPossible;
         let same = pod.says.iter().filter(|other| {
-            matches!(other.wish, Wish::Spread(_) | Wish::SpreadIfPossible)
-                && is_soft(other.wish) == is_soft(says.wish)
+            matches!(
+                other.term_kind,
+                TermKind::Spread(_) | TermKind::SpreadIfPossible
+            ) && is_soft(other.term_kind) == is_soft(says.term_kind)
         });
         let keys: Vec<usize> = same.map(|other| other.topology).collect();
         let counts = |node: &usize| {
@@ -141,8 +143,8 @@ impl World {
         (0..self.machines.len()).filter(counts).collect()
     }
 
-    /// The number of pods that a topology spread constraint means, in each domain.
-    fn spread(&self, pod: &Group, says: Says) -> BTreeMap<u8, i64> {
+    /// The number of pods that a topology spread constraint selects, in each domain.
+    fn spread(&self, pod: &Group, says: PodRule) -> BTreeMap<u8, i64> {
         let mut counts = BTreeMap::new();
         for node in self.counted(pod, says) {
             let place = self.machines[node].places[says.topology];
@@ -157,10 +159,10 @@ impl World {
     fn is_possible(&self, pod: &Group, node: usize) -> bool {
         let machine = &self.machines[node];
         let used: i64 = self.on(node).map(|pod| self.groups[pod.of].cpu).sum();
-        let refused = |says: &Says| {
+        let refused = |says: &PodRule| {
             let place = machine.places[says.topology];
-            match says.wish {
-                Wish::Spread(skew) => {
+            match says.term_kind {
+                TermKind::Spread(skew) => {
                     let counts = self.spread(pod, *says);
                     let Some(count) = place.and_then(|place| counts.get(&place)) else {
                         return true;
@@ -168,7 +170,7 @@ impl World {
                     let itself = i64::from(says.app == pod.app);
                     count + itself - counts.values().min().unwrap() > skew
                 }
-                Wish::Apart => self
+                TermKind::Apart => self
                     .near(node, says.topology)
                     .any(|other| other.app == says.app),
                 _ => false,
@@ -176,26 +178,29 @@ impl World {
         };
         let unwanted = KEYS.iter().enumerate().any(|(topology, _)| {
             let mut others = self.near(node, topology).flat_map(|other| &other.says);
-            others.any(|its| (its.wish, its.app, its.topology) == (Wish::Apart, pod.app, topology))
+            others.any(|its| {
+                (its.term_kind, its.app, its.topology) == (TermKind::Apart, pod.app, topology)
+            })
         });
         (pod.cpu == 0 || used + pod.cpu <= machine.cpu)
             && !machine.is_tainted
             && (machine.has_disk || !pod.wants_disk)
             && !pod.says.iter().any(refused)
             && !unwanted
-            && self.has_company(pod, node)
+            && self.meets_affinity(pod, node)
     }
 
-    /// Whether the pods are there that it wants to be near, or it is the first of a group that wants to be near itself.
-    fn has_company(&self, pod: &Group, node: usize) -> bool {
-        let near: Vec<&Says> = pod
+    /// Whether the pod's required affinity is met on this node, or the pod is the first of a group with affinity to
+    /// itself.
+    fn meets_affinity(&self, pod: &Group, node: usize) -> bool {
+        let near: Vec<&PodRule> = pod
             .says
             .iter()
-            .filter(|says| says.wish == Wish::Near)
+            .filter(|says| says.term_kind == TermKind::Near)
             .collect();
         let meant = |other: &Group| near.iter().all(|says| says.app == other.app);
         let has_place =
-            |says: &&Says, node: usize| self.machines[node].places[says.topology].is_some();
+            |says: &&PodRule, node: usize| self.machines[node].places[says.topology].is_some();
         let mut placed = self.placed.iter();
         let is_first = meant(pod)
             && !placed.any(|other| {
@@ -215,16 +220,16 @@ impl World {
                 let own = pod.says.iter().filter(|says| says.app == other.app);
                 let its = other.says.iter().filter(|says| says.app == pod.app);
                 for says in own.filter(|says| says.topology == topology) {
-                    liked += if let Wish::Prefer(weight) = says.wish {
+                    liked += if let TermKind::Prefer(weight) = says.term_kind {
                         weight
                     } else {
                         0
                     };
                 }
                 for says in its.filter(|says| says.topology == topology) {
-                    liked += match says.wish {
-                        Wish::Prefer(weight) => weight,
-                        Wish::Near => 1,
+                    liked += match says.term_kind {
+                        TermKind::Prefer(weight) => weight,
+                        TermKind::Near => 1,
                         _ => 0,
                     };
                 }
@@ -233,7 +238,7 @@ impl World {
         let soft = pod
             .says
             .iter()
-            .filter(|says| says.wish == Wish::SpreadIfPossible);
+            .filter(|says| says.term_kind == TermKind::SpreadIfPossible);
         let spread = soft.map(|says| {
             let place = self.machines[node].places[says.topology];
             let count = place.and_then(|place| self.spread(pod, *says).get(&place).copied());
@@ -271,7 +276,7 @@ fn node(at: usize, machine: &Machine) -> (&'static str, Value) {
         labels.insert("disk".into(), json!("yes"));
     }
     let taint = json!([{"key": "gone", "effect": "NoSchedule"}]);
-    // Memory counts as much as CPU, so there is the same part of it left.
+    // Memory counts as much as CPU, so the same fraction of it is left free.
     let memory = (machine.cpu * 10 * 200) << 20;
     let object = json!({"metadata": {"labels": labels}, "spec": {"taints": if machine.is_tainted { taint } else { json!([]) }},
         "status": {"allocatable": {"cpu": machine.cpu.to_string(), "memory": memory.to_string()}}});
@@ -284,15 +289,15 @@ fn pod(group: &Group, owner: usize, at: usize) -> (ObjectKey, Arc<Pod>) {
         let selector = json!({"matchLabels": {"app": says.app.to_string()}});
         let term = json!({"labelSelector": selector, "topologyKey": KEYS[says.topology]});
         let constraint = |skew, when| json!({"labelSelector": selector, "topologyKey": KEYS[says.topology], "maxSkew": skew, "whenUnsatisfiable": when});
-        match says.wish {
-            Wish::Near => near[0].push(term),
-            Wish::Apart => apart[0].push(term),
-            Wish::Prefer(weight) => {
+        match says.term_kind {
+            TermKind::Near => near[0].push(term),
+            TermKind::Apart => apart[0].push(term),
+            TermKind::Prefer(weight) => {
                 let of = if weight > 0 { &mut near } else { &mut apart };
                 of[1].push(json!({"weight": weight.abs(), "podAffinityTerm": term}));
             }
-            Wish::Spread(skew) => spread.push(constraint(skew, "DoNotSchedule")),
-            Wish::SpreadIfPossible => spread.push(constraint(1, "ScheduleAnyway")),
+            TermKind::Spread(skew) => spread.push(constraint(skew, "DoNotSchedule")),
+            TermKind::SpreadIfPossible => spread.push(constraint(1, "ScheduleAnyway")),
         }
     }
     let terms = |[required, preferred]: [Vec<Value>; 2]| json!({"requiredDuringSchedulingIgnoredDuringExecution": required, "preferredDuringSchedulingIgnoredDuringExecution": preferred});
@@ -320,7 +325,7 @@ fn pod(group: &Group, owner: usize, at: usize) -> (ObjectKey, Arc<Pod>) {
     )
 }
 
-/// Repeats what was planned for some groups, and compares each step.
+/// Replays the plan for some groups, and compares each step.
 fn check(
     world: &mut World,
     groups: &[usize],
@@ -427,7 +432,8 @@ fn play(
     Ok(())
 }
 
-/// The second group's first pod makes one node of the other zone known. Its third pod must find the others there, too.
+/// Placing the second group's first pod checks one node of the other zone. The third pod must find that zone's other
+/// nodes too.
 #[test]
 fn a_zone_is_searched_although_one_of_its_nodes_is_known() {
     let machine = |rack, zone, cpu| Machine {
@@ -451,12 +457,12 @@ fn a_zone_is_searched_although_one_of_its_nodes_is_known() {
         wants_disk: false,
         says,
     };
-    let says = |wish, app, topology| Says {
-        wish,
+    let says = |term_kind, app, topology| PodRule {
+        term_kind,
         app,
         topology,
     };
-    let second = vec![says(Wish::Apart, 1, 1), says(Wish::Spread(1), 0, 2)];
+    let second = vec![says(TermKind::Apart, 1, 1), says(TermKind::Spread(1), 0, 2)];
     let groups = vec![group(3, Vec::new()), group(4, second)];
     for seed in 0..20 {
         play(
@@ -485,7 +491,7 @@ proptest! {
 
     /// If not all nodes are compared, a pod still gets a node whenever there is one.
     #[test]
-    fn where_few_nodes_are_compared_each_pod_gets_a_possible_node(
+    fn each_pod_gets_a_feasible_node_when_few_nodes_are_compared(
         machines in prop::collection::vec(machine(), 1..13),
         groups in prop::collection::vec(group(), 1..6),
         gone in prop::collection::btree_set(0..20_usize, 0..8),
