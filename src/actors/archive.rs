@@ -1,9 +1,11 @@
 //! The cluster's archive in an object store: snapshots of its state, node lists, and claims of its epochs.
 //!
-//! One URL holds one cluster through all its epochs. A node *claims* an epoch before it begins the epoch, or before
-//! it saves anything of it, by creating the object of that name; the object store lets only one node create it.
-//! Claims are never removed. A claim whose epoch never began is made void by a second object. Every operation has a
-//! timeout. `snapshots.rs`, the joiner and the recovery coordinator decide when to save, bootstrap and recover.
+//! One URL holds one cluster through all its epochs. A node *claims* an epoch before it begins the epoch or saves any
+//! data for it. To claim, it creates an object named after the epoch; the object store lets only one node create it.
+//! Claims are never removed. If a claimed epoch never began, a second object marks the claim as void.
+//!
+//! Every operation has a timeout. `snapshots.rs`, the joiner and the recovery coordinator decide when to save,
+//! bootstrap and recover.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -35,9 +37,10 @@ pub use node_list::{Listed, NodeList, NodeListName, listed_nodes};
 const SMALL_MS_MAX: u64 = 20_000;
 /// Timeout of a snapshot: some 100 MB over 10 Mbit/s.
 const LARGE_MS_MAX: u64 = 200_000;
-/// Limit for node lists and claims. A node list of 5,000 nodes has a tenth of it; a claim has some hundred bytes.
+/// The size limit for node lists and claims. A list of 5,000 nodes needs a tenth of it; a claim has a few hundred
+/// bytes.
 const SMALL_BYTES_MAX: u64 = 16 << 20;
-/// A snapshot is held in memory whole, beside the state that is read from it. A larger one is not written either.
+/// The size limit for reading and writing a snapshot. The whole snapshot is held in memory, next to the decoded state.
 const SNAPSHOT_BYTES_MAX: u64 = 4 << 30;
 /// How many snapshots of the present epoch, and of the one before it, are kept: the newest, and two to fall back to
 /// if the newest is damaged.
@@ -72,7 +75,7 @@ pub enum ArchiveError {
         name: String,
         /// The store's URL.
         store: String,
-        /// Why.
+        /// Why it cannot be read.
         reason: String,
     },
     /// The archive holds objects of more than one cluster.
@@ -179,7 +182,7 @@ impl Archive {
         }
     }
 
-    /// Makes a claim void, for good. The caller knows that its epoch never began and never will.
+    /// Marks a claim as void, permanently. The caller must know that its epoch never began and never will.
     pub async fn make_void(&self, claim: &Claim) -> Result<(), ArchiveError> {
         let name = claim::void_name(claim.epoch);
         let created = self.objects.create(&name, vec![claim.encode()]);
@@ -245,7 +248,7 @@ impl Archive {
             let path = name.path();
             let read = self.objects.read(&path, SNAPSHOT_BYTES_MAX);
             let read = match self.within(LARGE_MS_MAX, "read", &path, read).await {
-                // Somebody without the secret wrote it, or the secret was replaced since.
+                // The snapshot was written without the cluster's secret, or the secret has been replaced since.
                 Err(ArchiveError::Objects(error)) if error.operation == OPEN => {
                     tracing::error!(%error, "a snapshot cannot be used");
                     skipped.push(format!("{path}: {}", error.reason));
@@ -297,7 +300,8 @@ impl Archive {
         Ok(())
     }
 
-    /// Removes snapshots that are no longer needed, of this cluster's epochs up to the present one. Returns how many.
+    /// Removes the snapshots that are no longer needed, from this cluster's epochs up to the current one. Returns their
+    /// number.
     pub async fn prune(&self, cluster: ClusterId) -> Result<usize, ArchiveError> {
         let mut names = self.snapshots().await?;
         names.retain(|name| name.cluster == cluster.id && name.epoch <= cluster.epoch);
@@ -383,7 +387,7 @@ impl Archive {
     }
 }
 
-/// Reads a snapshot, and checks that it is the one that its name says.
+/// Reads a snapshot, and checks that its content matches its name.
 fn open(name: &Name, bytes: &Bytes) -> Result<(Header, Store), Unreadable> {
     let (header, body) = decode(bytes)?;
     if header.name() != *name {
@@ -396,7 +400,7 @@ fn open(name: &Name, bytes: &Bytes) -> Result<(Header, Store), Unreadable> {
     Ok((header, store))
 }
 
-/// The snapshots that are not needed, of a sorted list.
+/// Selects from a sorted list the snapshots that are no longer needed.
 fn superfluous(names: &[Name]) -> Vec<Name> {
     let mut epochs: Vec<&[Name]> = names.chunk_by(|a, b| a.epoch == b.epoch).collect();
     let Some(present) = epochs.pop() else {

@@ -1,10 +1,9 @@
 //! [`RecoveryCoordinator`] recovers a cluster that lost its majority: it asks all nodes, makes a plan, and carries it
 //! out once a person confirms it.
 //!
-//! The raft room makes this safe (`raft/recovery.rs`): any node may coordinate, even several at once, and one that dies
-//! midway leaves nothing for the next attempt to clean up. Proof of a member's death is another process in its place,
-//! the cloud's answer, or the operator's statement. A recovery starts by itself only with `--auto-recover`
-//! (`automatic.rs`).
+//! `raft/recovery.rs` makes this safe. Any node may coordinate, even several at once, and a coordinator that dies
+//! midway leaves nothing to clean up. A member is proven dead by another process in its place, by the cloud's API, or
+//! by the operator's statement. A recovery starts automatically only with `--auto-recover` (`automatic.rs`).
 
 mod automatic;
 
@@ -54,9 +53,11 @@ const DONE_MS_MAX: u64 = 15_000;
 /// Timeout for reading the archive's claims, and for making one; a slower store is out of order. Twice this, twice the
 /// timeout above and all rounds of questions are less than the 60 s for which the CLI waits.
 const ARCHIVE_MS_MAX: u64 = 8_000;
-/// Rounds of questions. Each round asks the members that the last round's answers named; later names are ignored.
+/// The maximum number of query rounds. Each round queries the members named in the previous round's reports. Members
+/// named after the last round are ignored.
 const ROUNDS_MAX: usize = 4;
-/// How many nodes that are not members are asked whether they hear a leader: enough to find one, without a flood.
+/// The maximum number of non-members to ask whether they are in contact with a leader. This is enough to find a leader
+/// without flooding the network.
 const WITNESSES_MAX: usize = 64;
 
 /// Asks for this node's identity and its Raft state.
@@ -77,19 +78,19 @@ pub struct Dependencies {
     pub peer: Addr<RaftPeer>,
     /// Knows the leader on a node that has no vote.
     pub leader_session: Addr<LeaderSession>,
-    /// Is told which epoch this node belongs to.
+    /// Is notified of the epoch that this node belongs to.
     pub joiner: Addr<Joiner>,
-    /// Asks other nodes.
+    /// Sends requests to other nodes.
     pub rpc_client: Addr<RpcClient>,
     /// The archive in which the next epoch is claimed, if there is one.
     pub archive_owner: Option<ArchiveOwner>,
-    /// What this node knows of its cluster.
+    /// This node's view of its cluster.
     pub known: watch::Receiver<Option<ClusterView>>,
     /// Timestamps for the record.
     pub clock: Rc<dyn Clock>,
     /// Random UIDs for the record.
     pub entropy: Entropy,
-    /// Is asked about members that do not answer.
+    /// Reports whether the machines of unreachable members still exist.
     pub cloud: Rc<dyn Cloud>,
     /// `--auto-recover`: recover without an operator once all missing members are proven dead.
     pub unattended: bool,
@@ -130,7 +131,7 @@ impl Handler<GetRecoveryReport> for RecoveryCoordinator {
     fn handle(&mut self, _: GetRecoveryReport, _: &mut Self::Context) -> Self::Result {
         let (around, busy) = (self.around.clone(), self.busy);
         Box::pin(async move {
-            let own = around.testify().await?;
+            let own = around.own_report().await?;
             let recovers = busy;
             Ok(RecoveryReport { recovers, ..own })
         })
@@ -164,15 +165,18 @@ struct RecoveryAnswers {
 }
 
 impl RecoveryAnswers {
-    /// Adds a report; returns the addresses of the members that it names.
-    fn hear(&mut self, address: String, said: RecoveryReport) -> BTreeSet<String> {
-        let configuration = said.summary.as_ref().map(|summary| &summary.configuration);
+    /// Adds a report. Returns the addresses of the members that it names.
+    fn add_report(&mut self, address: String, report: RecoveryReport) -> BTreeSet<String> {
+        let configuration = report
+            .summary
+            .as_ref()
+            .map(|summary| &summary.configuration);
         let mut named = BTreeSet::new();
         for (id, contact) in configuration.into_iter().flat_map(contacts) {
             named.insert(contact.address.clone());
             self.contacts.insert(id, contact);
         }
-        self.reports.insert(address, said);
+        self.reports.insert(address, report);
         named
     }
 
@@ -185,27 +189,27 @@ impl RecoveryAnswers {
         silent.map(|(id, contact)| (*id, contact.clone().into()))
     }
 
-    /// Whether an incarnation answers. `id` is its text form. The name must fit too, because a worker can tell any id, but only
-    /// its own name.
+    /// Whether an incarnation has answered. `id` is its id as text. The name must match too, because a worker can
+    /// report any id, but only its own name.
     fn answers(&self, id: &str, name: &str) -> bool {
-        let mut said = self.reports.values();
-        said.any(|said| said.id.to_string() == id && said.process.name == name)
+        let mut reports = self.reports.values();
+        reports.any(|report| report.id.to_string() == id && report.process.name == name)
     }
 }
 
 impl Dependencies {
     /// Makes a plan, and carries it out if it is the one that was confirmed.
     async fn recover(mut self, asked: Recover) -> Result<Recovery, Status> {
-        let everybody = if asked.unattended {
-            self.everybody().await?
+        let known_nodes = if asked.unattended {
+            self.known_nodes().await?
         } else {
             BTreeMap::new()
         };
         let heard = self
-            .inquire(everybody.values().map(|node| node.address.clone()))
+            .inquire(known_nodes.values().map(|node| node.address.clone()))
             .await?;
         let gone = cloud::gone_members(&*self.cloud, heard.silent()).await;
-        let silent = everybody
+        let silent = known_nodes
             .into_iter()
             .filter(|(id, node)| !heard.answers(id, &node.name));
         self.must_be_gone(silent.collect(), &heard).await?;
@@ -284,7 +288,7 @@ impl Dependencies {
         })
     }
 
-    async fn testify(&self) -> Result<RecoveryReport, Status> {
+    async fn own_report(&self) -> Result<RecoveryReport, Status> {
         let summary = self
             .peer
             .send(GetRaftSummary)
@@ -295,7 +299,7 @@ impl Dependencies {
             .send(GetCurrentLeader)
             .await
             .map_err(|_| stopping())?;
-        // A leader calls nodes without a vote, and members that it has removed, only in its session with them.
+        // A leader contacts non-voting nodes and removed members only through their sessions, not through Raft.
         let summary = summary.map(|summary| RaftSummary {
             hears_leader: summary.hears_leader
                 || speaker.is_some_and(|speaker| speaker.cluster.id == summary.cluster.id),
@@ -310,12 +314,12 @@ impl Dependencies {
         })
     }
 
-    /// Asks the members, the members that they name, the seeds, some of the nodes that this one knows, and the `more`
-    /// addresses.
+    /// Collects reports from the members, the members that those name, the seeds, some of the other known nodes, and
+    /// the addresses in `more`.
     async fn inquire(&self, more: impl Iterator<Item = String>) -> Result<RecoveryAnswers, Status> {
         let mut inquiry = RecoveryAnswers::default();
         let own = self.contact.address.clone();
-        let mut next = inquiry.hear(own.clone(), self.testify().await?);
+        let mut next = inquiry.add_report(own.clone(), self.own_report().await?);
         next.extend(self.seeds.iter().cloned());
         next.extend(self.witnesses()?);
         next.extend(more);
@@ -325,18 +329,20 @@ impl Dependencies {
             let questions = next.iter().map(|address| self.ask(address));
             let answers = join_all(questions).await;
             let addresses = std::mem::take(&mut next);
-            for (address, said) in addresses.into_iter().zip(answers) {
+            for (address, report) in addresses.into_iter().zip(answers) {
                 // This node answered at another of its own addresses: that is not a second report.
-                if let Some(said) = said.filter(|said| said.id != self.id) {
-                    next.extend(inquiry.hear(address, said));
+                if let Some(report) = report.filter(|report| report.id != self.id) {
+                    next.extend(inquiry.add_report(address, report));
                 }
             }
         }
         Ok(inquiry)
     }
 
-    /// Nodes that may hear a leader although no member that this node knows does, the last ready ones first. Fails if
-    /// this node has no replica: it was removed from the cluster, and cannot know that no node hears a leader.
+    /// Nodes that may be in contact with a leader even if no known member is. Nodes marked as ready come first.
+    ///
+    /// Fails if this node has no replica. It was then removed from the cluster, and cannot verify that there is no
+    /// leader.
     fn witnesses(&self) -> Result<Vec<String>, Status> {
         let known = self.known.borrow();
         let no_replica = || conflict(RecoveryRefused::NoReplica.to_string());
@@ -354,7 +360,7 @@ impl Dependencies {
             .call(address, Call::GetRecoveryReport, ANSWER_MS_MAX)
             .await
         {
-            Ok(Answer::Testified(said)) => Some(said),
+            Ok(Answer::Testified(report)) => Some(report),
             Ok(other) => {
                 tracing::warn!(address, ?other, "a node sent the wrong kind of answer");
                 None
@@ -480,13 +486,16 @@ pub(super) async fn promise_here(
     leader_session: &Addr<LeaderSession>,
     promise: MakePromise,
 ) -> Result<Position, Status> {
-    nobody_leads(leader_session, promise.cluster).await?;
+    ensure_no_leader(leader_session, promise.cluster).await?;
     let promised = peer.send(promise).await.map_err(|_| stopping())?;
     promised.map_err(|refused| conflict(refused.to_string()))
 }
 
 /// Fails if a leader of the cluster has a session with this node.
-async fn nobody_leads(leader_session: &Addr<LeaderSession>, cluster: u64) -> Result<(), Status> {
+async fn ensure_no_leader(
+    leader_session: &Addr<LeaderSession>,
+    cluster: u64,
+) -> Result<(), Status> {
     let speaker = leader_session
         .send(GetCurrentLeader)
         .await
@@ -496,7 +505,7 @@ async fn nobody_leads(leader_session: &Addr<LeaderSession>, cluster: u64) -> Res
     if lives { Err(refused()) } else { Ok(()) }
 }
 
-/// Begins an epoch on this node for any coordinator, however long ago that collected the promises.
+/// Begins an epoch on this node for any coordinator, no matter how long ago the coordinator collected the promises.
 pub(super) async fn begin_here(
     peer: &Addr<RaftPeer>,
     leader_session: &Addr<LeaderSession>,
@@ -504,7 +513,7 @@ pub(super) async fn begin_here(
     begin: BeginEpoch,
 ) -> Result<Revision, Status> {
     let cluster = begin.cluster;
-    nobody_leads(leader_session, cluster.id).await?;
+    ensure_no_leader(leader_session, cluster.id).await?;
     let revision = peer.send(begin).await.map_err(|_| stopping())?;
     let revision = revision.map_err(|refused| conflict(refused.to_string()))?;
     joiner.do_send(Adopt(cluster));
@@ -516,7 +525,8 @@ fn conflict(message: impl Into<String>) -> Status {
     Status::new(409, "Conflict", message)
 }
 
-/// The error if the store is too slow. It may still have created the claim; the next attempt will see it.
+/// The error for an object store that is too slow. The claim may have been created anyway; the next attempt will see
+/// it.
 fn slow(_: Elapsed) -> Status {
     let seconds = Duration::from_millis(ARCHIVE_MS_MAX).as_secs();
     Status::unavailable(format!(
@@ -552,14 +562,14 @@ mod tests {
     #[test]
     fn a_node_does_not_answer_for_another_one() {
         let (mut heard, worker) = (RecoveryAnswers::default(), contact(4));
-        let said = RecoveryReport {
+        let report = RecoveryReport {
             id: PeerId(1),
             process: process(&worker),
             contact: worker.encode(),
             recovers: false,
             summary: None,
         };
-        heard.hear(worker.address.clone(), said);
+        heard.add_report(worker.address.clone(), report);
         assert!(heard.answers(&PeerId(1).to_string(), &worker.name));
         assert!(!heard.answers(&PeerId(1).to_string(), &contact(1).name));
     }

@@ -1,27 +1,29 @@
 //! A claim of an epoch: which node may begin it, when the next epoch may be claimed, and when a claim is void.
 //!
-//! Pure: the object store guarantees that only one node creates the object of a name; this file decides what follows.
+//! This file is pure. The object store guarantees that only one node can create an object with a given name; this file
+//! decides what a claim allows.
 //!
-//! **Why only one cluster continues from a state.** A node that begins an epoch (it bootstraps a cluster or recovers
-//! one) first creates the object of the epoch's number, and then begins the epoch at once or never. It claims the
-//! number after the latest one that it saw. Before that it checks that each earlier valid claim belongs to its own
-//! cluster, or to one that is gone: its seeds are empty, its nodes hold nothing. Two nodes that do not know each
-//! other therefore want the same number, and one of them gets it. A later node sees the claim and asks its seeds and
-//! the node that made it, which answers while it may still begin the epoch (`joiner/restore.rs`). A claim whose epoch
-//! never began blocks everybody until it is *void*: [`Claim::never_begun`] decides when, and a second object beside
-//! the claim records it.
+//! **Why only one cluster continues from a state.** A node begins an epoch when it bootstraps or recovers a cluster. It
+//! first creates the object with the epoch's number, and then begins the epoch at once or never. It claims the number
+//! after the latest one that it saw. Before that, it checks that each earlier valid claim belongs either to its own
+//! cluster or to a cluster that is gone (whose seeds and nodes hold no state). So two nodes that do not know each other
+//! want the same number, and only one gets it.
+//!
+//! A later node sees the claim, and queries the claim's seeds and the node that made it. That node answers for as long
+//! as it may still begin the epoch (`joiner/restore.rs`). A claim whose epoch never began blocks all other nodes until
+//! it is *void*. [`Claim::never_begun`] decides when that is, and a second object next to the claim records it.
 //!
 //! **Why the epoch of a void claim never begins.** Only the process that made the claim can begin the epoch, and only
 //! while it belongs to no cluster. There are two cases:
 //!
 //! 1. That process answers and belongs to another epoch. It stays in that cluster for ever, so it has not begun the
 //!    claimed epoch and never will. This is certain.
-//! 2. That process is dead, which a new process in its place proves. It begins nothing any more, but it may have begun
-//!    the epoch before it died, and nodes that had joined by then could continue it. Two facts make that unlikely.
-//!    Neither the new process nor any of the claim's seeds belongs to the epoch, although its leader would call them
-//!    all within seconds. And the archive holds nothing of it, although a leader writes its node list there at once.
-//!    What remains is an epoch whose first node died within moments, and whose other voters are all cut off from all
-//!    seeds and from the archive.
+//! 2. That process is dead, which a new process in its place proves. It can no longer begin the epoch, but it may have
+//!    done so before it died, and nodes that had joined by then could continue it. Two facts make that unlikely. First,
+//!    neither the new process nor any of the claim's seeds belongs to the epoch, although the epoch's leader would
+//!    contact them all within seconds. Second, the archive holds no data of the epoch, although a leader writes its
+//!    node list there at once. The remaining risk is an epoch whose first node died within moments, and whose other
+//!    voters are all cut off from all seeds and from the archive.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -77,7 +79,7 @@ pub struct Claim {
     pub time: String,
 }
 
-/// Why a node may not claim an epoch, or not save anything to the archive.
+/// Why a node may not claim an epoch or save to the archive.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ClaimRefused {
     /// Another cluster, which may be alive, claimed the epoch.
@@ -189,9 +191,9 @@ impl Claim {
         serde_json::from_slice(bytes)
     }
 
-    /// Whether a node at address `own` may bootstrap a cluster after this claim. The node is empty, and so are all
-    /// its `seeds`, which have all answered. If all seeds of the claim are among them, the claim's cluster is gone: a
-    /// live cluster can be found at its seeds.
+    /// Whether a node at address `own` may bootstrap a cluster after this claim. The caller has checked that the node
+    /// and all its `seeds` hold no state. If these include all seeds of the claim, the claim's cluster is gone, because
+    /// a live cluster can be found at its seeds.
     pub fn may_be_followed(&self, seeds: &[String], own: &str) -> Result<(), ClaimRefused> {
         let asked = |seed: &String| seeds.contains(seed) || seed == own;
         if self.seeds.iter().all(asked) {
@@ -206,14 +208,14 @@ impl Claim {
         })
     }
 
-    /// Whether this claim is of a recovery that never began its epoch: the node that made it is among the survivors
-    /// that are about to promise a later epoch. Had it begun the claimed epoch it would belong to that, and after the
-    /// promise it does not begin an earlier one.
+    /// Whether this claim belongs to a recovery that never began its epoch. That is so if the node that made it is
+    /// among the survivors that are about to promise a later epoch. If that node had begun the claimed epoch, it would
+    /// belong to it; and after the promise it cannot begin an earlier epoch.
     pub fn is_broken_off(&self, survivors: &BTreeSet<PeerId>) -> bool {
         self.purpose == Purpose::Recovery && survivors.contains(&self.claimant)
     }
 
-    /// The peer addresses to ask what came of the claim.
+    /// The peer addresses to query to find out whether the claimed epoch began.
     pub fn addresses(&self) -> BTreeSet<String> {
         let claimant = [&self.address].into_iter();
         let addresses = claimant
@@ -222,32 +224,34 @@ impl Claim {
         addresses.cloned().collect()
     }
 
-    /// Whether the epoch never began and never will. `said` has the reports from the claim's [addresses](Self::addresses)
-    /// at least, by the address that was asked; `left` says whether the archive holds anything of this epoch or a
-    /// later one.
-    pub fn never_begun(&self, said: &BTreeMap<String, RecoveryReport>, left: bool) -> bool {
+    /// Whether the epoch never began and never will.
+    ///
+    /// `reports` must include the reports from the claim's [addresses](Self::addresses), keyed by the queried address.
+    /// `left` is true if the archive holds any data of this epoch or a later one.
+    pub fn never_begun(&self, reports: &BTreeMap<String, RecoveryReport>, left: bool) -> bool {
         let summaries = || {
-            said.values()
-                .filter_map(|said| Some((said, said.summary.as_ref()?)))
+            reports
+                .values()
+                .filter_map(|report| Some((report, report.summary.as_ref()?)))
         };
         let carries_on =
             |cluster: ClusterId| cluster.id == self.cluster && cluster.epoch >= self.epoch;
         if self.purpose == Purpose::Keeping || summaries().any(|(_, a)| carries_on(a.cluster)) {
             return false;
         }
-        // The node that claimed a recovery belongs to the epoch before until it begins the next.
+        // The node that claimed a recovery belongs to the previous epoch until it begins the next.
         let forms = self.purpose == Purpose::Formation;
-        let gave_up = forms && summaries().any(|(said, _)| said.id == self.claimant);
-        let is_successor = |said: &RecoveryReport| {
-            let process = &said.process;
+        let gave_up = forms && summaries().any(|(report, _)| report.id == self.claimant);
+        let is_successor = |report: &RecoveryReport| {
+            let process = &report.process;
             let same = process.name == self.node && process.machine == self.machine;
-            same && process.address == self.address && said.id != self.claimant
+            same && process.address == self.address && report.id != self.claimant
         };
-        let alive = said.values().any(|said| said.id == self.claimant);
-        let dead = !alive && !self.address.is_empty() && said.values().any(is_successor);
-        // Each with a process of its own, because anybody on the way can send two questions to one.
-        let answered = self.seeds.iter().filter_map(|seed| said.get(seed));
-        let answered: BTreeSet<PeerId> = answered.map(|said| said.id).collect();
+        let alive = reports.values().any(|report| report.id == self.claimant);
+        let dead = !alive && !self.address.is_empty() && reports.values().any(is_successor);
+        // Each seed must answer from a different process, because an attacker could route two requests to the same one.
+        let answered = self.seeds.iter().filter_map(|seed| reports.get(seed));
+        let answered: BTreeSet<PeerId> = answered.map(|report| report.id).collect();
         let all_answered = answered.len() == self.seeds.len();
         gave_up || dead && all_answered && !left
     }
@@ -262,7 +266,7 @@ impl Claim {
         }
     }
 
-    /// The error that this claim causes in another cluster.
+    /// The error for another cluster that finds this claim.
     pub fn other_cluster(&self) -> ClaimRefused {
         ClaimRefused::OtherCluster {
             cluster: self.cluster,
@@ -293,7 +297,7 @@ mod tests {
     }
 
     /// The report of this incarnation at an address, and the epoch that it belongs to, if any.
-    fn says(address: &str, id: u64, epoch: Option<u64>) -> (String, RecoveryReport) {
+    fn report_of(address: &str, id: u64, epoch: Option<u64>) -> (String, RecoveryReport) {
         let node = if address == "a:1" { "n1" } else { "n2" };
         let summary = epoch.map(|epoch| RaftSummary {
             cluster: ClusterId { id: 7, epoch },
@@ -360,7 +364,7 @@ mod tests {
     }
 
     #[test]
-    fn a_recovery_goes_on_from_its_own_broken_attempt_alone() {
+    fn a_recovery_skips_only_its_own_aborted_attempt() {
         let (alive, others) = ([PeerId(1)].into(), [PeerId(2)].into());
         assert!(claim(3, Purpose::Recovery).is_broken_off(&alive));
         assert!(!claim(3, Purpose::Recovery).is_broken_off(&others));
@@ -379,10 +383,10 @@ mod tests {
         second: Option<(u64, Option<u64>)>,
         left: bool,
     ) -> bool {
-        let first = first.map(|(id, of)| says("a:1", id, of));
-        let second = second.map(|(id, of)| says("b:1", id, of));
-        let said = first.into_iter().chain(second).collect();
-        claim(3, purpose).never_begun(&said, left)
+        let first = first.map(|(id, of)| report_of("a:1", id, of));
+        let second = second.map(|(id, of)| report_of("b:1", id, of));
+        let reports = first.into_iter().chain(second).collect();
+        claim(3, purpose).never_begun(&reports, left)
     }
 
     #[test]
@@ -414,7 +418,7 @@ mod tests {
     }
 
     #[test]
-    fn a_claim_is_void_once_its_claimant_is_dead_and_nobody_has_it() {
+    fn a_claim_is_void_once_its_claimant_is_dead_and_no_node_is_in_its_epoch() {
         use Purpose::{Formation, Keeping, Recovery};
         let (earlier, later) = (Some(2), Some(4));
         let died = Some((SUCCESSOR, None));

@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_tells_what_it_is_the_name_of() {
+    fn a_name_is_parsed_back_from_its_path() {
         let name = header().name();
         assert_eq!(Name::parse(&name.path()), Some(name));
         let path = "snapshots/00000000000000ab/00000000000000000002/00000000000000000003-00000000000000000040.kagero";

@@ -1,8 +1,8 @@
 //! A node list: every node that may hold a cluster's log or know its leader, as an object beside the snapshots.
 //!
-//! Pure. A snapshot names the nodes that existed when it was taken. A node list is small, so it is written as soon as
-//! nodes change, and a node asks all of them before it restores a cluster from the archive. It holds no state, only
-//! addresses.
+//! This file is pure. A snapshot lists only the nodes that existed when it was taken. A node list is small, so it is
+//! written as soon as nodes change. A node queries all listed nodes before it restores a cluster from the archive. The
+//! list holds only addresses, no cluster state.
 
 use std::collections::BTreeMap;
 
@@ -35,7 +35,7 @@ pub struct NodeList {
     pub epoch: u64,
     /// The term of the entry at `index`.
     pub term: Term,
-    /// The entry whose state the list shows.
+    /// The list reflects the state at this log index.
     pub index: Index,
     /// The leader that wrote it.
     pub node: String,
@@ -81,7 +81,7 @@ impl From<Contact> for Listed {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct NodeListName(pub Name);
 
-/// All nodes that a state names: registered nodes, and Raft members, which may no longer be registered.
+/// All nodes that appear in a state: registered nodes, and Raft members, which may no longer be registered.
 pub fn listed_nodes<'a>(
     view: &View,
     members: impl Iterator<Item = (&'a PeerId, &'a Bytes)>,

@@ -43,7 +43,7 @@ pub struct NodeLists {
     failed: u32,
 }
 
-/// A write ended. Holds the nodes that were written, or `None` if this node no longer led.
+/// The result of a write: the nodes that were written, or `None` if this node was no longer the leader.
 #[derive(Message)]
 #[rtype(result = "()")]
 struct NodeListTried(Result<Option<BTreeMap<String, Listed>>, NotOwner>);

@@ -1,8 +1,8 @@
 //! [`ArchiveOwner`] checks that the archive belongs to this node's cluster, and claims epochs there.
 //!
-//! A leader claims its cluster's epoch before it saves anything of it, so that a cluster that is given the same
-//! archive later knows whose it is. `archive/claim.rs` decides what claims mean; this file asks their seeds and the
-//! nodes that made them.
+//! A leader claims its cluster's epoch before it saves any data, so that another cluster that is later given the same
+//! archive can see that it is taken. `archive/claim.rs` decides what claims mean. This file queries a claim's seeds and
+//! the node that made it.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -25,7 +25,7 @@ use crate::resource::request::time;
 /// A node that does not answer within this time counts as silent. Twice the timeout for dialling.
 const ANSWER_MS_MAX: u64 = 2_000;
 
-/// Why nothing may be saved.
+/// Why this node may not save to the archive.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotOwner {
     /// The archive did not answer.
@@ -41,7 +41,7 @@ pub enum NotOwner {
 pub struct ArchiveOwner {
     /// The archive.
     pub archive: Archive,
-    /// Asks other nodes.
+    /// Sends requests to other nodes.
     pub rpc_client: Addr<RpcClient>,
     /// Reports this node's own Raft state.
     pub peer: Addr<RaftPeer>,
@@ -83,9 +83,8 @@ impl ArchiveOwner {
         Ok(ours(&holder, cluster)?)
     }
 
-    /// The epoch that a planned recovery may claim: the planned one, or a later one if earlier attempts failed. If
-    /// the archive belongs to another cluster, its claims do not matter, because nobody restores this cluster from
-    /// it.
+    /// The epoch that a planned recovery may claim: the planned one, or a later one if earlier attempts failed. If the
+    /// archive belongs to another cluster, its claims are ignored, because this cluster is never restored from it.
     pub async fn next_recovery(&self, plan: &RecoveryPlan) -> Result<u64, Status> {
         let unasked =
             |error: ArchiveError| Status::unavailable(format!("no recovery was started: {error}"));
@@ -106,8 +105,8 @@ impl ArchiveOwner {
         Ok(plan.epoch.max(next))
     }
 
-    /// Claims the epoch of a recovery. Does nothing if the archive belongs to another cluster, because nobody
-    /// restores this cluster from it.
+    /// Claims the epoch of a recovery. Does nothing if the archive belongs to another cluster, because this cluster is
+    /// never restored from it.
     pub async fn claim_recovery(&self, wanted: &Claim) -> Result<(), NotOwner> {
         if let Some(latest) = self.archive.claims().await?.latest {
             let latest = self.archive.claim_of(latest).await?;
@@ -128,14 +127,14 @@ impl ArchiveOwner {
     /// made it.
     pub async fn never_begun(&self, claim: &Claim) -> Result<bool, ArchiveError> {
         // Ask the nodes first, then the archive: in the other order an epoch that begins in between would be missed.
-        let said = self.hear(claim).await;
+        let reports = self.collect_reports(claim).await;
         let left = self.archive.is_kept(claim.epoch).await?;
-        Ok(claim.never_begun(&said, left))
+        Ok(claim.never_begun(&reports, left))
     }
 
-    async fn hear(&self, claim: &Claim) -> BTreeMap<String, RecoveryReport> {
+    async fn collect_reports(&self, claim: &Claim) -> BTreeMap<String, RecoveryReport> {
         let own = &self.contact.address;
-        let mut said = BTreeMap::new();
+        let mut reports = BTreeMap::new();
         let mut addresses = claim.addresses();
         // No answer means that the node is stopping.
         if addresses.remove(own)
@@ -152,7 +151,7 @@ impl ArchiveOwner {
                 recovers: false,
                 summary,
             };
-            said.insert(own.clone(), report);
+            reports.insert(own.clone(), report);
         }
         let asked = addresses.into_iter().map(async |address| {
             let question = client::RpcRequest {
@@ -161,12 +160,12 @@ impl ArchiveOwner {
                 deadline: Instant::now() + Duration::from_millis(ANSWER_MS_MAX),
             };
             match self.rpc_client.send(question).await {
-                Ok(Ok(Answer::Testified(said))) => Some((address, said)),
+                Ok(Ok(Answer::Testified(report))) => Some((address, report)),
                 _ => None,
             }
         });
-        said.extend(join_all(asked).await.into_iter().flatten());
-        said
+        reports.extend(join_all(asked).await.into_iter().flatten());
+        reports
     }
 
     fn keeping(&self, cluster: ClusterId) -> Claim {

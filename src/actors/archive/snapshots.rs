@@ -90,9 +90,9 @@ impl SnapshotMetrics {
 
 /// What the actor uses.
 pub struct Dependencies {
-    /// The archive, with what is needed to claim the epoch there.
+    /// The archive, with everything needed to claim the epoch there.
     pub archive_owner: ArchiveOwner,
-    /// Takes events.
+    /// Submits Events.
     pub submit: Recipient<Submit>,
     /// Timestamps for snapshots.
     pub clock: Rc<dyn Clock>,
@@ -106,8 +106,9 @@ pub struct Dependencies {
     pub told: watch::Sender<Option<SnapshotStatus>>,
 }
 
-/// Save the state now, because this process is about to end and no other takes over. Answers whether the archive then
-/// holds everything; `false` if this node does not lead. Does not wait for a save that is under way.
+/// Asks for an immediate save, because this process is about to exit and no other node takes over. The reply is whether
+/// the archive then holds the whole state; it is `false` if this node is not the leader. Does not wait for a save in
+/// progress.
 #[derive(Message, Clone, Copy, Debug)]
 #[rtype(result = "Result<bool, NotOwner>")]
 pub struct SaveNow;
@@ -123,7 +124,7 @@ pub struct Snapshots {
     saved: Option<Revision>,
     /// Failures since the last success.
     failed: u32,
-    /// With which secret the last snapshot was encrypted.
+    /// The fingerprint of the secret that encrypted the last snapshot.
     sealed_with: Option<String>,
 }
 
@@ -182,7 +183,7 @@ impl Snapshots {
             // This Event changes the state. So another snapshot follows, which is encrypted with the new secret.
             let message =
                 "the cluster's secret was replaced: snapshots are encrypted with the new one";
-            self.say(Level::Normal, "SecretReplaced", message);
+            self.write_event(Level::Normal, "SecretReplaced", message);
         }
         let saving = self.saving();
         let me = ctx.address();
@@ -203,15 +204,15 @@ impl Snapshots {
     }
 
     /// Publishes a changed status.
-    fn tell(&self, change: impl FnOnce(&mut SnapshotStatus)) {
-        let mut told = self.around.told.borrow().clone().unwrap_or_default();
+    fn publish_status(&self, change: impl FnOnce(&mut SnapshotStatus)) {
+        let mut status = self.around.told.borrow().clone().unwrap_or_default();
         self.around
             .archive_owner
             .archive
             .url()
-            .clone_into(&mut told.store);
-        change(&mut told);
-        self.around.told.send_replace(Some(told));
+            .clone_into(&mut status.store);
+        change(&mut status);
+        self.around.told.send_replace(Some(status));
     }
 
     /// The pause after the last failure.
@@ -222,7 +223,7 @@ impl Snapshots {
     }
 
     /// Writes an event, shown by `kubectl get events -A`. If the write fails, the log and the metrics still show it.
-    fn say(&mut self, level: Level, reason: &str, message: &str) {
+    fn write_event(&mut self, level: Level, reason: &str, message: &str) {
         let meta = ObjectMeta {
             name: Some(ABOUT.to_owned()),
             ..ObjectMeta::default()
@@ -242,22 +243,22 @@ impl Snapshots {
         self.around.metrics.failures.inc();
         let refused = matches!(error, NotOwner::ClaimRefused(_));
         self.around.metrics.refused.set(i64::from(refused));
-        self.tell(|told| told.problem = error.to_string());
+        self.publish_status(|status| status.problem = error.to_string());
         self.failed = self.failed.saturating_add(1);
         tracing::warn!(%error, times = self.failed, "saving a snapshot failed");
         if self.failed == 1 {
-            self.say(Level::Warning, "SnapshotFailed", &error.to_string());
+            self.write_event(Level::Warning, "SnapshotFailed", &error.to_string());
         }
     }
 
     fn on_success(&mut self, outcome: &Outcome, at: Timestamp) {
         self.around.metrics.fresh.set(at.as_second());
         self.around.metrics.refused.set(0);
-        self.tell(|told| {
-            told.problem.clear();
-            told.time = time::text(at);
+        self.publish_status(|status| {
+            status.problem.clear();
+            status.time = time::text(at);
             if let Outcome::Saved { revision, .. } = outcome {
-                told.revision = *revision;
+                status.revision = *revision;
             }
         });
         let metrics = &self.around.metrics;
@@ -268,7 +269,7 @@ impl Snapshots {
             tracing::debug!(revision, bytes, "saved a snapshot");
         }
         if std::mem::take(&mut self.failed) > 0 {
-            self.say(Level::Normal, "SnapshotSaved", "snapshots are saved again");
+            self.write_event(Level::Normal, "SnapshotSaved", "snapshots are saved again");
         }
     }
 }
@@ -311,7 +312,7 @@ impl Saving {
         let body = encode(snapshot).await;
         let bytes = body.len();
         self.archive_owner.archive.save(&header, body).await?;
-        // The new snapshot is saved, so old ones that stay only cost money.
+        // The new snapshot is saved, so a failure to remove old ones only costs storage.
         match self.archive_owner.archive.prune(cluster).await {
             Ok(removed) => tracing::trace!(removed, "removed older snapshots"),
             Err(error) => tracing::warn!(%error, "removing older snapshots failed"),
@@ -335,7 +336,7 @@ impl Handler<BecameLeader> for Snapshots {
     fn handle(&mut self, BecameLeader { term, .. }: BecameLeader, ctx: &mut Self::Context) {
         self.leading = Some(term);
         self.saved = None;
-        self.tell(|_| {});
+        self.publish_status(|_| {});
         if !self.busy {
             let first = Duration::from_millis(FIRST_MS);
             self.arm(first.min(self.around.interval), ctx);

@@ -64,7 +64,7 @@ fn claim(claimant: u64) -> Claim {
 }
 
 #[test]
-fn the_newest_of_two_epochs_are_kept_and_one_of_each_earlier_one() {
+fn newest_snapshots_of_two_epochs_are_kept_and_one_of_each_earlier_epoch() {
     let names: Vec<Name> = [1, 2, 3, 4, 5, 6]
         .into_iter()
         .flat_map(|epoch| (1..=5).map(move |index| name(epoch, index)))
@@ -185,7 +185,7 @@ async fn archive_of_several_clusters_needs_a_choice() {
 }
 
 #[tokio::test]
-async fn the_newest_node_list_is_kept_alone() {
+async fn only_the_newest_node_list_is_kept() {
     let (bucket, archive) = archive();
     let node_list = |cluster, epoch, index| NodeList {
         cluster,
@@ -229,7 +229,7 @@ async fn the_newest_node_list_is_kept_alone() {
 }
 
 #[tokio::test]
-async fn the_newest_that_is_whole_is_found() {
+async fn the_newest_undamaged_snapshot_is_found() {
     let (bucket, archive) = archive();
     assert!(archive.newest_snapshot(None).await.unwrap().is_none());
     let oldest = save(&archive, 1, 9, 1).await;

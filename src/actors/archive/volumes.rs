@@ -1,7 +1,7 @@
-//! Removes volumes from the archive that are not between two nodes any more.
+//! Removes volumes from the archive once their move between two nodes is over.
 //!
-//! Nodes write and read them (`actors/worker/moves.rs`); only the leader removes them, because only it surely knows whether a
-//! claim still needs one.
+//! Nodes upload and download these volumes (`actors/worker/moves.rs`). Only the leader removes them, because only the
+//! leader knows for sure whether a PersistentVolumeClaim still needs one.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,18 +13,18 @@ use crate::control::volumes::local_path::saved_volumes;
 use crate::resource::cache::storage::{LEAVING, RESTORE, mark};
 use crate::store::View;
 
-/// A younger object stays: a leader that was deposed may not know yet that it is needed.
+/// Objects younger than this are always kept, because a deposed leader may not know yet that they are needed.
 const YOUNG_SECONDS: u64 = 600;
-/// So long stays that of a claim that was deleted, perhaps by mistake.
+/// How long the object of a deleted claim is kept, in case the deletion was a mistake.
 const GONE_SECONDS: u64 = 24 * 3_600;
-/// So long stays an object of a claim whose volume is elsewhere, by the state. After the loss of all machines, a snapshot may
-/// be older than the move, and then the object is the only copy.
+/// How long an object is kept if the state shows the claim's volume somewhere else. After the loss of all machines, the
+/// restored snapshot may be older than the move, and then this object is the only copy.
 const UNKNOWN_SECONDS: u64 = 30 * 24 * 3_600;
 
-/// What the state says of volumes that moved.
+/// The volume moves that the cluster's state records.
 #[derive(Default)]
 struct Moved {
-    /// The UIDs of all claims, with the last move that has arrived.
+    /// The UIDs of all claims, each with its last completed move.
     claims: BTreeMap<String, Option<u64>>,
     /// The claims and marks of moves that are under way.
     needed: BTreeSet<(String, u64)>,
@@ -58,7 +58,7 @@ impl Moved {
         Some(moved)
     }
 
-    /// Whether nobody will ask for a claim's object of this move any more, `age` seconds after it began.
+    /// Whether the object of this claim and move is no longer needed, `age` seconds after the move began.
     fn is_over(&self, claim: &str, mark: u64, age: u64) -> bool {
         let after = match self.claims.get(claim) {
             None => GONE_SECONDS,
@@ -153,7 +153,7 @@ mod tests {
         let now = Timestamp::from_second(1_000).unwrap();
         assert_eq!(archive.prune_volumes(&state.view(), now).await.unwrap(), 1);
         assert_eq!(bucket.names("volumes/"), names[1..]);
-        // In a month nobody needs what no move has asked for.
+        // After a month, an object that no move has requested is removed.
         let now = Timestamp::from_second(3_000_000).unwrap();
         assert_eq!(archive.prune_volumes(&state.view(), now).await.unwrap(), 3);
         let rest = [names[3], names[4], names[6]];

@@ -1,10 +1,10 @@
-//! What an epoch records about its initial state, so that a later leader can judge the pods that a returning node
-//! reports.
+//! Records which pods an epoch's initial state contained, so that a later leader can decide what to do with the pods
+//! that a returning node reports.
 //!
-//! Pure. A node may report a pod that the store does not have. Either the pod was lost with the majority, and its
-//! containers must keep running; or it was deleted, and must not come back. The last version of the pod that the node
-//! received decides: if the initial state includes that revision, the pod was known, so its absence is a deletion.
-//! There is no list of pods that were deleted earlier, because it would grow without limit.
+//! This file is pure. A node may report a pod that the store does not have. Either the pod was lost with the majority,
+//! and its containers must keep running, or it was deleted, and must not come back. The last version of the pod that
+//! the node received decides. If the initial state includes that revision, the pod was known, so it must have been
+//! deleted. There is no list of deleted pods, because it would grow without limit.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,13 +14,13 @@ use serde::Deserialize;
 
 use crate::store::{Event, Operation, Record, Revision, View};
 
-/// Key prefix. With a node's name: the UIDs of the pods that were bound to the node when an epoch began. With "": the
-/// UIDs of the unbound pods. Not an API object.
+/// Key prefix, followed by a node's name. The value has the UIDs of the pods that were bound to that node when an epoch
+/// began. The empty name stands for the unbound pods. This is not an API object.
 const KNOWN: &str = "kagero-known-pods/";
 
-/// Key prefix. With an epoch: the last revision of the previous epoch that the initial state certainly contains.
-/// Written at the epoch's first revision, and never changed. Not an API object.
-/// (Every version has written an epoch as "generation" here.)
+/// Key prefix, followed by an epoch. The value is the last revision of the previous epoch that the initial state
+/// certainly contains. It is written at the epoch's first revision and never changed. This is not an API object. The
+/// key says "generation" because all released versions use that word for an epoch here.
 const BEGAN: &str = "kagero-generation-began/";
 
 /// How an epoch ended, and what the next one begins with.
@@ -36,7 +36,8 @@ pub(crate) struct EndedEpoch<'a> {
     pub(crate) state: &'a View,
 }
 
-/// The writes that record what the new epoch's initial state knew, together with the records of earlier epochs.
+/// The writes that record which pods the new epoch's initial state contains, together with the records of earlier
+/// epochs.
 pub(crate) fn remember(ending: &EndedEpoch<'_>) -> Vec<Operation> {
     let mut known: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
     for (node, uids) in known_pods(ending.state) {
@@ -77,7 +78,7 @@ pub(crate) struct InitialState {
     lost: Vec<(Revision, Revision)>,
 }
 
-/// The same, for one node.
+/// The part of [`InitialState`] that concerns one node.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct KnownPods {
     uids: BTreeSet<String>,
@@ -122,8 +123,8 @@ impl KnownPods {
     /// Whether a pod that the store does not have was lost with the majority, given the last version that its node
     /// received. Otherwise it was deleted.
     pub(crate) fn lost(&self, uid: &str, pod: &Pod) -> bool {
-        let told = revision(pod);
-        let within = |(kept, began): &(Revision, Revision)| *kept < told && told < *began;
+        let received = revision(pod);
+        let within = |(kept, began): &(Revision, Revision)| *kept < received && received < *began;
         self.lost.iter().any(within) && !self.uids.contains(uid)
     }
 }
@@ -218,10 +219,10 @@ mod tests {
         store.begin_epoch(epoch, &operations);
     }
 
-    /// Whether the pod was lost, if n1 last received it at revision `told`.
-    fn lost(store: &Store, uid: &str, told: Revision) -> bool {
+    /// Whether the pod was lost, if n1 last received it at revision `received`.
+    fn lost(store: &Store, uid: &str, received: Revision) -> bool {
         let mut pod = Pod::default();
-        pod.metadata.resource_version = Some(told.to_string());
+        pod.metadata.resource_version = Some(received.to_string());
         let founding = InitialState::of(&store.view());
         founding.of_node("n1").lost(uid, &pod)
     }
@@ -248,8 +249,8 @@ mod tests {
             ("unbound", end + 1, false),
             ("new", 0, false),
         ];
-        for (uid, told, expected) in cases {
-            assert_eq!(lost(&store, uid, told), expected, "{uid} at {told}");
+        for (uid, received, expected) in cases {
+            assert_eq!(lost(&store, uid, received), expected, "{uid} at {received}");
         }
         // Later epochs know these pods too, even if this epoch deletes them.
         apply(&mut store, delete("known"));
@@ -263,7 +264,7 @@ mod tests {
 
     /// Other nodes may have committed different changes at the revisions of the tail.
     #[test]
-    fn the_tail_of_the_log_that_won_speaks_for_its_own_pods_only() {
+    fn the_tail_of_the_winning_log_counts_only_for_the_pods_that_it_changes() {
         let mut store = Store::new();
         apply(&mut store, put("early", Some("n1")));
         let committed = store.revision();
@@ -278,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_node_name_is_none() {
+    fn an_empty_node_name_means_unbound() {
         let mut store = Store::new();
         apply(&mut store, put("a", Some("")));
         begin(&mut store, 1, 1, &[]);

@@ -1,4 +1,5 @@
-//! One life of a cluster, from its bootstrap, restore or recovery to the next: how it began, and with which state.
+//! Records how an epoch began, and with which state. An epoch is one life of a cluster: it lasts from a bootstrap,
+//! restore or recovery until the next one.
 
 pub(crate) mod initial_state;
 pub(crate) mod record;

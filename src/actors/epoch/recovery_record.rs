@@ -49,9 +49,9 @@ fn member((id, fated): (&PeerId, &MemberReport)) -> RecoveryMember {
     }
 }
 
-/// A write is acknowledged once a majority of the voters has it. If a majority is dead, it may have been the only one
-/// to have the write. So a recovery cannot promise that nothing is lost; it can only name the last entry that is
-/// certainly kept.
+/// Describes which writes may be lost. A write is acknowledged once a majority of the voters has it. If a majority is
+/// dead, no survivor may have that write. So a recovery cannot promise that nothing is lost; it can only name the last
+/// entry that is certainly kept.
 fn may_be_lost(plan: &RecoveryPlan, winner: &str) -> String {
     let voters = plan.members.values().filter(|member| member.votes);
     let dead = voters
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_is_found_again_as_it_was() {
+    fn a_record_is_read_back_unchanged() {
         let mut record = describe(&plan(), "n1");
         record.time = "2026-11-21T00:00:00Z".to_owned();
         let mut store = Store::new();

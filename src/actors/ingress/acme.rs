@@ -1,8 +1,8 @@
 //! Orders certificates from an ACME server (RFC 8555), e.g. Let's Encrypt, for Ingresses whose Secret is missing.
 //!
-//! Only the leader orders, so a cluster orders once. The server then asks one of the nodes for a token by plain HTTP
-//! (HTTP-01), so the token is in a ConfigMap that all of them read. The certificate becomes the Secret that the Ingress
-//! names. A Secret that somebody else has made is never touched.
+//! Only the leader places orders, so a cluster orders each certificate once. The ACME server then requests a token from
+//! one of the nodes by plain HTTP (HTTP-01), so the token is stored in a ConfigMap that all nodes read. The certificate
+//! is stored in the Secret that the Ingress names. Secrets that were not created here are never changed.
 
 mod order;
 
@@ -38,9 +38,9 @@ const ORDER_MAX: Duration = Duration::from_secs(180);
 /// hour for a host.
 const PAUSE: Duration = Duration::from_secs(120);
 const PAUSE_MAX: Duration = Duration::from_secs(6 * 3_600);
-/// A certificate is renewed when less than a third of its life is left: this is the divisor.
+/// A certificate is renewed when less than its lifetime divided by this number is left.
 const LEFT_MIN: i32 = 3;
-/// Annotation of a Secret that was ordered here: when it is renewed, RFC 3339.
+/// The annotation on Secrets that were created here. Its value is the time of the next renewal, in RFC 3339.
 const RENEW: &str = "kagero.dev/renew-certificate-at";
 /// The namespace and the names of the objects that the whole cluster needs.
 const NAMESPACE: &str = "kube-system";
@@ -53,7 +53,7 @@ const WRITER: Writer = Writer {
 /// Where certificates are ordered.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AcmeOptions {
-    /// The address that the server writes to if a certificate is about to expire.
+    /// The email address that the server notifies if a certificate is about to expire.
     pub email: String,
     /// The URL of the server's directory.
     pub server: String,
@@ -70,7 +70,7 @@ struct Due {
     is_renewal: bool,
 }
 
-/// Answers to the ACME server's questions by token, and the revision at which they were written.
+/// The responses to the ACME server's challenges, by token, and the revision at which they were written.
 pub(super) fn challenges(view: &View) -> (Revision, BTreeMap<String, String>) {
     #[derive(Deserialize)]
     struct Tokens {
@@ -133,7 +133,7 @@ pub(super) struct Certifier {
     neighbours: Neighbours,
     ingresses: Objects<Ingress>,
     classes: Objects<IngressClass>,
-    /// For Secrets whose orders failed: how often, and when the next may begin.
+    /// For each Secret whose orders failed: the number of failures, and the earliest time of the next order.
     failed: BTreeMap<ObjectKey, (u32, Instant)>,
 }
 
@@ -217,7 +217,7 @@ impl Certifier {
                     "Got a certificate for {hosts}; it is in Secret {}",
                     due.secret
                 );
-                self.tell(&due.ingress, Level::Normal, "CertificateIssued", &message);
+                self.write_event(&due.ingress, Level::Normal, "CertificateIssued", &message);
             }
             Err(error) => {
                 let (times, _) = self
@@ -232,12 +232,12 @@ impl Certifier {
                 let message = format!(
                     "No certificate for {hosts}: {error}. The next attempt is in {minutes} min"
                 );
-                self.tell(&due.ingress, Level::Warning, "CertificateFailed", &message);
+                self.write_event(&due.ingress, Level::Warning, "CertificateFailed", &message);
             }
         }
     }
 
-    fn tell(&mut self, ingress: &ObjectKey, level: Level, reason: &str, message: &str) {
+    fn write_event(&mut self, ingress: &ObjectKey, level: Level, reason: &str, message: &str) {
         match level {
             Level::Normal => tracing::info!("{message}"),
             Level::Warning => tracing::warn!("{message}"),

@@ -10,7 +10,8 @@ use kagero_ingress::{AddressRanges, Protocol};
 
 use crate::resource::validate::ingress::{NGINX, keeps_out};
 
-/// How long a backend may be silent. nginx gives up after a minute, which is too short for reports and long polls.
+/// The default timeout for a backend that sends no data. nginx uses a minute, which is too short for reports and long
+/// polls.
 const SILENCE_MAX: Duration = Duration::from_secs(300);
 /// The longest time that an Ingress may set: a day, in seconds. A much larger number would overflow the clock.
 const SILENCE_SECONDS_MAX: u64 = 86_400;
@@ -57,7 +58,7 @@ pub(super) struct ExternalAuthSettings {
 /// Which clients are redirected to HTTPS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Tls {
-    /// Nobody. As in k3s, hosts with a certificate are served by plain HTTP, too.
+    /// No clients. As in k3s, hosts with a certificate are also served by plain HTTP.
     Optional,
     /// Clients of hosts that have a certificate.
     Redirect,
@@ -181,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn each_annotation_that_is_served_does_something() {
+    fn each_supported_annotation_has_an_effect() {
         let values = [
             "10.0.0.0/8",
             "family",
@@ -222,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn protection_that_cannot_be_served_closes_the_ingress() {
+    fn unsupported_access_restriction_closes_the_ingress() {
         for (name, value) in [
             ("auth-tls-secret", "default/ca"),
             ("auth-type", "digest"),

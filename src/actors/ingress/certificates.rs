@@ -22,7 +22,7 @@ struct Pair {
     data: BTreeMap<String, ByteString>,
 }
 
-/// What was found in a Secret, and the Secret's revision; 0 if there was none.
+/// The key pair parsed from a Secret, and the Secret's revision (0 if the Secret does not exist).
 struct Read {
     revision: Revision,
     key: Option<Arc<CertifiedKey>>,
@@ -30,7 +30,7 @@ struct Read {
 
 /// The Secrets that Ingresses name.
 pub(super) struct Secrets {
-    /// For all hosts without a certificate.
+    /// The self-signed certificate for all hosts that have none of their own.
     other: Arc<CertifiedKey>,
     read: BTreeMap<ObjectKey, Read>,
 }
@@ -63,7 +63,7 @@ pub(super) fn secrets_of(key: &ObjectKey, ingress: &Ingress) -> Vec<(ObjectKey, 
 }
 
 impl Secrets {
-    /// None read yet.
+    /// Creates an empty cache.
     pub(super) fn new() -> Result<Self, CertificateError> {
         Ok(Self {
             other: kagero_ingress::self_signed()?,
@@ -77,8 +77,8 @@ impl Secrets {
         read.any(|(key, read)| revision(view, key) != read.revision)
     }
 
-    /// The certificates for these Ingresses, and Secrets that are newly found to be unusable. Everything else on the
-    /// node's thread has its turn in between.
+    /// Returns the certificates for these Ingresses, and the Secrets that were newly found to be unusable. Yields
+    /// regularly, so that other tasks on the node's thread can run.
     pub(super) async fn certificates<'a>(
         &mut self,
         view: &View,
@@ -87,7 +87,7 @@ impl Secrets {
         let (mut hosts, mut unusable) = (BTreeMap::new(), Vec::new());
         let mut before = std::mem::take(&mut self.read);
         let mut since_pause = 0;
-        // The oldest comes first, so that no new one replaces the certificate of its host.
+        // The oldest Ingress comes first, so that a newer one cannot replace the certificate of its host.
         for (ingress, object) in in_order(ingresses.collect()) {
             for (secret, names) in secrets_of(ingress, object) {
                 since_pause += 1 + names.len();
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_ingress_is_asked_first() {
+    fn the_oldest_ingress_takes_precedence() {
         let made = |name: &str, time: &str| {
             let spec = json!({"tls": [{"hosts": ["a"], "secretName": "cert"}]});
             let object = json!({"metadata": {"creationTimestamp": time}, "spec": spec});
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn a_secret_that_is_no_key_pair_is_told_once_for_each_change() {
+    fn a_secret_without_a_key_pair_is_reported_once_per_change() {
         let spec = json!({"rules": [{"host": "a"}], "tls": [{"secretName": "cert"}, {"hosts": ["B"], "secretName": "cert"}]});
         let ingress = Arc::new(
             serde_json::from_value::<Ingress>(json!({"metadata": {}, "spec": spec})).unwrap(),

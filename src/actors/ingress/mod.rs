@@ -1,9 +1,9 @@
-//! Serves Ingresses on this node: follows the node's replica of the state, and tells the proxy where requests go.
+//! Serves Ingresses on this node: follows the node's replica of the state, and gives the proxy its routing table.
 //!
-//! The proxy is a crate of its own, `src/ingress`. The ports are taken only while there is an Ingress to serve, so that
-//! a machine's own web server is disturbed as late as possible, and never by force. If several nodes share a machine, the
-//! first one has the ports, and another takes them over when it ends. The leader writes the nodes' addresses to the
-//! Ingresses (`control/ingress.rs`) and orders certificates (`acme`).
+//! The proxy is a separate crate, `src/ingress`. The ports are bound only while there is an Ingress to serve, and only
+//! if they are free, so that a machine's own web server is disturbed as little as possible. If several nodes share a
+//! machine, the first one binds the ports, and another takes them over when it exits. The leader writes the nodes'
+//! addresses to the Ingresses (`control/ingress.rs`) and orders certificates (`acme`).
 
 pub mod acme;
 mod annotations;
@@ -59,20 +59,20 @@ const TAKEN_MAX: Duration = Duration::from_secs(10);
 const REST_MAX: Duration = Duration::from_secs(1);
 /// Rules that are made without a pause. This takes some milliseconds.
 const PIECE: usize = 1_000;
-/// Threads of the proxy. One carries tens of thousands of requests a second.
+/// The maximum number of proxy threads. One thread handles tens of thousands of requests per second.
 const THREADS_MAX: usize = 4;
-/// Connections of all clients together.
+/// The maximum number of client connections.
 const CONNECTIONS_MAX: usize = 10_000;
-/// Divides the limit of open files. The proxy may use a quarter of them, and each connection may need two. The API has
-/// half of them.
+/// The connection limit is at most the limit of open files divided by this number. The proxy may use a quarter of the
+/// files, and each connection may need two. The API server gets half of the files.
 const FILES_SHARE: u64 = 8;
-/// Divides the memory that the process may use. A connection with a request that its client leaves unfinished takes about half
-/// of this, and the node must survive them.
+/// The connection limit is at most the process's memory limit divided by this number. A connection with an unfinished
+/// request takes about half of this size, and the node must survive a flood of such connections.
 const MEMORY_BYTES_EACH: u64 = 512 << 10;
 const WRITER: Writer = Writer {
     user: "system:kagero:ingress-server",
 };
-/// The component that its Events name.
+/// The source component in the Events that this server writes.
 const COMPONENT: &str = "ingress-server";
 
 /// An operator's options for Ingresses.
@@ -93,18 +93,18 @@ pub struct Neighbours {
     pub node: (PeerId, String),
     /// The node's replica.
     pub known: watch::Receiver<Option<ClusterView>>,
-    /// Takes writes.
+    /// Submits writes.
     pub submit: Recipient<Submit>,
-    /// Times of Events.
+    /// Timestamps for Events.
     pub clock: Rc<dyn Clock>,
-    /// Names of Events.
+    /// Random names for Events.
     pub entropy: Entropy,
     /// Counts requests.
     pub metrics: IngressMetrics,
 }
 
-/// Begins to serve Ingresses, and to order certificates if that is wanted. The process may have `open_files_max` files
-/// open, and use `memory_bytes`.
+/// Starts to serve Ingresses, and to order certificates if that is configured. `open_files_max` and `memory_bytes` are
+/// the limits of the process.
 pub fn start(
     options: IngressOptions,
     neighbours: &Neighbours,
@@ -133,11 +133,11 @@ struct IngressServer {
     services: Objects<Service>,
     slices: Objects<EndpointSlice>,
     slices_of: SlicesOf,
-    /// The Services to which the served Ingresses lead.
+    /// The Services that the served Ingresses route to.
     used: BTreeSet<ObjectKey>,
     secrets: Secrets,
     users: UserLists,
-    /// The revision of the answers to an ACME server that the proxy has.
+    /// The revision of the ACME challenge responses that the proxy has.
     challenges: Revision,
     proxy: Option<Proxy>,
     /// Since when the ports cannot be used, and whether an Event has reported it.
@@ -152,7 +152,7 @@ struct OwnNode {
     metadata: ObjectMeta,
 }
 
-/// Keeps a panic in a stranger's request from ending the node.
+/// Catches a panic while handling an untrusted request, so that the node keeps running.
 fn guard(work: Guarded) -> Guarded {
     Box::pin(async move {
         // The panic is in the log, and the connection is closed.
@@ -217,7 +217,7 @@ impl IngressServer {
         }
     }
 
-    /// Takes over the changes of the state. Returns whether they concern the proxy.
+    /// Applies the changes of the state. Returns whether they affect the proxy.
     async fn take(&mut self, news: &News) -> bool {
         let mut concerns = !self.ingresses.update_in_turns(news).await.is_empty();
         concerns |= !self.classes.update(news).is_empty();
@@ -234,8 +234,8 @@ impl IngressServer {
             || !self.used.is_disjoint(&services)
     }
 
-    /// The rules of these Ingresses, and the Services to which they lead. Everything else on the node's thread has its
-    /// turn in between, because there may be hundreds of thousands.
+    /// Builds the rules of these Ingresses, and lists the Services that they route to. There may be hundreds of
+    /// thousands of rules, so this yields regularly to the other tasks on the node's thread.
     async fn rules(
         &self,
         ingresses: Vec<(&ObjectKey, &Arc<Ingress>)>,
@@ -253,7 +253,7 @@ impl IngressServer {
         (rules.all(), used)
     }
 
-    /// Gives the proxy the newest state, and starts or ends it.
+    /// Gives the proxy the newest state, and starts or stops the proxy.
     async fn serve(&mut self, view: &View) {
         let classes = &self.classes;
         let find = |class: &str| classes.get(&ObjectKey::new("", class)).map(AsRef::as_ref);
@@ -304,7 +304,7 @@ impl IngressServer {
             Some(proxy) => proxy.set(state),
             None => self.start(state, view),
         }
-        self.complain(&unusable);
+        self.report_unusable_secrets(&unusable);
     }
 
     fn start(&mut self, state: State, view: &View) {
@@ -313,7 +313,7 @@ impl IngressServer {
             let first = tried.next().expect("an option has an address");
             match first {
                 (_, Ok(listener)) => Ok(listener),
-                // Without IPv6, the second address is for IPv4 alone. The first reason is the better one.
+                // The second address is the IPv4 fallback for machines without IPv6. The first error is more useful.
                 (address, Err(error)) => {
                     let other = tried.find_map(|(_, listener)| listener.ok());
                     other.ok_or_else(|| format!("{address}: {error}"))
@@ -357,7 +357,8 @@ impl IngressServer {
         let mut others =
             others.filter_map(|(_, record)| serde_json::from_slice(&record.value).ok());
         if others.any(|node: OwnNode| serves(&node.metadata) && host_of(&node.metadata) == host) {
-            // When that node ends, the next one gets the whole time to take over and say so.
+            // Restart the wait, so that when that node exits, the next one has the full time to take over and announce
+            // it.
             self.taken = Some((Instant::now(), false));
             return;
         }
@@ -372,11 +373,11 @@ impl IngressServer {
         );
         if let Some(meta) = own {
             let message = format!("Ingresses are not served on this node: cannot listen at {why}");
-            self.tell("Node", "v1", &meta, "IngressPortTaken", &message);
+            self.write_event("Node", "v1", &meta, "IngressPortTaken", &message);
         }
     }
 
-    /// Writes to this node's Node whether it serves Ingresses, if the Node says otherwise.
+    /// Records in this node's Node object whether it serves Ingresses, if the stored value differs.
     fn announce(&mut self, view: &View) {
         let key = format!("nodes//{}", self.neighbours.node.1);
         let revision = view.get(&key).map_or(0, |record| record.mod_revision);
@@ -406,7 +407,7 @@ impl IngressServer {
     }
 
     /// Only the leader reports Secrets that cannot be used, because all nodes see the same ones.
-    fn complain(&mut self, unusable: &[Unusable]) {
+    fn report_unusable_secrets(&mut self, unusable: &[Unusable]) {
         let known = self.neighbours.known.borrow();
         let leads = known.as_ref().is_some_and(|known| known.soft_state.leads);
         drop(known);
@@ -426,7 +427,7 @@ impl IngressServer {
             else {
                 continue;
             };
-            self.tell(
+            self.write_event(
                 "Ingress",
                 "networking.k8s.io/v1",
                 &meta,
@@ -436,7 +437,7 @@ impl IngressServer {
         }
     }
 
-    fn tell(
+    fn write_event(
         &mut self,
         kind: &'static str,
         version: &str,

@@ -1,4 +1,4 @@
-//! The users of Ingresses that want a password, from Secrets in the store. Each is read once.
+//! Reads the users for Ingresses with basic authentication from Secrets in the store. Each Secret is parsed once.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,12 +22,12 @@ struct Contents {
     data: BTreeMap<String, ByteString>,
 }
 
-/// What an Ingress wants, with its namespace.
+/// An Ingress's namespace and its password settings.
 type Wanted = (String, Passwords);
 /// Users, or why there are none.
 pub(super) type Found = Result<Arc<Users>, String>;
 
-/// The users of all Ingresses, and the revisions of their Secrets; 0 if there is none.
+/// The users of all Ingresses, each list with the revision of its Secret (0 if the Secret does not exist).
 #[derive(Default)]
 pub(super) struct UserLists(BTreeMap<Wanted, (Revision, Found)>);
 
@@ -40,7 +40,7 @@ impl UserLists {
         })
     }
 
-    /// Reads those that are wanted now, and forgets all others.
+    /// Reads the user lists that are needed now, and drops all others.
     pub(super) fn read(&mut self, view: &View, wanted: impl Iterator<Item = Wanted>) {
         let mut before = std::mem::take(&mut self.0);
         for wanted in wanted {
@@ -68,7 +68,7 @@ impl UserLists {
     }
 }
 
-/// The Secret's key. As in ingress-nginx, nobody may use the Secrets of other namespaces.
+/// The Secret's key. As in ingress-nginx, an Ingress may not use a Secret of another namespace.
 fn secret((namespace, passwords): &Wanted) -> Result<ObjectKey, String> {
     let own = format!("{namespace}/");
     let name = passwords

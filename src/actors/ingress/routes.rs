@@ -17,17 +17,16 @@ use crate::agent::CLUSTER_DOMAIN;
 use crate::resource::ObjectKey;
 use crate::resource::cache::SERVICE_NAME;
 
-/// The label of an EndpointSlice that names its Service.
-/// Time limit for the server that decides whether a request may pass.
+/// The timeout for the external authentication server.
 const AUTH_SERVER_MAX: Duration = Duration::from_secs(30);
 
-/// Where the addresses of Services are found, and users with their passwords.
+/// Looks up Services, their endpoints, and the users for basic authentication.
 pub(super) trait Services {
     /// A Service.
     fn service(&self, key: &ObjectKey) -> Option<Arc<Service>>;
     /// Its EndpointSlices.
     fn slices(&self, key: &ObjectKey) -> Vec<Arc<EndpointSlice>>;
-    /// Who may use the Ingresses of a namespace that want these passwords.
+    /// The users for an Ingress in this namespace with these password settings.
     fn users(&self, namespace: &str, passwords: &Passwords) -> Found;
 }
 
@@ -80,7 +79,7 @@ fn of_cluster(name: &str) -> Option<ObjectKey> {
     (!namespace.contains('.')).then(|| ObjectKey::new(namespace, service))
 }
 
-/// The order in which [`Rules`] takes Ingresses: the oldest first, so that a new one cannot take its paths away.
+/// Sorts Ingresses for [`Rules`]: oldest first, so that a new Ingress cannot take over the paths of an existing one.
 pub(super) fn in_order<'a>(
     mut ingresses: Vec<(&'a ObjectKey, &'a Arc<Ingress>)>,
 ) -> Vec<(&'a ObjectKey, &'a Arc<Ingress>)> {
@@ -94,7 +93,8 @@ pub(super) fn in_order<'a>(
 /// The endpoints of ports of Services, each by the port's name.
 type EndpointsOfPorts = BTreeMap<(ObjectKey, String), Arc<[String]>>;
 
-/// The rules of Ingresses. They are added one by one, because thousands take longer than a node's thread has at once.
+/// The rules of Ingresses. They are added one Ingress at a time, because thousands at once would block the node's
+/// thread.
 pub(super) struct Rules<'a> {
     services: &'a dyn Services,
     of_paths: Vec<Rule>,
@@ -104,7 +104,7 @@ pub(super) struct Rules<'a> {
 }
 
 impl<'a> Rules<'a> {
-    /// No rule yet.
+    /// Creates an empty set of rules.
     pub(super) fn new(services: &'a dyn Services) -> Self {
         Self {
             services,
@@ -114,7 +114,7 @@ impl<'a> Rules<'a> {
         }
     }
 
-    /// How many there are.
+    /// The number of rules.
     pub(super) fn len(&self) -> usize {
         self.of_paths.len() + self.defaults.len()
     }
@@ -177,7 +177,7 @@ impl<'a> Rules<'a> {
         }
     }
 
-    /// Who may pass; the error says what cannot be used.
+    /// Builds the access restrictions of an Ingress. The error names the setting that cannot be used.
     fn guards(&self, ingress: &ObjectKey, settings: &AnnotationSettings) -> Result<Guards, String> {
         let users = settings.passwords.as_ref();
         let users = users.map(|passwords| self.services.users(&ingress.namespace, passwords));
@@ -197,7 +197,7 @@ impl<'a> Rules<'a> {
         })
     }
 
-    /// The server that decides who may pass, at `host` or `host:port`.
+    /// The route to the external authentication server at `host` or `host:port`.
     fn auth_server(&self, scheme: &str, host: &str) -> Option<Route> {
         let (protocol, default) = match scheme {
             "https" => (Protocol::Https, 443),
@@ -216,7 +216,7 @@ impl<'a> Rules<'a> {
         })
     }
 
-    /// Who serves a port of a name, of this cluster or outside.
+    /// The backend addresses for a DNS name and port. The name may be inside or outside of the cluster.
     fn by_name(&self, name: &str, port: i32) -> Result<Arc<[String]>, String> {
         let Some(key) = of_cluster(name) else {
             let is_near = name
@@ -247,7 +247,7 @@ impl<'a> Rules<'a> {
         let found = known.entry((service.clone(), port));
         let find = |(service, port): &(ObjectKey, String)| {
             let mut slices = self.services.slices(service);
-            // A pod is in a slice of each family of its Service. It is asked in the first.
+            // A pod appears in one slice per IP family of its Service. Only the first family is used.
             let own = self.services.service(service);
             let first = own
                 .as_ref()
@@ -284,7 +284,7 @@ impl<'a> Rules<'a> {
         route
     }
 
-    /// Completes a route with what its Service says. The error tells why nobody serves it.
+    /// Fills in a route's endpoints from its Service. The error explains why the route has no backend.
     fn find_endpoints(
         &self,
         ingress: &ObjectKey,
@@ -307,7 +307,7 @@ impl<'a> Rules<'a> {
             None => Some(port.port) == number,
         });
         let is_name = spec.type_.as_deref() == Some("ExternalName");
-        // A Service that is only a name may have no ports; then the Ingress says which.
+        // An `ExternalName` Service may have no ports. Then the port number from the Ingress is used.
         let number = port.map(|port| port.port).or(number.filter(|_| is_name));
         let number = number.ok_or_else(|| format!("{} has no such port", route.name))?;
         if settings.protocol.is_none() {
@@ -366,7 +366,7 @@ fn path_match(
     (matched, rewrite)
 }
 
-/// The addresses of a port: those that are ready, or if there are none, those that still serve while they end.
+/// The addresses of a port's ready endpoints. If there are none, those of terminating endpoints that still serve.
 fn endpoints(slices: &[Arc<EndpointSlice>], port: &str) -> Arc<[String]> {
     let (mut ready, mut ending) = (BTreeSet::new(), BTreeSet::new());
     for slice in slices {

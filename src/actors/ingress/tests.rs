@@ -1,4 +1,4 @@
-//! The server with a real store and real sockets; the test plays the rest of the node.
+//! Tests the server with a real store and real sockets. The test simulates the rest of the node.
 #![expect(clippy::disallowed_types, reason = "real sockets are what is tested")]
 
 use std::net::SocketAddr;
@@ -101,7 +101,7 @@ impl TestNode {
         self.set(INGRESS, Some(&ingress));
     }
 
-    /// Asks until the answer has this text.
+    /// Repeats a request until the response contains this text.
     async fn answers(&self, text: &str) {
         loop {
             let answer = get(self.http).await.unwrap_or_default();
@@ -125,7 +125,7 @@ async fn get(address: SocketAddr) -> std::io::Result<String> {
     Ok(answer)
 }
 
-/// A web server that says only this.
+/// Starts a web server that always responds with this text.
 async fn backend(text: &'static str) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
@@ -140,7 +140,7 @@ async fn backend(text: &'static str) -> SocketAddr {
 }
 
 #[actix::test]
-async fn a_node_serves_what_its_replica_says() {
+async fn a_node_serves_the_ingresses_in_its_replica() {
     let mut node = TestNode::start(free_port().await).await;
     let own =
         json!({"metadata": {"name": "n1", "annotations": {INCARNATION: PeerId(10).to_string()}}});

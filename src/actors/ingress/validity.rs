@@ -1,4 +1,4 @@
-//! Until when a certificate is valid. Reads only as much of it as that needs (RFC 5280, 4.1).
+//! Reads the validity period of a certificate, and parses only as much as that needs (RFC 5280, 4.1).
 
 use jiff::Timestamp;
 use jiff::civil::DateTime;
@@ -8,7 +8,7 @@ const SEQUENCE: u8 = 0x30;
 const VERSION: u8 = 0xa0;
 const UTC_TIME: u8 = 0x17;
 
-/// From when and until when a certificate in DER is valid; `None` if it cannot be read.
+/// The start and end of the validity of a DER certificate; `None` if it cannot be parsed.
 pub(super) fn validity(certificate: &[u8]) -> Option<(Timestamp, Timestamp)> {
     let (_, certificate, _) = element(certificate)?;
     let (_, signed, _) = element(certificate)?;

@@ -21,7 +21,7 @@ use crate::env::data_plane::{DataPlane, PodPolicies};
 use crate::env::workers::{LONG_BYTES_MIN, Workers};
 use crate::resource::ObjectKey;
 
-/// The task. Invariant: `told` is what the data plane was last told.
+/// The task. Invariant: `sent` holds the rules that the data plane last received.
 pub struct PolicyKeeper {
     node: String,
     replica: Replica,
@@ -29,16 +29,16 @@ pub struct PolicyKeeper {
     workers: Workers,
     policies: Objects<NetworkPolicy>,
     nodes: Objects<Node>,
-    /// The nodes of this machine, this one among them.
+    /// The nodes on this machine, including this one.
     here: BTreeSet<String>,
-    /// None as long as there is no policy.
+    /// `None` while the cluster has no policy.
     peers: Option<PolicyPeers>,
-    told: Option<PodPolicies>,
-    /// Whether the data plane was told anything yet.
-    has_told: bool,
+    sent: Option<PodPolicies>,
+    /// Whether the data plane has received any rules yet.
+    has_sent: bool,
 }
 
-/// What policies select.
+/// The objects that policies can select.
 struct PolicyPeers {
     pods: Objects<Pod>,
     namespaces: Objects<Namespace>,
@@ -55,7 +55,7 @@ impl PolicyPeers {
         }
     }
 
-    /// Takes over the changes of the state. Returns true if the rules may change.
+    /// Applies the changes of the state. Returns true if the rules may change.
     async fn update(&mut self, news: &News) -> bool {
         let mut matters = !self.namespaces.update_in_turns(news).await.is_empty();
         for key in self.pods.update_in_turns(news).await {
@@ -87,8 +87,8 @@ impl PolicyKeeper {
             policies: Objects::new("networkpolicies.networking.k8s.io"),
             nodes: Objects::new("nodes"),
             peers: None,
-            told: None,
-            has_told: false,
+            sent: None,
+            has_sent: false,
         }
     }
 
@@ -111,13 +111,13 @@ impl PolicyKeeper {
                 self.peers = Some(peers);
                 matters = true;
             }
-            if matters || !self.has_told {
-                self.tell().await;
+            if matters || !self.has_sent {
+                self.update_data_plane().await;
             }
         }
     }
 
-    async fn tell(&mut self) {
+    async fn update_data_plane(&mut self) {
         fn all<T: DeserializeOwned>(objects: &Objects<T>) -> pod_policies::All<T> {
             let all = objects.iter();
             all.map(|(key, object)| (key.clone(), object.clone()))
@@ -132,7 +132,8 @@ impl PolicyKeeper {
                     namespaces: all(&peers.namespaces),
                     nodes: self.here.clone(),
                 };
-                // Never on the node's only thread: a single policy may have thousands of selectors.
+                // Do not compute this on the node's only thread, because a single policy may have thousands of
+                // selectors.
                 match self
                     .workers
                     .run(LONG_BYTES_MIN, move || pod_policies(&cluster))
@@ -146,9 +147,9 @@ impl PolicyKeeper {
                 }
             }
         };
-        if self.told != wanted || !self.has_told {
+        if self.sent != wanted || !self.has_sent {
             self.data_plane.limit(wanted.clone()).await;
-            (self.told, self.has_told) = (wanted, true);
+            (self.sent, self.has_sent) = (wanted, true);
         }
     }
 }

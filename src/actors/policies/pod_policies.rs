@@ -104,7 +104,7 @@ impl Pod {
 /// Objects of one kind.
 pub(super) type All<T> = Vec<(ObjectKey, Arc<T>)>;
 
-/// The state that matters.
+/// The part of the cluster's state that policies depend on.
 pub(super) struct Cluster {
     pub(super) policies: All<NetworkPolicy>,
     pub(super) pods: All<Pod>,
@@ -113,9 +113,9 @@ pub(super) struct Cluster {
     pub(super) nodes: BTreeSet<String>,
 }
 
-/// The most addresses that all selectors together may find. They take some 100 MB. An address counts once for each set
-/// that contains it. Selectors beyond this limit match no pod: it is better to cut off a pod than to use up the node's
-/// memory.
+/// The maximum number of addresses that all selectors together may match. That many take about 100 MB. An address
+/// counts once for each set that contains it. Selectors beyond this limit match no pod, because it is better to cut off
+/// a pod than to use up the node's memory.
 const ADDRESSES_MAX: usize = 4_000_000;
 
 /// Sets of addresses. Equal sets are stored once, because a thousand policies may have the same selector.
@@ -175,7 +175,7 @@ pub(super) fn pod_policies(cluster: &Cluster) -> PodPolicies {
     for (key, policy) in &cluster.policies {
         let Some(spec) = &policy.spec else { continue };
         let chosen = spec.pod_selector.as_ref().map(Labels::of);
-        // Validation has refused invalid selectors. One would select all pods: cut off is better than open by mistake.
+        // Validation rejects invalid selectors. If one is stored anyway, it selects all pods, which fails closed.
         let chosen = chosen.and_then(Result::ok);
         let limited = here.iter().filter(|(pod, facts, _)| {
             let labels = facts.metadata.labels.as_ref();
@@ -227,11 +227,11 @@ pub(super) fn pod_policies(cluster: &Cluster) -> PodPolicies {
     judged
 }
 
-/// The most rules of the kernel for one namespace's pods on a machine. All rules are written at once, and some 35,000 fit.
-/// With more, no namespace's policies would change any more.
+/// The maximum number of kernel rules for one namespace's pods on a machine. All rules are written in one batch, which
+/// holds about 35,000. If that overflowed, the policies of all namespaces would stop being updated.
 const RULES_MAX: usize = 5_000;
 
-/// Takes all connections of a direction from those pods for which their namespace has no rules left.
+/// Blocks all connections in one direction for the pods whose namespace has used up its rules.
 fn cut_off_greedy<'a>(judged: &mut PodPolicies, pods: impl Iterator<Item = (&'a str, IpAddr)>) {
     let rules_of = |allowed: &Allowed| {
         let parts = match &allowed.peers {
@@ -241,7 +241,7 @@ fn cut_off_greedy<'a>(judged: &mut PodPolicies, pods: impl Iterator<Item = (&'a 
         parts * allowed.ports.len().max(1)
     };
     let mut used = BTreeMap::<&str, usize>::new();
-    // Pods that may do the same share their rules.
+    // Pods with the same permissions share their rules.
     let mut counted = BTreeSet::<(&str, bool, BTreeSet<Allowed>)>::new();
     for (namespace, address) in pods {
         let Some(policy) = judged.get_mut(&address) else {
@@ -293,7 +293,7 @@ impl Cluster {
                     range,
                     except: except.filter_map(|part| part.parse().ok()).collect(),
                 },
-                // It allows nobody: cut off is better than open by mistake.
+                // An invalid peer allows no connections, which fails closed.
                 Err(_) => Peers::Pods(Arc::default()),
             });
         }
@@ -324,7 +324,7 @@ impl Cluster {
 }
 
 impl Rule {
-    /// Who may connect to a pod. A port's name is looked up in this pod.
+    /// The allowed connections to a pod. A named port is looked up in this pod.
     fn to_pod(&self, pod: &Pod) -> Vec<Allowed> {
         let ports: BTreeSet<_> = self
             .ports
@@ -341,7 +341,8 @@ impl Rule {
         self.addresses.iter().cloned().map(allowed).collect()
     }
 
-    /// Where a pod may connect to. A port's name is looked up in each peer, so it may have another number in each.
+    /// The allowed connections from a pod. A named port is looked up in each peer, so its number may differ between
+    /// peers.
     fn for_egress(&self, sets: &mut Sets) -> Vec<Allowed> {
         let numbers: BTreeSet<_> = self
             .ports
@@ -496,7 +497,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_that_is_chosen_is_closed_but_for_the_rules() {
+    fn a_selected_pod_allows_only_what_the_rules_allow() {
         let closed = policies_of(
             json!({"podSelector": {"matchLabels": {"app": "db"}}, "policyTypes": ["Ingress"]}),
         );
@@ -541,7 +542,7 @@ mod tests {
     }
 
     #[test]
-    fn a_ports_name_is_that_of_the_pod_that_is_asked() {
+    fn a_named_port_is_looked_up_in_the_destination_pod() {
         let spec = json!({"podSelector": {"matchLabels": {"app": "db"}}, "policyTypes": ["Egress"], "egress": [
             {"to": [{"podSelector": {"matchLabels": {"app": "web"}}, "namespaceSelector": {}}], "ports": [{"port": "http"}]},
         ]});

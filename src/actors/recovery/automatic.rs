@@ -1,14 +1,14 @@
 //! Recovery without an operator (`--auto-recover`): the node whose log wins carries out the usual plan, once all
 //! missing members are proven dead.
 //!
-//! No operator confirms the plan, so it is not enough that the members which this node knows are dead: before they died
-//! they may have admitted other nodes, while this survivor was cut off. So every node that the survivor's state or the
-//! archive's node list names must answer without hearing a leader, or be proven dead too; and the archive's claim
-//! decides between two recoveries. One gap remains: nodes that registered after the survivor was cut off, if no node
-//! list of them could be written.
+//! No operator confirms the plan, so it is not enough that the members known to this node are dead. Before they died,
+//! they may have admitted other nodes while this survivor was cut off. So every node in the survivor's state or in the
+//! archive's node list must either report that it has no leader, or be proven dead too. If two recoveries compete, the
+//! claim in the archive decides. One gap remains: nodes that registered after the survivor was cut off, if no node list
+//! with them could be written.
 //!
-//! What is not proven yet is checked again later. Of the survivors only the winner acts, so that they do not take
-//! promises from each other.
+//! If a proof is missing, the check is repeated later. Only the survivor with the winning log acts, so that survivors
+//! do not compete for promises.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -35,7 +35,7 @@ const LEADERLESS_MS: u64 = 10_000;
 /// The state of automatic recovery.
 #[derive(Default)]
 pub(super) struct AutoRecovery {
-    /// Since when this node has heard no leader, if it holds a replica.
+    /// Since when this node has had no contact with a leader, if it holds a replica.
     since: Option<Instant>,
     /// Whether an attempt is under way.
     tries: bool,
@@ -43,7 +43,7 @@ pub(super) struct AutoRecovery {
     refused: String,
 }
 
-/// Whether this node has a replica and hears no leader.
+/// The result of checking whether this node has a replica but no contact with a leader.
 #[derive(Message)]
 #[rtype(result = "()")]
 struct LeaderCheck {
@@ -112,7 +112,7 @@ impl Handler<Tried> for RecoveryCoordinator {
 
 impl Dependencies {
     /// All nodes that this node's state or the archive's newest node list names, by incarnation.
-    pub(super) async fn everybody(&self) -> Result<BTreeMap<String, Listed>, Status> {
+    pub(super) async fn known_nodes(&self) -> Result<BTreeMap<String, Listed>, Status> {
         let no_archive = || conflict("--auto-recover needs --snapshots");
         let archive_owner = self.archive_owner.as_ref().ok_or_else(no_archive)?;
         let known = self.known.borrow().clone();
@@ -124,16 +124,16 @@ impl Dependencies {
         let node_list = timeout(Duration::from_millis(ARCHIVE_MS_MAX), asked).await;
         let node_list = node_list.map_err(slow)?;
         let node_list = node_list.map_err(|error| Status::unavailable(error.to_string()))?;
-        let mut everybody: BTreeMap<_, _> = node_list
+        let mut known_nodes: BTreeMap<_, _> = node_list
             .into_iter()
             .flat_map(|node_list| node_list.nodes)
             .collect();
         let registered = nodes(&known.view);
-        everybody.extend(registered.map(|(_, id, contact)| (id.to_string(), contact.into())));
-        Ok(everybody)
+        known_nodes.extend(registered.map(|(_, id, contact)| (id.to_string(), contact.into())));
+        Ok(known_nodes)
     }
 
-    /// Fails if one of these silent nodes is not proven dead, by another process in its place or by the cloud.
+    /// Fails unless each of these unreachable nodes is proven dead, by another process in its place or by the cloud.
     pub(super) async fn must_be_gone(
         &self,
         mut silent: BTreeMap<String, Listed>,

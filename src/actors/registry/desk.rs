@@ -1,6 +1,7 @@
-//! [`ImageDesk`] answers nodes' questions about pushed images.
+//! [`ImageDesk`] handles nodes' requests about pushed images.
 //!
-//! Each name is a ConfigMap in `kube-system`. So names are in backups, and `kubectl` lists and deletes them.
+//! Each image name is stored as a ConfigMap in `kube-system`. So names are included in backups, and `kubectl` can list
+//! and delete them.
 
 use actix::Recipient;
 use k8s_openapi::api::core::v1::Node;
@@ -22,32 +23,32 @@ use crate::store::{Record, View};
 const WRITER: Writer = Writer {
     user: "system:kagero:registry",
 };
-/// How the keys of these ConfigMaps begin. The hash of the image's name follows.
+/// The key prefix of these ConfigMaps. The hash of the image's name follows.
 pub(super) const PREFIX: &str = "configmaps/kube-system/kagero-image-";
 const LABEL: &str = "kagero.dev/pushed-image";
-/// The most names in a cluster. All are searched for each blob, on the thread that Raft uses.
+/// The maximum number of image names in a cluster. Each blob lookup scans all of them, on the thread that Raft uses.
 const NAMES_MAX: usize = 2_000;
-/// How often a name is written while other pushes write it too. After the first try it exists, so the second is almost
-/// always enough.
+/// The maximum number of attempts to write a name that other pushes write at the same time. After the first attempt the
+/// name exists, so the second almost always succeeds.
 const NAME_TRIES_MAX: usize = 5;
-/// The most nodes that are asked for a blob. One that is gone costs a second.
+/// The maximum number of nodes to ask for a blob. Each unreachable node costs a second.
 const HOLDERS_MAX: usize = 12;
 
-/// What a node knows and has of pushed images.
+/// Serves the image names and the blobs that this node has.
 #[derive(Clone)]
 pub struct ImageDesk {
-    /// Its own blobs; `None` without `--registry-port`.
+    /// This node's blobs; `None` without `--registry-port`.
     pub blobs: Option<Blobs>,
-    /// Who votes.
+    /// The cluster view, which lists the voters.
     pub known: watch::Receiver<Option<ClusterView>>,
-    /// Reads names.
+    /// Reads image names.
     pub read: Recipient<Read>,
-    /// Writes them.
+    /// Writes image names.
     pub submit: Recipient<Submit>,
 }
 
 impl ImageDesk {
-    /// Answers another node, or this one.
+    /// Handles a request from another node or from this one.
     pub async fn answer(&self, call: ImageCall) -> Result<ImageAnswer, Status> {
         match call {
             ImageCall::Name(image) => self.name(image).await.map(ImageAnswer::Named),
@@ -71,13 +72,13 @@ impl ImageDesk {
         }
     }
 
-    /// The state with every push that has ended: a pod may be created the moment after.
+    /// A view that includes every completed push, because a pod may be created right after a push.
     async fn view(&self) -> Result<View, Status> {
         let view = self.read.send(Read(Consistency::Linearizable)).await;
         view.map_err(|_| stopping())?
     }
 
-    /// Of several pushes of one name at once all succeed, and the last one counts.
+    /// Stores an image name. If one name is pushed several times at once, all pushes succeed and the last one wins.
     async fn name(&self, image: PushedImage) -> Result<Digest, Status> {
         for _ in 1..NAME_TRIES_MAX {
             match self.write_name(&image).await {
@@ -119,7 +120,8 @@ impl ImageDesk {
         Ok(image.digest.clone())
     }
 
-    /// The voters, who copy all blobs; the nodes that this one was pushed to; and other members, who may have been voters.
+    /// The nodes that may have a blob: the voters, which copy all blobs; the nodes that the blob was pushed to; and the
+    /// other members, which may have been voters.
     fn holders(&self, view: &View, digest: &Digest) -> Result<Vec<String>, Status> {
         let finder = memmem::Finder::new(digest.as_str());
         let records = view.range(PREFIX).map(|(_, record)| record);

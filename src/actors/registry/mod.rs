@@ -1,8 +1,9 @@
-//! [`Registry`]: images that are pushed to one node and pulled on all (`--registry-port`). `http/registry.rs` speaks to Docker.
+//! [`Registry`] stores images that are pushed to one node, so that all nodes can pull them (`--registry-port`).
+//! `http/registry.rs` serves the HTTP API for Docker.
 //!
-//! Names are in the cluster's state (`desk`). Blobs are on the disk of the node that took the push, and the voters copy them
-//! (`upkeep`); the push ends when they have a copy. Other nodes pass blobs through piece by piece, and keep nothing. A worker
-//! can neither push nor is it asked for blobs, because an attacker may control it.
+//! Image names are in the cluster's state (`desk`). Blobs are on the disk of the node that received the push, and the
+//! voters copy them (`upkeep`). A push completes when there is a copy. Other nodes stream blobs through without storing
+//! them. A worker cannot push and is never asked for blobs, because an attacker may control it.
 
 pub mod desk;
 mod upkeep;
@@ -32,31 +33,31 @@ use crate::resource::Status;
 
 /// The largest manifest, in bytes, as in other registries.
 pub const MANIFEST_BYTES_MAX: usize = 4 << 20;
-/// The most blobs of one name: a dozen platforms with 80 layers each.
+/// The maximum number of blobs of one image name: a dozen platforms with 80 layers each.
 const BLOBS_MAX: usize = 1_000;
-/// Pieces of a blob that are asked for before the first has come.
+/// The number of pieces of a blob that are requested in parallel.
 const PIECES_AHEAD: usize = 4;
-/// Time limit of another node's answer.
-const PATIENCE: Duration = Duration::from_secs(15);
+/// The timeout for a request to another node.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 /// Pause before a node asks again for a blob that voters may still be copying.
 const COPY_PAUSE: Duration = Duration::from_millis(200);
 
 /// The content of a blob.
 pub type Pieces = LocalBoxStream<'static, Result<Bytes, Status>>;
 
-/// The cluster's pushed images, as one node reaches them.
+/// One node's access to the cluster's pushed images.
 pub struct Registry {
     /// This node's name.
     pub node: String,
-    /// Whether it joined with a token.
+    /// Whether this node joined with a token.
     pub is_worker: bool,
-    /// Its own blobs.
+    /// This node's blobs.
     pub blobs: Blobs,
-    /// Answers what this node knows itself.
+    /// Handles the requests that this node can answer locally.
     pub desk: ImageDesk,
-    /// Asks others. It is used for nothing else, so no write waits behind a layer.
+    /// Sends requests to other nodes. It is used for nothing else, so no API write waits behind a layer.
     pub rpc_client: Addr<RpcClient>,
-    /// Knows where members are.
+    /// Finds the addresses of members.
     pub replicas: Recipient<FindReplicas>,
     /// For the age of blobs.
     pub clock: Rc<dyn Clock>,
@@ -78,7 +79,10 @@ impl Registry {
         if let Ok(opened) = self.open_at(None, digest).await {
             return Ok(opened);
         }
-        let (holders, deadline) = (self.locate(digest).await?, self.clock.now() + PATIENCE);
+        let (holders, deadline) = (
+            self.locate(digest).await?,
+            self.clock.now() + REQUEST_TIMEOUT,
+        );
         while !holders.is_empty() {
             for holder in &holders {
                 match self.open_at(Some(holder.clone()), digest).await {
@@ -86,8 +90,8 @@ impl Registry {
                     Err(error) => tracing::debug!(%digest, %error, "a node does not give a blob"),
                 }
             }
-            // A node without a replica does not know who was revoked, so it serves no worker. If it took the push, a
-            // worker must wait until a voter has its copy.
+            // A node without a replica does not know which nodes were revoked, so it serves no worker. If such a node
+            // received the push, a worker must wait until a voter has a copy.
             if !self.is_worker || self.clock.now() >= deadline {
                 break;
             }
@@ -107,7 +111,7 @@ impl Registry {
         Ok(pieces.try_collect::<Vec<_>>().await?.concat())
     }
 
-    /// The size of a blob on this node's own disk. It then stays long enough for a push that counts on it.
+    /// Returns the size of a blob on this node's disk, and keeps the blob long enough for a push that relies on it.
     pub async fn renew(&self, digest: &Digest) -> Result<u64, Status> {
         let (digest, now) = (digest.clone(), self.clock.wall().into());
         on_disk(&self.blobs, move |blobs| blobs.renew(&digest, now)).await
@@ -120,7 +124,8 @@ impl Registry {
         Ok(upload)
     }
 
-    /// Adds to an upload, and returns its size. With a digest it becomes that blob. After an error nothing of it is left.
+    /// Appends to an upload and returns its size. With a digest, the upload is completed as that blob. On error the
+    /// upload is removed.
     pub async fn append(
         &self,
         upload: u64,
@@ -159,8 +164,8 @@ impl Registry {
             .map(drop)
     }
 
-    /// Lets a name stand for a manifest on all nodes, once all that it names is on this one. Returns when the image
-    /// would survive the loss of this node.
+    /// Points an image name at a manifest for all nodes. All blobs that the manifest refers to must be on this node.
+    /// Returns when the image would survive the loss of this node.
     pub async fn name(self: &Rc<Self>, image: String, digest: Digest) -> Result<(), Status> {
         let (mut blobs, mut unread) = (BTreeSet::from([digest.clone()]), vec![digest.clone()]);
         while let Some(next) = unread.pop() {
@@ -195,7 +200,7 @@ impl Registry {
         self.await_copies(&image, &blobs).await
     }
 
-    /// Brings a blob to this node's disk.
+    /// Copies a blob to this node's disk.
     async fn copy(self: &Rc<Self>, digest: &Digest) -> Result<(), Status> {
         self.write(digest, self.open(digest).await?.1).await
     }
@@ -255,7 +260,7 @@ impl Registry {
         let request = RpcRequest {
             address,
             call: Call::Image(call),
-            deadline: Instant::now() + PATIENCE,
+            deadline: Instant::now() + REQUEST_TIMEOUT,
         };
         match self
             .rpc_client
@@ -271,7 +276,7 @@ impl Registry {
     }
 }
 
-/// Works with blobs on another thread.
+/// Runs a blob operation on another thread.
 async fn on_disk<T: Send + 'static>(
     blobs: &Blobs,
     work: impl FnOnce(&Blobs) -> io::Result<T> + Send + 'static,
@@ -282,18 +287,18 @@ async fn on_disk<T: Send + 'static>(
         .map_err(|error| match error.kind() {
             io::ErrorKind::NotFound => missing("this node has no such blob or upload".to_owned()),
             io::ErrorKind::InvalidData => invalid(&error),
-            // With a code from 500 on, Docker would try again and not show the reason.
+            // With a 5xx status, Docker would retry and not show the reason.
             io::ErrorKind::StorageFull => Status::new(403, "Forbidden", error.to_string()),
             _ => Status::internal(format!("--data-dir: {error}")),
         })
 }
 
-/// The error for what a client should not have sent.
+/// The error for an invalid request.
 pub(crate) fn invalid(why: &dyn std::fmt::Display) -> Status {
     Status::new(400, "BadRequest", why.to_string())
 }
 
-/// The error for what is not there.
+/// The error for something that was not found.
 pub(crate) fn missing(text: String) -> Status {
     Status::new(404, "NotFound", text)
 }

@@ -1,5 +1,5 @@
-//! Which blobs a node has: a voter copies all, so that an image survives the machine that it was pushed to; and every node
-//! removes those that no name needs any more.
+//! Copies and removes blobs. A voter copies all blobs, so that an image survives the loss of the machine that it was
+//! pushed to. Every node removes the blobs that no image name refers to.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -50,12 +50,12 @@ impl Registry {
                  whether the voters have --registry-port and free space, then push again",
                 COPIES_MAX.as_secs()
             );
-            // With a code from 500 on, Docker would try again and not show the reason.
+            // With a 5xx status, Docker would retry and not show the reason.
             Err(Status::new(403, "Forbidden", text))
         })
     }
 
-    /// Succeeds if another node has a blob, or none will ever copy it. Otherwise gives the answer of the last one asked.
+    /// Succeeds if another node has the blob, or if no node will ever copy it. Otherwise returns the last node's error.
     async fn find_copy(&self, blob: &Digest, size: u64) -> Result<(), String> {
         let other_voters = self.desk.known.borrow().as_ref().map(|known| {
             let own = &known.soft_state;
@@ -71,7 +71,7 @@ impl Registry {
                 .collect(),
             None => self.replicas.send(FindReplicas).await.unwrap_or_default(),
         };
-        // At the end of a blob, the answer has no content.
+        // A read at the end of the blob returns no content.
         let ask = |address| Box::pin(self.ask(Some(address), ImageCall::Read(blob.clone(), size)));
         if addresses.is_empty() {
             return Err("this node knows no voter's address".to_owned());
@@ -108,7 +108,7 @@ impl Registry {
         }
     }
 
-    /// Goes on after an error: one lost image must not keep the others from being copied.
+    /// Copies the missing blobs. Continues after an error, so that one lost image does not block the others.
     async fn copy_missing(self: &Rc<Self>, view: View) -> Result<(), Status> {
         let missing = on_disk(&self.blobs, move |blobs| {
             let mut all = BTreeSet::<Digest>::new();

@@ -1,7 +1,7 @@
-//! [`HealthChecks`]: tells load balancers outside whether this machine has pods of a Service, at its `healthCheckNodePort`. With
-//! `externalTrafficPolicy: Local` only such machines may get its connections.
+//! [`HealthChecks`] serves a Service's `healthCheckNodePort`, where external load balancers check whether this machine
+//! has pods of the Service. With `externalTrafficPolicy: Local`, only such machines may get its connections.
 //!
-//! Anybody can ask, so slow clients must not block others.
+//! The port is open to any client, so slow clients must not block others.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -17,7 +17,8 @@ use crate::env::crowd::Crowd;
 use crate::env::network::{BoxStream, Listener, Network};
 use crate::resource::ObjectKey;
 
-/// Clients of one port at once. Another one takes the place of one of them; load balancers ask a few times a minute.
+/// The maximum number of concurrent clients per port. A further client replaces one of them. Load balancers check only
+/// a few times a minute.
 const CLIENTS_MAX: usize = 64;
 const CLIENT_SECONDS_MAX: u64 = 5;
 /// Largest request, bytes. Load balancers send a line and a few headers.
@@ -33,7 +34,7 @@ pub(super) struct HealthChecks {
 
 struct Open {
     port: SocketAddr,
-    /// How many pods are here. The port is closed when this is dropped.
+    /// The number of ready pods on this machine. The port is closed when this sender is dropped.
     pods: watch::Sender<usize>,
 }
 
@@ -77,7 +78,7 @@ async fn serve(
     let closed = async { while told.changed().await.is_ok() {} };
     let answering = async {
         loop {
-            // Without TLS: a load balancer is no node, and asks by plain HTTP.
+            // No TLS, because load balancers are not nodes and use plain HTTP.
             match network.listen_for_clients(&port.to_string()).await {
                 Ok(listener) => accept(listener, &service, &pods).await,
                 Err(error) => {
@@ -103,9 +104,9 @@ async fn accept(
     while let Ok((stream, from)) = listener.accept().await {
         let answer = answer(service, *pods.borrow());
         tokio::task::spawn_local(crowd.admit(from.address.ip(), async move {
-            let patience = Duration::from_secs(CLIENT_SECONDS_MAX);
+            let time_limit = Duration::from_secs(CLIENT_SECONDS_MAX);
             // An error only means that the client left early.
-            let _ = timeout(patience, talk(stream, &answer)).await;
+            let _ = timeout(time_limit, respond(stream, &answer)).await;
         }));
     }
 }
@@ -126,7 +127,7 @@ fn answer(service: &ObjectKey, pods: usize) -> String {
     )
 }
 
-async fn talk(mut stream: BoxStream, answer: &str) -> std::io::Result<()> {
+async fn respond(mut stream: BoxStream, answer: &str) -> std::io::Result<()> {
     let mut request = Vec::new();
     while !request.windows(4).any(|end| end == b"\r\n\r\n") {
         let read = stream.read_buf(&mut request).await?;
@@ -154,7 +155,7 @@ mod tests {
     }
 
     #[actix::test]
-    async fn a_load_balancer_hears_whether_there_are_pods() {
+    async fn health_check_reports_whether_there_are_pods() {
         let free = Tcp.listen("127.0.0.1:0").await.unwrap();
         let port = free.local_addr().unwrap().port();
         drop(free);

@@ -1,8 +1,8 @@
-//! [`ServiceProxy`]: on each node, makes Services and their names work, from the node's own copy of the state.
+//! [`ServiceProxy`] runs on each node and programs Services and their DNS names, from the node's own copy of the state.
 //!
-//! The leader sends nothing for it, and a node that hears no leader keeps what it has. `routes` says what one Service
-//! needs, `table` what that changes, and [`DataPlane`] does it. It is a task and not an actor, because it does one
-//! thing at a time. All changes that arrive meanwhile are handled together.
+//! The leader sends no commands for this, and a node without a leader keeps its current rules. `routes` computes the
+//! routes of one Service, `table` computes the differences, and [`DataPlane`] applies them. The proxy is a task and not
+//! an actor, because it does one thing at a time. All changes that arrive meanwhile are handled together.
 
 mod health;
 mod routes;
@@ -36,8 +36,8 @@ use crate::resource::ObjectKey;
 use crate::resource::cache::ingresses::serves;
 use crate::resource::cache::nodes::address_of;
 
-/// How much is computed without a pause: a Service, or a hundred of its endpoints, counted at each of its ports. Then
-/// everything else on the node's thread has its turn.
+/// The amount of work after which the task yields to other tasks on the node's thread. One unit is a Service, or a
+/// hundred of its endpoints, counted once per port.
 const PIECE: usize = 100;
 const ENDPOINTS: usize = 100;
 const ZONE: &str = "topology.kubernetes.io/zone";
@@ -46,19 +46,19 @@ const ZONE: &str = "topology.kubernetes.io/zone";
 pub struct Dependencies {
     /// This node's name.
     pub node: String,
-    /// The state.
+    /// The node's replica of the state.
     pub replica: Replica,
-    /// Does what is wanted.
+    /// Applies the routes.
     pub data_plane: Rc<dyn DataPlane>,
-    /// Where load balancers ask for pods.
+    /// Opens the health check ports for load balancers.
     pub network: Rc<dyn Network>,
-    /// Tells containers of Services.
+    /// The agent, which puts Services into the environment variables of containers.
     pub agent: Recipient<ServicesChanged>,
-    /// Takes Events.
+    /// Submits Events.
     pub submit: Recipient<Submit>,
-    /// Dates them.
+    /// Timestamps for Events.
     pub clock: Rc<dyn Clock>,
-    /// Names them.
+    /// Random names for Events.
     pub entropy: Entropy,
 }
 
@@ -68,7 +68,7 @@ pub struct ServiceProxy {
     services: Objects<Service>,
     slices: Objects<Slice>,
     nodes: Objects<Node>,
-    /// What [`reserved`] says of each node, because it takes long to read for all whenever one changes.
+    /// The cached result of [`reserved`] for each node. Computing it for all nodes on every change would be slow.
     reserved: BTreeMap<ObjectKey, Vec<(IpAddr, u16)>>,
     slices_of: SlicesOf,
     place: NodeLocation,
@@ -206,7 +206,7 @@ impl ServiceProxy {
         }
     }
 
-    /// Reports what does not work.
+    /// Reports the data plane's problems.
     fn report(&mut self, problems: &Problems) {
         for (part, problem) in problems {
             tracing::warn!(part, "a part of the pods' network does not work: {problem}");
@@ -218,7 +218,8 @@ impl ServiceProxy {
         self.write_events("PodNetworkProblem", &problems);
     }
 
-    /// Writes Events of this Node, without waiting for them: one that is lost is in the log.
+    /// Writes Events about this Node without waiting for the result. If an Event is lost, the message is still in the
+    /// log.
     fn write_events(&mut self, reason: &str, messages: &[String]) {
         let key = ObjectKey::new("", &*self.outside.node);
         let Some(node) = self.nodes.get(&key).filter(|_| !messages.is_empty()) else {
@@ -238,9 +239,9 @@ impl ServiceProxy {
     }
 }
 
-/// The addresses and ports of a node that no Service may take: where its process listens for other nodes and for
-/// clients, where people log in, where pods' packets arrive, and Ingresses' ports while it serves them. Otherwise anybody who
-/// may write a Service of type `LoadBalancer` could take these ports on all nodes, and the cluster would fall apart.
+/// The addresses and ports of a node that no Service may take: the peer and API ports, the login port, the ports of the
+/// pod network, and the Ingress ports while the node serves Ingresses. Otherwise any user who may write a Service of
+/// type `LoadBalancer` could take these ports on all nodes and break the cluster.
 fn reserved(node: &Node) -> Vec<(IpAddr, u16)> {
     const SSH: u16 = 22;
     const HTTP: [u16; 2] = [80, 443];
@@ -262,7 +263,7 @@ fn reserved(node: &Node) -> Vec<(IpAddr, u16)> {
     all.collect()
 }
 
-/// What the environment variables of containers say about a Service; `None` if it has no address.
+/// The data for a Service's environment variables in containers; `None` if the Service has no address.
 fn link(service: &Service) -> Option<ServiceLink> {
     let address = service.spec.cluster_ip.clone();
     let port = |port: &ServicePort| LinkedPort {
@@ -276,7 +277,8 @@ fn link(service: &Service) -> Option<ServiceLink> {
     })
 }
 
-/// The nodes of the machine on which a node is, itself among them. Nodes with one address are on one machine (`kagero dev`).
+/// The nodes on the same machine as this node, including itself. Nodes with the same address share a machine
+/// (`kagero dev`).
 pub(super) fn neighbours(nodes: &Objects<Node>, node: &str) -> BTreeSet<String> {
     let own = nodes.get(&ObjectKey::new("", node));
     let own = own.and_then(|node| address_of(node, "InternalIP"));

@@ -1,9 +1,8 @@
 //! Where connections to one Service go, and what DNS answers for it. Pure.
 //!
-//! As kube-proxy and CoreDNS do it, with these differences: `sessionAffinity` has no time-out, and with
-//! `externalTrafficPolicy: Local` a pod that connects to an outside address of the Service is treated like a client
-//! outside of the cluster. Deliberately absent: the hints of topology-aware routing, because
-//! `trafficDistribution` works without them.
+//! The behaviour follows kube-proxy and CoreDNS, with three differences. `sessionAffinity` has no timeout. With
+//! `externalTrafficPolicy: Local`, a pod that connects to an external address of the Service is treated like an
+//! external client. The hints of topology-aware routing are ignored, because `trafficDistribution` works without them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -16,11 +15,11 @@ use serde::Deserialize;
 
 use crate::resource::cache::SERVICE_NAME;
 
-/// Most endpoints of a Service, counted for each of its ports at each of its addresses. Every node keeps a list for each of
-/// these, in its memory and in its kernel. A Service with ten ports may so have five thousand pods; if there are more,
-/// some get no connections, and the node says so.
+/// The maximum number of endpoints of a Service, counted once per port and address of the Service. Every node keeps a
+/// list for each port and address, in its memory and in the kernel. So a Service with ten ports may have five thousand
+/// pods. If it has more, some get no connections, and the node reports that.
 const BACKENDS_MAX: usize = 200_000;
-/// What `clusterIP` says if a Service has no address.
+/// The value of `clusterIP` for a Service without an address.
 pub(super) const HEADLESS: &str = "None";
 
 /// A Service, without its metadata.
@@ -71,7 +70,7 @@ impl Slice {
 /// Where this node is.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct NodeLocation {
-    /// The nodes on this machine, this one among them. They share one set of rules.
+    /// The nodes on this machine, including this one. They share one set of rules.
     pub(super) nodes: BTreeSet<String>,
     /// The zone, if the node has one.
     pub(super) zone: Option<String>,
@@ -90,9 +89,9 @@ impl NodeLocation {
 /// All that a node does for one Service.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Routes {
-    /// Those without endpoints are left out.
+    /// The backends of each binding. Bindings without endpoints are left out.
     pub(super) bindings: BTreeMap<Binding, Backends>,
-    /// The addresses that the cluster gave the Service. All others it has only asked for.
+    /// The addresses that the cluster allocated to the Service. Its other addresses are only requested by it.
     pub(super) own: BTreeSet<IpAddr>,
     pub(super) name: Option<DnsService>,
     /// Endpoints that get no connections, because there are too many.
@@ -100,7 +99,7 @@ pub(super) struct Routes {
 }
 
 impl Routes {
-    /// Whether another Service may go first at this place.
+    /// Whether the Service only requests this binding's address, so that another Service may take precedence.
     pub(super) fn only_asks_for(&self, binding: Binding) -> bool {
         binding
             .address
@@ -108,7 +107,7 @@ impl Routes {
     }
 }
 
-/// Finds out where a Service leads from this place.
+/// Computes the routes of a Service for the node at `place`.
 pub(super) fn routes(service: &Service, slices: &[&Slice], place: &NodeLocation) -> Routes {
     let spec = &service.spec;
     if spec.type_.as_deref() == Some("ExternalName") {
@@ -166,7 +165,7 @@ pub(super) fn routes(service: &Service, slices: &[&Slice], place: &NodeLocation)
     }
 }
 
-/// Where load balancers ask whether this machine has pods of the Service, and how many are ready here.
+/// The address of the Service's health check port, and the number of its ready pods on this machine.
 pub(super) fn health(
     service: &Service,
     slices: &[&Slice],
@@ -249,8 +248,8 @@ fn bindings_of(
         .collect()
 }
 
-/// The load balancer's addresses, unless it passes on packets to the node ports (`ipMode: Proxy`). None if only some
-/// clients may use them (`loadBalancerSourceRanges`), because Kagero does not check the clients' addresses.
+/// The load balancer's addresses, unless it forwards packets to the node ports (`ipMode: Proxy`). There are none if
+/// `loadBalancerSourceRanges` is set, because Kagero does not check the clients' addresses.
 fn balanced(service: &Service) -> impl Iterator<Item = &String> {
     let ranges = service.spec.load_balancer_source_ranges.as_ref();
     let is_open = ranges.is_none_or(Vec::is_empty);
@@ -266,8 +265,8 @@ struct Group<'a> {
     endpoints: Vec<(IpAddr, &'a Endpoint)>,
 }
 
-/// The endpoints of a Service that may get connections: at most `most` of this machine, and as many of others. Also returns how
-/// many are left out.
+/// The endpoints of a Service that may get connections: at most `most` on this machine, and at most `most` on other
+/// machines. Also returns the number of endpoints that are left out.
 fn groups<'a>(slices: &[&'a Slice], most: usize, place: &NodeLocation) -> (Vec<Group<'a>>, usize) {
     let mut rooms = [most, most];
     let mut left_out = 0;
@@ -323,8 +322,8 @@ fn candidates<'a>(port: &ServicePort, groups: &[Group<'a>]) -> Vec<Candidate<'a>
     all
 }
 
-/// Chooses the endpoints: the ready ones, or those that are terminating but still serve if there is no other. With the policy
-/// `Local` only this machine's count at all.
+/// Chooses the ready endpoints or, if there are none, the terminating ones that still serve. With the policy `Local`,
+/// only endpoints on this machine are considered.
 fn choose(
     candidates: &[Candidate<'_>],
     spec: &ServiceSpec,
@@ -358,7 +357,7 @@ fn choose(
     chosen.into_iter().map(|one| one.endpoint).collect()
 }
 
-/// Whether the endpoint is ready. One without conditions is.
+/// Whether the endpoint is ready. An endpoint without conditions counts as ready.
 fn is_ready(endpoint: &Endpoint) -> bool {
     let conditions = endpoint.conditions.as_ref();
     conditions.and_then(|all| all.ready).unwrap_or(true)

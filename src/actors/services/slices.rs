@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::resource::ObjectKey;
 
-/// Invariant: both maps say the same.
+/// An index in both directions. Invariant: both maps hold the same pairs.
 #[derive(Debug, Default)]
 pub(in crate::actors) struct SlicesOf {
     /// The Service of each slice, also after the slice is gone.

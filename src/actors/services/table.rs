@@ -1,4 +1,4 @@
-//! [`ServiceTable`]: what a node does for all Services, kept up to date change by change. Pure.
+//! [`ServiceTable`] holds a node's routes for all Services, and computes the differences after each change. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,8 +14,8 @@ use crate::resource::ObjectKey;
 #[derive(Debug, Default)]
 pub(super) struct ServiceTable {
     routes: BTreeMap<ObjectKey, Routes>,
-    /// `false` sorts first: an address belongs to the Service to which the cluster gave it, and not to one that asks
-    /// for it as an outside address. Otherwise anybody who may write a Service could take the connections of all
+    /// `false` sorts first, so an address belongs to the Service that it was allocated to, and not to a Service that
+    /// requests it as an external address. Otherwise any user who may write a Service could take the connections of all
     /// others.
     owners: BTreeMap<Binding, BTreeSet<(bool, ObjectKey)>>,
 }
@@ -28,7 +28,7 @@ pub(super) struct Changes {
 }
 
 impl ServiceTable {
-    /// Sets the routes of a Service; one that is gone has none. Adds what differs to `changes`.
+    /// Sets the routes of a Service (empty for a deleted one), and adds the differences to `changes`.
     pub(super) fn set(&mut self, key: &ObjectKey, routes: Routes, changes: &mut Changes) {
         let earlier = self.routes.remove(key).unwrap_or_default();
         if earlier.name != routes.name {
@@ -62,7 +62,8 @@ impl ServiceTable {
         self.routes.get(key).map_or(0, |routes| routes.left_out)
     }
 
-    /// Two Services may want one outside address and port. The first by name has it, as long as it has endpoints.
+    /// Two Services may request the same external address and port. The first by name gets it, as long as it has
+    /// endpoints.
     fn serving<'a>(
         &'a self,
         binding: Binding,

@@ -91,7 +91,7 @@ fn connections_go_to_ready_endpoints() {
     );
 }
 
-/// A slice that somebody made by hand: addresses, and ports `(name, number)`.
+/// A hand-written slice with these addresses and ports `(name, number)`.
 fn manual_slice(addresses: &[&str], ports: &[(&str, u16)]) -> Slice {
     let ports = ports
         .iter()
@@ -174,7 +174,7 @@ fn service_tcp_udp_same_port() {
 }
 
 #[test]
-fn terminating_endpoints_serve_on_if_nobody_else_can() {
+fn terminating_endpoints_serve_if_no_other_is_ready() {
     let endpoints = [(1, 2, "ending"), (2, 3, "ended"), (2, 4, "starting")];
     assert_eq!(
         found(&service(json!({})), &endpoints),
@@ -207,7 +207,7 @@ fn outside_addresses_and_node_ports_have_a_policy_of_their_own() {
 }
 
 #[test]
-fn load_balancers_hear_of_ready_pods_of_this_machine() {
+fn health_check_counts_the_ready_pods_of_this_machine() {
     let endpoints = [
         (1, 2, "ready"),
         (1, 3, "starting"),
@@ -269,7 +269,7 @@ fn dns_externalname_and_the_names_of_other_services() {
 }
 
 #[test]
-fn only_differences_are_told_and_an_address_has_one_owner() {
+fn only_differences_are_sent_and_an_address_has_one_owner() {
     let mut table = ServiceTable::default();
     let mut set = |name: &str, node: Option<u8>| {
         let mut changes = Changes::default();
@@ -302,7 +302,7 @@ fn only_differences_are_told_and_an_address_has_one_owner() {
     assert_eq!(set("b", None), ["192.0.2.7:80"], "nobody");
 }
 
-/// CVE-2020-8554 and worse: whoever may write a Service names the address of another one, or of a node.
+/// CVE-2020-8554 and worse: a user who may write a Service requests the address of another Service, or of a node.
 #[test]
 fn no_service_takes_the_address_of_another_or_of_the_cluster() {
     let mut table = ServiceTable::default();
@@ -365,9 +365,9 @@ fn each_family_of_a_service_leads_to_the_endpoints_of_that_family() {
     assert_eq!(lines(&four), ["*:30080 10.42.1.2:8080", expected[1]]);
 }
 
-/// A node opens them only when it first needs them, and a Service that was there before would keep them.
+/// A node opens these ports only when it first needs them, so a Service that took them earlier would keep them.
 #[test]
-fn the_ports_of_pods_packets_are_the_nodes_own() {
+fn the_pod_network_ports_are_reserved() {
     let addresses = json!([{"type": "InternalIP", "address": "10.0.0.1"}]);
     let node = json!({"metadata": {"name": "n1"}, "status": {"addresses": addresses}});
     let reserved = super::reserved(&serde_json::from_value(node).unwrap());

@@ -1,4 +1,4 @@
-//! One order: account, proof that the hosts are ours, certificate.
+//! Runs one ACME order: gets the account, proves control of the hosts, and downloads the certificate.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -23,7 +23,7 @@ const SPREAD: Duration = Duration::from_secs(1);
 /// How the server is asked whether it is done.
 const POLLING: RetryPolicy = RetryPolicy::new().timeout(Duration::from_secs(60));
 
-/// Why there is no certificate.
+/// Why an order failed.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum OrderError {
     #[error("{0}")]
@@ -61,7 +61,7 @@ pub(super) async fn order(
     let mut tokens = Map::new();
     let proved = prove(&mut order, &mut tokens, submit).await;
     if !tokens.is_empty() {
-        // Null removes a key. If this fails, a useless token stays, which harms nobody.
+        // Null removes a key. If this fails, an unused token remains, which is harmless.
         let gone = tokens.into_iter().map(|(token, _)| (token, Value::Null));
         let _ = publish(gone.collect(), submit).await;
     }
@@ -71,7 +71,7 @@ pub(super) async fn order(
     Ok(Issued { chain, key })
 }
 
-/// Answers the server's questions about each host, and waits for its verdict. `tokens` has the published answers.
+/// Answers the server's challenge for each host, and waits for the result. `tokens` collects the published responses.
 async fn prove(
     order: &mut Order,
     tokens: &mut Map<String, Value>,
@@ -141,7 +141,7 @@ async fn publish(tokens: Map<String, Value>, submit: &Recipient<Submit>) -> Resu
     }
 }
 
-/// The cluster's account at this server; it is made with the first order.
+/// The cluster's account at this server. It is created with the first order.
 async fn account(
     options: &AcmeOptions,
     view: &View,

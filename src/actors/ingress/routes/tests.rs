@@ -1,4 +1,4 @@
-//! Which rules Ingresses become.
+//! Tests the proxy rules that are built from Ingresses.
 
 use serde_json::{Value, json};
 
@@ -74,7 +74,7 @@ fn to(name: &str, port: Value) -> Value {
 }
 
 #[test]
-fn requests_go_to_ready_endpoints_or_else_to_those_that_end() {
+fn requests_go_to_ready_endpoints_or_else_to_terminating_ones() {
     let spec = json!({"defaultBackend": to("web", json!({"name": "http"}))});
     let ready = json!({"ready": true});
     let ending = json!({"ready": false, "serving": true, "terminating": true});
