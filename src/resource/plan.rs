@@ -1,12 +1,11 @@
-//! Plans all writes of the API: from a request and a view it makes transactions, and the reply to send after the
-//! commit.
+//! Plans all writes of the API. From a request and a view of the store, it builds the transactions and the reply to
+//! send after the commit.
 //!
 //! Every transaction compares the revision of each object that it read in order to change it. A creation also compares
 //! the revision of its namespace, so an object can never appear in a namespace that is absent or terminating at the
 //! commit.
 //!
-//! `metadata.managedFields` is stored only for objects to which somebody applied a configuration
-//! (`managed_fields.rs`).
+//! `metadata.managedFields` is stored only for objects that were written with server-side apply (`managed_fields.rs`).
 
 use std::cell::{Cell, OnceCell, RefCell};
 
@@ -74,10 +73,12 @@ pub use webhooks::concern;
 pub const COLLECTION_WORK_BYTES: usize = 1 << 20;
 /// This many operations of a JSON patch that shift list elements take about as long as planning the patch without them.
 const SHIFTS_PER_PLAN: usize = 16;
-/// Largest stored object of a client, bytes. The same as etcd's limit, to which Kubernetes' clients are used.
+/// The maximum size of an object that a client stores, in bytes. It equals etcd's limit, which Kubernetes' clients
+/// expect.
 const OBJECT_BYTES_MAX: usize = 3 << 19;
-/// Additional bytes that the cluster itself may add. A status that does not fit would be written again and again, or
-/// never. The status of a pod with the most containers takes 900 KB if all their images have the longest names.
+/// Extra bytes that the control plane may add to an object. Without them, a status that does not fit would be retried
+/// for ever, or never stored. The largest pod status takes 900 KB: the most containers, all with the longest image
+/// names.
 const OWN_BYTES_MAX: usize = 1 << 20;
 
 /// Plans a write against a view.
@@ -89,9 +90,10 @@ pub fn plan(view: &View, request: &Request, stamp: &mut Stamp<'_>) -> Result<Pla
     plan_again(view, request, stamp, view.revision())
 }
 
-/// Plans a write again because another write changed an object in between. `began` is the revision at the first plan. A
-/// request for a whole collection ignores objects created after it. Otherwise it would delete objects that it had
-/// already deleted and that somebody has created again.
+/// Plans a write again because another write changed an object in between. `began` is the revision of the first plan.
+///
+/// A request for a whole collection ignores objects created after `began`. Otherwise it could delete an object a second
+/// time, after a client has created it again.
 ///
 /// # Errors
 /// As [`plan`].
@@ -108,10 +110,11 @@ pub fn plan_again(
     Err(Status::unheard())
 }
 
-/// The questions that must be answered before a write can be planned; none if it can be.
+/// The external calls, such as to webhooks, that must be answered before a write can be planned. Empty if it can be
+/// planned now.
 ///
 /// # Errors
-/// As [`plan`], if no answer can help.
+/// As [`plan`], if the write fails regardless of the answers.
 pub fn questions(
     view: &View,
     request: &Request,
@@ -132,7 +135,7 @@ fn plan_with_questions(
 ) -> (Result<Plan, Status>, Vec<Question>) {
     let open = RefCell::default();
     let plan = match &request.options.heard {
-        // The same clock and random numbers each time, so that the answers still fit the questions.
+        // Use the same time and random numbers in each attempt, so that the stored answers still match the questions.
         Some(heard) => {
             let mut entropy = StdRng::seed_from_u64(heard.seed);
             let mut stamp = Stamp {
@@ -166,7 +169,7 @@ fn plan_once(
         open,
         is_unheard: Cell::new(false),
         steps: Steps::for_objects(match &request.verb {
-            // Few of its objects cost as much as one may.
+            // A whole collection gets only ten times the budget of one object.
             Verb::DeleteCollection { .. } => 10,
             _ => 1,
         }),
@@ -215,8 +218,8 @@ fn plan_verb(job: &Job<'_>, stamp: &mut Stamp<'_>) -> Result<Plan, Status> {
     }
 }
 
-/// Estimates how many bytes planning a request reads, to tell short work from long: the request's body and its object.
-/// A whole collection counts as long.
+/// Estimates how many bytes planning a request reads: the request's body and its object. The caller uses this to
+/// separate short work from long work. A whole collection counts as long.
 pub fn work_bytes(view: &View, request: &Request) -> usize {
     let brought = match &request.verb {
         // A few bytes of patch can copy an object many times.
@@ -227,9 +230,9 @@ pub fn work_bytes(view: &View, request: &Request) -> usize {
     };
     let resource = &request.resource;
     let kind = AnyKind::find(view, &resource.group, &resource.version, &resource.plural);
-    // Even a short custom object may be much work, because its schema decides that.
+    // Even a small custom object may be expensive, depending on its schema.
     let is_custom = matches!(kind, Some(AnyKind::Custom(_)));
-    // So may an admission policy. The program's own bookkeeping is not judged by any.
+    // An admission policy may be expensive too. Policies do not apply to Kagero's internal writes.
     let is_admitted = !request.is_own() || request.options.heard.is_some();
     let is_judged = is_admitted
         && kind
@@ -244,7 +247,7 @@ pub fn work_bytes(view: &View, request: &Request) -> usize {
         let record = view.get(&key)?;
         Some(record.value.len())
     });
-    // Whether somebody may do these depends on all roles and bindings, which are read then.
+    // Authorizing these requests reads all roles and bindings.
     let creates = request.name.is_some() && stored.is_none();
     let asks_roles = !request.groups.is_empty()
         && (creates || resource.group == rbac::GROUP || resource.plural == "services");
@@ -255,7 +258,7 @@ pub fn work_bytes(view: &View, request: &Request) -> usize {
     bytes + bytes * shifts(&request.verb) / SHIFTS_PER_PLAN
 }
 
-/// The length of all quotas and limits of the request's namespace: each write there reads them.
+/// The total size of the quotas and LimitRanges in the request's namespace. Each write there reads them.
 fn admission_bytes(view: &View, request: &Request) -> usize {
     let Some(namespace) = &request.namespace else {
         return 0;
@@ -279,7 +282,7 @@ fn shifts(verb: &Verb) -> usize {
             .as_str()
             .and_then(|path| path.rsplit('/').next());
         let in_list = place.is_some_and(|place| {
-            // `-` is the place after the last element, and `-1` is the last element.
+            // `-` is the position after the last element, and `-1` is the last element.
             place != "-"
                 && place
                     .bytes()
@@ -325,15 +328,15 @@ struct Job<'a> {
     kind: &'a Row<'a>,
     /// The revision at which the request was first planned.
     began: Revision,
-    /// What must be asked before the request can be planned.
+    /// The questions that must be answered before the request can be planned.
     open: &'a RefCell<Vec<Question>>,
-    /// Whether a webhook must be asked although the request was not prepared for that.
+    /// Whether a webhook must be called although the request was not prepared for webhook calls.
     is_unheard: Cell<bool>,
-    /// What policies and conditions may still compute.
+    /// The remaining evaluation budget for policies and match conditions.
     steps: Steps,
-    /// What webhooks want the client to know.
+    /// The webhooks' warnings for the client.
     said: RefCell<Vec<String>>,
-    /// What they want in the audit log.
+    /// The webhooks' annotations for the audit log.
     notes: RefCell<Notes>,
     /// See [`Job::authorizer`].
     authorizer: OnceCell<Authorizer<'a>>,
@@ -341,7 +344,7 @@ struct Job<'a> {
     namespace_object: OnceCell<Result<Option<Value>, Status>>,
 }
 
-/// Makes changes of other objects a part of the plan's first transaction, so that all of them are written or none.
+/// Adds changes of other objects to the plan's first transaction, so that all are written or none.
 fn join(transactions: &mut [Transaction], changes: impl IntoIterator<Item = (Compare, Operation)>) {
     let Some(transaction) = transactions.first_mut() else {
         return;
@@ -370,7 +373,7 @@ impl Stored {
 }
 
 impl<'a> Job<'a> {
-    /// What the sender may do, for rules that ask.
+    /// The sender's permissions, for CEL rules that use `authorizer`.
     fn authorizer(&self) -> &Authorizer<'a> {
         self.authorizer.get_or_init(|| {
             let everything = || User::new(&self.request.user, &[MASTERS]);
@@ -378,7 +381,8 @@ impl<'a> Job<'a> {
         })
     }
 
-    /// Who sent the request, if he may not do everything. The program's own components have no groups, and no limits.
+    /// The user who sent the request, or `None` if that user may do everything. Kagero's own components have no groups
+    /// and no limits.
     fn limited_user(&self) -> Option<User> {
         let user = User {
             name: self.request.user.clone(),
@@ -418,7 +422,7 @@ impl<'a> Job<'a> {
         self.request.namespace.as_deref()
     }
 
-    /// The object of the request's namespace, if there is one. It is parsed once, however many ask for it.
+    /// The Namespace object of the request, if there is one. It is parsed at most once.
     fn namespace_object(&self) -> Result<Option<&Value>, Status> {
         let read = || {
             let key = format!("namespaces//{}", self.namespace()?);
@@ -476,7 +480,7 @@ impl<'a> Job<'a> {
         Ok(self.finish(transactions, reply, Some(revision), !conditional))
     }
 
-    /// Adds what breaks the rules for objects of this kind. `before` is the stored object, if there is one.
+    /// Adds the object's validation errors to `causes`. `before` is the stored object, if there is one.
     fn check_object(&self, object: &Value, before: Option<&Value>, causes: &mut Causes) {
         let rules = &self.kind.rules;
         validate::metadata(object, rules.name, causes);
@@ -491,8 +495,8 @@ impl<'a> Job<'a> {
         read_by_all::check(self, object, before, causes);
     }
 
-    /// The maximum size of an object that replaces `stored`, bytes. An object that is already larger than a client may
-    /// make it can still be made smaller, and can be deleted, which writes the time of the deletion into it.
+    /// The maximum size of an object that replaces `stored`, in bytes. An object that is already above the limit for
+    /// clients can still be made smaller. It can also be deleted, although that adds a deletion timestamp.
     fn bytes_max(&self, stored: &Stored) -> usize {
         let deletes = matches!(
             self.request.verb,

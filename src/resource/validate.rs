@@ -263,7 +263,7 @@ pub(super) fn at_most(items_max: usize, items: usize, path: &str, causes: &mut C
     }
 }
 
-/// Maps that may have any number of entries, because only the clients that wrote them read them.
+/// Maps that may have any number of entries, because Kagero does not process their entries.
 const PAIRS: [&str; 4] = ["annotations", "binaryData", "data", "stringData"];
 
 /// Adds an error for each list or map that is longer than [`ITEMS_MAX`].
@@ -273,7 +273,7 @@ pub(super) fn lengths(object: &Value, causes: &mut Causes) {
     }
 }
 
-/// The same for its metadata alone. Only clients read the rest of a custom resource.
+/// Like [`lengths`], for the metadata only. The rest of a custom resource is read only by clients.
 pub(super) fn lengths_of_metadata(object: &Value, causes: &mut Causes) {
     if has_long(&object["metadata"]) {
         lengths_at(&object["metadata"], "metadata", causes);
@@ -440,7 +440,7 @@ mod tests {
     }
 
     #[test]
-    fn lists_and_maps_have_a_bound_but_for_what_people_store() {
+    fn lists_and_maps_are_limited_except_for_user_data() {
         let reported = |object: Value| {
             let mut causes = Causes::default();
             lengths(&object, &mut causes);
@@ -461,7 +461,7 @@ mod tests {
     }
 
     #[test]
-    fn owners_and_finalizers_are_few_and_a_long_value_is_told_shortly() {
+    fn owners_and_finalizers_are_limited_and_long_values_are_shortened() {
         let owner = json!({"apiVersion": "v1", "kind": "Pod", "name": "p", "uid": "u"});
         let finalizer = |n: usize| format!("example.com/{n}");
         let fields = |owners: usize, finalizers: usize| {
@@ -490,7 +490,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hundred_causes_are_told_and_the_rest_counted() {
+    fn a_hundred_causes_are_reported_and_the_rest_counted() {
         let labels: serde_json::Map<String, Value> =
             (0..50_000).map(|n| (format!("-{n}"), json!("-"))).collect();
         let object = json!({"metadata": {"name": "a", "labels": labels}});

@@ -43,7 +43,7 @@ impl PodTraits {
         let others = affinity.map(|affinity| (&affinity.pod_affinity, &affinity.pod_anti_affinity));
         let others = others.filter(|(near, apart)| near.is_some() || apart.is_some());
         let terms_text =
-            others.map(|terms_text| serde_json::to_string(&terms_text).expect("it came as JSON"));
+            others.map(|rules| serde_json::to_string(&rules).expect("it came as JSON"));
         let terms = match (&terms_text, &pod.spec) {
             (Some(_), Some(spec)) => terms(spec, &key.namespace, &labels),
             _ => Vec::new(),

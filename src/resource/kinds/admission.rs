@@ -1,4 +1,4 @@
-//! The registry rows of LimitRanges and ResourceQuotas. What they do to other objects is in `resource/admission`.
+//! The registry rows of LimitRanges and ResourceQuotas. Their effect on other objects is in `resource/admission`.
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -35,8 +35,8 @@ pub(super) const LIMIT_RANGE: Kind = Kind {
     },
 };
 
-/// The maximum is also the default limit, and the default limit is also the default request. Without both, the minimum
-/// is the default request.
+/// Fills in a LimitRange's defaults. The maximum is the fallback for the default limit, and the default limit for the
+/// default request. If neither is set, the minimum is the default request.
 fn complete(object: &mut Value) {
     for item in items(member(object, "spec"), "limits") {
         if item["type"] != "Container" {
@@ -101,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_range_completes_itself() {
+    fn a_limit_range_gets_its_defaults() {
         let mut range = json!({"spec": {"limits": [
             {"type": "Container", "max": {"cpu": "2"}, "min": {"cpu": "1", "memory": "1Mi"}},
             {"type": "Pod", "max": {"cpu": "3"}},

@@ -1,4 +1,5 @@
-//! The registry rows of admission policies and their bindings. What they do is in `webhook/policy.rs` and `plan/policies.rs`.
+//! The registry rows of admission policies and their bindings. They are applied in `webhook/policy.rs` and
+//! `plan/policies.rs`.
 
 use serde_json::{Value, json};
 

@@ -68,20 +68,20 @@ fn default(object: &mut Value) {
     }
 }
 
-/// The metric that version 1 knows.
+/// The CPU utilization metric, the only one that version 1 has.
 fn cpu(percent: &Value) -> Value {
     let target = json!({"type": "Utilization", "averageUtilization": percent});
     json!({"type": "Resource", "resource": {"name": "cpu", "target": target}})
 }
 
 const PERCENT: &str = "targetCPUUtilizationPercentage";
-/// What version 1 has no fields for, it keeps in annotations, as in Kubernetes.
+/// Version 1 keeps these fields of version 2 in annotations, as in Kubernetes.
 const KEPT: [(&str, &str); 2] = [
     ("metrics", "autoscaling.alpha.kubernetes.io/metrics"),
     ("behavior", "autoscaling.alpha.kubernetes.io/behavior"),
 ];
 
-/// Translates what a client of version 1 sent. What is of version 2 already stays.
+/// Translates an object from version 1. An object that is already in version 2 is unchanged.
 fn from_v1(object: &mut Value) {
     object["apiVersion"] = "autoscaling/v2".into();
     let percent = object["spec"][PERCENT].clone();
@@ -204,7 +204,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn version_1_gets_back_what_it_sent_and_loses_nothing() {
+    fn translation_to_and_from_version_1_loses_nothing() {
         let target = json!({"kind": "Deployment", "name": "web"});
         let sent = json!({"metadata": {"name": "a"}, "apiVersion": "autoscaling/v1",
             "spec": {"scaleTargetRef": target, "maxReplicas": 3, PERCENT: 60}});

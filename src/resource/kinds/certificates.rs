@@ -1,5 +1,5 @@
-//! The registry rows of `certificates.k8s.io`. `actors/certificates.rs` signs the requests of the API's users; all other signers
-//! bring their own program.
+//! The registry rows of `certificates.k8s.io`. `actors/certificates.rs` signs client certificates for the API's users.
+//! All other signers need an external controller.
 
 use serde_json::{Value, json};
 
@@ -12,7 +12,7 @@ use crate::resource::validate::{certificates, kept};
 
 /// Their API group.
 pub(crate) const GROUP: &str = "certificates.k8s.io";
-/// The signer of certificates with which users of the API say who they are.
+/// The signer of client certificates for the API.
 pub const CLIENT_SIGNER: &str = "kubernetes.io/kube-apiserver-client";
 
 pub(super) const SIGNING_REQUEST: Kind = Kind {
@@ -54,7 +54,7 @@ pub(super) const SIGNING_REQUEST: Kind = Kind {
     fields: &[field("spec.signerName", &["/spec/signerName"])],
     rules: Rules {
         name: names::path_segment,
-        // As in Kubernetes, no client can change what was asked for.
+        // As in Kubernetes, the spec cannot be changed.
         carry: |new, current| carry(new, current, "spec"),
         validate: certificates::signing_request,
         warn: certificates::signer_is_missing,

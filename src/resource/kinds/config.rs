@@ -91,7 +91,7 @@ pub(super) const SERVICE_ACCOUNT: Kind = Kind {
     },
 };
 
-/// Of the Secrets that an account may use only the names are kept: they are in its namespace.
+/// Keeps only the names of a ServiceAccount's Secrets, because they are always in its namespace.
 fn only_names(account: &mut Value) {
     for secret in items(account, "secrets") {
         if let Some(members) = secret.as_object_mut() {

@@ -1,4 +1,4 @@
-//! The registry row of CustomResourceDefinition. What one makes is in `custom`.
+//! The registry row of CustomResourceDefinitions. The resources that they define are handled in `custom`.
 
 use super::{NAME, VERBS, status, text};
 use crate::resource::custom::definition_rules as rules;

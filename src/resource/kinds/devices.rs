@@ -11,7 +11,7 @@ use crate::resource::validate::kept;
 
 const GROUP: &str = "resource.k8s.io";
 
-/// What these kinds have in common.
+/// The fields that these rows share.
 const ROW: Kind = Kind {
     group: GROUP,
     rules: Rules {
@@ -115,7 +115,7 @@ pub(super) const SLICE: Kind = Kind {
     ..ROW
 };
 
-/// A request is for one device if it does not say how many.
+/// Sets the defaults of device requests. A request without a count is for one device.
 fn requests(devices: Option<&mut Value>) {
     fn default_request(request: &mut Value) {
         set_default(request, "allocationMode", "ExactCount");

@@ -1,6 +1,6 @@
 //! The registry rows of Endpoints and EndpointSlices: the addresses behind a Service.
 //!
-//! An Endpoints object has all of them. Slices have a hundred each, so that one pod's change is a small write.
+//! An Endpoints object has all addresses. A slice has at most a hundred, so that a change of one pod is a small write.
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -11,7 +11,7 @@ use crate::resource::kinds::registry::{Kind, Rules};
 use crate::resource::kinds::table::{NONE, age, name, or};
 use crate::resource::validate::endpoints;
 
-/// Most addresses or ports in a table's cell.
+/// The maximum number of addresses or ports in a table cell.
 const SHOWN_MAX: usize = 3;
 
 pub(super) const ENDPOINTS: Kind = Kind {

@@ -1,5 +1,5 @@
-//! The registry rows of Events, which tell what happened to another object. They are stored as those of the core group;
-//! clients of `events.k8s.io` get the same objects with other names of the fields.
+//! The registry rows of Events, which report what happened to another object. They are stored in the format of the core
+//! group. Clients of `events.k8s.io` get the same objects with different field names.
 
 use jiff::Timestamp;
 use serde_json::{Value, json};

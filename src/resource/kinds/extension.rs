@@ -1,5 +1,5 @@
-//! The registry row of APIServices. Each says that another server has the resources of a group and version; `http/extension.rs`
-//! passes requests for them on.
+//! The registry row of APIServices. An APIService delegates an API group and version to another server;
+//! `http/extension.rs` forwards the requests.
 
 use serde_json::{Value, json};
 

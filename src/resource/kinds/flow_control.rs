@@ -1,5 +1,5 @@
-//! The registry rows of FlowSchemas and PriorityLevelConfigurations, and those that every cluster has. What they do is in
-//! `resource/flow.rs`.
+//! The registry rows of FlowSchemas and PriorityLevelConfigurations, and the default objects of every cluster. They are
+//! applied in `resource/flow.rs`.
 
 use serde_json::{Value, json};
 
@@ -120,8 +120,9 @@ fn default_level(object: &mut Value) {
     }
 }
 
-/// The objects that every cluster has, with the plural names of their kinds. Names and shares are those of Kubernetes, so that
-/// published FlowSchemas find their levels. Its levels for nodes are absent: nodes and controllers do not use HTTP here.
+/// The objects that every cluster has, with the plural names of their kinds. Names and shares are the same as in
+/// Kubernetes, so that third-party FlowSchemas find their levels. There are no levels for nodes, because nodes and
+/// controllers do not use HTTP here.
 pub(crate) fn standard() -> impl Iterator<Item = (&'static str, Value)> {
     let limited = |shares: u32, lendable: u32, response: &str| {
         let limited = json!({"nominalConcurrencyShares": shares, "lendablePercent": lendable, "limitResponse": {"type": response}});
@@ -172,7 +173,7 @@ pub(crate) fn standard() -> impl Iterator<Item = (&'static str, Value)> {
         .flat_map(objects)
 }
 
-/// The spec of a FlowSchema for all requests of these groups, in which each user is a flow.
+/// The spec of a FlowSchema that matches all requests of these groups, with one flow per user.
 fn all_requests(groups: &[&str], precedence: u32, level: &str) -> Value {
     let subject = |name: &&str| json!({"kind": "Group", "group": {"name": name}});
     let rule = json!({

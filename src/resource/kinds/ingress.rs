@@ -1,5 +1,5 @@
-//! The registry rows of Ingresses, which lead requests from outside to Services, and of IngressClasses, which say who
-//! serves them.
+//! The registry rows of Ingresses, which route external requests to Services, and of IngressClasses, which name the
+//! controller that serves them.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,7 @@ use crate::resource::kinds::table::{NONE, age, name, or};
 use crate::resource::schema::json::{filled_text, is_filled, member, set_default};
 use crate::resource::validate::ingress;
 
-/// Hosts that the table shows; of others it tells the number.
+/// The maximum number of hosts that the table lists. Further hosts are only counted.
 const HOSTS_SHOWN_MAX: usize = 3;
 
 pub(super) const INGRESS: Kind = Kind {

@@ -113,7 +113,7 @@ pub(super) static ALL: &[Kind] = &[
     admission_policy::VALIDATING_BINDING,
 ];
 
-/// What ordinary cluster-scoped kinds have in common.
+/// The fields that ordinary cluster-scoped kinds share.
 const PLAIN: Kind = Kind {
     group: "",
     version: "v1",
@@ -154,7 +154,7 @@ const SCALE: Subresource = Subresource {
     verbs: SUB_VERBS,
 };
 
-/// Passes requests of any method on to a program.
+/// The subresource that forwards requests of any HTTP method to a backend.
 const fn proxy(kind: &'static str) -> Subresource {
     Subresource {
         name: "proxy",

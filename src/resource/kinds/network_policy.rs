@@ -1,4 +1,4 @@
-//! The registry row of NetworkPolicies, which limit who may connect to pods and to whom they may.
+//! The registry row of NetworkPolicies, which restrict the connections to and from pods.
 
 use serde_json::{Value, json};
 

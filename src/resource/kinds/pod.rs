@@ -117,7 +117,7 @@ pub(super) const KIND: Kind = Kind {
         pod_spec: Some("/spec"),
         default: |object| defaults::pod::spec(&mut object["spec"]),
         prepare,
-        // Admission filled them in, and a client that sends its manifest again does not have them.
+        // Admission set these fields, so a client that sends its manifest again does not have them.
         carry: |new, current| {
             for field in ["priority", "preemptionPolicy", "priorityClassName"] {
                 if new["spec"][field].is_null() {

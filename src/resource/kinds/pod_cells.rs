@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn the_status_is_what_keeps_the_container() {
+    fn the_status_shows_why_a_container_is_not_running() {
         let cases = [
             (
                 json!({"waiting": {"reason": "CrashLoopBackOff"}}),

@@ -8,7 +8,7 @@ use crate::resource::kinds::table::{age, name, or};
 use crate::resource::schema::json::set_default;
 use crate::resource::validate::priority_class;
 
-/// The classes for what the cluster itself needs: name, priority, description. No other class may be as high.
+/// The classes for system pods: name, priority, description. No other class may have such a high priority.
 pub(crate) const SYSTEM_CLASSES: [(&str, i32, &str); 2] = [
     (
         "system-cluster-critical",

@@ -24,15 +24,15 @@ pub struct Row<'a> {
     pub group: &'a str,
     /// API version.
     pub version: &'a str,
-    /// `Pod`.
+    /// The kind, e.g. `Pod`.
     pub kind: &'a str,
-    /// `pods`.
+    /// The plural name, e.g. `pods`.
     pub plural: &'a str,
-    /// `pod`.
+    /// The singular name, e.g. `pod`.
     pub singular: &'a str,
-    /// `po`.
+    /// Short names, e.g. `po`.
     pub short_names: &'static [&'static str],
-    /// `all`.
+    /// Categories, e.g. `all`.
     pub categories: &'static [&'static str],
     /// Whether its objects live in namespaces.
     pub namespaced: bool,
@@ -96,11 +96,12 @@ pub(crate) struct SelectableField {
     reason = "each is true or false for itself"
 )]
 pub(crate) struct Rules<'a> {
-    /// For a custom resource, all that its definition says. Its objects have no type in the schema table.
+    /// For a custom resource, the contents of its definition. Its objects have no type in the schema table.
     pub custom: Option<&'a custom::Resource>,
-    /// The start of its store keys, if its objects are those of another row.
+    /// The prefix of its store keys, if it shares its objects with another row.
     pub stored_as: Option<&'static str>,
-    /// Why nothing in Kagero acts on its objects, for `kubectl explain` and for who creates one.
+    /// If Kagero does not act on these objects: the explanation, shown by `kubectl explain` and as a warning on
+    /// creation.
     pub idle: Option<&'static str>,
     /// The format of object names.
     pub name: names::Rule,
@@ -110,7 +111,8 @@ pub(crate) struct Rules<'a> {
     pub status_on_create: bool,
     /// Whether a deletion returns the deleted object, and not a `Status`.
     pub returns_deleted: bool,
-    /// Whether a deletion without a policy leaves the dependents. Kubernetes keeps this for its oldest controllers.
+    /// Whether a deletion without a policy orphans the dependents. Kubernetes keeps this default for its oldest
+    /// controllers.
     pub orphans: bool,
     /// JSON pointer to the `PodSpec` in its objects.
     pub pod_spec: Option<&'static str>,
@@ -120,13 +122,13 @@ pub(crate) struct Rules<'a> {
     pub prepare: fn(&mut Value),
     /// Restores fields that a client may not change in an update (new, current).
     pub carry: fn(&mut Value, &Value),
-    /// Translates a stored object for this row's version, if it is stored as another version's.
+    /// Translates a stored object to this row's version, if it is stored in another version.
     pub serve: Option<fn(&mut Value)>,
     /// Validates an object.
     pub validate: Check,
     /// Validates a change (new, current).
     pub validate_update: fn(&Value, &Value, &mut Causes),
-    /// Warnings for the client that writes an object (new, current if there is one), beside those of
+    /// Returns warnings for the client that writes an object (new, current if there is one), in addition to those of
     /// `plan/unsupported_fields.rs`.
     pub warn: fn(&Value, Option<&Value>) -> Vec<String>,
 }
@@ -198,7 +200,7 @@ pub fn kinds() -> &'static [Kind] {
     kinds::ALL
 }
 
-/// All resources, and after them those that are answered and never stored.
+/// All resources of the registry, followed by those that are served but never stored.
 pub fn served() -> impl Iterator<Item = &'static Kind> {
     kinds().iter().chain(UNSTORED)
 }
@@ -220,7 +222,8 @@ pub fn find_served(group: &str, version: &str, plural: &str) -> Option<&'static 
 }
 
 impl Row<'_> {
-    /// `<plural>[.<group>]`: its name in messages, and the start of its store keys unless another row has its objects.
+    /// `<plural>[.<group>]`: the resource's name in messages. It is also the prefix of its store keys, unless it shares
+    /// its objects with another row.
     pub fn prefix(&self) -> String {
         if self.group.is_empty() {
             return self.plural.to_owned();
@@ -228,7 +231,7 @@ impl Row<'_> {
         format!("{}.{}", self.plural, self.group)
     }
 
-    /// The start of its store keys.
+    /// The prefix of its store keys.
     fn store_prefix(&self) -> String {
         let other = self.rules.stored_as;
         other.map_or_else(|| self.prefix(), str::to_owned)
@@ -240,7 +243,7 @@ impl Row<'_> {
         format!("{prefix}/{}/{name}", namespace.unwrap_or_default())
     }
 
-    /// The start of the store keys of a list; of all namespaces if `namespace` is `None`.
+    /// The prefix of the store keys of a list in one namespace, or in all if `namespace` is `None`.
     pub fn key_prefix(&self, namespace: Option<&str>) -> String {
         let prefix = self.store_prefix();
         match namespace {
@@ -258,7 +261,7 @@ impl Row<'_> {
         custom.unwrap_or_else(|| format!("{}List", self.kind))
     }
 
-    /// `v1`, `apps/v1`.
+    /// The `apiVersion`, e.g. `v1` or `apps/v1`.
     pub fn api_version(&self) -> String {
         if self.group.is_empty() {
             return self.version.to_owned();
@@ -292,7 +295,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rows_are_found_by_place() {
+    fn rows_are_found_by_their_url() {
         for kind in kinds() {
             let found = find(kind.group, kind.version, kind.plural).unwrap();
             assert!(std::ptr::eq(found, kind), "{}", kind.kind);

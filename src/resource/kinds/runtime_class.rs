@@ -1,4 +1,4 @@
-//! The registry row of RuntimeClasses. What a class does to its pods is in `plan/runtime_class.rs`.
+//! The registry row of RuntimeClasses. `plan/runtime_class.rs` applies a class to its pods.
 
 use super::{AGE, NAME, PLAIN, text};
 use crate::resource::kinds::registry::{Kind, Rules};

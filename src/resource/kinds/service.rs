@@ -1,4 +1,4 @@
-//! The registry row of Services: a name, an address and ports that stay, whatever pods are behind them.
+//! The registry row of Services: a stable name, address and ports for a changing set of pods.
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -62,7 +62,7 @@ fn cells(object: &Value, now: Timestamp) -> Vec<Value> {
     ]
 }
 
-/// Addresses from outside: those of the load balancer and those that the user set; for an ExternalName its target.
+/// The external addresses: those of the load balancer and those that the user set. For an ExternalName, its target.
 fn external(object: &Value) -> String {
     let spec = &object["spec"];
     if spec["type"] == "ExternalName" {

@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_parent_is_shown_with_its_place() {
+    fn a_parent_is_shown_with_its_resource_and_namespace() {
         let shown = |reference: Value| parent(&json!({"spec": {"parentRef": reference}}));
         let service = json!({"group": "", "resource": "services", "namespace": "a", "name": "b"});
         assert_eq!(shown(service), "services/a/b");

@@ -139,7 +139,7 @@ pub(super) const STORAGE_CLASS: Kind = Kind {
     },
 };
 
-/// Whether claims that name no class get this one.
+/// Whether this is the default class, for claims that name none.
 fn is_default_class(class: &Value) -> bool {
     let annotations = &class["metadata"]["annotations"];
     [IS_DEFAULT_CLASS, IS_DEFAULT_CLASS_BETA]

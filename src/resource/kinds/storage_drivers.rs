@@ -1,5 +1,5 @@
-//! The registry rows of the objects through which storage drivers (CSI) and clusters talk. Nothing in Kagero acts on
-//! them: they are for drivers and tools that bring their own controllers.
+//! The registry rows of the objects that CSI storage drivers use. Kagero only stores them, for drivers and tools that
+//! bring their own controllers.
 
 use serde_json::{Value, json};
 
@@ -14,7 +14,7 @@ const GROUP: &str = "storage.k8s.io";
 const MIGRATION: &str = "storagemigration.k8s.io";
 const UNSET: &str = "<unset>";
 
-/// What these kinds have in common.
+/// The fields that these rows share.
 const ROW: Kind = Kind {
     group: GROUP,
     rules: Rules {
@@ -66,7 +66,7 @@ pub(super) const CSI_DRIVER: Kind = Kind {
         ]
     },
     rules: Rules {
-        // It is part of labels, as a node's name is.
+        // The name is used in labels, like a node's name.
         name: names::node_name,
         default: |object| {
             let spec = member(object, "spec");

@@ -104,7 +104,7 @@ pub(in crate::resource) fn since(time: &Value, now: Timestamp) -> String {
     )
 }
 
-/// A duration in seconds as kubectl prints it: two units at most, and only one where two would be too exact.
+/// A duration in seconds as kubectl prints it: at most two units, and only one for longer durations.
 pub fn duration(seconds: i64) -> String {
     const MINUTE: i64 = 60;
     const HOUR: i64 = 60 * MINUTE;
@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn small_kinds_show_what_they_hold() {
+    fn small_kinds_show_their_contents() {
         let table = [
             (
                 "",
@@ -321,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn a_row_carries_what_was_asked_for() {
+    fn a_row_includes_the_requested_part_of_the_object() {
         let kind = find("", "v1", "configmaps").unwrap();
         let object = json!({"kind": "ConfigMap", "metadata": {"name": "c", "resourceVersion": "4"}, "data": {}});
         let of = |text| {

@@ -1,4 +1,5 @@
-//! The rows of what is answered and never stored: reviews (questions about users and their rights), and two old resources.
+//! The rows of resources that are served but never stored: the reviews (authentication and authorization queries), and
+//! two legacy resources.
 
 use super::registry::{Kind, Rules};
 use super::table::{name, or};
@@ -21,7 +22,7 @@ const REVIEW: Kind = Kind {
     rules: Rules::NONE,
 };
 
-/// A question about rights.
+/// The row of an authorization review.
 const fn authorization(kind: &'static str, plural: &'static str, singular: &'static str) -> Kind {
     Kind {
         kind,
@@ -31,7 +32,7 @@ const fn authorization(kind: &'static str, plural: &'static str, singular: &'sta
     }
 }
 
-/// A question about who somebody is.
+/// The row of an authentication review.
 const fn authentication(kind: &'static str, plural: &'static str, singular: &'static str) -> Kind {
     Kind {
         group: "authentication.k8s.io",
@@ -39,7 +40,7 @@ const fn authentication(kind: &'static str, plural: &'static str, singular: &'st
     }
 }
 
-/// All of them.
+/// All resources that are never stored.
 pub(super) static UNSTORED: &[Kind] = &[
     Kind {
         kind: "Binding",

@@ -1,5 +1,5 @@
-//! What a new pod gets of its ServiceAccount, like Kubernetes' admission: the account's pull secrets, and a volume with a
-//! token, the API's authority and the namespace, at the place where every client library looks.
+//! Applies a new pod's ServiceAccount, like Kubernetes' admission. The pod gets the account's pull secrets, and a
+//! volume with a token, the API's CA certificate and the namespace, mounted where client libraries expect it.
 
 use serde_json::{Value, json};
 
@@ -9,16 +9,16 @@ use crate::resource::kinds::registry;
 use crate::resource::request::{Stamp, names};
 use crate::resource::schema::json::{filled_text, is_filled, items};
 
-/// The ConfigMap in each namespace with the authority of the API's certificates.
+/// The ConfigMap in each namespace that holds the CA certificate of the API server.
 pub const ROOT_CA: &str = "kube-root-ca.crt";
-/// The annotation of the `ServiceCIDR` `kubernetes` that tells that this cluster makes tokens. That object is there before
-/// the first namespace, so no pod is ever created without knowing.
+/// The annotation on the `ServiceCIDR` `kubernetes` that marks a cluster which issues tokens. That object exists before
+/// the first namespace, so it can be checked for every pod.
 pub const MAKES_TOKENS: &str = "kagero.dev/makes-tokens";
 const MOUNT_PATH: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
-/// Starts the name of the volume.
+/// The prefix of the volume's name.
 const VOLUME: &str = "kube-api-access-";
 
-/// Adds to a new pod what its account gives it.
+/// Adds the pull secrets and the token volume of its ServiceAccount to a new pod.
 pub(super) fn give(job: &Job<'_>, pod: &mut Value, stamp: &mut Stamp<'_>) {
     if job.kind.kind != "Pod" {
         return;
@@ -51,7 +51,7 @@ fn makes_tokens(job: &Job<'_>) -> bool {
     range.is_some_and(|range| range["metadata"]["annotations"][MAKES_TOKENS] == "true")
 }
 
-/// Mounts the volume in each container that has nothing at its place.
+/// Mounts the volume in each container that has no other mount at that path.
 fn mount(spec: &mut Value, stamp: &mut Stamp<'_>) {
     // A webhook may have added a container to a pod that has the volume already.
     let mut volumes = spec["volumes"].as_array().into_iter().flatten();
@@ -153,8 +153,8 @@ mod tests {
         }
     }
 
-    /// What a pod gets must be as defaulting leaves it. Otherwise each later change of the pod would change its spec, too,
-    /// and be refused.
+    /// The added fields must already have their defaults. Otherwise each later update of the pod would also change its
+    /// spec, and be rejected.
     #[test]
     fn a_pod_with_a_token_can_be_labelled() {
         let mut world = world(true);

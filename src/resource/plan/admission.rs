@@ -1,8 +1,8 @@
-//! Applies what the request's namespace allows: its LimitRanges, its ResourceQuotas and its PodSecurity level.
+//! Enforces the LimitRanges, the ResourceQuotas and the PodSecurity level of the request's namespace.
 //!
-//! What a write uses is added to `status.used` of each quota in the write's own transaction, which requires that the
-//! quota has not changed. So two writes that do not both fit cannot both be committed, whichever nodes planned them. A
-//! controller subtracts what is gone, on the same condition. So the usage never exceeds the quota.
+//! A write adds its usage to `status.used` of each quota in its own transaction, which requires that the quota has not
+//! changed. So if two writes do not fit together, only one is committed, whichever nodes planned them. A controller
+//! subtracts the usage of deleted objects under the same condition. So the usage never exceeds the quota.
 
 use bytes::Bytes;
 use jiff::Timestamp;
@@ -23,10 +23,10 @@ use super::super::validate::Causes;
 use super::{Job, codec};
 use crate::store::{Compare, Operation, Revision, Transaction, View};
 
-/// Pods that are compared with a namespace's new level, as in Kubernetes.
+/// The maximum number of pods that are checked against a namespace's new level, as in Kubernetes.
 const PODS_CHECKED_MAX: usize = 3_000;
 
-/// Gives the containers of a new pod what the namespace's LimitRanges say.
+/// Applies the defaults of the namespace's LimitRanges to the containers of a new pod.
 pub(super) fn set_defaults(job: &Job<'_>, object: &mut Value) -> Result<(), Status> {
     if job.kind.kind == "Pod" {
         for (_, range) in all_in_namespace::<LimitRange>(job, "limitranges")? {
@@ -65,8 +65,8 @@ fn faults_of_claim(range: &LimitRange, object: &Value) -> Result<Vec<String>, St
     Ok(limit_range::faults_of_claim(range, &claim))
 }
 
-/// Checks the labels of a namespace that say how much its pods may do, if they are new. Returns warnings about existing
-/// pods that the new level would refuse.
+/// Checks a namespace's PodSecurity labels if they have changed. Returns warnings about existing pods that the new
+/// level would reject.
 fn check_labels(
     job: &Job<'_>,
     object: &Value,
@@ -99,7 +99,8 @@ fn check_labels(
     Ok(broken_by(name, new, pods.iter()))
 }
 
-/// Refuses a pod that may do more than its namespace allows, and warns of a workload whose pods would be refused.
+/// Rejects a pod that violates its namespace's PodSecurity level, and warns about a workload whose pods would be
+/// rejected.
 fn check_security(
     job: &Job<'_>,
     object: &Value,
@@ -138,29 +139,29 @@ fn check_security(
     }))
 }
 
-/// Whether a change adds the annotation that lets a pod reach the cloud's metadata service. It takes effect when the
-/// pod's sandbox starts, and whoever creates the pod can delay that.
+/// Whether a change adds the annotation that lets a pod reach the cloud's metadata service. The annotation takes effect
+/// when the pod's sandbox starts, and the pod's creator can delay that start.
 fn gets_cloud(object: &Value, current: &Value) -> bool {
     let said = |object: &Value| object["metadata"]["annotations"][METADATA_SERVICE].clone();
     !said(object).is_null() && said(object) != said(current)
 }
 
-/// What the namespace adds to a write that it allows.
+/// The quota updates and warnings of an admitted write.
 #[derive(Debug, Default)]
 pub(super) struct Admitted {
-    /// The quotas that it uses, with their new status.
+    /// The updates of the quotas that the write uses.
     charged: Vec<(Compare, Operation)>,
-    /// The object is a quota that now counts something else than before.
-    counts_anew: bool,
-    /// What the client should know.
+    /// Whether the object is a quota that is new or now counts different resources.
+    needs_recount: bool,
+    /// Warnings for the client.
     warnings: Vec<String>,
 }
 
 impl Admitted {
-    /// Adds it to the transaction that writes the object. Returns what the client should know.
+    /// Adds the quota updates to the transaction that writes the object. Returns the warnings for the client.
     pub(super) fn join(self, job: &Job<'_>, transactions: &mut [Transaction]) -> Vec<String> {
         super::join(transactions, self.charged);
-        if let Some(transaction) = transactions.first_mut().filter(|_| self.counts_anew) {
+        if let Some(transaction) = transactions.first_mut().filter(|_| self.needs_recount) {
             begin_counting(job, transaction);
         }
         self.warnings
@@ -203,7 +204,7 @@ pub(super) fn admit(
     };
     Ok(Admitted {
         charged,
-        counts_anew: job.kind.kind == "ResourceQuota",
+        needs_recount: job.kind.kind == "ResourceQuota",
         warnings: warnings.into_iter().collect(),
     })
 }
@@ -211,7 +212,7 @@ pub(super) fn admit(
 /// Counts a valid object against the namespace's quotas; `current` is the stored one that it replaces.
 ///
 /// # Errors
-/// 403 if a quota has no room for it, or needs to know more about it.
+/// 403 if the object exceeds a quota, or lacks a request or limit that a quota requires.
 fn charge(
     job: &Job<'_>,
     object: &Value,
@@ -279,7 +280,7 @@ struct Stored {
 }
 
 impl Stored {
-    /// The write of its new status, if it is still as it was read.
+    /// The write that stores the quota's new status, on the condition that the quota has not changed.
     fn with_status(
         self,
         quota: &ResourceQuota,
@@ -304,7 +305,7 @@ impl Stored {
     }
 }
 
-/// What is used of everything that a quota limits. Its controller may not have counted it yet.
+/// The current usage of each resource that a quota limits. The quota controller may not have counted it yet.
 fn used(
     job: &Job<'_>,
     quota: &ResourceQuota,
@@ -352,8 +353,8 @@ fn used(
     Ok(used)
 }
 
-/// Lets a new quota, or one that limits something else, count every object from now on. A write that was planned before
-/// it is committed only if its namespace has not changed; so the namespace is written again as it is.
+/// Makes sure that a new or changed quota counts every later write. It rewrites the Namespace object unchanged. A write
+/// that was planned earlier requires an unchanged namespace, so it fails to commit and is planned again.
 fn begin_counting(job: &Job<'_>, transaction: &mut Transaction) {
     let namespaces =
         registry::find("", "v1", "namespaces").expect("namespaces are in the registry");
@@ -374,8 +375,8 @@ fn begin_counting(job: &Job<'_>, transaction: &mut Transaction) {
     });
 }
 
-/// The namespace whose quotas a request changes, if it changes any. Of several such plans on the same state only one can be
-/// committed, so each request must wait for the one before.
+/// The namespace whose quotas a request changes, if any. Of several such plans on the same state only one can be
+/// committed, so these requests must run one after the other.
 pub fn charged_namespace<'a>(view: &View, request: &'a Request) -> Option<&'a str> {
     let namespace = request.namespace.as_deref()?;
     if !matches!(request.verb, Verb::Create(_)) || request.subresource.is_some() {

@@ -1,8 +1,8 @@
-//! Gives Services their addresses and node ports, in the transaction that writes the Service.
+//! Allocates the addresses and node ports of a Service, in the transaction that writes the Service.
 //!
-//! Everything that only one Service may have is a key of its own in the store. The transaction that takes it requires
-//! that the key is absent, so two Services never get the same, whichever nodes planned their requests. The transaction
-//! that removes the Service, or changes its type, removes the key too.
+//! Each allocated address and port has its own key in the store. The transaction that takes it requires that the key is
+//! absent, so two Services never get the same one, whichever nodes planned their requests. The transaction that removes
+//! the Service, or changes its type, removes the key too.
 //!
 //! An address is stored as `networking.k8s.io/v1 IPAddress`, which clients can read. Node ports are not in the API.
 
@@ -27,12 +27,12 @@ use crate::store::{Compare, Operation, Transaction, View};
 use pool::{Pool, ranges};
 pub use pool::{SERVICE_RANGE, first_service_address};
 
-/// Where IPAddresses are stored, by address.
+/// The key prefix of IPAddresses. The address follows.
 pub(super) const ADDRESSES: &str = "ipaddresses.networking.k8s.io//";
-/// Where the Services of node ports are stored, by port.
+/// The key prefix of allocated node ports. The port follows.
 pub(super) const NODE_PORTS: &str = "nodeports//";
 
-/// What a write of a Service claims, and what it gives back.
+/// The addresses and ports that a write of a Service claims and releases.
 #[derive(Debug, Default)]
 pub(super) struct Allocated {
     taken: Vec<(String, Bytes)>,
@@ -40,7 +40,7 @@ pub(super) struct Allocated {
 }
 
 impl Allocated {
-    /// Adds them to the transaction that writes the Service.
+    /// Adds the claims and releases to the transaction that writes the Service.
     pub(super) fn join(self, transactions: &mut [Transaction]) {
         let Some(transaction) = transactions.first_mut() else {
             return;
@@ -56,7 +56,7 @@ impl Allocated {
     }
 }
 
-/// The operations that give back everything that an object has, when it is removed.
+/// The operations that release all addresses and ports of an object that is removed.
 pub(super) fn release(kind: &Row<'_>, object: &Value) -> impl Iterator<Item = Operation> + use<> {
     deletions(exclusive_keys(kind, object))
 }
@@ -69,7 +69,7 @@ fn deletions(keys: impl IntoIterator<Item = String>) -> impl Iterator<Item = Ope
 /// that it replaces. Other kinds claim nothing.
 ///
 /// # Errors
-/// 422 if the client wants what another Service has, or what does not exist here; 500 if nothing is free.
+/// 422 if a requested address or port is taken or out of range; 500 if none is free.
 pub(super) fn allocate(
     job: &Job<'_>,
     service: &mut Value,
@@ -111,7 +111,7 @@ pub(super) fn allocate(
     })
 }
 
-/// The keys of everything that an object has and no other may have.
+/// The keys of all addresses and ports that are allocated to an object.
 pub(super) fn exclusive_keys(kind: &Row<'_>, object: &Value) -> BTreeSet<String> {
     let mut keys = BTreeSet::new();
     if kind.kind != "Service" {
@@ -140,7 +140,7 @@ pub(super) fn port_key(port: i64) -> String {
     format!("{NODE_PORTS}{port}")
 }
 
-/// The value that is stored at a key: which Service has it.
+/// The value for such a key. It names the Service that holds the address or port.
 fn record(key: &str, service: &Value, stamp: &mut Stamp<'_>) -> Bytes {
     let (namespace, owner) = (
         &service["metadata"]["namespace"],
@@ -168,7 +168,7 @@ fn record(key: &str, service: &Value, stamp: &mut Stamp<'_>) -> Bytes {
     }))
 }
 
-/// The Service that has the address of an IPAddress, which must not be deleted: another Service could get the address.
+/// The Service that uses an IPAddress. Such an IPAddress must not be deleted, or another Service could get the address.
 pub(super) fn user_of(view: &View, kind: &Row<'_>, object: &Value) -> Option<String> {
     let parent = &object["spec"]["parentRef"];
     if kind.kind != "IPAddress" || parent["resource"] != "services" {
@@ -187,7 +187,7 @@ pub(super) fn user_of(view: &View, kind: &Row<'_>, object: &Value) -> Option<Str
         .then_some(owner)
 }
 
-/// One address for each of the Service's families, unless it is headless.
+/// Allocates one address for each of the Service's IP families, unless the Service is headless.
 fn addresses(
     spec: &mut Value,
     ranges: &[Range],
@@ -222,7 +222,7 @@ fn addresses(
     Ok(())
 }
 
-/// A node port for each port. The same one for both protocols of a port, such as that of a DNS server.
+/// Allocates a node port for each port. Both protocols of one port, as for a DNS server, get the same node port.
 fn node_ports(spec: &mut Value, pool: &mut Pool<'_>, causes: &mut Causes) -> Result<(), Status> {
     let mut by_port: BTreeMap<i64, i64> = BTreeMap::new();
     let mut used: BTreeSet<(String, i64)> = BTreeSet::new();
@@ -255,7 +255,7 @@ fn node_ports(spec: &mut Value, pool: &mut Pool<'_>, causes: &mut Causes) -> Res
     Ok(())
 }
 
-/// The port at which load balancers ask a node whether it has endpoints.
+/// Allocates the port at which load balancers check whether a node has endpoints.
 fn health_check(spec: &mut Value, pool: &mut Pool<'_>, causes: &mut Causes) -> Result<(), Status> {
     let wanted = spec["healthCheckNodePort"].as_i64();
     match wanted.filter(|port| *port != 0) {

@@ -78,7 +78,7 @@ pub(super) fn merged(
     let writer = writer(job, &api_version, now);
     let mut managers = Managers::read(&current["metadata"]["managedFields"]);
     if managers.is_empty() {
-        // The fields that `kubectl apply` owned on the client's side now belong to the same manager here.
+        // Fields that client-side `kubectl apply` owned now belong to the same manager in server-side apply.
         let own = if writer.manager == "kubectl" {
             apply::last_applied(current, form)
         } else {
@@ -98,7 +98,7 @@ pub(super) fn merged(
     })
 }
 
-/// The object with the status that it got when it was created, if its status is written apart.
+/// The object with the status that it had at creation. `None` if its kind has no `status` subresource.
 fn as_created(job: &Job<'_>, object: &Value) -> Option<Value> {
     job.kind.subresource("status")?;
     let mut created = object.clone();
@@ -107,8 +107,8 @@ fn as_created(job: &Job<'_>, object: &Value) -> Option<Value> {
     Some(created)
 }
 
-/// The configuration as its author sent it: checked, but neither with defaults nor without zeros, because he owns just what he
-/// wrote.
+/// Checks the applied configuration and returns it as sent. No defaults are added and no zero values are removed,
+/// because the manager owns exactly the fields that it wrote.
 fn config(job: &Job<'_>, body: &Value) -> Result<Value, Status> {
     if job.request.options.field_manager.is_empty() {
         return Err(Status::bad_request(

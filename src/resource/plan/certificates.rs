@@ -1,5 +1,5 @@
-//! Checks the roles in the life of a certificate: a request names its sender, some users approve it, others sign it,
-//! and others say whom to trust. Kubernetes' admission plug-ins of these names check the same.
+//! Checks the permissions for certificates, like Kubernetes' certificate admission plug-ins. A request records its
+//! sender. Approving a request, signing it, and publishing a trust bundle each need their own permission.
 
 use serde_json::{Value, json};
 
@@ -12,7 +12,7 @@ use crate::resource::rbac::{Access, Policy};
 /// The conditions that an approver sets. The third one, `Failed`, is set by the signer.
 const DECISIONS: [&str; 2] = ["Approved", "Denied"];
 
-/// Writes the sender into a new certificate request, and checks who may publish a trust bundle.
+/// Records the sender in a new certificate request, and checks the permission to publish a trust bundle.
 pub(super) fn admit(job: &Job<'_>, object: &mut Value) -> Result<(), Status> {
     match job.kind.kind {
         "CertificateSigningRequest" => {
@@ -25,7 +25,7 @@ pub(super) fn admit(job: &Job<'_>, object: &mut Value) -> Result<(), Status> {
             Ok(())
         }
         "ClusterTrustBundle" => attests(job, object),
-        // Signers trust what it says about the pod.
+        // Signers trust the request's statements about the pod.
         "PodCertificateRequest" if job.limited_user().is_some() => {
             let name = object["metadata"]["name"].as_str().unwrap_or_default();
             let why = "only a pod's node and administrators may ask for the pod's certificate";
@@ -35,7 +35,7 @@ pub(super) fn admit(job: &Job<'_>, object: &mut Value) -> Result<(), Status> {
     }
 }
 
-/// Only users with a right to a signer may say which authorities to trust for it.
+/// Checks that the user may attest for the signer of a trust bundle.
 pub(super) fn attests(job: &Job<'_>, bundle: &Value) -> Result<(), Status> {
     match filled_text(&bundle["spec"]["signerName"]) {
         Some(signer) if job.kind.kind == "ClusterTrustBundle" => {
@@ -60,7 +60,7 @@ pub(super) fn signs(job: &Job<'_>, stored: &Value, object: &mut Value) -> Result
     }
     let (before, now) = (&stored["status"], &mut object["status"]);
     if chain == "certificate" {
-        decides_nothing(before, now);
+        keep_decisions(before, now);
         keeps(job, &before["conditions"], &now["conditions"], &["Failed"])?;
     }
     // An issued certificate never changes.
@@ -70,8 +70,8 @@ pub(super) fn signs(job: &Job<'_>, stored: &Value, object: &mut Value) -> Result
     Ok(())
 }
 
-/// Takes people's decisions from the stored status, and all else from the signer's.
-fn decides_nothing(before: &Value, now: &mut Value) {
+/// Keeps the stored `Approved` and `Denied` conditions, and takes all other conditions from the signer's status.
+fn keep_decisions(before: &Value, now: &mut Value) {
     let is_decision = |one: &&Value| DECISIONS.iter().any(|kind| one["type"] == *kind);
     let all = |status: &Value| status["conditions"].as_array().cloned().unwrap_or_default();
     let (before, after) = (all(before), all(now));
@@ -85,7 +85,7 @@ fn decides_nothing(before: &Value, now: &mut Value) {
     }
 }
 
-/// What was decided cannot be taken back.
+/// Rejects a change that removes a condition of one of these types.
 pub(super) fn keeps(
     job: &Job<'_>,
     before: &Value,
@@ -104,7 +104,7 @@ pub(super) fn keeps(
     Ok(())
 }
 
-/// The right to do something in the name of a signer: one for itself, or one for all of its domain.
+/// Checks that the user may use `verb` on this signer, or on all signers of its domain.
 pub(super) fn may(job: &Job<'_>, name: &str, verb: &str, signer: &str) -> Result<(), Status> {
     let Some(user) = job.limited_user() else {
         return Ok(());

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-/// What happens to an object. It is null after its deletion, and what was before is null for a new one.
+/// A change of an object. `object` is null for a deletion, and `before` is null for a creation.
 #[derive(Clone, Copy)]
 pub(super) struct Change<'a> {
     pub operation: &'static str,

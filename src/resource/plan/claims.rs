@@ -1,4 +1,4 @@
-//! What a PersistentVolumeClaim gets from its StorageClass when it is written: Kubernetes' admission plug-ins
+//! Applies a PersistentVolumeClaim's StorageClass when the claim is written, like Kubernetes' admission plug-ins
 //! `DefaultStorageClass` and `PersistentVolumeClaimResize`.
 
 use k8s_openapi::api::storage::v1::StorageClass;
@@ -11,7 +11,7 @@ use super::Job;
 
 const STORAGE_CLASSES: &str = "storageclasses.storage.k8s.io/";
 
-/// Gives a new claim that names no class the default one. "" means that it wants none.
+/// Sets the default class on a new claim that names no class. The class "" means that the claim wants none.
 pub(super) fn choose_class(job: &Job<'_>, object: &mut Value) {
     if job.kind.kind != "PersistentVolumeClaim" || !object["spec"]["storageClassName"].is_null() {
         return;
@@ -24,7 +24,7 @@ pub(super) fn choose_class(job: &Job<'_>, object: &mut Value) {
     }
 }
 
-/// Refuses that a claim grows if its class does not allow it.
+/// Rejects a larger size for a claim if its class does not allow expansion.
 pub(super) fn may_grow(job: &Job<'_>, new: &Value, current: &Value, causes: &mut Causes) {
     let asked = |claim: &Value| claim["spec"]["resources"]["requests"]["storage"].clone();
     if job.kind.kind != "PersistentVolumeClaim" || asked(new) == asked(current) {

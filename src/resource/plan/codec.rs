@@ -28,7 +28,8 @@ pub fn encode(object: &Value) -> Bytes {
     Bytes::from(out)
 }
 
-/// Writes `<opening>members without one}`; a comma as the opening is left out if there are no members.
+/// Writes `opening`, all members but `except`, and the closing brace. If `opening` is a comma and there are no members,
+/// it is left out.
 fn put_members(out: &mut Vec<u8>, members: &Map<String, Value>, except: &str, opening: u8) {
     let mut separator = opening;
     for (name, value) in members.iter().filter(|(name, _)| *name != except) {

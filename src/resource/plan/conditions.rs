@@ -12,7 +12,7 @@ pub(super) fn set_condition(status: &mut Value, condition: Value) {
     status["conditions"] = conditions.into();
 }
 
-/// Notes on a pod that it is evicted, and does not end by its own fault.
+/// Sets the condition that shows that a pod was evicted, and did not fail by itself.
 pub(super) fn mark_evicted(pod: &mut Value, stamp: jiff::Timestamp) {
     let condition = json!({
         "type": "DisruptionTarget",

@@ -9,8 +9,8 @@ use crate::resource::kinds::registry::AnyKind;
 use crate::resource::request::{Request, Status};
 use crate::store::View;
 
-/// The kind of a component's request that names no version: that in which the object is stored. Components change only metadata,
-/// and need no conversion for it.
+/// For an internal request that names no version, returns the kind in the version in which the object is stored.
+/// Kagero's components change only metadata, so they need no conversion.
 pub(super) fn as_stored(view: &View, request: &Request, kind: AnyKind) -> AnyKind {
     let AnyKind::Custom(resource) = kind else {
         return kind;
@@ -26,7 +26,7 @@ pub(super) fn as_stored(view: &View, request: &Request, kind: AnyKind) -> AnyKin
     })
 }
 
-/// A stored object as clients of the request's version see it.
+/// Converts a stored object to the request's version.
 pub(super) fn shown(
     job: &Job<'_>,
     resource: &Resource,
@@ -53,7 +53,7 @@ pub(super) fn to_store(job: &Job<'_>, object: &Value, value: &Bytes) -> Result<B
     Ok(codec::encode(&stored))
 }
 
-/// An object in another version of its custom resource.
+/// Converts an object to another version of its custom resource.
 pub(super) fn convert(
     job: &Job<'_>,
     mut object: Value,

@@ -116,16 +116,17 @@ fn complete(
     Ok(kept)
 }
 
-/// Sets the initial values of a new object. Its status has zeros until somebody writes it, as Kubernetes' Go types do.
+/// Sets the initial values of a new object. Its status has zero values until it is first written, as in Kubernetes' Go
+/// types.
 pub(super) fn prepare(job: &Job<'_>, object: &mut Value) {
     (job.kind.rules.prepare)(object);
-    // What the control plane makes itself has the status that it needs.
+    // Objects that the control plane creates keep the status that it gave them.
     if object["status"].is_null() || !job.request.is_own() {
         complete_status(job, object);
     }
 }
 
-/// Adds what a status always has in Kubernetes, where it is missing.
+/// Adds the missing status fields that Kubernetes always returns.
 pub(super) fn complete_status(job: &Job<'_>, object: &mut Value) {
     let ty = schema::root(&job.kind.api_version(), job.kind.kind);
     let Some(ty) = ty.and_then(|ty| ty.field("status")?.shape.object()) else {
@@ -142,7 +143,7 @@ pub(super) fn complete_status(job: &Job<'_>, object: &mut Value) {
     }
 }
 
-/// Adds what follows from other objects and from who sends the request.
+/// Adds the fields that depend on other objects or on the request's sender.
 fn fill_in(job: &Job<'_>, object: &mut Value, stamp: &mut Stamp<'_>) -> Result<(), Status> {
     default_ingress_class(job, object);
     account::give(job, object, stamp);
@@ -152,7 +153,7 @@ fn fill_in(job: &Job<'_>, object: &mut Value, stamp: &mut Stamp<'_>) -> Result<(
     certificates::admit(job, object)
 }
 
-/// Lets webhooks change the object. What they add gets its defaults, too.
+/// Lets webhooks change the object, and applies defaults to the fields that they add.
 fn mutated(job: &Job<'_>, object: Value, stamp: &mut Stamp<'_>) -> Result<Value, Status> {
     const STAMPED: [&str; 5] = [
         "name",
@@ -249,7 +250,7 @@ fn account_as_read(job: &Job<'_>, object: &Value) -> Option<Compare> {
     Some(Compare { key, mod_revision })
 }
 
-/// Checks what depends on other objects.
+/// Runs the checks that depend on other objects.
 fn may_create(job: &Job<'_>, object: &Value, name: &str) -> Result<(), Status> {
     account_exists(job, object, name)?;
     escalation::check(job, object, None)

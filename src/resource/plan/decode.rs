@@ -25,29 +25,29 @@ pub(super) struct Decoded {
     pub managed: Managed,
 }
 
-/// Who shall own the object's fields after the write (`metadata.managedFields`).
+/// The source of `metadata.managedFields` after the write.
 #[derive(Default)]
 pub(super) enum Managed {
-    /// The client said nothing.
+    /// The client did not send the field.
     #[default]
-    Unsaid,
-    /// The client sent this list back, or another one.
+    Absent,
+    /// The client sent this list, either unchanged or modified.
     Sent(Value),
     /// A configuration was applied, with this result.
     Applied(Value),
 }
 
 impl Managed {
-    /// The same for a write of a subresource, where a client cannot name owners.
+    /// The value for a write to a subresource, where a list sent by the client is ignored.
     pub(super) fn of_part(self) -> Self {
         match self {
-            Self::Sent(_) => Self::Unsaid,
+            Self::Sent(_) => Self::Absent,
             other => other,
         }
     }
 }
 
-/// What a body must contain.
+/// The type that a body must have.
 pub(super) struct Wanted<'a> {
     pub api_version: &'a str,
     pub kind: &'a str,
@@ -59,7 +59,8 @@ impl Job<'_> {
         self.decode_as(body, &self.request.options.field_validation)
     }
 
-    /// Decodes an object that a webhook has changed. The client need not know which fields it has made up.
+    /// Decodes an object that a webhook has changed. Unknown fields that the webhook added cause no warning for the
+    /// client.
     pub(super) fn decode_patched(&self, body: &Value) -> Result<Value, Status> {
         Ok(self.decode_as(body, "Ignore")?.object)
     }
@@ -81,8 +82,8 @@ impl Job<'_> {
         Ok(decoded)
     }
 
-    /// Checks a configuration to apply, and returns it as it is. It may have no unknown field, whatever the client says about
-    /// them, because nobody could own that.
+    /// Checks a configuration for server-side apply, and returns it unchanged. Unknown fields are always an error,
+    /// regardless of `fieldValidation`, because no manager could own them.
     pub(super) fn decode_config(&self, body: &Value) -> Result<Value, Status> {
         let api_version = self.kind.api_version();
         let wanted = Wanted {
@@ -152,19 +153,19 @@ impl Job<'_> {
     }
 }
 
-/// A copy of a body that names the wanted kind.
+/// Copies a body, and checks or sets its `apiVersion` and `kind`.
 fn copy(body: &Value, wanted: &Wanted<'_>) -> Result<Value, Status> {
     let mut object = body.clone();
     let Some(members) = object.as_object_mut() else {
         let message = "the object provided is unrecognized: the body must be a JSON object";
         return Err(Status::bad_request(message));
     };
-    said(members, "apiVersion", wanted.api_version, wanted)?;
-    said(members, "kind", wanted.kind, wanted)?;
+    set_or_check(members, "apiVersion", wanted.api_version, wanted)?;
+    set_or_check(members, "kind", wanted.kind, wanted)?;
     Ok(object)
 }
 
-/// Decodes the object of a custom resource. Its metadata has a type, all else the schema of its definition.
+/// Decodes a custom resource's object: the metadata by its built-in type, and the rest by the schema of its definition.
 fn decode_custom(
     body: &Value,
     resource: &custom::Resource,
@@ -186,7 +187,7 @@ fn decode_custom(
     })
 }
 
-/// Messages about unknown fields of a custom resource's object as problems.
+/// Converts the messages about a custom object's unknown fields to problems.
 fn unknown_fields(messages: Vec<String>) -> impl Iterator<Item = Problem> {
     messages.into_iter().map(|message| Problem {
         path: String::new(),
@@ -195,15 +196,15 @@ fn unknown_fields(messages: Vec<String>) -> impl Iterator<Item = Problem> {
     })
 }
 
-/// The owners of fields that a client sent.
+/// The `managedFields` that a client sent.
 fn sent(object: &Value) -> Managed {
     match &object["metadata"]["managedFields"] {
-        Value::Null => Managed::Unsaid,
+        Value::Null => Managed::Absent,
         fields => Managed::Sent(fields.clone()),
     }
 }
 
-/// Brings the metadata of an object without a type into its normal form. Returns what was wrong with it.
+/// Normalizes the metadata of an object that has no built-in type. Returns the problems found.
 pub(in crate::resource) fn normalize_metadata(metadata: &mut Value) -> Vec<Problem> {
     if metadata.is_null() {
         *metadata = json!({});
@@ -244,7 +245,7 @@ pub(super) fn decode(
 }
 
 /// Sets `apiVersion` or `kind` if absent; otherwise checks that it is as expected.
-fn said(
+fn set_or_check(
     members: &mut Map<String, Value>,
     field: &str,
     expected: &str,
@@ -396,7 +397,7 @@ pub(super) fn claimed_revision<'a>(
     Ok(Some(text))
 }
 
-/// The refusal of a configuration that does not fit its type. Kubernetes says the same with the code 500.
+/// The error for a configuration that does not match its type. Kubernetes uses the same message, with the code 500.
 pub(super) fn unfit(job: &Job<'_>, why: &str) -> Status {
     let (namespace, name) = (
         job.namespace().unwrap_or_default(),

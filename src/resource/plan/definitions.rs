@@ -1,5 +1,4 @@
-//! What a write of a CustomResourceDefinition does beside storing it, and what the creation of a custom resource's object
-//! requires.
+//! The extra steps for writing a CustomResourceDefinition, and the checks for creating an object of a custom resource.
 //!
 //! Kubernetes' controllers accept a definition's names some time after it was stored. Here that is part of the write, so its
 //! kind is served from the same revision on.
@@ -32,7 +31,7 @@ pub(super) fn is_open(job: &Job<'_>) -> Result<Option<Compare>, Status> {
     Ok(Some(Compare { key, mod_revision }))
 }
 
-/// Accepts the names of a definition if no other one has them, and notes the version in which objects are stored.
+/// Accepts the names of a definition unless another definition uses them, and records the storage version.
 pub(super) fn establish(job: &Job<'_>, object: &mut Value, now: Timestamp) {
     if job.kind.kind != "CustomResourceDefinition" {
         return;
@@ -76,7 +75,7 @@ pub(super) fn establish(job: &Job<'_>, object: &mut Value, now: Timestamp) {
     status["storedVersions"] = stored.into();
 }
 
-/// Keeps a definition that is deleted until its controller has deleted all objects of its kind.
+/// Adds the finalizer that keeps a deleted definition until its controller has deleted all objects of its kind.
 pub(super) fn keep_until_empty(object: &mut Value, now: Timestamp) {
     if !object["metadata"]["deletionTimestamp"].is_null() {
         return;
@@ -96,7 +95,7 @@ fn condition(name: &str, holds: bool, reason: &str, message: &str) -> Value {
     json!({"type": name, "status": status, "reason": reason, "message": message})
 }
 
-/// Sets a condition, and keeps the time of its last change if it holds as before.
+/// Sets a condition. Its `lastTransitionTime` is kept if its status has not changed.
 fn set(status: &mut Value, mut condition: Value, now: &str) {
     let conditions = status["conditions"].as_array().into_iter().flatten();
     let before = conditions
@@ -117,7 +116,7 @@ fn is_established(status: &Value) -> bool {
     conditions.any(|condition| condition["type"] == "Established" && condition["status"] == "True")
 }
 
-/// The first name that another definition of the group has: a reason and a message.
+/// Finds the first name that another definition of the group already uses. Returns a reason and a message.
 fn conflict(job: &Job<'_>, object: &Value) -> Option<(&'static str, String)> {
     let (group, names) = (&object["spec"]["group"], &object["spec"]["names"]);
     let short = names["shortNames"].as_array().into_iter().flatten();

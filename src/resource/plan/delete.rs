@@ -22,8 +22,8 @@ use super::update::is_held;
 use super::webhooks;
 use crate::store::{Compare, Operation, Revision, Transaction};
 
-/// Maximum number of objects in one delete-collection. Pods of 3 KB are first marked, so each is written once more,
-/// which makes 6 MB. Beyond this the request is refused, so that it never deletes only a part silently.
+/// The maximum number of objects in one delete-collection. Pods are first marked as deleted, so 2,000 pods of 3 KB
+/// cause 6 MB of writes. A larger request is rejected, so that it never silently deletes only a part.
 pub(super) const DELETE_COLLECTION_OBJECTS_MAX: usize = 2_000;
 
 /// Kubernetes never deletes these namespaces.
@@ -118,7 +118,8 @@ pub(super) fn plan_collection(job: &Job<'_>, now: Timestamp) -> Result<Plan, Sta
     };
     check_policy(deletion)?;
     let selector = Selector::parse(job.kind, label_selector, field_selector)?;
-    // One transaction per object: a watch continues after a revision, and would miss the other objects deleted at it.
+    // One transaction per object. A watch resumes after a revision, so it would miss other objects deleted at the same
+    // one.
     let mut transactions = Vec::new();
     let prefix = job
         .kind
@@ -132,7 +133,7 @@ pub(super) fn plan_collection(job: &Job<'_>, now: Timestamp) -> Result<Plan, Sta
         let shown = match job.kind.rules.custom {
             Some(custom) if custom.has_converter() && !field_selector.is_empty() => {
                 match conversion::shown(job, custom, object.clone()) {
-                    // All questions are asked at once.
+                    // Continue, to collect the webhook calls for all objects at once.
                     Err(status) if status.is_unheard() => continue,
                     shown => Some(shown?),
                 }
@@ -225,7 +226,7 @@ fn check_preconditions(
 
 fn removal(job: &Job<'_>, object: &Value, deletion: &Deletion, now: Timestamp) -> Removal {
     let mut marked = object.clone();
-    // Nothing depends on these, and no controller would remove the finalizer.
+    // No objects depend on these kinds, and no controller would remove the finalizer.
     if !matches!(job.kind.kind, "Event" | "IPAddress") {
         set_policy(&mut marked, policy(job, object, deletion));
     }
@@ -311,7 +312,7 @@ fn pod_grace(object: &Value, deletion: &Deletion) -> i64 {
     match wanted.unwrap_or(GRACE_SECONDS_DEFAULT) {
         // As in Kubernetes, a negative period means 1 s.
         ..0 => 1,
-        // Nobody waits this long, and the end must remain a valid date.
+        // The limit keeps the deletion timestamp a valid date.
         seconds => seconds.min(i64::from(i32::MAX)),
     }
 }

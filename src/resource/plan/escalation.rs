@@ -1,5 +1,5 @@
-//! Refuses roles and bindings that grant more than their writer may do (`rbac/escalation.rs`), and Services that take
-//! over connections to other servers.
+//! Prevents privilege escalation. Rejects roles and bindings that grant more than their author may do
+//! (`rbac/escalation.rs`), and Services that would take over connections to other servers.
 
 use std::collections::BTreeSet;
 
@@ -74,8 +74,8 @@ pub(super) fn check(job: &Job<'_>, object: &Value, stored: Option<&Value>) -> Re
     policy.has_all(&user, place, rules).map_err(forbidden)
 }
 
-/// All nodes send what is meant for a Service's `externalIPs` to its pods, also if it is the address of somebody else's server
-/// (CVE-2020-8554). So whoever adds one needs the right to `services/status`, with which he could do the same.
+/// All nodes send traffic for a Service's `externalIPs` to its pods, even if the address belongs to another server
+/// (CVE-2020-8554). So adding such an address needs the permission for `services/status`, which allows the same.
 fn outside_addresses(
     job: &Job<'_>,
     user: &User,
@@ -108,8 +108,8 @@ fn may_divert(job: &Job<'_>, user: &User) -> bool {
 /// A port's number and protocol.
 type Port = (u64, String);
 
-/// A Service of type `LoadBalancer` gets its ports at the nodes' addresses, also those that another Service has there. So
-/// a port of another namespace needs the same right as `externalIPs`.
+/// A Service of type `LoadBalancer` gets its ports on the nodes' addresses, even ports that another Service has there.
+/// So taking a port from another namespace needs the same permission as `externalIPs`.
 fn balanced_ports(
     job: &Job<'_>,
     user: &User,
@@ -177,7 +177,8 @@ fn read<T: serde::de::DeserializeOwned>(value: &Value) -> Result<T, Status> {
     T::deserialize(value).map_err(|error| Status::bad_request(error.to_string()))
 }
 
-/// Whether only owners and finalizers change, by which objects are cleaned up. Labels count: roles are aggregated by them.
+/// Whether only owner references and finalizers change, as during garbage collection. Labels must not change, because
+/// roles are aggregated by label.
 fn is_housekeeping(object: &Value, stored: &Value) -> bool {
     let rest = |object: &Value| {
         let mut rest = object.clone();

@@ -19,19 +19,19 @@ pub(super) fn plan(job: &Job<'_>, body: &Value, stamp: &Stamp<'_>) -> Result<Pla
     job.match_path(&mut decoded.object)?;
     decoded.object = posted(job, decoded.object)?;
     let (deletion, dry_run) = Deletion::from_options(&decoded.object["deleteOptions"]);
-    let paid = pay(job, &job.load()?.object, stamp)?;
+    let budget_update = take_from_budget(job, &job.load()?.object, stamp)?;
     let mut plan = delete::plan(job, &deletion, stamp.now)?;
     if dry_run {
         plan.transactions.clear();
     }
-    // In one transaction with the deletion, so that of two evictions at once only one can use the budget.
-    join(&mut plan.transactions, paid);
+    // The budget is updated in the deletion's transaction, so that two concurrent evictions cannot both use it.
+    join(&mut plan.transactions, budget_update);
     created(&mut plan);
     Ok(plan)
 }
 
 /// Takes one disruption from the pod's budget, if it has one. Pods that do not run, or are already being deleted, need none.
-fn pay(
+fn take_from_budget(
     job: &Job<'_>,
     pod: &Value,
     stamp: &Stamp<'_>,

@@ -7,7 +7,7 @@ use super::super::schema::json::remove;
 use super::Job;
 use super::decode::Managed;
 
-/// Notes in an updated object who owns its fields now. Only objects to which a configuration was applied have owners.
+/// Updates the field owners of a changed object. Only objects that were written with server-side apply have owners.
 pub(super) fn note(
     job: &Job<'_>,
     object: &mut Value,
@@ -42,7 +42,7 @@ pub(super) fn note(
     set_owners(object, managers.to_json());
 }
 
-/// Writes who owns the fields of an object. Without owners it has no list, as after an update.
+/// Sets `metadata.managedFields`. An empty list is removed, as after an update.
 pub(super) fn set_owners(object: &mut Value, owners: Value) {
     if owners.as_array().is_none_or(Vec::is_empty) {
         remove(&mut object["metadata"], "managedFields");

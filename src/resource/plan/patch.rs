@@ -27,7 +27,7 @@ pub(super) fn plan(
     replace(job, stored, decoded, is_conditional(how, body), stamp)
 }
 
-/// The patched object as a client would have sent it. If it cannot be read, the patch is invalid, and not the request.
+/// Applies the patch and decodes the result. If decoding fails, the error is an invalid patch, not a bad request.
 pub(super) fn decoded(
     job: &Job<'_>,
     stored: &Stored,
@@ -83,7 +83,7 @@ pub(super) fn apply(
     )?)
 }
 
-/// The scale of an object has no fields that several could own.
+/// Rejects server-side apply. A `Scale` has no fields that several managers could own.
 fn expect_served(how: PatchType) -> Result<(), Status> {
     if how == PatchType::Apply {
         return Err(Status::unsupported_media_type(

@@ -1,9 +1,9 @@
-//! Gives each Node that a Kagero process registers a range of addresses for its pods in each of the cluster's families:
-//! `spec.podCIDRs`.
+//! Allocates `spec.podCIDRs` for each Node that a Kagero process registers: one range of pod addresses per IP family of
+//! the cluster.
 //!
-//! No two Nodes get the same one. One record of the store says who has which range, and each plan that gives one
-//! compares that record's revision; so if two plans are made at the same time, one is made again. A deleted Node keeps
-//! its range until no other is free: a node that returns gets the same one again, and packets for dead pods do not
+//! No two Nodes get the same range. One record in the store maps ranges to nodes, and each plan that allocates a range
+//! compares that record's revision. So if two plans are made at the same time, one is made again. A deleted Node keeps
+//! its range until no other is free. That way a node that returns gets the same range, and packets for dead pods do not
 //! reach other pods.
 
 use std::collections::BTreeMap;
@@ -20,23 +20,23 @@ use crate::store::{Compare, Operation};
 
 /// The key of the record. Not an API object.
 const RECORD: &str = "kagero-pod-ranges/";
-/// Of a range for more nodes, the rest is not used. No cluster has so many.
+/// At most 2 to the power of this many node ranges are used. No cluster has more nodes.
 const NODE_BITS_MAX: u32 = 16;
 /// The field with the first range, and the list of all.
 const FIELDS: [&str; 2] = ["podCIDR", "podCIDRs"];
 
-/// What a node says of itself.
+/// The part of a node's contact annotation that is needed here.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Contact {
-    /// Where its ranges come from, with a comma between two; absent from earlier versions, which use none.
+    /// The cluster's pod ranges, separated by a comma. Earlier versions use no ranges and do not send this.
     pod_cidr: Option<String>,
-    /// An address of the range that this node's pods already have. The record does not know it after the loss of a
+    /// An address in the range that this node's pods already use. The record may lack that range after the loss of a
     /// majority or of the whole cluster.
     pod_gateway: Option<IpAddr>,
 }
 
-/// Adds a range to a Node that has none. Returns what its transaction must compare and write besides.
+/// Adds a range to a Node that has none. Returns the comparison and the write to add to its transaction.
 pub(super) fn give(job: &Job<'_>, object: &mut Value) -> Option<(Compare, Operation)> {
     if job.kind.kind != "Node"
         || job.request.user != REGISTRAR
@@ -48,7 +48,7 @@ pub(super) fn give(job: &Job<'_>, object: &mut Value) -> Option<(Compare, Operat
     let contact: Contact = serde_json::from_str(contact).ok()?;
     let all = contact.pod_cidr.as_deref()?.split(',').map(Range::parse);
     let all: Vec<Range> = all.collect::<Option<_>>()?;
-    let count = all.iter().map(room).min()?;
+    let count = all.iter().map(node_capacity).min()?;
     let name = object["metadata"]["name"].as_str()?.to_owned();
 
     let record = job.view.get(RECORD);
@@ -86,18 +86,18 @@ pub(super) fn give(job: &Job<'_>, object: &mut Value) -> Option<(Compare, Operat
     Some((compare, put))
 }
 
-/// The bits behind a node's prefix. It has a /24 with 253 addresses for pods, or a /64 as in Kubernetes.
+/// The number of host bits in a node's range. A node gets a /24 with 253 addresses for pods, or a /64 as in Kubernetes.
 fn node_bits(all: &Range) -> u32 {
     if all.first.is_ipv4() { 8 } else { 64 }
 }
 
-/// For how many nodes a range has room.
-fn room(all: &Range) -> u128 {
+/// The number of node ranges that fit in a range.
+fn node_capacity(all: &Range) -> u128 {
     let bits = all.host_bits.checked_sub(node_bits(all));
     bits.map_or(0, |bits| 1 << bits.min(NODE_BITS_MAX))
 }
 
-/// The node's range that has this number in a larger one.
+/// The node range with this index inside a larger range.
 fn of_node(all: &Range, number: u128) -> Range {
     let host_bits = node_bits(all);
     Range {
@@ -106,13 +106,13 @@ fn of_node(all: &Range, number: u128) -> Range {
     }
 }
 
-/// Keeps a Node's range, whatever a client sends. Returns a warning if that was another one.
+/// Keeps a Node's range, whatever a client sends. Returns a warning if the client sent a different one.
 pub(super) fn keep(object: &mut Value, stored: Option<&Value>) -> Option<String> {
     let [field, _] = FIELDS;
     let sent = filled_text(&object["spec"][field]).map(str::to_owned);
     let before = stored.map_or(&Value::Null, |stored| &stored["spec"]);
     for field in FIELDS {
-        // A Node without a spec stays one.
+        // Do not add an empty spec to a Node that has none.
         if object["spec"].is_object() || !before[field].is_null() {
             carry(&mut object["spec"], before, field);
         }

@@ -1,5 +1,5 @@
-//! Applies admission policies to a write: those that change objects before the mutating webhooks, the others before the
-//! validating ones.
+//! Applies admission policies to a write. Mutating policies run before the mutating webhooks, and validating policies
+//! before the validating webhooks.
 
 use serde_json::{Value, json};
 
@@ -17,9 +17,10 @@ use crate::resource::webhook::policy::{
     self, Binding, Changes, Opinion, Policy, Violation, Write, bindings, policies,
 };
 
-/// Most parameters of one binding.
+/// The maximum number of parameter objects of one binding.
 const PARAMS_MAX: usize = 100;
-/// How many bytes of objects are read to select the parameters of one binding. Each write that the policy concerns reads them.
+/// The maximum number of bytes that are read to select the parameters of one binding. Each write that matches the
+/// policy reads them.
 const SELECTED_BYTES_MAX: usize = 1 << 20;
 
 /// Whether policies have rules for a change.
@@ -46,7 +47,7 @@ pub(super) fn judge(job: &Job<'_>, change: Change<'_>) -> Result<(), Status> {
         authorizer: job.authorizer(),
         steps: &job.steps,
     };
-    // All policies are heard, because each may have something to say in the audit log.
+    // Evaluate all policies, because each may add annotations to the audit log.
     let mut refused = None;
     each(
         job,
@@ -61,7 +62,7 @@ pub(super) fn judge(job: &Job<'_>, change: Change<'_>) -> Result<(), Status> {
                     ..Opinion::default()
                 },
             };
-            if let Some(violation) = tell(job, policy, binding, opinion)
+            if let Some(violation) = apply_actions(job, policy, binding, opinion)
                 && refused.is_none()
             {
                 let (policy, name, why) = (&policy.name, &binding.name, &violation.message);
@@ -76,8 +77,14 @@ pub(super) fn judge(job: &Job<'_>, change: Change<'_>) -> Result<(), Status> {
     refused.map_or(Ok(()), Err)
 }
 
-/// Notes what a policy says, in the ways that its binding wants. Returns why it refuses the write, if it does.
-fn tell(job: &Job<'_>, policy: &Policy, binding: &Binding, opinion: Opinion) -> Option<Violation> {
+/// Applies a policy's result with the binding's actions (deny, warn, audit). Returns the violation that rejects the
+/// write, if any.
+fn apply_actions(
+    job: &Job<'_>,
+    policy: &Policy,
+    binding: &Binding,
+    opinion: Opinion,
+) -> Option<Violation> {
     let mut refused = None;
     let (policy, name) = (&policy.name, &binding.name);
     for (at, violation) in opinion.violations {
@@ -106,7 +113,8 @@ fn tell(job: &Job<'_>, policy: &Policy, binding: &Binding, opinion: Opinion) -> 
     refused.or_else(|| opinion.mistakes.into_iter().next())
 }
 
-/// Lets the policies change an object; with `again`, those that want to see what others have changed after them.
+/// Lets the mutating policies change an object. With `again`, runs only the policies that ask to be reinvoked after
+/// later changes.
 pub(super) fn mutate(
     job: &Job<'_>,
     object: Value,
@@ -169,7 +177,7 @@ pub(super) fn mutate(
 
 type Then<'a> = dyn FnMut(&Policy, &Binding, Result<&Value, Violation>) -> Result<(), Status> + 'a;
 
-/// Does something with each policy, binding and parameter that concern a change.
+/// Calls a function for each policy, binding and parameter that match a change.
 fn each(
     job: &Job<'_>,
     mutating: bool,
@@ -275,7 +283,7 @@ fn selected(
     Ok(selected)
 }
 
-/// The refusal of a write, with the code of its reason.
+/// The error for a rejected write, with the HTTP code that belongs to its reason.
 fn refusal(job: &Job<'_>, change: Change<'_>, reason: &str, why: &str) -> Status {
     let code = match reason {
         "Unauthorized" => 401,

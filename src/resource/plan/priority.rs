@@ -1,4 +1,4 @@
-//! What a pod gets from its PriorityClass when it is created: Kubernetes' admission plug-in `Priority`.
+//! Applies a new pod's PriorityClass, like Kubernetes' admission plug-in `Priority`.
 
 use serde_json::{Value, json};
 
@@ -59,7 +59,7 @@ fn set_priority(job: &Job<'_>, pod: &mut Value) -> Result<(), Status> {
     Ok(())
 }
 
-/// A class by its name. Those of the cluster exist from the start, even before their objects do.
+/// Finds a class by name. The system classes exist from the start, even before their objects are stored.
 fn find(job: &Job<'_>, name: &str) -> Option<Value> {
     let stored = job.view.get(&kind().key(None, name));
     if let Some(class) = stored.and_then(|record| serde_json::from_slice(&record.value).ok()) {
@@ -69,7 +69,7 @@ fn find(job: &Job<'_>, name: &str) -> Option<Value> {
     known.map(|(name, value, _)| json!({"metadata": {"name": name}, "value": value}))
 }
 
-/// The class of pods that name none. If there are several, the lowest counts, as in Kubernetes.
+/// The default class, for pods that name none. If there are several, the lowest is used, as in Kubernetes.
 fn default(job: &Job<'_>) -> Option<Value> {
     let prefix = kind().key_prefix(None);
     let classes = job.view.range(&prefix);

@@ -1,6 +1,7 @@
-//! Limits for the kinds whose objects are read for the requests of others: every write reads all admission webhooks and
-//! policies, discovery reads all definitions of custom resources, each write in a namespace reads its quotas and limits,
-//! and every node compares the NetworkPolicies with all pods.
+//! Limits the number and size of objects that are read while handling other requests.
+//!
+//! Every write reads all admission webhooks and policies. Discovery reads all CustomResourceDefinitions. Each write in
+//! a namespace reads its quotas and LimitRanges. Every node matches the NetworkPolicies against all pods.
 
 use serde_json::Value;
 
@@ -8,26 +9,27 @@ use super::Job;
 use crate::resource::validate::Causes;
 use crate::resource::webhook::{GROUP, REMEMBERED_MAX};
 
-/// Most definitions of custom resources. The providers of all large clouds together have two thousand.
+/// The maximum number of CustomResourceDefinitions. The providers of all large clouds together have two thousand.
 const DEFINITIONS_MAX: usize = 5_000;
-/// The most that all objects of a kind that extends admission may take, in bytes. An operator's take ten thousand. Reading
-/// this much takes a fifth of a second, on a thread that others need.
+/// The maximum total size of the webhook or policy objects of one kind, in bytes. A typical operator's objects take 10
+/// KB. Reading the maximum takes a fifth of a second, on a shared thread.
 const ADMISSION_BYTES_MAX: usize = 4 << 20;
-/// Most ResourceQuotas, and most LimitRanges, of a namespace.
+/// The maximum number of ResourceQuotas in a namespace, and also of LimitRanges.
 const QUOTAS_MAX: usize = 100;
-/// The most that they may take, in bytes. A write in the namespace writes the state of all quotas that count it.
+/// Their maximum total size, in bytes. A write in the namespace rewrites all quotas that count it.
 const QUOTAS_BYTES_MAX: usize = 128 << 10;
-/// Most NetworkPolicies of a namespace.
+/// The maximum number of NetworkPolicies in a namespace.
 const NETWORK_POLICIES_MAX: usize = 2_000;
-/// The most that they may take, in bytes. Each node keeps them decoded, in eight times as much memory, and compares some
-/// ten thousand selectors with all pods whenever a pod comes. No new pod of any namespace has connections before that.
+/// Their maximum total size, in bytes. Each node keeps them decoded, which takes eight times as much memory. For each
+/// new pod it matches tens of thousands of selectors against all pods, and no new pod of any namespace has connections
+/// until that is done.
 const NETWORK_POLICIES_BYTES_MAX: usize = 1 << 20;
-/// Most FlowSchemas, and most priority levels. A request may be compared with all of them.
+/// The maximum number of FlowSchemas, and also of priority levels. A request may be matched against all of them.
 const FLOWS_MAX: usize = 200;
-/// The most that they may take, in bytes. After each change of one, all are read again on the thread of Raft.
+/// Their maximum total size, in bytes. After each change, all are read again on Raft's thread.
 const FLOWS_BYTES_MAX: usize = 256 << 10;
 
-/// The most objects of a kind, and the most bytes that they may take together.
+/// The limits for the job's kind: the number of objects, and their total size in bytes.
 fn limits(job: &Job<'_>) -> Option<(usize, usize)> {
     match job.kind.kind {
         "CustomResourceDefinition" => Some((DEFINITIONS_MAX, usize::MAX)),
@@ -38,7 +40,7 @@ fn limits(job: &Job<'_>) -> Option<(usize, usize)> {
     }
 }
 
-/// Adds an error if an object would be one too many, or make all of its kind too large.
+/// Adds an error if storing the object would exceed the limit on the number or total size of its kind.
 pub(super) fn check(job: &Job<'_>, object: &Value, before: Option<&Value>, causes: &mut Causes) {
     let Some((most, bytes_max)) = limits(job).filter(|_| !job.request.is_own()) else {
         return;

@@ -1,5 +1,6 @@
-//! Protects what the control plane writes into objects that users may write, too: a Node's annotations that describe its
-//! process, and its pods' range; a claim's annotations that say where its data is while it moves.
+//! Protects fields that the control plane owns in objects that users may also write. For a Node, these are the
+//! annotations that describe its process, and its pod range. For a PersistentVolumeClaim, they are the annotations that
+//! locate its data while it moves.
 
 use serde_json::Value;
 
@@ -7,7 +8,7 @@ use super::super::cache::nodes::{CONTACT, INCARNATION, REGISTRAR};
 use super::super::cache::storage::{FORMER_NODE, RECLAIM, RESTORE};
 use super::{Job, pod_range};
 
-/// How the names of the cluster's own controllers begin. Nobody else can have such a name.
+/// The prefix of the user names of Kagero's own controllers. No other user can have such a name.
 const CONTROLLERS: &str = "system:kagero:";
 
 /// Restores such annotations and the range of the stored object, if any, whatever the client sent. Returns a warning for each

@@ -1,5 +1,5 @@
-//! The subresource `resize` of pods: changes the CPU and memory of containers that run, and of the whole pod. The node then changes their limits
-//! (`agent/pod/resize.rs`).
+//! The pod subresource `resize`. It changes the CPU and memory of running containers, and of the whole pod. The node
+//! then applies the new limits (`agent/pod/resize.rs`).
 
 use serde_json::Value;
 
@@ -10,7 +10,7 @@ use super::super::validate::Causes;
 use super::subresource_steps::{body, put_spec};
 use super::{Job, webhooks};
 
-/// The only resources that a running container can get more or less of.
+/// The only resources that can be changed for a running container.
 const CHANGEABLE: [&str; 2] = ["cpu", "memory"];
 
 pub(super) fn plan(job: &Job<'_>, stamp: &Stamp<'_>) -> Result<Plan, Status> {
@@ -37,7 +37,7 @@ pub(super) fn plan(job: &Job<'_>, stamp: &Stamp<'_>) -> Result<Plan, Status> {
     put_spec(job, stored, object, sent, &mut causes, stamp)
 }
 
-/// Gives the stored pod and its containers the resources of the wanted ones.
+/// Copies the requested resources to the stored pod and its containers.
 fn take_all(object: &mut Value, wanted: &Value, causes: &mut Causes) {
     for list in ["initContainers", "containers"] {
         take(object, wanted, list, causes);
@@ -48,7 +48,7 @@ fn take_all(object: &mut Value, wanted: &Value, causes: &mut Causes) {
     }
     let is_empty = |part: &str| old[part].as_object().is_none_or(serde_json::Map::is_empty);
     if is_empty("requests") && is_empty("limits") {
-        // Its containers run in cgroups of their own, not in one of the pod.
+        // Such a pod has no cgroup that its containers share.
         let detail = "a pod that was created without resources of its own cannot get any; resize its containers";
         causes.forbidden("spec.resources", detail);
         return;
@@ -57,8 +57,8 @@ fn take_all(object: &mut Value, wanted: &Value, causes: &mut Causes) {
     object["spec"]["resources"] = new.clone();
 }
 
-/// Gives the stored containers the resources of the wanted ones, which have the same names. All else that the client sent is
-/// left out, as Kubernetes does it.
+/// Copies the resources of the requested containers to the stored containers of the same name. All other changes are
+/// ignored, as in Kubernetes.
 fn take(object: &mut Value, wanted: &Value, list: &str, causes: &mut Causes) {
     let of_wanted = wanted["spec"][list].as_array();
     let of_wanted = of_wanted.map_or(&[][..], Vec::as_slice);
@@ -90,7 +90,7 @@ fn take(object: &mut Value, wanted: &Value, list: &str, causes: &mut Causes) {
     }
 }
 
-/// Only amounts of CPU and memory may change, and none may go.
+/// Checks that only amounts of CPU and memory change, and that none is removed.
 fn check(old: &Value, new: &Value, path: &str, causes: &mut Causes) {
     for part in ["requests", "limits"] {
         let amounts = |resources: &Value| resources[part].as_object().cloned().unwrap_or_default();

@@ -1,5 +1,5 @@
-//! What a pod gets from its RuntimeClass when it is created: Kubernetes' admission plug-in of the same name. Whether its node
-//! has the class's handler, the node finds out.
+//! Applies a new pod's RuntimeClass, like Kubernetes' admission plug-in of the same name. The node checks later whether
+//! it has the class's handler.
 
 use serde_json::{Value, json};
 
@@ -8,7 +8,7 @@ use super::super::request::Status;
 use super::super::schema::json::{filled_text, is_filled, member};
 use super::Job;
 
-/// Gives a new pod the overhead of its class, and sends it to the nodes of the class.
+/// Adds the overhead and the scheduling constraints of its class to a new pod.
 pub(super) fn admit(job: &Job<'_>, pod: &mut Value) -> Result<(), Status> {
     if job.kind.kind != "Pod" {
         return Ok(());

@@ -35,7 +35,7 @@ pub(super) fn body(
     Ok((decoded, conditional.unwrap_or(named)))
 }
 
-/// Stores a pod whose spec a subresource has changed, if nothing is wrong with it. `sent` is what [`body`] has returned.
+/// Validates and stores a pod whose spec was changed through a subresource. `sent` is the result of [`body`].
 pub(super) fn put_spec(
     job: &Job<'_>,
     stored: Stored,
@@ -60,7 +60,8 @@ pub(super) fn put_spec(
     Ok(plan)
 }
 
-/// Refuses what breaks a rule that the stored object keeps. The control plane's own writes are not checked.
+/// Rejects an object whose validation errors differ from those of the stored object. The control plane's own writes are
+/// not checked.
 pub(super) fn refuse_new_faults(
     job: &Job<'_>,
     stored: &Value,
@@ -69,7 +70,8 @@ pub(super) fn refuse_new_faults(
     if job.request.is_own() {
         return Ok(());
     }
-    // A custom resource's rules may compare with the stored object, and tell old faults from new ones themselves.
+    // A custom resource's rules may compare with the stored object, and distinguish old errors from new ones
+    // themselves.
     let before = job.kind.rules.custom.map(|_| stored);
     let faults = |object: &Value| {
         let mut causes = Causes::default();
@@ -97,7 +99,7 @@ pub(super) fn typed(
     decode::decode(body, &wanted, &job.request.options.field_validation)
 }
 
-/// Lets webhooks change and judge an object that is posted to a subresource.
+/// Runs the mutating and validating webhooks on an object that is posted to a subresource.
 pub(super) fn posted(job: &Job<'_>, object: Value) -> Result<Value, Status> {
     let [api_version, kind] = ["apiVersion", "kind"].map(|field| object[field].clone());
     webhooks::admit_part(job, object, &Value::Null, &mut |patched| {
@@ -109,7 +111,7 @@ pub(super) fn posted(job: &Job<'_>, object: Value) -> Result<Value, Status> {
     })
 }
 
-/// The answer to a POST that creates no object of its own.
+/// Sets the reply for a POST that creates no object of its own.
 pub(super) fn created(plan: &mut Plan) {
     let body = json!({"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Success", "code": 201});
     plan.reply.code = 201;

@@ -43,7 +43,7 @@ fn status(job: &Job<'_>, now: Timestamp) -> Result<Plan, Status> {
     let mut object = stored.object.clone();
     carry(&mut object, &decoded.object, "status");
     if object.get("status").is_none() {
-        // Some kinds always have one.
+        // Some kinds always have a status.
         (job.kind.rules.default)(&mut object);
     }
     if !job.request.is_own() {
@@ -57,10 +57,10 @@ fn status(job: &Job<'_>, now: Timestamp) -> Result<Plan, Status> {
         Ok(object)
     })?;
     if job.kind.kind == "Pod" && !job.request.is_own() {
-        // It follows from the spec, whatever a client says.
+        // The QoS class follows from the spec, so a client cannot change it.
         carry(&mut object["status"], &current["status"], "qosClass");
     }
-    // What the control plane writes itself is not noted: it changes often, and has one writer.
+    // The control plane's own status writes do not update field owners: they are frequent, and have one writer.
     if !job.request.is_own() {
         managed_fields::note(job, &mut object, current, decoded.managed.of_part(), now);
     }
@@ -100,7 +100,7 @@ fn approval(job: &Job<'_>, now: Timestamp) -> Result<Plan, Status> {
     Ok(plan)
 }
 
-/// Only adds containers to a running pod, for somebody who searches for a fault in it.
+/// Adds ephemeral containers to a running pod, for debugging. Changes nothing else.
 fn ephemeral_containers(job: &Job<'_>, stamp: &Stamp<'_>) -> Result<Plan, Status> {
     const FIELD: &str = "ephemeralContainers";
     let stored = job.load()?;

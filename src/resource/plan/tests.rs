@@ -154,7 +154,7 @@ fn storage(plural: &str) -> Value {
     }
 }
 
-/// A valid object of a kind on which little acts, if it needs more than a name.
+/// A valid object of a kind that Kagero mostly just stores, if it needs more than a name.
 fn idle_object(plural: &str) -> Option<Value> {
     let class = json!({"name": "r", "exactly": {"deviceClassName": "c"}});
     let claim = json!({"devices": {"requests": [class]}});

@@ -1,11 +1,14 @@
 //! Decides for every field that a client may send whether it is supported, ignored with a warning, or refused.
 //!
-//! A field is one of three things. It is supported: some part of Kagero acts on it. Or it only informs: Kubernetes does
-//! not act on it either. Or it asks for something that Kagero cannot do. In the last case the client gets a warning,
-//! because manifests written for Kubernetes are full of such fields and most pods run well without them. If the pod
-//! would run with less protection than it asks for, it is refused instead. A test compares the table with the schema of
-//! every kind in requests, so a new field or kind must be added here first. Features that only one container runtime
-//! lacks are not in the table, because the runtime is not known yet.
+//! Each field is in one of three groups:
+//!
+//! - Supported: some part of Kagero acts on it.
+//! - Informational: Kubernetes does not act on it either.
+//! - Unsupported: the client gets a warning, because manifests written for Kubernetes are full of such fields and most
+//!   pods run well without them. If the pod would run with less protection than it asks for, it is rejected instead.
+//!
+//! A test compares the table with the schema of every kind in requests, so a new field or kind must be added here
+//! first. Features that only one container runtime lacks are not in the table, because the runtime is not known yet.
 
 mod definitions;
 mod extensions;
@@ -17,7 +20,7 @@ mod workloads;
 
 pub(super) use walk::check;
 
-/// When a field asks for something that is not supported.
+/// The values with which a field asks for an unsupported feature.
 #[derive(Clone, Copy)]
 enum When {
     /// If it has any value: not absent, false or empty.
@@ -31,7 +34,7 @@ enum When {
 /// What happens with fields that are not supported.
 #[derive(Clone, Copy)]
 enum Use {
-    /// Nothing depends on them, in Kubernetes or here; the text says why.
+    /// They are informational, in Kubernetes and here. The text explains why.
     Informs(#[expect(dead_code, reason = "for who reads the table")] &'static str),
     /// They are ignored, and the client is warned.
     Warned(When),
@@ -488,7 +491,7 @@ static OTHERS: &[Fields] = &[
          healthCheckNodePort internalTrafficPolicy ipFamilies ipFamilyPolicy loadBalancerClass ports publishNotReadyAddresses selector \
          sessionAffinity trafficDistribution type",
         &[
-            // With source ranges, nobody is let in at the load balancer's addresses.
+            // With source ranges, the load balancer's addresses accept no connections at all.
             ("loadBalancerIP loadBalancerSourceRanges", Warned(Filled)),
             (
                 "sessionAffinityConfig",

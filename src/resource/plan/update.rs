@@ -1,4 +1,4 @@
-//! PUT requests, and the parts that PATCH shares: they replace an object.
+//! PUT requests, which replace an object, and the steps that PATCH shares with them.
 
 use std::collections::BTreeSet;
 
@@ -37,8 +37,8 @@ pub(super) fn plan(job: &Job<'_>, body: &Value, stamp: &mut Stamp<'_>) -> Result
     replace(job, stored, decoded, conditional, stamp)
 }
 
-/// Who replaces a whole object must have read it, and says so by its revision. Kubernetes asks this of custom resources and of
-/// few other kinds; here only of the former.
+/// Requires a resourceVersion in an update of a custom resource, as proof that the client has read the object.
+/// Kubernetes also requires it for a few built-in kinds; Kagero does not.
 pub(super) fn must_have_read(job: &Job<'_>, conditional: bool) -> Result<(), Status> {
     if conditional || job.kind.rules.custom.is_none() || job.request.is_own() {
         return Ok(());
@@ -95,8 +95,8 @@ pub(super) fn replace(
     (rules.validate_update)(&object, current, &mut causes);
     claims::may_grow(job, &object, current, &mut causes);
     let ignored = unsupported_fields::check(job.kind, &object, Some(current), &mut causes);
-    // What is wrong with the object, a client has stored. That must not keep a node from registering, or a pod from
-    // being cleaned up.
+    // For internal writes, ignore errors in fields that a client has stored. They must not keep a node from
+    // registering, or a pod from being cleaned up.
     if !causes.is_empty() && !job.request.is_own() {
         return Err(Status::invalid(job.kind, job.name()?, &causes));
     }
@@ -114,7 +114,7 @@ pub(super) fn replace(
     managed_fields::note(job, &mut object, current, decoded.managed, stamp.now);
     let mut plan = put_or_remove(job, stored, &object, conditional)?;
     super::join(&mut plan.transactions, given);
-    // A removed object has given everything back.
+    // A removed object has already released its addresses and ports.
     if !is_released(&object) {
         allocated.join(&mut plan.transactions);
         warnings.extend(admitted.join(job, &mut plan.transactions));
@@ -123,7 +123,7 @@ pub(super) fn replace(
     Ok(plan)
 }
 
-/// Restores what a client may not change, and adds defaults. Returns warnings about what he tried to change.
+/// Restores the fields that a client may not change, and adds defaults. Returns warnings about the ignored changes.
 fn carry_all(job: &Job<'_>, object: &mut Value, current: &Value) -> Vec<String> {
     let rules = &job.kind.rules;
     carry_metadata(object, current);
@@ -150,7 +150,8 @@ pub(super) fn put_or_remove(
     Ok(job.remove(stored, reply, conditional))
 }
 
-/// Whether it can go now: it is being deleted, and has neither grace period nor finalizers left (a namespace also has some in its spec).
+/// Whether the object can be removed now: it is being deleted, and has no grace period and no finalizers left. A
+/// namespace also has finalizers in its spec.
 fn is_released(object: &Value) -> bool {
     let metadata = &object["metadata"];
     !metadata["deletionTimestamp"].is_null()
@@ -163,12 +164,12 @@ pub(super) fn is_held(object: &Value) -> bool {
     is_filled(&object["metadata"]["finalizers"]) || is_filled(&object["spec"]["finalizers"])
 }
 
-/// Increases the generation if the spec changed, or what a kind has instead.
+/// Increases the generation if the spec has changed, or the equivalent part of a kind without a spec.
 pub(super) fn count_generation(job: &Job<'_>, object: &mut Value, current: &Value) {
     let changed = if let Some(resource) = job.kind.rules.custom {
         resource.is_new_generation(object, current)
     } else {
-        // Only PodTemplates have a template beside the metadata.
+        // Only PodTemplates have a top-level `template`.
         let changed = |part| object.get(part) != current.get(part);
         job.kind.rules.generation
             && (changed("spec") || changed("template") || is_annotated(job, object, current))
@@ -179,8 +180,8 @@ pub(super) fn count_generation(job: &Job<'_>, object: &mut Value, current: &Valu
     }
 }
 
-/// Whether the annotations of a Deployment changed, which Kubernetes counts like its spec: its ReplicaSets get them, too. The
-/// controller's own note does not count.
+/// Whether the annotations of a Deployment have changed. Kubernetes treats that like a change of the spec, because the
+/// ReplicaSets inherit them. The controller's own annotation is ignored.
 fn is_annotated(job: &Job<'_>, object: &Value, current: &Value) -> bool {
     fn annotations(object: &Value) -> Option<&Map<String, Value>> {
         let annotations = object["metadata"]["annotations"].as_object();

@@ -1,9 +1,9 @@
-//! Admission webhooks at their places in the write path: those that change objects before the rules of their kind are
-//! checked, the others when all else allows the write.
+//! Calls admission webhooks in the write path. Mutating webhooks run before validation. Validating webhooks run last,
+//! when all other checks have passed.
 //!
-//! Webhooks see the writes of every client, and those that controllers make for users
-//! (`actors/leader/controllers/writing.rs`). They do not see the program's own bookkeeping, such as the states of pods
-//! and nodes: a webhook that hangs must not make a cluster forget its pods.
+//! Webhooks see the writes of every client, and the writes that controllers make for users
+//! (`actors/leader/controllers/writing.rs`). They do not see Kagero's internal writes, such as the status of pods and
+//! nodes, because a webhook that hangs must not make the cluster lose track of its pods.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -21,9 +21,9 @@ use crate::resource::webhook::matching::Target;
 use crate::resource::webhook::{GROUP, Hook, Task, Verdict, all, conditions, policy};
 use crate::store::View;
 
-/// The message of a write that was planned without the answers that it needs.
-const UNHEARD: &str = "an admission webhook must be asked about this first; try again";
-/// The account of Kubernetes' own controllers. Policies make exceptions for them.
+/// The error message for a write that was planned without the webhook responses that it needs.
+const NOT_CALLED_YET: &str = "an admission webhook must be asked about this first; try again";
+/// The prefix of the service accounts of Kubernetes' own controllers. Policies make exceptions for them.
 const CONTROLLERS: &str = "system:serviceaccount:kube-system:";
 const CONTROLLER_GROUPS: [&str; 3] = [
     "system:serviceaccounts",
@@ -32,18 +32,18 @@ const CONTROLLER_GROUPS: [&str; 3] = [
 ];
 
 impl Status {
-    /// 429: the write needs answers that it does not have. Nothing was written.
+    /// 429: the write needs webhook responses that it does not have yet. Nothing was written.
     pub(super) fn unheard() -> Self {
-        Self::too_many_requests(UNHEARD, 1)
+        Self::too_many_requests(NOT_CALLED_YET, 1)
     }
 
-    /// Whether a write was planned without answers that it needs.
+    /// Whether a write was planned without the webhook responses that it needs.
     pub fn is_unheard(&self) -> bool {
-        self.message == UNHEARD
+        self.message == NOT_CALLED_YET
     }
 }
 
-/// Whether webhooks may have to be asked about a request. They need not be if their selectors say so.
+/// Whether a request may need webhook calls. The webhooks' selectors may still exclude it later.
 pub fn concern(view: &View, request: &Request) -> bool {
     let resource = &request.resource;
     let kind = AnyKind::find(view, &resource.group, &resource.version, &resource.plural);
@@ -69,13 +69,13 @@ pub fn concern(view: &View, request: &Request) -> bool {
         let mut hooks = hooks.iter().flatten();
         hooks.any(|hook| hook.matching.version(&target).is_some())
     };
-    // Policies are applied where a write is planned. Only the controllers must know of them before, because not all that
-    // they write is admitted.
+    // Policies are applied while a write is planned. Only controllers need to know about them in advance, because not
+    // all of their writes go through admission.
     operations(request).iter().any(asks) || request.is_own() && is_judged(view, request, &row)
 }
 
-/// Whether admission policies or the conditions of webhooks have rules for a request. They may take longer than the rest
-/// of its plan.
+/// Whether admission policies or webhook match conditions apply to a request. Evaluating them may take longer than the
+/// rest of the plan.
 pub(super) fn is_judged(view: &View, request: &Request, kind: &Row<'_>) -> bool {
     let target = |operation| Target {
         operation,
@@ -108,7 +108,8 @@ fn operations(request: &Request) -> &'static [&'static str] {
     }
 }
 
-/// Lets the mutating webhooks change an object, one after the other. `settle` makes an object of what a patch has left.
+/// Lets the mutating webhooks change an object, one after the other. `settle` turns the result of a patch into a
+/// normalized object.
 pub(super) fn mutate(
     job: &Job<'_>,
     mut object: Value,
@@ -120,17 +121,19 @@ pub(super) fn mutate(
     if hooks.is_empty() {
         return Ok(object);
     }
-    // What the first change has replaced.
+    // The object as it was before the first change by a webhook.
     let mut judged = None;
     let (mut asked, mut again) = (Vec::new(), BTreeSet::<usize>::new());
-    // Asks one webhook. Returns whether it was asked, and whether it has changed the object.
+    // Calls one webhook. Returns whether it was called, and whether it changed the object.
     let mut pass = |hook: &Hook| {
         let (patch, version) = match job.ask(hook, Change::of(&object, before))? {
-            Asked::Nothing => return Ok((false, false)),
-            Asked::Open => return Err(Status::unheard()),
-            Asked::Said(Verdict::Denied(status), _) => return Err(status),
-            Asked::Said(Verdict::Allowed { patch: None, .. }, _) => return Ok((true, false)),
-            Asked::Said(
+            CallState::Nothing => return Ok((false, false)),
+            CallState::Open => return Err(Status::unheard()),
+            CallState::Responded(Verdict::Denied(status), _) => return Err(status),
+            CallState::Responded(Verdict::Allowed { patch: None, .. }, _) => {
+                return Ok((true, false));
+            }
+            CallState::Responded(
                 Verdict::Allowed {
                     patch: Some(patch), ..
                 },
@@ -170,19 +173,19 @@ pub(super) fn mutate(
     Ok(object)
 }
 
-/// Lets the validating webhooks judge an object that is as it will be stored.
+/// Runs the validating webhooks on an object in its final form.
 pub(super) fn validate(job: &Job<'_>, object: &Value, before: &Value) -> Result<(), Status> {
     judge(job, Task::Validating, Change::of(object, before))
 }
 
-/// Lets all webhooks judge a deletion.
+/// Runs all webhooks on a deletion.
 pub(super) fn may_delete(job: &Job<'_>, object: &Value) -> Result<(), Status> {
     let change = Change::of(&Value::Null, object);
     judge(job, Task::Mutating, change)?;
     judge(job, Task::Validating, change)
 }
 
-/// Lets all webhooks judge that a client is connected to a program. `options` says how.
+/// Runs all webhooks on a CONNECT request, such as `exec`. `options` are the request's options.
 pub(super) fn may_connect(job: &Job<'_>, options: &Value) -> Result<(), Status> {
     let change = Change {
         operation: "CONNECT",
@@ -194,7 +197,7 @@ pub(super) fn may_connect(job: &Job<'_>, options: &Value) -> Result<(), Status> 
     judge(job, Task::Validating, change)
 }
 
-/// Lets webhooks change and judge what is sent to a subresource.
+/// Runs the mutating and validating webhooks on an object that is sent to a subresource.
 pub(super) fn admit_part(
     job: &Job<'_>,
     object: Value,
@@ -206,13 +209,13 @@ pub(super) fn admit_part(
     Ok(object)
 }
 
-/// All questions are asked at once, so that the slowest webhook decides how long it takes.
+/// Runs the webhooks for one task. All calls are made in parallel, so the slowest webhook determines the duration.
 fn judge(job: &Job<'_>, task: Task, change: Change<'_>) -> Result<(), Status> {
     if task == Task::Validating {
         rules::judge(job, change)?;
     }
     for hook in job.hooks(task) {
-        if let Asked::Said(Verdict::Denied(status), _) = job.ask(&hook, change)? {
+        if let CallState::Responded(Verdict::Denied(status), _) = job.ask(&hook, change)? {
             job.open.borrow_mut().clear();
             return Err(status);
         }
@@ -220,14 +223,14 @@ fn judge(job: &Job<'_>, task: Task, change: Change<'_>) -> Result<(), Status> {
     Ok(())
 }
 
-/// What became of a question.
-enum Asked {
-    /// The webhook does not want to be asked.
+/// The state of a webhook call.
+enum CallState {
+    /// The webhook does not match the request.
     Nothing,
-    /// It must be asked first.
+    /// The webhook has not been called yet.
     Open,
-    /// It has answered, or did not in time. It has seen the object in this version.
-    Said(Verdict, String),
+    /// The webhook has responded or timed out. The string is the API version in which it saw the object.
+    Responded(Verdict, String),
 }
 
 impl Job<'_> {
@@ -236,15 +239,15 @@ impl Job<'_> {
         !self.request.is_own() || self.request.options.heard.is_some()
     }
 
-    /// The subresource for rules. What Kubernetes itself writes to definitions of custom resources, it writes to their status:
-    /// rules for the definitions do not keep it from removing the finalizer.
+    /// The subresource that rules are matched against. Internal writes to a CustomResourceDefinition count as writes to
+    /// `status`, as in Kubernetes. So rules for definitions cannot block the removal of the finalizer.
     fn subresource(&self) -> &str {
         let is_own = self.request.is_own() && self.kind.kind == "CustomResourceDefinition";
         let named = self.request.subresource.as_deref();
         named.unwrap_or(if is_own { "status" } else { "" })
     }
 
-    /// What a change wants to do, in the words of rules.
+    /// Describes a change in the terms that rules match on.
     pub(super) fn target<'a>(&'a self, change: Change<'a>) -> Target<'a> {
         Target {
             operation: change.operation,
@@ -262,17 +265,17 @@ impl Job<'_> {
         all(self.view, task)
     }
 
-    fn ask(&self, hook: &Hook, change: Change<'_>) -> Result<Asked, Status> {
+    fn ask(&self, hook: &Hook, change: Change<'_>) -> Result<CallState, Status> {
         let target = self.target(change);
         let Some(version) = hook.matching.version(&target) else {
-            return Ok(Asked::Nothing);
+            return Ok(CallState::Nothing);
         };
         let namespace = self.namespace_of(change)?;
         let labels = namespace.map(|one| &one["metadata"]["labels"]);
         let is_selected = hook.matching.selects_namespace(labels)
             && hook.matching.selects_object([change.object, change.before]);
         if !is_selected {
-            return Ok(Asked::Nothing);
+            return Ok(CallState::Nothing);
         }
         let version = if self.kind.rules.custom.is_some() {
             version
@@ -285,10 +288,10 @@ impl Job<'_> {
         let variables = conditions::variables(&object, &before, &asked, self.authorizer());
         match conditions::hold(&hook.conditions, &variables, &self.steps) {
             Ok(true) => {}
-            Ok(false) => return Ok(Asked::Nothing),
+            Ok(false) => return Ok(CallState::Nothing),
             Err(why) => {
                 let failed = Verdict::failed(hook, &why);
-                return Ok(Asked::Said(failed, version.to_owned()));
+                return Ok(CallState::Responded(failed, version.to_owned()));
             }
         }
         drop(variables);
@@ -302,11 +305,11 @@ impl Job<'_> {
         Ok(self.answer(hook, asked, version))
     }
 
-    /// The answer to a question, if there is one. Else it is noted as open.
-    fn answer(&self, hook: &Hook, mut asked: Value, version: &str) -> Asked {
+    /// The webhook's response, if there is one already. Otherwise the call is recorded as an open question.
+    fn answer(&self, hook: &Hook, mut asked: Value, version: &str) -> CallState {
         let Some(heard) = &self.request.options.heard else {
             self.is_unheard.set(true);
-            return Asked::Open;
+            return CallState::Open;
         };
         let (id, uid) = heard.identify(&hook.id, &asked);
         if let Some(answer) = heard.answer(id) {
@@ -321,7 +324,7 @@ impl Job<'_> {
             if let Verdict::Allowed { warnings, .. } = &verdict {
                 self.said.borrow_mut().extend(warnings.iter().cloned());
             }
-            return Asked::Said(verdict, version.to_owned());
+            return CallState::Responded(verdict, version.to_owned());
         }
         asked["uid"] = uid.into();
         self.open.borrow_mut().push(Question {
@@ -334,7 +337,7 @@ impl Job<'_> {
             }),
             seconds_max: hook.seconds_max,
         });
-        Asked::Open
+        CallState::Open
     }
 
     /// The namespace that a change belongs to, if there is one. A namespace belongs to itself.
@@ -349,7 +352,7 @@ impl Job<'_> {
         self.namespace_object()
     }
 
-    /// An object in this version of its custom resource. All others have one version.
+    /// Converts an object to this version of its custom resource. Built-in kinds are not converted.
     fn seen(&self, object: &Value, version: &str) -> Result<Value, Status> {
         if self.kind.rules.custom.is_none() || object["kind"] != self.kind.kind {
             return Ok(object.clone());
@@ -358,7 +361,8 @@ impl Job<'_> {
         conversion::convert(self, object.clone(), &api_version)
     }
 
-    /// What there is to say of a request beside its objects: the fields of `AdmissionRequest`, and `request` in expressions.
+    /// The attributes of a request, without its objects: the fields of `AdmissionRequest`, and `request` in
+    /// expressions.
     pub(super) fn attributes(&self, change: Change<'_>, version: &str) -> Value {
         let (row, request) = (self.kind, self.request);
         let shown = if change.object.is_null() {
@@ -407,7 +411,7 @@ impl Job<'_> {
         asked
     }
 
-    /// Who sent the request. The controllers have their names of Kubernetes.
+    /// The user who sent the request. Kagero's controllers appear under the names of Kubernetes' controllers.
     fn sender(&self) -> Value {
         let request = self.request;
         match request.user.strip_prefix(OWN_USERS) {

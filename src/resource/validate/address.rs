@@ -12,7 +12,7 @@ const METADATA_SERVICES: [Ipv6Addr; 2] = [
     Ipv6Addr::new(0xfd20, 0xce, 0, 0, 0, 0, 0, 0x254),
 ];
 
-/// Adds an error if the value is no IP address; returns the address otherwise.
+/// Returns the IP address, or adds an error if the value is not one.
 pub(super) fn ip(value: &Value, path: &str, causes: &mut Causes) -> Option<IpAddr> {
     let address = value.as_str().and_then(|text| text.parse().ok());
     if address.is_none() {
@@ -22,8 +22,8 @@ pub(super) fn ip(value: &Value, path: &str, causes: &mut Causes) -> Option<IpAdd
     address
 }
 
-/// Like [`ip`], for addresses to which other users' traffic is sent. With an address that means the node itself, or its
-/// link, a user could reach what only the node may reach, such as the cloud's metadata service.
+/// Like [`ip`], for addresses that receive other users' traffic. Loopback and link-local addresses are rejected,
+/// because with them a user could reach servers that only the node may reach, such as the cloud's metadata service.
 pub(super) fn destination(value: &Value, path: &str, causes: &mut Causes) {
     let Some(address) = ip(value, path, causes) else {
         return;

@@ -9,10 +9,11 @@ use crate::resource::admission::quota::{BY_PLURAL, OF_CLAIMS, OF_PODS, OF_SERVIC
 use crate::resource::request::names;
 use crate::resource::schema::quantity::Quantity;
 
-/// Most limits of a ResourceQuota. Each write that it counts writes all of them again, and what is used of each.
+/// The maximum number of limits in a ResourceQuota. Each write that the quota counts rewrites all limits and their
+/// usage.
 const HARD_MAX: usize = 200;
 const NOT_NEGATIVE: &str = "must be greater than or equal to 0";
-/// The scopes of pods. The first five need no values.
+/// The quota scopes for pods. The first five take no values.
 const SCOPES: [&str; 7] = [
     "BestEffort",
     "NotBestEffort",
@@ -23,7 +24,7 @@ const SCOPES: [&str; 7] = [
     "VolumeAttributesClass",
 ];
 
-/// `LimitRange`.
+/// Validates a `LimitRange`.
 pub(crate) fn limit_range(object: &Value, causes: &mut Causes) {
     let mut kinds = BTreeSet::new();
     let items = object["spec"]["limits"].as_array().into_iter().flatten();
@@ -95,7 +96,7 @@ fn order(item: &Value, path: &str, causes: &mut Causes) {
     }
 }
 
-/// `ResourceQuota`.
+/// Validates a `ResourceQuota`.
 pub(crate) fn quota(object: &Value, causes: &mut Causes) {
     let spec = &object["spec"];
     let hard = spec["hard"].as_object();

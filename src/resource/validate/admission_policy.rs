@@ -10,8 +10,8 @@ use crate::resource::schema::json::{filled_text, is_filled};
 use crate::resource::selector::Labels;
 use crate::resource::webhook::conditions::{self, AUTHORIZER, expression};
 
-/// Most annotations for the audit log of one policy, as in Kubernetes.
-const NOTES_MAX: usize = 20;
+/// The maximum number of audit annotations of one policy, as in Kubernetes.
+const AUDIT_ANNOTATIONS_MAX: usize = 20;
 const REASONS: [&str; 4] = [
     "Forbidden",
     "Invalid",
@@ -42,12 +42,12 @@ pub(crate) fn validating(object: &Value, causes: &mut Causes) {
     notes(object, &variables, causes);
 }
 
-/// What a policy writes to the audit log.
+/// Validates a policy's audit annotations.
 fn notes(object: &Value, variables: &[&str], causes: &mut Causes) {
     let spec = &object["spec"];
     let count = spec["auditAnnotations"].as_array().map_or(0, Vec::len);
-    if count > NOTES_MAX {
-        return causes.too_many("spec.auditAnnotations", count, NOTES_MAX as u64);
+    if count > AUDIT_ANNOTATIONS_MAX {
+        return causes.too_many("spec.auditAnnotations", count, AUDIT_ANNOTATIONS_MAX as u64);
     }
     let policy = object["metadata"]["name"].as_str().unwrap_or("policy");
     let mut seen = Vec::new();
@@ -97,7 +97,7 @@ pub(crate) fn mutating(object: &Value, causes: &mut Causes) {
     }
 }
 
-/// Validates what all policies have. Returns the variables that their expressions may read.
+/// Validates the fields that all policies share. Returns the variables that their expressions may read.
 fn policy(spec: &Value, causes: &mut Causes) -> Vec<&'static str> {
     one_of(spec, "spec", "failurePolicy", &["Fail", "Ignore"], causes);
     let constraints = &spec["matchConstraints"];

@@ -1,4 +1,4 @@
-//! Validates what a pod asks of nodes and of other pods: affinity, topology spread and scheduling gates.
+//! Validates a pod's scheduling constraints: affinity, topology spread and scheduling gates.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +17,7 @@ const PREFERRED: &str = "preferredDuringSchedulingIgnoredDuringExecution";
 /// The `PodSpec` at `path`.
 pub(super) fn check(spec: &Value, path: &str, causes: &mut Causes) {
     let affinity = &spec["affinity"];
-    let asked = asked_of_others(spec);
+    let asked = pod_rule_size(spec);
     if asked > NEIGHBOUR_REQUIREMENTS_MAX {
         let detail = format!(
             "affinity to pods and topology spread may have at most {NEIGHBOUR_REQUIREMENTS_MAX} terms and requirements"
@@ -48,7 +48,7 @@ pub(super) fn check(spec: &Value, path: &str, causes: &mut Causes) {
 }
 
 /// The number of terms about other pods, and of the requirements in their selectors.
-fn asked_of_others(spec: &Value) -> usize {
+fn pod_rule_size(spec: &Value) -> usize {
     let list = |value: &Value| value.as_array().map_or(0, Vec::len);
     let selector = |selector: &Value| {
         let labels = selector["matchLabels"].as_object();

@@ -8,7 +8,7 @@ use crate::resource::schema::json::filled_text;
 use crate::resource::schema::quantity::Quantity;
 use crate::resource::selector::Labels;
 
-/// The longest time over which changes may be counted or held back, seconds.
+/// The maximum period of a scaling policy, and the maximum stabilization window, in seconds.
 const PERIOD_SECONDS_MAX: i64 = 1_800;
 const WINDOW_SECONDS_MAX: i64 = 3_600;
 
@@ -90,7 +90,7 @@ fn check_metric(metric: &Value, path: &str, causes: &mut Causes) {
     }
 }
 
-/// A metric that another API server has.
+/// Validates a metric that another API server provides.
 fn check_outside(source: &Value, field: &str, path: &str, causes: &mut Causes) {
     let metric = &source["metric"]["name"];
     match filled_text(metric) {

@@ -12,14 +12,15 @@ use crate::resource::defaults::batch::{CONTROLLER_UID, JOB_NAME};
 use crate::resource::indexes::Indexes;
 use crate::resource::selector::Labels;
 
-/// Most pods of an Indexed Job at a time, and most failed indexes, as in Kubernetes.
+/// The maximum parallelism of an Indexed Job, and the maximum number of failed indexes, as in Kubernetes.
 const INDEXED_MAX: i64 = 100_000;
-/// Most rules of a failure or success policy, as in Kubernetes.
+/// The maximum number of rules in a failure or success policy, as in Kubernetes.
 const RULES_MAX: usize = 20;
-/// Most exit codes or conditions of a rule, as in Kubernetes.
+/// The maximum number of exit codes or conditions in a rule, as in Kubernetes.
 const CODES_MAX: usize = 255;
 const PATTERNS_MAX: usize = 20;
-/// Longest name of a CronJob, bytes: its Jobs have eleven more, and pods' names end in one that is a label.
+/// The maximum length of a CronJob's name, in bytes. The names of its Jobs are eleven bytes longer and must fit into a
+/// label value.
 const CRON_NAME_BYTES_MAX: usize = 52;
 /// Longest name of an Indexed Job's pod as a host name, bytes (RFC 1123).
 const HOST_NAME_BYTES_MAX: usize = 63;
@@ -43,7 +44,7 @@ pub(crate) fn job(object: &Value, causes: &mut Causes) {
     }
 }
 
-/// Checks a change of a Job. What its present pods were made from must stay.
+/// Checks a change of a Job. The fields from which its existing pods were created must not change.
 pub(crate) fn job_update(new: &Value, current: &Value, causes: &mut Causes) {
     let (new, current) = (&new["spec"], &current["spec"]);
     let mut fixed = vec![
@@ -208,7 +209,7 @@ fn job_spec(spec: &Value, path: &str, matcher: Option<&Labels>, causes: &mut Cau
     one_of(spec, path, "podReplacementPolicy", policies, causes);
 }
 
-/// What only Indexed Jobs may ask for, and what they must say.
+/// Validates the fields that only Indexed Jobs may set, and those that they must set.
 fn indexed(spec: &Value, path: &str, causes: &mut Causes) {
     if !is_indexed(spec) {
         for field in ["backoffLimitPerIndex", "successPolicy"] {
@@ -290,7 +291,7 @@ fn failure_policy(spec: &Value, path: &str, causes: &mut Causes) {
     }
 }
 
-/// The action of one rule, and that it says when it holds.
+/// Validates one rule of a failure policy: its action, and that it has a condition.
 fn failure_rule(spec: &Value, rule: &Value, path: &str, causes: &mut Causes) {
     let actions = ["Count", "FailIndex", "FailJob", "Ignore"];
     if rule["action"].as_str().is_none_or(str::is_empty) {
@@ -500,7 +501,7 @@ mod tests {
     }
 
     #[test]
-    fn a_job_s_template_stays_once_it_may_have_run() {
+    fn a_job_template_is_immutable_once_it_may_have_run() {
         let change = |suspended: bool| {
             let current = valid(json!({ "suspend": suspended }));
             let mut new = current.clone();
@@ -518,7 +519,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cron_job_needs_a_schedule_that_means_something() {
+    fn a_cron_job_needs_a_valid_schedule() {
         for (more, expected) in [
             (json!({}), ""),
             (json!({"schedule": ""}), "spec.schedule: Required value"),

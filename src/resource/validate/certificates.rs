@@ -1,4 +1,4 @@
-//! Validates requests for certificates, and bundles of those to trust. What is in a request, its signer finds out.
+//! Validates certificate requests and trust bundles. The signer checks the contents of a request.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +11,7 @@ use crate::resource::kinds::certificates::CLIENT_SIGNER;
 use crate::resource::request::names;
 use crate::resource::schema::json::filled_text;
 
-/// The shortest life that may be asked for, as in Kubernetes.
+/// The shortest lifetime that may be requested, as in Kubernetes.
 const SECONDS_MIN: i64 = 600;
 
 /// `certificates.k8s.io/v1 CertificateSigningRequest`.
@@ -104,7 +104,8 @@ fn conditions(conditions: &Value, causes: &mut Causes) {
     }
 }
 
-/// Kubernetes' other signers make certificates for its own components.
+/// Warns about a request to one of Kubernetes' other signers, which Kagero lacks. They are for Kubernetes' own
+/// components.
 pub(crate) fn signer_is_missing(object: &Value, before: Option<&Value>) -> Vec<String> {
     let signer = object["spec"]["signerName"].as_str().unwrap_or_default();
     let is_missing = signer.starts_with("kubernetes.io/") && signer != CLIENT_SIGNER;
@@ -180,9 +181,10 @@ pub(crate) fn blocks(pem: &str, label: &str) -> Result<Vec<Vec<u8>>, String> {
     Ok(found)
 }
 
-/// Whether it looks like a certificate that may sign others. Whoever trusts it parses it whole.
+/// Whether the data looks like a CA certificate. This is a rough check; the programs that trust it parse it fully.
 fn is_authority(der: &[u8]) -> bool {
-    /// `basicConstraints`, with the text of its value: a sequence that begins with `true`.
+    /// The object identifier of `basicConstraints`. In a CA certificate its value is a sequence that starts with
+    /// `true`.
     const CONSTRAINTS: [u8; 5] = [0x06, 0x03, 0x55, 0x1d, 0x13];
     const TRUE: [u8; 3] = [0x01, 0x01, 0xff];
     let is_sequence = der.first() == Some(&0x30);
@@ -193,7 +195,7 @@ fn is_authority(der: &[u8]) -> bool {
         return false;
     };
     let value = &der[at + CONSTRAINTS.len()..];
-    // It may be critical, which comes before the value.
+    // Skip the optional `critical` flag, which comes before the value.
     let value = value.strip_prefix(&TRUE).unwrap_or(value);
     matches!(value, [0x04, _, 0x30, _, rest @ ..] if rest.starts_with(&TRUE))
 }

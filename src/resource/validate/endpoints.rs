@@ -11,9 +11,9 @@ use crate::resource::request::names;
 use crate::resource::schema::json::{filled_text, is_filled};
 
 const PROTOCOLS: [&str; 3] = ["SCTP", "TCP", "UDP"];
-/// Most endpoints of a slice, as in Kubernetes.
+/// The maximum number of endpoints in a slice, as in Kubernetes.
 const ENDPOINTS_MAX: usize = 1_000;
-/// Most ports of a slice, and most addresses of an endpoint, as in Kubernetes.
+/// The maximum number of ports in a slice, and of addresses in an endpoint, as in Kubernetes.
 const PARTS_MAX: usize = 100;
 
 /// `v1 Endpoints`.

@@ -1,4 +1,4 @@
-//! Validates Events. Those of the core group may say nearly anything, for old clients; `events.k8s.io` is strict.
+//! Validates Events. The core group accepts almost anything, for old clients; `events.k8s.io` is strict.
 
 use serde_json::{Value, json};
 
@@ -6,15 +6,15 @@ use super::{Causes, complain, kept};
 use crate::resource::request::names;
 use crate::resource::schema::json::filled_text;
 
-/// Most bytes of the texts that `events.k8s.io` bounds.
+/// The size limits for text fields in `events.k8s.io`, in bytes.
 const BYTES_MAX: [(&str, usize); 4] = [
     ("reportingInstance", 128),
     ("action", 128),
     ("reason", 128),
     ("message", 1_024),
 ];
-/// What an Event says for ever. Only its series, its labels and annotations change.
-const SAID: [&str; 13] = [
+/// The immutable fields of an Event. Only its series, labels and annotations may change.
+const IMMUTABLE: [&str; 13] = [
     "involvedObject",
     "reason",
     "message",
@@ -88,7 +88,7 @@ pub(crate) fn new(object: &Value, causes: &mut Causes) {
 
 /// A change of an Event by a client of `events.k8s.io`.
 pub(crate) fn change(new: &Value, current: &Value, causes: &mut Causes) {
-    kept::immutable(new, current, &SAID, causes);
+    kept::immutable(new, current, &IMMUTABLE, causes);
     if new["series"] != current["series"] {
         series(&new["series"], causes);
     }
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn the_newer_group_wants_all_that_readers_need() {
+    fn the_newer_group_requires_its_fields() {
         let sound = json!({
             "metadata": {"namespace": "a"}, "involvedObject": {"namespace": "a"}, "eventTime": "2026-01-01T00:00:00.000000Z",
             "reportingComponent": "example.com/x", "reportingInstance": "x-1", "action": "Do", "reason": "Test", "type": "Normal",

@@ -19,7 +19,7 @@ pub(crate) fn api_service(object: &Value, causes: &mut Causes) {
         let detail = format!("must be `spec.version+\".\"+spec.group`: {wanted:?}");
         causes.invalid("metadata.name", &object["metadata"]["name"], &detail);
     }
-    // Only the oldest resources have no group.
+    // Only the core API, version `v1`, has no group.
     if text("group").is_empty() && text("version") != "v1" {
         causes.required("spec.group", "");
     } else if !text("group").is_empty() {
@@ -41,7 +41,7 @@ pub(crate) fn api_service(object: &Value, causes: &mut Causes) {
     let trusts_anybody = spec["insecureSkipTLSVerify"] == true;
     let service = &spec["service"];
     if service.is_null() {
-        // Kubernetes marks what it has itself by such objects.
+        // In Kubernetes, an APIService without a Service stands for a built-in API.
         let detail = "an APIService without a Service may not have it";
         if has_authority {
             causes.invalid("spec.caBundle", &json!("…"), detail);
@@ -68,7 +68,7 @@ pub(crate) fn api_service(object: &Value, causes: &mut Causes) {
     }
 }
 
-/// Tells who wants to replace an API of Kagero's own that it stays, as metrics-server would.
+/// Warns that an APIService cannot replace an API that Kagero serves itself. metrics-server tries to do that.
 pub(crate) fn warnings(object: &Value, _: Option<&Value>) -> Vec<String> {
     let group = object["spec"]["group"].as_str().unwrap_or_default();
     if object["spec"]["service"].is_null() || !is_built_in(group) {
@@ -84,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_an_apiservice_must_say() {
+    fn an_apiservice_has_required_fields() {
         let found = |spec: Value| {
             let mut causes = Causes::default();
             api_service(

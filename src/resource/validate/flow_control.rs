@@ -9,7 +9,7 @@ use super::{Causes, kept};
 use crate::resource::schema::json::is_filled;
 
 const NUMBER_MAX: i64 = i32::MAX as i64;
-/// The most queues of a level, as in Kubernetes.
+/// The maximum number of queues of a priority level, as in Kubernetes.
 const QUEUES_MAX: i64 = 10_000_000;
 /// The bits of a flow's hash from which its queues are chosen, as in Kubernetes.
 const HAND_BITS_MAX: f64 = 60.0;
@@ -105,7 +105,8 @@ pub(crate) fn level(object: &Value, causes: &mut Causes) {
     }
 }
 
-/// `field` has one of these values, and the object has the member that belongs to that value ("" for none) and no other.
+/// Validates a union. `field` must have one of the values in `members`, and the object must have only the member that
+/// belongs to that value ("" for none).
 fn choice(object: &Value, path: &str, field: &str, members: &[(&str, &str)], causes: &mut Causes) {
     let values: Vec<_> = members.iter().map(|(value, _)| *value).collect();
     one_of(object, path, field, &values, causes);

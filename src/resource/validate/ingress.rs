@@ -1,4 +1,4 @@
-//! Validates Ingresses and IngressClasses, and tells which annotations of an Ingress are ignored.
+//! Validates Ingresses and IngressClasses, and warns about annotations of an Ingress that are ignored.
 
 use serde_json::{Value, json};
 
@@ -6,7 +6,8 @@ use super::{Causes, complain};
 use crate::resource::request::names;
 use crate::resource::schema::json::filled_text;
 
-/// Annotations of ingress-nginx that Kagero serves, without [`NGINX`]. `actors/ingress/annotations.rs` says what they do.
+/// The annotations of ingress-nginx that Kagero supports, without the prefix [`NGINX`]. They are implemented in
+/// `actors/ingress/annotations.rs`.
 pub const NGINX_SERVED: [&str; 18] = [
     "allowlist-source-range",
     "auth-realm",
@@ -27,8 +28,8 @@ pub const NGINX_SERVED: [&str; 18] = [
     "use-regex",
     "whitelist-source-range",
 ];
-/// Annotations of ingress-nginx that keep people out, with the value that lets everybody in. An Ingress with another
-/// value answers 503 instead of being open to everybody.
+/// Unsupported annotations of ingress-nginx that restrict access, each with the value that turns the restriction off.
+/// An Ingress with any other value responds with 503 instead of being open to all clients.
 const NGINX_GUARDS: [(&str, &str); 3] = [
     ("auth-tls-secret", ""),
     ("auth-tls-verify-client", "off"),
@@ -37,7 +38,7 @@ const NGINX_GUARDS: [(&str, &str); 3] = [
 /// The prefix of ingress-nginx' annotations.
 pub const NGINX: &str = "nginx.ingress.kubernetes.io/";
 /// Prefixes of other controllers' annotations. Kagero ignores these.
-const STRANGERS: [&str; 8] = [
+const OTHER_CONTROLLERS: [&str; 8] = [
     "alb.ingress.kubernetes.io/",
     "haproxy-ingress.github.io/",
     "haproxy.org/",
@@ -47,14 +48,15 @@ const STRANGERS: [&str; 8] = [
     "traefik.ingress.kubernetes.io/",
     "cert-manager.io/",
 ];
-/// The old way to name a class.
+/// The deprecated annotation that names a class.
 pub(crate) const CLASS_ANNOTATION: &str = "kubernetes.io/ingress.class";
 
-/// Most hosts in all items of `tls` together. Every node looks up each of them again whenever an endpoint changes.
-const CERTIFIED_MAX: usize = 2_048;
+/// The maximum number of hosts in all items of `tls` together. Every node looks up all of them whenever an endpoint
+/// changes.
+const TLS_HOSTS_MAX: usize = 2_048;
 /// Longest name of a controller, bytes.
 const CONTROLLER_BYTES_MAX: usize = 250;
-/// What paths must not contain, and how they must not end, unless their type is `ImplementationSpecific`.
+/// Substrings and suffixes that a path must not have, unless its type is `ImplementationSpecific`.
 const BAD_IN_PATH: [&str; 5] = ["//", "/./", "/../", "%2f", "%2F"];
 const BAD_AT_END: [&str; 2] = ["/..", "/."];
 const WILDCARD: &str = "a wildcard DNS-1123 subdomain must start with '*.', followed by a valid DNS subdomain, which \
@@ -96,9 +98,9 @@ pub fn ingress(object: &Value, causes: &mut Causes) {
         hosts => hosts,
     };
     let certified: usize = items(&spec["tls"]).iter().map(own).sum();
-    if certified > CERTIFIED_MAX {
+    if certified > TLS_HOSTS_MAX {
         let detail = format!(
-            "may stand for at most {CERTIFIED_MAX} hosts; an item without `hosts` stands for those of all rules"
+            "may stand for at most {TLS_HOSTS_MAX} hosts; an item without `hosts` stands for those of all rules"
         );
         causes.invalid("spec.tls", &json!(certified), &detail);
     }
@@ -118,7 +120,7 @@ pub fn ingress(object: &Value, causes: &mut Causes) {
     }
 }
 
-/// A new Ingress names its class only once. Older objects may do it twice.
+/// A new Ingress may name its class in the field or in the annotation, not in both. Existing objects may have both.
 pub(crate) fn new_ingress(object: &Value, causes: &mut Causes) {
     let old = &object["metadata"]["annotations"][CLASS_ANNOTATION];
     if !old.is_null() && !object["spec"]["ingressClassName"].is_null() {
@@ -284,7 +286,7 @@ pub(crate) fn class_update(new: &Value, current: &Value, causes: &mut Causes) {
     }
 }
 
-/// Whether an annotation of ingress-nginx keeps people out, in a way that Kagero does not serve.
+/// Whether an annotation of ingress-nginx restricts access in a way that Kagero does not support.
 pub fn keeps_out(name: &str, value: &str) -> bool {
     let mut guards = NGINX_GUARDS.iter();
     guards.any(|(guard, open)| *guard == name && *open != value.trim())
@@ -307,7 +309,10 @@ pub(crate) fn warnings(object: &Value, before: Option<&Value>) -> Vec<String> {
                 "not served by Kagero yet; it keeps people out, so this Ingress answers 503 to everybody"
             }
             Some(_) => "not served by Kagero yet; ignored",
-            None if STRANGERS.iter().any(|prefix| key.starts_with(prefix)) => {
+            None if OTHER_CONTROLLERS
+                .iter()
+                .any(|prefix| key.starts_with(prefix)) =>
+            {
                 "not served by Kagero's own Ingress; ignored"
             }
             None => return None,

@@ -1,5 +1,5 @@
-//! Rules for kinds on which little or nothing in Kagero acts: what the schema requires must be there, and what does not
-//! change in Kubernetes does not change here. Programs that act on the objects may check more.
+//! Rules for kinds that Kagero mostly just stores. Fields that the schema requires must be present, and fields that are
+//! immutable in Kubernetes are immutable here. Programs that act on the objects may check more.
 
 use serde_json::Value;
 
@@ -8,7 +8,7 @@ use super::fields::each;
 use crate::resource::schema::json::{filled_text, is_filled};
 use crate::resource::schema::{self, Leaf, Presence, Shape, Type};
 
-/// Adds an error for each field that its type requires and that is absent or empty. The status is not looked at.
+/// Adds an error for each required field that is absent or empty. The status is not checked.
 pub(crate) fn required(object: &Value, causes: &mut Causes) {
     let text = |field: &str| object[field].as_str().unwrap_or_default();
     if let Some(ty) = schema::root(text("apiVersion"), text("kind")) {

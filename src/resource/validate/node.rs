@@ -65,8 +65,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn as_many_taints_as_fit_a_request_are_checked_in_no_time() {
-        // Comparing each with each would take minutes.
+    fn the_largest_list_of_taints_is_checked_quickly() {
+        // Comparing all pairs would take minutes.
         let taint = |n: usize| json!({"key": format!("k{n}"), "effect": "NoSchedule"});
         let mut taints: Vec<Value> = (0..100_000).map(taint).collect();
         taints.push(taints[7].clone());
@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_can_leave_no_room_for_the_control_planes_own_taints() {
+    fn the_control_planes_own_taints_do_not_count_against_the_limit() {
         let taint = |key: String| json!({"key": key, "effect": "NoExecute"});
         let mut taints: Vec<Value> = (0..TOLERATIONS_MAX)
             .map(|n| taint(format!("k{n}")))

@@ -83,7 +83,7 @@ pub(crate) fn spec(spec: &Value, path: &str, causes: &mut Causes) {
     );
 }
 
-/// Names of kernel settings: parts with dots or slashes between them.
+/// Validates the names of sysctls, whose parts are separated by dots or slashes.
 fn sysctls(security: &Value, path: &str, causes: &mut Causes) {
     let mut seen = BTreeSet::new();
     for (path, sysctl) in each(security, path, "sysctls") {
@@ -107,7 +107,7 @@ fn sysctls(security: &Value, path: &str, causes: &mut Causes) {
     }
 }
 
-/// A scheduler's name may be anything, because it is never looked up.
+/// The fields that hold names, with their rules. `schedulerName` may be anything, because it is never looked up.
 const NAMES: [(&str, names::Rule); 6] = [
     ("nodeName", names::dns_subdomain),
     ("serviceAccountName", names::dns_subdomain),
@@ -176,7 +176,7 @@ fn containers(spec: &Value, path: &str, volumes: &Volumes, causes: &mut Causes) 
     }
 }
 
-/// What an init container can only have if it goes on beside the others.
+/// Fields that an init container may have only if it is a sidecar.
 const ONLY_SIDECARS: [&str; 4] = [
     "lifecycle",
     "livenessProbe",

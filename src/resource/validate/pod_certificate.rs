@@ -9,13 +9,13 @@ use super::{Causes, annotations, at_most, certificates};
 use crate::resource::pod_certificate::carrier::MARK;
 use crate::resource::schema::json::filled_text;
 
-/// The keys that nodes can make.
+/// The key types that nodes can generate.
 const KEY_TYPES: [&str; 3] = ["ECDSAP256", "ECDSAP384", "ED25519"];
-/// The others that Kubernetes has.
+/// The key types that Kubernetes supports but Kagero does not.
 const KEY_TYPES_ABSENT: [&str; 3] = ["ECDSAP521", "RSA3072", "RSA4096"];
 /// The fields that name files.
 const PATHS: [&str; 3] = ["credentialBundlePath", "keyPath", "certificateChainPath"];
-/// Most sources of one pod. Each costs its node a key, and the cluster an object.
+/// The maximum number of sources in one pod. Each needs a key on the node and an object in the cluster.
 const SOURCES_MAX: usize = 32;
 /// An hour, as in Kubernetes.
 const SECONDS_MIN: i64 = 3_600;
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_writes_the_carrier_himself() {
+    fn a_trust_bundle_name_with_the_internal_mark_is_rejected() {
         let found = causes(&json!([{"clusterTrustBundle": {"name": format!("{MARK}{{}}")}}]));
         assert!(found.contains("clusterTrustBundle.name: Invalid value"));
     }

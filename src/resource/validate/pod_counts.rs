@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn each_list_has_its_bound() {
+    fn each_list_has_a_limit() {
         let list = |items: usize| json!(vec![json!({"hostPort": 1}); items]);
         let most = json!({
             "containers": list(CONTAINERS_MAX), "initContainers": list(CONTAINERS_MAX), "volumes": list(VOLUMES_MAX),

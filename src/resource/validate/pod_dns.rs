@@ -6,12 +6,12 @@ use super::fields::each;
 use super::{Causes, address, complain};
 use crate::resource::request::names;
 
-/// The C library reads no more.
+/// The maximum number of name servers. The C library ignores further ones.
 const SERVERS_MAX: usize = 3;
 const SEARCHES_MAX: usize = 32;
 const SEARCH_BYTES_MAX: usize = 2048;
 
-/// Checks both in the `PodSpec` at `path`.
+/// Checks `dnsConfig` and `hostAliases` in the `PodSpec` at `path`.
 pub(super) fn check(spec: &Value, path: &str, causes: &mut Causes) {
     for (path, alias) in each(spec, path, "hostAliases") {
         let text = alias["ip"].as_str().unwrap_or_default();
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn a_policy_without_name_servers_and_what_is_no_address_or_name_are_refused() {
+    fn missing_name_servers_and_invalid_addresses_or_names_are_refused() {
         let fields = |policy: &str, config: Value| {
             let mut causes = Causes::default();
             let spec = json!({"dnsPolicy": policy, "dnsConfig": config});

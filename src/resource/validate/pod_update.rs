@@ -42,7 +42,7 @@ fn with_the_changeable(spec: &Value, old: &Value) -> Value {
         }
     }
     if is_filled(&old["schedulingGates"]) {
-        with_directions(&mut allowed, spec, old);
+        allow_scheduling_changes(&mut allowed, spec, old);
     }
     let grace = "terminationGracePeriodSeconds";
     if old[grace].as_i64().is_some_and(|seconds| seconds < 0) && spec[grace] == 1 {
@@ -57,8 +57,8 @@ fn with_the_changeable(spec: &Value, old: &Value) -> Value {
     allowed
 }
 
-/// Whoever holds a pod back with a gate may remove the gate, and may first say more exactly where the pod shall run.
-fn with_directions(allowed: &mut Value, spec: &Value, old: &Value) {
+/// While a pod has scheduling gates, a client may remove gates, and may narrow down where the pod runs.
+fn allow_scheduling_changes(allowed: &mut Value, spec: &Value, old: &Value) {
     let set = |allowed: &mut Value, field: &str| match (spec.get(field), allowed.as_object_mut()) {
         (Some(value), Some(members)) => drop(members.insert(field.to_owned(), value.clone())),
         (None, Some(members)) => drop(members.remove(field)),
@@ -155,8 +155,8 @@ mod tests {
     }
 
     #[test]
-    fn as_many_tolerations_as_fit_a_request_are_checked_in_no_time() {
-        // Comparing each with each would take minutes.
+    fn the_largest_list_of_tolerations_is_checked_quickly() {
+        // Comparing all pairs would take minutes.
         let toleration = |n: usize| json!({"key": format!("k{n}"), "operator": "Exists"});
         let mut tolerations: Vec<Value> = (0..50_000).map(toleration).collect();
         let current = json!({"spec": {"tolerations": tolerations}});
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn little_may_change() {
+    fn only_few_fields_may_change() {
         let added = json!([{"key": "a", "operator": "Exists", "tolerationSeconds": 3}, {"key": "b", "operator": "Exists"}]);
         let cases: [(&str, Value, &[&str]); 10] = [
             ("nodeName", json!("n1"), &[]),

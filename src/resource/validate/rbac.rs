@@ -46,7 +46,7 @@ pub(crate) fn role(object: &Value, causes: &mut Causes) {
     }
 }
 
-/// Adds the groups that Kubernetes adds to a binding.
+/// Sets the default API groups in a binding, as Kubernetes does.
 pub(crate) fn default_binding(object: &mut Value) {
     if object["roleRef"].is_object() && filled_text(&object["roleRef"]["apiGroup"]).is_none() {
         object["roleRef"]["apiGroup"] = json!(GROUP);
@@ -80,7 +80,7 @@ pub(crate) fn binding(object: &Value, causes: &mut Causes) {
     let subjects = object["subjects"].as_array().into_iter().flatten();
     for (at, subject) in subjects.enumerate() {
         check_subject(subject, &format!("subjects[{at}]"), causes);
-        // In a namespace it is the binding's own, if none is named.
+        // In a RoleBinding, a ServiceAccount without a namespace is in the binding's own namespace.
         if subject["kind"] == "ServiceAccount"
             && object["kind"] != "RoleBinding"
             && filled_text(&subject["namespace"]).is_none()
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn only_in_a_namespace_a_service_account_needs_none() {
+    fn a_service_account_may_omit_its_namespace_only_in_a_role_binding() {
         let of = |kind: &str, namespace: Option<&str>| {
             let account = json!({"kind": "ServiceAccount", "name": "a", "namespace": namespace});
             let role = json!({"kind": "ClusterRole", "name": "reader"});
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn a_binding_gives_one_role_for_ever() {
+    fn the_role_of_a_binding_is_immutable() {
         let current = json!({"roleRef": {"kind": "Role", "name": "a"}});
         let mut causes = Causes::default();
         binding_update(&current, &current, &mut causes);

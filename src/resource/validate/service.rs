@@ -16,11 +16,11 @@ use crate::resource::request::names;
 use crate::resource::schema::json::{filled_text, is_filled};
 
 const PROTOCOLS: [&str; 3] = ["SCTP", "TCP", "UDP"];
-/// Longest affinity of a client to its pod, seconds.
+/// The maximum timeout of session affinity, in seconds.
 const AFFINITY_SECONDS_MAX: i64 = 86_400;
 
-/// Most ports, each at all outside addresses. Every node has a rule for each of them.
-const PLACES_MAX: usize = 1_024;
+/// The maximum number of ports, counted once per external address. Every node has a rule for each of them.
+const BINDINGS_MAX: usize = 1_024;
 
 /// `v1 Service`.
 pub(crate) fn service(object: &Value, causes: &mut Causes) {
@@ -50,14 +50,15 @@ pub(crate) fn service(object: &Value, causes: &mut Causes) {
     let balanced = &object["status"]["loadBalancer"]["ingress"];
     let addresses = 1 + count(&spec["externalIPs"]) + count(balanced);
     let places = addresses * count(&spec["ports"]);
-    if places > PLACES_MAX {
+    if places > BINDINGS_MAX {
         let detail =
-            format!("may have at most {PLACES_MAX} ports, counted at each of its addresses");
+            format!("may have at most {BINDINGS_MAX} ports, counted at each of its addresses");
         causes.invalid("spec.ports", &json!(places), &detail);
     }
 }
 
-/// A change of a Service. An address that was given stays, except if the type changes from or to ExternalName.
+/// Validates a change of a Service. An allocated address cannot change, unless the type changes from or to
+/// ExternalName.
 pub(crate) fn service_update(new: &Value, current: &Value, causes: &mut Causes) {
     let (spec, before) = (&new["spec"], &current["spec"]);
     let is_named = |spec: &Value| spec["type"] == "ExternalName";
@@ -79,7 +80,7 @@ pub(crate) fn service_update(new: &Value, current: &Value, causes: &mut Causes) 
     }
 }
 
-/// The first value of the list stays; a second one may come, and may go if the policy says so.
+/// The first value of the list cannot change. A second one may be added, or removed if the IP family policy allows it.
 fn require_kept(spec: &Value, before: &Value, field: &str, causes: &mut Causes) {
     let list = |spec: &Value| spec[field].as_array().cloned().unwrap_or_default();
     let (now, then) = (list(spec), list(before));
@@ -111,7 +112,7 @@ fn external_name(spec: &Value, causes: &mut Causes) {
         }
     }
     let name = spec["externalName"].as_str().unwrap_or_default();
-    // A dot at the end says that the name is complete.
+    // A trailing dot marks a fully qualified name.
     match name.strip_suffix('.').unwrap_or(name) {
         "" => causes.required("spec.externalName", ""),
         name => complain(causes, "spec.externalName", name, names::dns_subdomain),
@@ -250,7 +251,7 @@ fn policies(spec: &Value, causes: &mut Causes) {
     one_of(spec, "spec", "trafficDistribution", &distributions, causes);
 }
 
-/// What only a Service of type LoadBalancer may have, and its addresses in the status.
+/// Validates the fields that only a Service of type LoadBalancer may have, and its addresses in the status.
 fn balancer(object: &Value, causes: &mut Causes) {
     let spec = &object["spec"];
     if spec["type"] != "LoadBalancer" {
@@ -270,7 +271,7 @@ fn balancer(object: &Value, causes: &mut Causes) {
         complain(causes, "spec.loadBalancerClass", class, names::qualified);
     }
     for (path, range) in each(spec, "spec", "loadBalancerSourceRanges") {
-        // Spaces around a range are allowed, because it was a list in an annotation before.
+        // Spaces around a range are allowed, because this field used to be a list in an annotation.
         let range = range.as_str().unwrap_or_default().trim();
         address::range(range, &path, causes);
     }

@@ -1,4 +1,4 @@
-//! Validates what a pod asks for as a whole (`spec.resources`): its containers may not ask for more.
+//! Validates pod-level resources (`spec.resources`). The pod's containers may not request more than these.
 
 use serde_json::Value;
 

@@ -18,9 +18,9 @@ const ACCESS_MODES: [&str; 4] = [
 ];
 const VOLUME_MODES: [&str; 2] = ["Block", "Filesystem"];
 /// The values of [`FOLLOW`].
-const SAID: [&str; 2] = ["false", "true"];
+const FOLLOW_VALUES: [&str; 2] = ["false", "true"];
 const ONLY_GROWS: &str = "field can not be less than status.capacity";
-/// Fields of a PersistentVolume's spec that do not say where its data is.
+/// The fields of a PersistentVolume's spec that are not a volume source.
 const NOT_A_SOURCE: [&str; 9] = [
     "accessModes",
     "capacity",
@@ -92,7 +92,7 @@ pub(crate) fn volume(object: &Value, causes: &mut Causes) {
     }
 }
 
-/// A change of a PersistentVolume. Where its data is stays as it was.
+/// Validates a change of a PersistentVolume. Its source is immutable.
 pub(crate) fn volume_update(new: &Value, current: &Value, causes: &mut Causes) {
     let (new, current) = (&new["spec"], &current["spec"]);
     if sources(new)
@@ -122,8 +122,12 @@ fn sources(spec: &Value) -> impl Iterator<Item = &str> {
 pub(crate) fn claim(object: &Value, causes: &mut Causes) {
     claim_spec(&object["spec"], "spec", causes);
     let follow = &object["metadata"]["annotations"][FOLLOW];
-    if !follow.is_null() && !SAID.iter().any(|known| follow == known) {
-        causes.not_supported(format!("metadata.annotations[{FOLLOW}]"), follow, &SAID);
+    if !follow.is_null() && !FOLLOW_VALUES.iter().any(|known| follow == known) {
+        causes.not_supported(
+            format!("metadata.annotations[{FOLLOW}]"),
+            follow,
+            &FOLLOW_VALUES,
+        );
     }
 }
 
@@ -139,8 +143,8 @@ pub(crate) fn claim_spec(spec: &Value, path: &str, causes: &mut Causes) {
     }
 }
 
-/// A change of a PersistentVolumeClaim. Only its size may grow, once it has a volume; what Kubernetes' controllers fill
-/// in later may be filled in once.
+/// Validates a change of a PersistentVolumeClaim. Only its size may grow, and only when it is bound. Fields that
+/// Kubernetes' controllers fill in later may be set once.
 pub(crate) fn claim_update(new: &Value, current: &Value, causes: &mut Causes) {
     let is_bound = current["status"]["phase"] == "Bound";
     let (new, current) = (&new["spec"], &current["spec"]);
@@ -180,7 +184,7 @@ pub(crate) fn class(object: &Value, causes: &mut Causes) {
         for (name, value) in object["parameters"].as_object().into_iter().flatten() {
             let known: &[&str] = match name.as_str() {
                 NODE_LOST => &[WAIT, RECREATE_EMPTY],
-                FOLLOW => &SAID,
+                FOLLOW => &FOLLOW_VALUES,
                 SIZE => &[ENFORCED],
                 _ => {
                     causes.not_supported("parameters", &json!(name), &[FOLLOW, NODE_LOST, SIZE]);
@@ -208,7 +212,7 @@ pub(crate) fn class(object: &Value, causes: &mut Causes) {
     }
 }
 
-/// A change of a StorageClass: its volumes were made as it said.
+/// Validates a change of a StorageClass. The settings with which its volumes were created are immutable.
 pub(crate) fn class_update(new: &Value, current: &Value, causes: &mut Causes) {
     for field in [
         "parameters",
@@ -277,7 +281,7 @@ fn size(amounts: &Value, path: &str, causes: &mut Causes) {
 mod tests {
     use super::*;
 
-    fn said(check: impl FnOnce(&mut Causes)) -> String {
+    fn messages(check: impl FnOnce(&mut Causes)) -> String {
         let mut causes = Causes::default();
         check(&mut causes);
         causes.to_string()
@@ -290,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn a_claim_says_how_it_is_used_and_how_large_it_is() {
+    fn a_claim_needs_access_modes_and_a_size() {
         for (more, complaint) in [
             (json!({}), ""),
             (
@@ -314,7 +318,7 @@ mod tests {
                 "spec.resources[storage]: Invalid value: \"0\"",
             ),
         ] {
-            let found = said(|causes| claim(&spec(&more), causes));
+            let found = messages(|causes| claim(&spec(&more), causes));
             assert!(
                 found.starts_with(complaint) && found.is_empty() == complaint.is_empty(),
                 "{found}"
@@ -328,7 +332,7 @@ mod tests {
         bound["status"] = json!({"phase": "Bound"});
         let size = |size: &str| json!({"volumeName": "v", "storageClassName": "c", "resources": {"requests": {"storage": size}}});
         let update =
-            |new: &Value, current: &Value| said(|causes| claim_update(new, current, causes));
+            |new: &Value, current: &Value| messages(|causes| claim_update(new, current, causes));
         assert_eq!(update(&spec(&size("2Gi")), &bound), "");
         assert!(update(&spec(&size("1Mi")), &bound).contains(ONLY_GROWS));
         assert!(
@@ -355,11 +359,11 @@ mod tests {
     }
 
     #[test]
-    fn a_class_of_folders_says_what_happens_when_a_node_is_lost_and_what_a_size_means() {
+    fn the_parameters_of_a_folder_class_are_validated() {
         let class = |parameters: Value| {
             let mut object = json!({"provisioner": LOCAL_PATH, "parameters": parameters, "allowVolumeExpansion": true});
             crate::resource::defaults::storage::class(&mut object);
-            said(|causes| super::class(&object, causes))
+            messages(|causes| super::class(&object, causes))
         };
         assert_eq!(class(json!({NODE_LOST: RECREATE_EMPTY})), "");
         assert!(
@@ -378,7 +382,7 @@ mod tests {
     }
 
     #[test]
-    fn a_volume_has_one_place() {
+    fn a_volume_has_one_source() {
         let volume = |more: Value| {
             let mut spec =
                 json!({"accessModes": ["ReadWriteOnce"], "capacity": {"storage": "1Gi"}});
@@ -405,7 +409,7 @@ mod tests {
                 "spec.nfs.path: Required value",
             ),
         ] {
-            let found = said(|causes| super::volume(&object, causes));
+            let found = messages(|causes| super::volume(&object, causes));
             assert!(
                 found.starts_with(complaint) && found.is_empty() == complaint.is_empty(),
                 "{found}"
@@ -413,9 +417,9 @@ mod tests {
         }
         let moved = volume(json!({"hostPath": {"path": "/b"}}));
         assert!(
-            said(|causes| volume_update(&moved, &host, causes))
+            messages(|causes| volume_update(&moved, &host, causes))
                 .contains("immutable after creation")
         );
-        assert_eq!(said(|causes| volume_update(&host, &host, causes)), "");
+        assert_eq!(messages(|causes| volume_update(&host, &host, causes)), "");
     }
 }

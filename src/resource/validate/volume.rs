@@ -7,7 +7,7 @@ use super::Causes;
 use super::container::no_long_path;
 use super::fields::{each, one_of};
 
-/// Maximum file mode. The decimal number 600 is larger; its author meant 0600.
+/// The maximum file mode. It catches the decimal number 600, where the author meant the octal 0600.
 const MODE_MAX: i64 = 0o777;
 /// Highest user or group id, as in Kubernetes.
 const ID_MAX: i64 = i32::MAX as i64;

@@ -1,4 +1,4 @@
-//! Validates the configurations of admission webhooks, and the parts that others have, too.
+//! Validates admission webhook configurations, including the parts that policies and conversion webhooks share.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +15,7 @@ use crate::resource::selector::Labels;
 use crate::resource::webhook::conditions::{self, AUTHORIZER};
 
 const OPERATIONS: [&str; 5] = ["*", "CONNECT", "CREATE", "DELETE", "UPDATE"];
-/// The longest time for one webhook, as in Kubernetes.
+/// The maximum timeout of a webhook, as in Kubernetes.
 const SECONDS_MAX: i64 = 30;
 
 /// `MutatingWebhookConfiguration` and `ValidatingWebhookConfiguration`.

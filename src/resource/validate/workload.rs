@@ -1,4 +1,4 @@
-//! Validates workloads that run for ever, and the budgets that protect them: selector, template, counts and strategy.
+//! Validates long-running workloads and their PodDisruptionBudgets: selector, template, counts and strategy.
 
 use serde_json::{Value, json};
 
@@ -156,7 +156,7 @@ fn with_claims(spec: &Value) -> Value {
     spec
 }
 
-/// Changes of a StatefulSet: only what does not concern the pods' identity.
+/// Validates a change of a StatefulSet. Fields that affect the identity of its pods are immutable.
 pub(crate) fn stateful_set_update(new: &Value, current: &Value, causes: &mut Causes) {
     const FREE: [&str; 8] = [
         "replicas",
@@ -232,7 +232,7 @@ fn amount(object: &Value, path: &str, field: &str, causes: &mut Causes) -> Optio
     amount
 }
 
-/// Changes of both kinds: the selector must stay, so that their pods still match.
+/// Checks that a workload's selector does not change, so that its pods still match.
 pub(crate) fn selector_is_immutable(new: &Value, current: &Value, causes: &mut Causes) {
     let selector = &new["spec"]["selector"];
     if *selector != current["spec"]["selector"] {
@@ -270,7 +270,7 @@ pub(super) fn selector(spec: &Value, kind: &str, causes: &mut Causes) -> Option<
     }
 }
 
-/// The template of pods that run for ever.
+/// Validates the pod template of a long-running workload.
 fn template(template: &Value, matcher: Option<&Labels>, causes: &mut Causes) {
     pod_template(template, "spec.template", matcher, &["Always"], causes);
     if !template["spec"]["activeDeadlineSeconds"].is_null() {
@@ -517,7 +517,7 @@ mod tests {
     }
 
     #[test]
-    fn the_selector_stays() {
+    fn the_selector_is_immutable() {
         let (current, mut new) = (valid(), valid());
         let mut causes = Causes::default();
         selector_is_immutable(&new, &current, &mut causes);

@@ -56,7 +56,7 @@ pub(super) fn set(
     spec["ipFamilies"] = families.into();
 }
 
-/// A Service that is to have one family only gives the second one back.
+/// Releases the second family of a Service that becomes single-stack.
 fn keep_one(spec: &mut Value, before: Option<&Value>, causes: &mut Causes) {
     for list in LISTS {
         let same = before.is_some_and(|before| before[list] == spec[list]);

@@ -1,4 +1,4 @@
-//! The addresses and ports from which Services get theirs, and the choice of a free one.
+//! The ranges of addresses and node ports for Services, and the search for a free one.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -14,31 +14,31 @@ use crate::store::View;
 
 /// The range of a cluster that has no ServiceCIDR yet, the same as in k3s.
 pub const SERVICE_RANGE: &str = "10.43.0.0/16";
-/// Where ServiceCIDRs are stored.
+/// The key prefix of ServiceCIDRs.
 const SERVICE_RANGES: &str = "servicecidrs.networking.k8s.io//";
 /// The ServiceCIDR that every cluster has. Its first range decides which family Services get by default.
 const MAIN: &str = "servicecidrs.networking.k8s.io//kubernetes";
 /// Node ports, the same as in Kubernetes.
 const PORTS: ops::Range<u64> = 30_000..32_768;
-/// Ports at the start of [`PORTS`] that are given only to those who ask for them, while there are others.
-const PORTS_ASKED_FOR: u64 = 86;
+/// The number of ports at the start of [`PORTS`] that are kept for explicit requests, as long as other ports are free.
+const PORTS_RESERVED: u64 = 86;
 
-/// Attempts with random numbers. In a range that is half full they fail once in four billion times.
+/// The number of random attempts. In a range that is half full, all of them fail once in four billion times.
 const DRAWS_MAX: usize = 32;
-/// Then this many numbers in a row are tried, which takes some milliseconds. A range where all of them are taken counts
-/// as full.
+/// The number of consecutive values to try after the random attempts, which takes a few milliseconds. If all are taken,
+/// the range counts as full.
 const TRIED_MAX: u64 = 1 << 15;
-/// Larger ranges are used in part. So many Services fit nowhere.
+/// Only this many host bits of a larger range are used. No cluster can hold more Services.
 const HOST_BITS_MAX: u32 = 32;
 
-/// What Services need of a range.
+/// Methods for allocating Service addresses from a range.
 impl Range {
     pub(super) fn family(&self) -> &'static str {
         family(self.first)
     }
 
-    /// The addresses that a Service may have, as distances from the first, which is the network's own. The last address
-    /// of an IPv4 network is for broadcasts.
+    /// The addresses that a Service may have, as offsets from the network's own address. The last address of an IPv4
+    /// network is the broadcast address.
     fn usable(&self) -> ops::Range<u64> {
         let size = 1_u64 << self.host_bits.min(HOST_BITS_MAX);
         let last = if self.first.is_ipv4() { size - 1 } else { size };
@@ -53,7 +53,7 @@ impl Range {
     }
 }
 
-/// The first address that a Service may have in a range (by default [`SERVICE_RANGE`]): that of the API.
+/// The first usable address of a range (by default [`SERVICE_RANGE`]). It belongs to the API's Service.
 pub fn first_service_address(range: Option<&str>) -> Option<IpAddr> {
     Some(Range::parse(range.unwrap_or(SERVICE_RANGE))?.at(1))
 }
@@ -85,7 +85,7 @@ pub(super) fn families(ranges: &[Range]) -> Vec<&'static str> {
     first.into_iter().chain(families).collect()
 }
 
-/// What is free, seen by one request.
+/// The free addresses and ports, as one request sees them.
 pub(super) struct Pool<'a> {
     view: &'a View,
     /// Keys that the Service has already.
@@ -109,17 +109,17 @@ impl<'a> Pool<'a> {
         }
     }
 
-    /// Claims an address that the client asked for; returns why that is not possible.
+    /// Claims an address that the client requested. Returns the error message if that is not possible.
     pub(super) fn claim_address(&mut self, address: IpAddr, ranges: &[Range]) -> Option<String> {
         let key = address_key(address);
-        // An address stays, even if its range is no longer among the cluster's.
+        // A Service keeps its address even if the range was removed from the cluster.
         if !self.held.contains(&key) && !ranges.iter().any(|range| range.has(address)) {
             return Some("the provided IP is not in a range of the cluster's Services".to_owned());
         }
         self.claim(key, "provided IP is already allocated")
     }
 
-    /// Claims a node port that the client asked for; returns why that is not possible.
+    /// Claims a node port that the client requested. Returns the error message if that is not possible.
     pub(super) fn claim_port(&mut self, port: i64) -> Option<String> {
         if !u64::try_from(port).is_ok_and(|port| PORTS.contains(&port)) {
             return Some(format!(
@@ -141,15 +141,16 @@ impl<'a> Pool<'a> {
         None
     }
 
-    /// Claims a free address. Those at the start of the range are given last, because people choose such addresses.
+    /// Claims a free address. The start of the range is used last, because users tend to pick those addresses
+    /// themselves.
     pub(super) fn free_address(&mut self, range: &Range) -> Option<IpAddr> {
         let usable = range.usable();
         // As in Kubernetes: a sixteenth of the range, between 16 and 256 addresses.
-        let asked_for = match usable.end {
+        let reserved = match usable.end {
             ..=16 => 0,
             end => (end / 16).clamp(16, 256),
         };
-        let distance = self.free(usable, asked_for, |distance| {
+        let distance = self.free(usable, reserved, |distance| {
             address_key(range.at(distance.into()))
         });
         distance.map(|distance| range.at(distance.into()))
@@ -157,18 +158,18 @@ impl<'a> Pool<'a> {
 
     /// Claims a free node port.
     pub(super) fn free_port(&mut self) -> Option<i64> {
-        let port = self.free(PORTS, PORTS_ASKED_FOR, |port| port_key(port as i64))?;
+        let port = self.free(PORTS, PORTS_RESERVED, |port| port_key(port as i64))?;
         Some(port as i64)
     }
 
-    /// Claims a free number out of `all`; one of the first `asked_for` only if no other is free.
+    /// Claims a free number from `all`. The first `reserved` numbers are used only if no other is free.
     fn free(
         &mut self,
         all: ops::Range<u64>,
-        asked_for: u64,
+        reserved: u64,
         key: impl Fn(u64) -> String,
     ) -> Option<u64> {
-        let middle = (all.start + asked_for).min(all.end);
+        let middle = (all.start + reserved).min(all.end);
         for part in [middle..all.end, all.start..middle] {
             let count = part.end - part.start;
             if count == 0 {

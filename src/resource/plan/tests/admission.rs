@@ -1,5 +1,5 @@
-//! Tests what LimitRanges and ResourceQuotas do to writes. Tests named like a row of Kubernetes' conformance suite stand for
-//! it.
+//! Tests the effect of LimitRanges and ResourceQuotas on writes. A test that is named after a row of Kubernetes'
+//! conformance suite covers that row.
 
 use super::*;
 
@@ -181,10 +181,10 @@ fn quota_scope_besteffort_and_quota_scope_terminating() {
     }
 }
 
-/// Plans that were made on the same state do not both fit, so only one is committed; and a write that was planned before a
-/// quota existed is planned again.
+/// Two plans on the same state do not fit the quota together, so only one is committed. A write that was planned before
+/// a quota existed is planned again.
 #[test]
-fn two_writes_cannot_both_have_the_last_place() {
+fn two_writes_cannot_both_use_the_rest_of_a_quota() {
     let mut cluster = Cluster::new();
     let early = cluster.plan(&post("pods", pod("early"))).unwrap();
     quota(&mut cluster, "q", json!({"hard": {"pods": "1"}}));
@@ -208,7 +208,7 @@ fn two_writes_cannot_both_have_the_last_place() {
 }
 
 #[test]
-fn only_writes_of_what_a_quota_counts_take_turns() {
+fn only_writes_that_a_quota_counts_are_serialized() {
     let mut cluster = Cluster::new();
     let (maps, pods) = (post("configmaps", json!({})), post("pods", pod("a")));
     let charged = |cluster: &Cluster, request: &Request| {
@@ -244,7 +244,7 @@ fn a_pod_cannot_get_the_clouds_metadata_service_after_it_was_admitted() {
 }
 
 #[test]
-fn a_pod_that_owns_its_node_needs_a_namespace_that_allows_it() {
+fn a_privileged_pod_needs_a_namespace_that_allows_it() {
     let mut cluster = Cluster::new();
     let mut owner = pod("owner");
     owner["spec"]["hostPID"] = json!(true);
@@ -292,7 +292,7 @@ fn a_pod_that_owns_its_node_needs_a_namespace_that_allows_it() {
 }
 
 #[test]
-fn parts_of_the_cluster_may_own_their_node() {
+fn pods_in_kube_system_may_use_the_host() {
     let mut cluster = Cluster::new();
     cluster.create("namespaces", json!({"metadata": {"name": "kube-system"}}));
     cluster.pod_security = PodSecurity::Baseline;

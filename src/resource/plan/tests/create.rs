@@ -269,7 +269,7 @@ fn objects_of_other_client_libraries_are_normalised() {
 }
 
 #[test]
-fn a_namespace_must_be_there_and_stay() {
+fn the_namespace_must_exist_until_the_commit() {
     let mut cluster = Cluster::new();
     let mut request = post("configmaps", json!({"metadata": {"name": "a"}}));
     request.namespace = Some("gone".to_owned());
@@ -345,7 +345,7 @@ fn too_large_object_is_refused_before_its_validation() {
 }
 
 #[test]
-fn an_object_has_a_largest_size() {
+fn an_object_has_a_size_limit() {
     let mut cluster = Cluster::new();
     let mut object = pod("p");
     object["spec"]["containers"][0]["args"] =
@@ -388,7 +388,7 @@ fn paths_and_verbs_that_are_not_served_are_refused() {
 }
 
 #[test]
-fn the_same_chance_and_time_give_the_same_bytes() {
+fn the_same_seed_and_time_give_the_same_bytes() {
     let run = || {
         let mut cluster = Cluster::new();
         cluster.create(
@@ -425,7 +425,7 @@ fn objects_of_kubectl_create_pass_strict_validation() {
         if let Some(groups) = body.pointer_mut("/spec/securityContext/supplementalGroups") {
             *groups = json!([1_000]);
         }
-        // Another has the priority that a pod got elsewhere, which only its class may give.
+        // Another fixture has a priority copied from another pod. Only a PriorityClass may set it.
         if recorded[0].contains("--copy-to") {
             body["spec"].as_object_mut().unwrap().remove("priority");
         }
@@ -442,7 +442,7 @@ fn objects_of_kubectl_create_pass_strict_validation() {
         );
         taken.insert(kind.plural);
         if kind.kind == "ResourceQuota" {
-            // It would refuse some of the others.
+            // The quota would reject some of the other fixtures.
             let name = object["metadata"]["name"].as_str().unwrap();
             cluster.send(&delete(kind.plural, name, json!({}))).unwrap();
         }

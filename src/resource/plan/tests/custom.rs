@@ -1,4 +1,4 @@
-//! What a hostile definition of a custom resource, or a hostile object of a harmless one, may cost.
+//! Tests the cost limits for malicious CustomResourceDefinitions, and for malicious objects of harmless ones.
 
 use std::sync::Arc;
 
@@ -45,7 +45,7 @@ fn defaults_do_not_fill_the_memory() {
     cluster.create("customresourcedefinitions", definition(&schema));
     let few = cluster.send(&thing(json!([{}, {}]))).unwrap();
     assert!(few.body.len() > 200_000);
-    // Two bytes each would become five gigabytes.
+    // Each item has two bytes, but with defaults they would take five gigabytes.
     let many = cluster.send(&thing(json!(vec![json!({}); 49_000])));
     assert_eq!(many.unwrap_err().code, 413);
 }
@@ -74,9 +74,9 @@ fn a_hostile_schema_is_refused() {
     assert_eq!(Cluster::new().send(&request).unwrap_err().code, 422);
 }
 
-/// Each unknown word is reported with its path, and the paths can have 60 KB.
+/// Each unknown keyword is reported with its path, and a path can be 60 KB long.
 #[test]
-fn unknown_words_of_a_schema_are_told_up_to_a_bound() {
+fn unknown_keywords_of_a_schema_are_reported_up_to_a_limit() {
     let mut schema = json!({"type": "object"});
     for n in 0..1_000 {
         schema[format!("w{n}")] = json!(1);
@@ -86,9 +86,9 @@ fn unknown_words_of_a_schema_are_told_up_to_a_bound() {
     assert!((1..=101).contains(&warnings.len()), "{}", warnings.len());
 }
 
-/// A second's work for an object of ten bytes must not hold up elections.
+/// An object of ten bytes can take a second to plan. That must not delay elections.
 #[test]
-fn long_requests_are_never_planned_beside_raft() {
+fn long_requests_are_never_planned_on_the_raft_thread() {
     let mut cluster = Cluster::new();
     let schema = json!({"type": "object", "x-kubernetes-preserve-unknown-fields": true});
     let defined = post("customresourcedefinitions", definition(&schema));
@@ -109,7 +109,7 @@ fn long_requests_are_never_planned_beside_raft() {
 }
 
 #[test]
-fn whoever_remembers_what_the_definitions_say_sees_each_change() {
+fn a_cache_of_definitions_sees_each_change() {
     let definition = |group: &str| {
         let mut definition = definition(&json!({"type": "object"}));
         definition["metadata"]["name"] = format!("things.{group}").into();
@@ -143,9 +143,9 @@ fn whoever_remembers_what_the_definitions_say_sees_each_change() {
     assert_eq!(groups(Some("example.com")), ["example.com"]);
 }
 
-/// Gateway API brings a policy that would keep its own definitions from going.
+/// Gateway API installs a policy that would otherwise block the removal of its own definitions.
 #[test]
-fn a_policy_for_definitions_does_not_hold_those_that_are_deleted() {
+fn a_policy_for_definitions_does_not_block_their_removal() {
     let mut cluster = Cluster::new();
     let schema = json!({"type": "object"});
     cluster.create("customresourcedefinitions", definition(&schema));

@@ -22,7 +22,7 @@ impl Cluster {
 }
 
 #[test]
-fn an_ordinary_object_goes_at_once() {
+fn an_ordinary_object_is_removed_at_once() {
     let mut cluster = Cluster::new();
     let made = cluster.create("configmaps", json!({"metadata": {"name": "c"}}));
     let reply = cluster.send(&delete("configmaps", "c", json!({}))).unwrap();
@@ -40,7 +40,7 @@ fn an_ordinary_object_goes_at_once() {
 }
 
 #[test]
-fn a_bound_pod_is_given_its_grace() {
+fn a_bound_pod_gets_its_grace_period() {
     let mut cluster = Cluster::new();
     let made = cluster.bound("p");
     let marked = body(&cluster.send(&delete("pods", "p", json!({}))).unwrap());
@@ -84,7 +84,7 @@ fn a_bound_pod_is_given_its_grace() {
 }
 
 #[test]
-fn a_pod_that_runs_nowhere_goes_at_once() {
+fn a_pod_that_is_not_running_is_removed_at_once() {
     let mut cluster = Cluster::new();
     cluster.create("pods", pod("unbound"));
     cluster.send(&delete("pods", "unbound", json!({}))).unwrap();
@@ -138,7 +138,7 @@ fn a_negative_grace_is_one_second() {
 }
 
 #[test]
-fn a_finalizer_outlives_the_grace() {
+fn a_finalizer_keeps_the_object_after_the_grace_period() {
     let mut cluster = Cluster::new();
     cluster.bound("p");
     cluster
@@ -168,7 +168,7 @@ fn a_finalizer_outlives_the_grace() {
 }
 
 #[test]
-fn a_finalizer_that_goes_first_leaves_the_grace() {
+fn removing_a_finalizer_does_not_end_the_grace_period() {
     let mut cluster = Cluster::new();
     cluster.bound("p");
     cluster
@@ -256,7 +256,7 @@ fn preconditions_are_conflicts() {
 }
 
 #[test]
-fn a_namespace_goes_when_it_is_finalized() {
+fn a_namespace_is_removed_when_it_is_finalized() {
     let mut cluster = Cluster::new();
     cluster.create("namespaces", json!({"metadata": {"name": "n"}}));
     let marked = body(&cluster.send(&delete("namespaces", "n", json!({}))).unwrap());
@@ -305,7 +305,7 @@ fn a_collection_is_deleted_only_if_each_object_is_as_expected() {
 }
 
 #[test]
-fn a_collection_planned_again_leaves_what_came_into_being_since() {
+fn a_collection_planned_again_keeps_newer_objects() {
     let mut cluster = Cluster::new();
     let named = |name: &str| json!({"metadata": {"name": name}});
     cluster.create("configmaps", named("old"));
@@ -328,7 +328,7 @@ fn a_collection_planned_again_leaves_what_came_into_being_since() {
 }
 
 #[test]
-fn a_collection_goes_by_its_selectors_each_object_at_a_revision_of_its_own() {
+fn a_collection_is_deleted_by_selector_with_one_revision_per_object() {
     let mut cluster = Cluster::new();
     for (name, app) in [("a", "x"), ("b", "x"), ("c", "y")] {
         cluster.create(
@@ -371,7 +371,7 @@ fn a_collection_goes_by_its_selectors_each_object_at_a_revision_of_its_own() {
 }
 
 #[test]
-fn a_collection_of_pods_is_given_its_grace() {
+fn a_collection_of_pods_gets_its_grace_period() {
     let mut cluster = Cluster::new();
     cluster.bound("bound");
     cluster.create("pods", pod("unbound"));
@@ -382,7 +382,7 @@ fn a_collection_of_pods_is_given_its_grace() {
 }
 
 #[test]
-fn a_collection_has_a_bound() {
+fn a_collection_has_a_size_limit() {
     let mut cluster = Cluster::new();
     for index in 0..=crate::resource::plan::delete::DELETE_COLLECTION_OBJECTS_MAX {
         cluster.create(
@@ -414,7 +414,7 @@ fn a_dry_run_deletes_nothing() {
 }
 
 #[test]
-fn an_event_goes_at_once_whatever_the_policy() {
+fn an_event_is_removed_at_once_with_any_policy() {
     for policy in ["Foreground", "Orphan"] {
         let mut cluster = Cluster::new();
         cluster.create(

@@ -1,4 +1,4 @@
-//! Tests that every body gets an answer, however odd, and that everything stored can be read.
+//! Tests that every request body gets a response, however odd it is, and that every stored object can be read.
 
 use proptest::prelude::*;
 
@@ -209,7 +209,7 @@ fn a_namespace_full_of_quotas_makes_each_write_there_long() {
     let quota = |n: usize| json!({"metadata": {"name": format!("q{n}")}, "spec": {"hard": hard}});
     (0..3).for_each(|n| drop(cluster.create("resourcequotas", quota(n))));
     assert!(work(&cluster) > before + 3 * 4_000);
-    // A write that a thousand of them count would write eight megabytes.
+    // With a thousand such quotas, one write would rewrite eight megabytes.
     let refused = (3..60).find_map(|n| cluster.send(&post("resourcequotas", quota(n))).err());
     assert_eq!(refused.unwrap().code, 422);
 }

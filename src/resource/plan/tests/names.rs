@@ -74,7 +74,7 @@ fn every_kind_takes_the_names_that_kubernetes_takes() {
         vec!["a", "My_Event 1", too_long.as_str()],
         vec![".", "..", "a/b", "a%b"],
     );
-    // Other names are made of these, which must be valid too.
+    // These names become part of other names, which must be valid too.
     let short = (
         vec!["a", "0", "a.b-c"],
         vec!["A", "a_b", "a.", "-a", "a..b", too_long.as_str()],

@@ -183,7 +183,7 @@ fn a_patch_that_copies_counts_as_long_work() {
     assert!(work(copies) >= COLLECTION_WORK_BYTES);
 }
 
-/// Judged by a real API server: Ansible scales in this way.
+/// Checked against a real API server. Ansible scales workloads this way.
 #[test]
 fn a_strategic_merge_patch_cannot_change_the_kind() {
     let mut cluster = Cluster::new();

@@ -1,4 +1,4 @@
-//! Ranges of pods' addresses: no two Nodes have the same one, and a node that returns has its own again.
+//! Tests pod address ranges: no two Nodes have the same one, and a node that returns gets its old one.
 
 use super::*;
 use crate::resource::cache::nodes::{CONTACT, REGISTRAR};
@@ -98,7 +98,7 @@ fn a_deleted_nodes_range_is_given_to_others_last() {
     );
 }
 
-/// A record that is lost with a majority must not give running pods other addresses.
+/// If the record is lost with a majority, running pods must still keep their addresses.
 #[test]
 fn a_node_keeps_the_range_that_its_pods_have() {
     let mut cluster = Cluster::new();

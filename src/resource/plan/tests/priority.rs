@@ -1,4 +1,4 @@
-//! PriorityClasses, what pods get from them, and gates.
+//! Tests PriorityClasses, the priorities of pods, and scheduling gates.
 
 use serde_json::json;
 

@@ -5,7 +5,7 @@ use crate::resource::cache::nodes::{CONTACT, INCARNATION, REGISTRAR};
 use crate::resource::limits::ITEMS_MAX;
 
 #[test]
-fn only_the_control_plane_says_which_process_is_behind_a_node() {
+fn only_the_control_plane_sets_the_process_annotations_of_a_node() {
     let mut cluster = Cluster::new();
     let node = |id: &str| {
         let annotations = json!({INCARNATION: id, CONTACT: "{}", "a": id});
@@ -33,7 +33,7 @@ fn only_the_control_plane_says_which_process_is_behind_a_node() {
     assert_eq!(own(&cluster), json!({INCARNATION: "02", CONTACT: "{}"}));
 }
 
-/// A client must not be able to keep a node out of the cluster by what it writes into the Node.
+/// A client must not be able to keep a node out of the cluster by changing its Node object.
 #[test]
 fn nothing_that_a_client_stores_keeps_a_node_from_registering() {
     let mut cluster = Cluster::new();

@@ -46,7 +46,7 @@ fn only_cpu_and_memory_change_and_never_the_class() {
 }
 
 #[test]
-fn more_counts_against_the_quota() {
+fn an_increase_counts_against_the_quota() {
     let mut cluster = Cluster::new();
     let mut small = pod("p");
     small["spec"]["containers"][0]["resources"] = json!({"requests": {"cpu": "1"}});
@@ -63,7 +63,7 @@ fn more_counts_against_the_quota() {
 }
 
 #[test]
-fn the_whole_pod_gets_more_if_it_asked_as_a_whole() {
+fn pod_level_resources_grow_only_if_the_pod_had_them() {
     let mut cluster = Cluster::new();
     let mut shared = pod("p");
     shared["spec"]["resources"] = json!({"requests": {"cpu": "1"}, "limits": {"cpu": "2"}});

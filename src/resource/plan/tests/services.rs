@@ -1,4 +1,4 @@
-//! Tests what Services get, what they are refused, and that no two have the same.
+//! Tests the allocation of addresses and ports to Services, its errors, and that no two Services get the same.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +22,7 @@ fn refused(cluster: &mut Cluster, object: Value) -> String {
 }
 
 #[test]
-fn a_service_gets_an_address_that_is_free_again_after_it() {
+fn a_service_gets_an_address_and_releases_it_on_deletion() {
     let mut cluster = Cluster::new();
     let made = cluster.create("services", service("a", json!({})));
     let address = made["spec"]["clusterIP"].as_str().unwrap().to_owned();
@@ -49,7 +49,7 @@ fn a_service_gets_an_address_that_is_free_again_after_it() {
 }
 
 #[test]
-fn node_ports_are_given_asked_for_and_given_back() {
+fn node_ports_are_allocated_requested_and_released() {
     let mut cluster = Cluster::new();
     let dns = json!({"type": "NodePort", "ports": [
         {"name": "u", "port": 53, "protocol": "UDP"}, {"name": "t", "port": 53}, {"name": "m", "port": 9153}]});
@@ -81,7 +81,7 @@ fn node_ports_are_given_asked_for_and_given_back() {
 }
 
 #[test]
-fn a_changed_type_gives_back_and_gets() {
+fn a_change_of_type_releases_and_allocates() {
     let mut cluster = Cluster::new();
     let made = cluster.create("services", service("a", json!({"type": "NodePort"})));
     let address = made["spec"]["clusterIP"].as_str().unwrap();
@@ -153,7 +153,7 @@ fn one_of_two_simultaneous_creations_is_planned_again() {
     assert!(cluster.send(&wanted("b")).is_err());
 }
 
-/// What one client does to one of a few Services.
+/// One client's action on one of a few Services.
 fn action() -> impl Strategy<Value = (u8, u8, u8)> {
     (0..6_u8, 0..4_u8, 1..5_u8)
 }
@@ -161,8 +161,8 @@ fn action() -> impl Strategy<Value = (u8, u8, u8)> {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 64, failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// Clients plan on a state that others change meanwhile. Afterwards every address and port of a Service is claimed
-    /// once, and nothing else is.
+    /// Clients plan on a state that other clients change meanwhile. Afterwards every address and port of a Service is
+    /// claimed exactly once, and there are no other claims.
     #[test]
     fn no_two_services_share_an_address(actions in prop::collection::vec(prop::collection::vec(action(), 1..4), 1..20)) {
         let mut cluster = Cluster::new();

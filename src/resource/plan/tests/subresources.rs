@@ -164,7 +164,7 @@ fn a_pod_is_bound_once() {
 }
 
 #[test]
-fn a_pod_that_goes_is_not_bound() {
+fn a_terminating_pod_is_not_bound() {
     let mut cluster = Cluster::new();
     let mut object = pod("p");
     object["metadata"]["finalizers"] = json!(["example.com/x"]);
@@ -237,9 +237,9 @@ fn finalizing_leaves_a_live_namespace_alone() {
     assert!(cluster.get("namespaces", "default").is_some());
 }
 
-/// A real kube-apiserver does so; JSON patches may name the member from then on.
+/// A real kube-apiserver does the same, so JSON patches can rely on these fields.
 #[test]
-fn a_status_has_what_it_always_has_after_a_client_emptied_it() {
+fn an_emptied_status_gets_its_required_fields_back() {
     let mut cluster = Cluster::new();
     let port = json!([{"port": 80}]);
     let mut service = cluster.create(

@@ -4,7 +4,7 @@ use super::*;
 use crate::resource::plan::{OBJECT_BYTES_MAX, OWN_BYTES_MAX};
 
 #[test]
-fn a_change_of_the_spec_counts_and_the_rest_is_carried() {
+fn a_spec_change_increases_the_generation_and_keeps_the_rest() {
     let mut cluster = Cluster::new();
     let made = cluster.create("deployments", deployment("web"));
     let mut sent = deployment("web");
@@ -42,12 +42,12 @@ fn annotations_of_a_deployment_count_like_its_spec() {
         body(&cluster.send(&request).unwrap())["metadata"]["generation"].clone()
     };
     assert_eq!(annotate("alice", "b"), 2);
-    // The controller notes its revision there.
+    // The controller stores its revision in an annotation.
     assert_eq!(annotate("system:kagero:controller", "c"), 2);
 }
 
 #[test]
-fn the_same_again_keeps_its_revision() {
+fn an_unchanged_object_keeps_its_revision() {
     let mut cluster = Cluster::new();
     let made = cluster.create("deployments", deployment("web"));
     cluster.create("configmaps", json!({"metadata": {"name": "other"}}));
@@ -61,7 +61,7 @@ fn the_same_again_keeps_its_revision() {
 }
 
 #[test]
-fn a_passed_revision_or_another_uid_is_a_conflict() {
+fn an_outdated_revision_or_another_uid_is_a_conflict() {
     let mut cluster = Cluster::new();
     let made = cluster.create("configmaps", json!({"metadata": {"name": "c"}}));
     let mut newer = made.clone();
@@ -158,7 +158,7 @@ fn changed_immutable_field_is_named() {
 }
 
 #[test]
-fn the_last_finalizer_lets_go() {
+fn removing_the_last_finalizer_removes_the_object() {
     let mut cluster = Cluster::new();
     let object = json!({"metadata": {"name": "c", "finalizers": ["example.com/a"]}});
     cluster.create("configmaps", object);
@@ -184,7 +184,7 @@ fn the_last_finalizer_lets_go() {
 }
 
 #[test]
-fn a_dry_run_says_the_revision_that_stays() {
+fn a_dry_run_returns_the_current_revision() {
     let mut cluster = Cluster::new();
     let mut made = cluster.create("configmaps", json!({"metadata": {"name": "c"}}));
     made["data"] = json!({"a": "b"});
@@ -215,7 +215,7 @@ fn a_namespace_keeps_its_finalizers_and_its_label() {
 }
 
 #[test]
-fn a_status_has_room_beside_the_largest_pod_and_such_a_pod_can_be_deleted() {
+fn the_largest_pod_can_get_a_status_and_be_deleted() {
     let mut cluster = Cluster::new();
     let mut object = pod("p");
     object["spec"]["nodeName"] = json!("n1");

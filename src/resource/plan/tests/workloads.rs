@@ -1,4 +1,4 @@
-//! What clients may do with each kind of workload. Each test is named after the conformance test of Kubernetes that it
+//! Tests the API operations on each kind of workload. Each test is named after the Kubernetes conformance test that it
 //! mirrors. Tests about a workload's pods are in `control`.
 
 use super::*;
@@ -28,7 +28,7 @@ pub(super) fn object(plural: &str, name: &str) -> Value {
     object
 }
 
-/// `/status` reads, updates and patches.
+/// Checks that `/status` can be read, updated and patched.
 fn status_is_written(plural: &str) {
     let mut cluster = Cluster::new();
     let mut made = cluster.create(plural, object(plural, "x"));
@@ -61,7 +61,7 @@ fn status_is_written(plural: &str) {
     }
 }
 
-/// `/scale` reads 1; update and patch of it change `spec.replicas`.
+/// Checks that `/scale` shows one replica, and that an update or patch of it changes `spec.replicas`.
 fn scales(plural: &str) {
     let mut cluster = Cluster::new();
     let made = cluster.create(plural, object(plural, "x"));

@@ -1,4 +1,4 @@
-//! The part of the table for what extends the API: webhooks and admission policies.
+//! The part of the table for API extensions: webhooks and admission policies.
 
 use super::Fields;
 

@@ -1,9 +1,9 @@
-//! The part of the table for certificates and flow control, and for kinds that Kagero keeps for others.
+//! The part of the table for certificates and flow control, and for kinds that Kagero only stores for other programs.
 
 use super::Use::Informs;
 use super::{Fields, Row, STATUS};
 
-/// Who creates such an object is told that nothing acts on it (`Rules::idle`).
+/// A client that creates such an object gets a warning that Kagero does not act on it (`Rules::idle`).
 const SPEC: Row = (
     "spec",
     Informs("its author is told that nothing acts on it"),

@@ -1,4 +1,4 @@
-//! The part of the table for kinds that limit others: quotas, ranges and autoscalers.
+//! The part of the table for ResourceQuotas, LimitRanges and autoscalers.
 
 use super::Use::{Informs, Warned};
 use super::When::Filled;

@@ -1,4 +1,4 @@
-//! The part of the table for what decides on which node a pod runs.
+//! The part of the table for the fields that control scheduling.
 
 use super::Fields;
 use super::Use::Informs;

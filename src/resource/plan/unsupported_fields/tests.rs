@@ -31,7 +31,7 @@ fn of_container(mut container: Value) -> Vec<String> {
 }
 
 #[test]
-fn a_set_field_that_nobody_serves_is_named_by_its_path() {
+fn an_unsupported_field_is_named_by_its_path() {
     let devices = json!([{"devicePath": "/dev/a", "name": "v"}]);
     let cases = [
         (
@@ -87,7 +87,7 @@ fn served_fields_and_defaults_cause_no_warning() {
 }
 
 #[test]
-fn templates_are_looked_at_and_only_when_they_change() {
+fn templates_are_checked_only_when_they_change() {
     let probed = |image: &str| {
         let container = json!({"name": "c", "image": image, "volumeDevices": [{"name": "v"}]});
         json!({"spec": {"replicas": 1, "template": {"spec": {"containers": [container]}}}})
@@ -155,13 +155,13 @@ fn faults(ty: &Type, served: &str, rows: &[Row]) -> Vec<String> {
 }
 
 #[test]
-fn every_field_of_every_kind_is_served_or_its_author_is_told() {
+fn every_field_of_every_kind_is_supported_or_reported() {
     let mut todo = roots();
     let (mut seen, mut wrong) = (BTreeMap::new(), Vec::new());
     while let Some(ty) = todo.pop() {
         let name = ty.short_name();
         if let Some(other) = seen.insert(name, ty) {
-            // The table cannot tell types with the same short name apart.
+            // The table cannot distinguish types with the same short name.
             let names = |ty: &Type| ty.fields().iter().map(|f| f.name).collect::<Vec<_>>();
             assert_eq!(names(other), names(ty), "{} and {}", other.name, ty.name);
             continue;
@@ -238,7 +238,7 @@ fn field_that_is_unsafe_to_ignore_is_refused_by_its_path() {
 }
 
 #[test]
-fn other_kinds_are_looked_at_too() {
+fn other_kinds_are_checked_too() {
     let told = |plural: &str, object: Value| {
         let kind = kinds().iter().find(|kind| kind.plural == plural).unwrap();
         warnings(kind, &object, None)
@@ -253,13 +253,13 @@ fn other_kinds_are_looked_at_too() {
 }
 
 #[test]
-fn as_many_warnings_as_fit_a_request_are_cut() {
+fn the_number_of_warnings_is_limited() {
     let containers = vec![json!({"volumeDevices": [{}]}); 50_000];
     assert_eq!(of_pod(json!({ "containers": containers })).len(), 100);
 }
 
 #[test]
-fn a_kind_that_nothing_acts_on_says_so_when_an_object_is_created() {
+fn creating_an_object_that_nothing_acts_on_gives_a_warning() {
     let kind = find("storage.k8s.io", "v1", "csidrivers").unwrap();
     let object = json!({"spec": {}});
     let why = format!("CSIDriver: {}", kind.rules.idle.unwrap());

@@ -12,13 +12,13 @@ use crate::resource::schema::{self, Shape, Type};
 use crate::resource::validate::Causes;
 use crate::resource::validate::pod_warnings;
 
-/// Maximum number of warnings for one object. The reply has room for fewer, and a client that fixes a hundred can send
-/// the object again.
+/// The maximum number of warnings for one object. The reply holds even fewer, and a client that has fixed a hundred can
+/// send the object again.
 const WARNINGS_MAX: usize = 100;
 const IGNORED: &str = "not served by Kagero yet; ignored";
 const STUCK: &str = "not served by Kagero yet; the pod will not start";
 
-/// Types that can contain such a field. Other types need no check; most objects use few of these types.
+/// The types that can contain an unsupported field. Other types need no check, and most objects use few of these.
 static CHECKED_TYPES: LazyLock<BTreeSet<&str>> = LazyLock::new(|| {
     let tells = |row: &Row| !matches!(row.1, Use::Informs(_));
     let first = TYPES
@@ -69,7 +69,7 @@ pub(in crate::resource) fn check(
     before: Option<&Value>,
     causes: &mut Causes,
 ) -> Vec<String> {
-    // It may have been translated from another version.
+    // The object may have been translated from another version.
     let version = object["apiVersion"].as_str().map(str::to_owned);
     let version = version.unwrap_or_else(|| kind.api_version());
     let (Some(ty), Some(members)) = (schema::root(&version, kind.kind), object.as_object()) else {
@@ -98,7 +98,7 @@ pub(in crate::resource) fn check(
 }
 
 struct Walk<'a> {
-    /// The `PodSpec` has not changed.
+    /// Whether to skip the `PodSpec`, because it has not changed.
     skips_pod: bool,
     warnings: Vec<String>,
     causes: &'a mut Causes,
@@ -116,7 +116,7 @@ impl Walk<'_> {
             for name in names.split(' ').filter(|name| wanted(name)) {
                 let value = name.split('.').fold(object, |value, step| &value[step]);
                 if answer.asks(value) {
-                    self.tell(*answer, &join(path, name));
+                    self.report_field(*answer, &join(path, name));
                 }
             }
         }
@@ -152,7 +152,7 @@ impl Walk<'_> {
         }
     }
 
-    fn tell(&mut self, answer: Use, path: &str) {
+    fn report_field(&mut self, answer: Use, path: &str) {
         match answer {
             Use::Informs(_) => {}
             Use::Warned(_) => self.warn(format!("{path}: {IGNORED}")),
