@@ -12,17 +12,19 @@ use super::quorum::Tally;
 use super::types::{Index, Payload, PeerId, Term};
 
 impl Raft {
-    /// True if this peer votes in the newest configuration of its log, or in the one that it knows to be committed. The
-    /// latter matters because only its log may be complete enough to win, even if just to commit the configuration that
-    /// removes it (dissertation 4.2.2). It then does not count its own vote.
+    /// True if this peer is a voter in the newest configuration of its log, or in the newest one that it knows to be
+    /// committed. The second case matters because this peer may have the only log that is complete enough to win, even
+    /// if it only wins to commit the configuration that removes it (dissertation 4.2.2). It then does not count its own
+    /// vote.
     pub(super) fn may_campaign(&self) -> bool {
         let committed = self.log.configuration_at(self.log.commit());
         let newest = self.log.configuration();
         newest.is_voter(self.id()) || committed.is_voter(self.id())
     }
 
-    /// True while this peer leads, or has heard its leader within an election timeout and has not seen that leader's
-    /// process gone. Such a peer refuses (pre-)votes, so that nobody can depose a working leader.
+    /// True while this peer leads, or has received a message from its leader within an election timeout and has no
+    /// report that the leader's process is gone. Such a peer refuses votes and pre-votes, so that no candidate can
+    /// depose a working leader.
     pub(super) fn is_loyal(&self) -> bool {
         self.leader.is_some()
             && (matches!(self.role, RoleState::Leader(_))
@@ -96,7 +98,7 @@ impl Raft {
         }
     }
 
-    /// Starts an election in the next term. `transfer`: the old leader asked for it.
+    /// Starts an election in the next term. `transfer` is true if the old leader asked for it.
     pub(super) fn campaign(&mut self, transfer: bool) {
         self.counters.elections += 1;
         self.become_follower(self.term() + 1);

@@ -39,7 +39,7 @@ impl Outbox {
 
 /// The state of a leader.
 ///
-/// Invariant: `progress` has every member except the leader. Beside them it has only members that an uncommitted
+/// Invariant: `progress` has every member except the leader. Its only other entries are members that an uncommitted
 /// configuration removes.
 #[derive(Clone, Debug)]
 pub struct Leadership {
@@ -70,7 +70,7 @@ pub struct LeadershipTransfer {
     pub target: PeerId,
     /// When to give up.
     pub until: Duration,
-    /// `TimeoutNow` was sent to the target since the last heartbeat.
+    /// Whether `TimeoutNow` was sent to the target since the last heartbeat.
     pub told: bool,
 }
 
@@ -111,7 +111,7 @@ impl Leadership {
             .is_quorum(|peer| peer == id || self.progress.get(&peer).is_some_and(&said_yes))
     }
 
-    /// The log must keep all entries after this index: the lowest index that a member which still answers has reached.
+    /// The lowest index that a responsive member has reached. The log must keep all entries after it.
     pub fn needed_after(&self, silent_max: Duration, now: Duration) -> Index {
         let asked = self.snapshot_asked.map(|(index, _)| index);
         self.progress

@@ -1,7 +1,7 @@
 //! The in-memory Raft log. Old entries are compacted away, so it begins after a moving `base`.
 //!
-//! The log knows no roles, peers or quorums: its callers say what to append and what is committed. There is no separate
-//! "stable" part, because memory is the only storage. Code outside this module can only read it.
+//! The log knows nothing of roles, peers or quorums: its callers decide what to append and what is committed. There is
+//! no separate "stable" part, because memory is the only storage. Code outside this module can only read it.
 
 use std::collections::VecDeque;
 
@@ -395,7 +395,7 @@ mod tests {
     }
 
     #[test]
-    fn agreement_skips_terms_that_the_other_cannot_have() {
+    fn agreement_skips_terms_that_the_other_log_cannot_have() {
         let log = log(&[1, 3, 3, 3, 5]);
         assert_eq!(log.find_agreement(6, 4), 5);
         assert_eq!(log.find_agreement(4, 4), 4);
@@ -404,7 +404,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_has_at_least_one_entry_and_else_keeps_to_the_bytes() {
+    fn a_batch_has_at_least_one_entry_and_otherwise_respects_the_byte_limit() {
         let log = log(&[1; 5]);
         assert_eq!(log.batch(2, 1).0.len(), 1);
         assert_eq!(log.batch(2, 250), log.batch(2, 200));

@@ -23,7 +23,8 @@ impl Raft {
         }
         let configuration = self.log.configuration();
         let settled = self.log.configuration_index() <= self.log.commit();
-        // The own-term rule closes the gap known from single-server changes (raft-dev, 2015), here for all changes.
+        // A leader must first commit an entry of its own term. That fixes a known bug of single-server changes
+        // (raft-dev, 2015), and is required here for all changes.
         if configuration.is_joint() || !settled || self.log.commit() < leadership.first {
             return Err(Rejected::ChangeInFlight);
         }
@@ -51,9 +52,9 @@ impl Raft {
         }
     }
 
-    /// After a configuration without this leader is committed, tells the most advanced voter to start an election, and
-    /// steps down. Also drops the progress of members that the configuration removes. By then they have been told that
-    /// it is committed (`replication.rs`), so they do not start elections to find out.
+    /// Once a configuration without this leader is committed, asks the most advanced voter to start an election, and
+    /// steps down. Also drops the progress of members that the configuration removes. They have already been notified
+    /// of the commit (`replication.rs`), so they do not start elections.
     pub(super) fn retire_if_removed(&mut self) {
         let id = self.id();
         let RoleState::Leader(leadership) = &mut self.role else {
@@ -143,7 +144,8 @@ impl Configuration {
         Ok(next)
     }
 
-    /// The new voters alone. Peers that voted only in the old configuration are no longer members.
+    /// The configuration with only the new voters. Peers that voted only in the old configuration are no longer
+    /// members.
     fn left_joint(&self) -> Self {
         let mut next = self.clone();
         next.outgoing.clear();

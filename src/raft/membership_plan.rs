@@ -1,21 +1,27 @@
 //! Plans the next membership change that the leader should propose ([`plan_membership`]).
 //!
-//! A pure function of what the leader's actor knows. It never concludes that a silent peer is dead for good: the actor
-//! finds that out and sets `proven_dead` (replaced on its machine, deleted by the cloud, …).
+//! The plan is a pure function of the data that the leader's actor has. It never concludes that a silent peer is
+//! permanently dead. The actor finds that out and sets `proven_dead` (replaced on its machine, deleted by the cloud,
+//! …).
 //!
 //! **Which voters.** Of all sets of at most `wanted` voters, the plan takes the one with the most living voters beyond
-//! its quorum. Among equal sets it prefers one that is not smaller than today's, then an odd size, then the larger one.
-//! Living voters are chosen first; dead ones only fill up the set. So a dead voter is replaced as soon as a learner has
-//! caught up. Without such a learner, 3 voters with one dead stay 3 (2 would not survive another loss either), 5 voters
-//! with two dead become 3 (which survive another loss), and 1 voter grows to 3 at once, without a step at 2. When
-//! living voters are replaced, those that stay must be a quorum of the new set, so two are replaced one after the
-//! other.
+//! its quorum. Among equal sets it prefers one that is not smaller than the current set, then an odd size, then the
+//! larger one. Living voters are chosen first; dead ones only fill up the set. So a dead voter is replaced as soon as a
+//! learner has caught up. Without such a learner:
 //!
-//! **Silence.** A peer that was heard a moment ago may have died since, together with one that has just fallen silent.
-//! So a living voter is removed only while all peers that take part were heard recently, and none of their processes
-//! was seen gone since. But a termination notice does not wait until a silent voter counts as dead: after a second of
-//! silence that voter is replaced first, and the one with the notice still votes for the change. If the silent voter
-//! stayed instead, the change could be committed only if the new voter is alive.
+//! - 3 voters with one dead stay 3, because 2 would not survive another loss either.
+//! - 5 voters with two dead become 3, which survive another loss.
+//!
+//! A single voter grows to 3 at once, without a step at 2. When living voters are replaced, the voters that stay must
+//! be a quorum of the new set, so two voters are replaced one after the other.
+//!
+//! **Silence.** A peer that answered a moment ago may have died since, together with a peer that has just stopped
+//! answering. So a living voter is removed only while all peers involved have answered recently, and none of their
+//! processes was reported gone since.
+//!
+//! A termination notice is the exception: it cannot wait until a silent voter counts as dead. After a second of silence
+//! that voter is replaced first, while the voter with the notice still votes for the change. If the silent voter stayed
+//! instead, the change could be committed only if the new voter is alive.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -28,16 +34,16 @@ use super::types::{Change, PeerId, Role, Status};
 /// A process that is or could become a member, as the leader's actor knows it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Candidate {
-    /// It is certain that this process will never answer again.
+    /// Whether it is certain that this process will never answer again.
     pub proven_dead: bool,
-    /// Time since the actor heard from it. Used only for processes that are not members yet; the core itself
-    /// measures the silence of members.
+    /// Time since the actor last received a message from it. Used only for processes that are not members yet; the core
+    /// itself measures the silence of members.
     pub silent: Duration,
-    /// It may become a voter.
+    /// Whether it may become a voter.
     pub may_vote: bool,
     /// Its failure domain (zone).
     pub zone: String,
-    /// It has a termination notice.
+    /// Whether it has a termination notice.
     pub evicting: bool,
     /// The name of its node.
     pub name: String,
@@ -48,7 +54,7 @@ pub struct Candidate {
 /// Limits of the plan.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Healthy members beyond the wanted voters; they replace voters that fail (default 2).
+    /// The maximum number of healthy members beyond the wanted voters. They replace voters that fail (default 2).
     pub standbys_max: usize,
     /// A member that is silent for longer counts as dead (default 10 s).
     pub member_silent_max: Duration,
@@ -75,8 +81,8 @@ impl Default for Limits {
     }
 }
 
-/// The change to propose now, if any. In this order: voters, dead learners, a new learner, a surplus standby. None
-/// unless `status` is a leader's and no joint change is in progress.
+/// The change to propose now, if any. In order of priority: change the voters, remove dead learners, add a learner,
+/// remove a surplus standby. Returns `None` unless `status` is a leader's and no joint change is in progress.
 pub fn plan_membership(
     status: &Status,
     candidates: &BTreeMap<PeerId, Candidate>,
@@ -116,8 +122,8 @@ impl Plan<'_> {
         (differs && !voters.is_empty()).then_some(Change::SetVoters(voters))
     }
 
-    /// Reduces the change so that the voters that stay are a quorum of the new set, because the new ones may all have
-    /// died a moment ago. For this, some living voters of today stay for now, in place of new ones.
+    /// Reduces the change so that the voters that stay are a quorum of the new set, because the new voters may all have
+    /// died a moment ago. To do so, it keeps some current living voters in place of new ones for now.
     fn first_step(&self, mut voters: BTreeSet<PeerId>, notices: bool) -> BTreeSet<PeerId> {
         let today = &self.status.configuration.voters;
         let ranked = self.ranked(true);
@@ -137,9 +143,9 @@ impl Plan<'_> {
         voters
     }
 
-    /// Whether the change to these voters is safe. It is if it removes only dead voters. Otherwise every voter that
-    /// counts as alive must have been heard a moment ago, and those of today's voters among them must be a quorum of
-    /// both today's and the new set. Then the change is committed even if the new voters have died since.
+    /// Whether the change to these voters is safe. It is safe if it removes only dead voters. Otherwise every voter
+    /// that counts as alive must have answered very recently, and the current voters among them must be a quorum of
+    /// both the current and the new set. Then the change is committed even if the new voters have died since.
     fn is_safe(&self, voters: &BTreeSet<PeerId>, notices: bool) -> bool {
         let today = &self.status.configuration.voters;
         let removes_only_dead = today.difference(voters).all(|peer| !self.is_alive(*peer));
@@ -169,11 +175,14 @@ impl Plan<'_> {
         Some(Change::AddLearner(peer, candidate.contact.clone()))
     }
 
-    /// Removes a standby from the zone with the most healthy members, for one of two reasons. There is one too many (it
-    /// was added while another member was only silent, or there were many seeds). Or it makes room for a node in a zone
-    /// that has at least two healthy members fewer, so that the cluster does not stay in its first zones for ever.
+    /// Removes a standby from the zone with the most healthy members, for one of two reasons:
+    ///
+    /// - There is one standby too many. It was added while another member was only silent, or there were many seeds.
+    /// - It frees a slot for a node in a zone that has at least two fewer healthy members, so that the cluster does not
+    ///   stay in its first zones for ever.
     fn spare_standby(&self) -> Option<Change> {
-        // Only while all members were heard and all standbys are ready, so that only one is removed at a time.
+        // Only while all members have answered recently and all standbys are ready, so that only one is removed at a
+        // time.
         let mut members = self.status.configuration.members();
         if !members.all(|peer| self.is_heard(peer)) || !self.all_ready() {
             return None;
@@ -232,7 +241,7 @@ impl Plan<'_> {
         self.wanted + self.limits.standbys_max
     }
 
-    /// The voters that the rule at the top of this file prefers. `notices`: whether termination notices count.
+    /// The voters that the rule at the top of this file prefers. `notices` is true if termination notices count.
     fn best_voters(&self, notices: bool) -> BTreeSet<PeerId> {
         let ranked = self.ranked(notices);
         let living = ranked
@@ -252,9 +261,13 @@ impl Plan<'_> {
         ranked.into_iter().take(best.unwrap_or(0)).collect()
     }
 
-    /// All members that vote or could vote, best first: living before dead; then those without a termination notice;
-    /// then by zone, those with the fewest chosen so far first, so that the loss of a zone costs as few voters as
-    /// possible; then today's voters (the leader first); then by name.
+    /// All members that vote or could vote, best first. The criteria are, in order:
+    ///
+    /// 1. Living before dead.
+    /// 2. Without a termination notice.
+    /// 3. The zone with the fewest chosen members, so that the loss of a zone costs as few voters as possible.
+    /// 4. Current voters, with the leader first.
+    /// 5. The name.
     fn ranked(&self, notices: bool) -> Vec<PeerId> {
         let configuration = &self.status.configuration;
         let ready = configuration
@@ -297,12 +310,13 @@ impl Plan<'_> {
         willing.all(|peer| self.is_ready(*peer))
     }
 
-    /// Whether it was heard a moment ago and its process was not seen gone.
+    /// Whether the peer answered very recently and its process was not reported gone.
     fn is_heard(&self, peer: PeerId) -> bool {
         self.silent(peer) <= self.limits.swap_silent_max && !self.is_gone(peer)
     }
 
-    /// Whether its process was seen gone. This is no proof of death, because a connection may break for other reasons.
+    /// Whether the peer's process was reported gone. This does not prove that it is dead, because a connection may
+    /// break for other reasons.
     fn is_gone(&self, peer: PeerId) -> bool {
         let progress = self.status.progress.get(&peer);
         progress.is_some_and(|progress| progress.gone)
@@ -312,7 +326,7 @@ impl Plan<'_> {
         self.is_alive(peer) && !self.is_evicting(peer)
     }
 
-    /// Whether the peer counts as alive: it is not proven dead, and the core has heard it within `member_silent_max`.
+    /// Whether the peer counts as alive: it is not proven dead, and it has answered within `member_silent_max`.
     fn is_alive(&self, peer: PeerId) -> bool {
         let proven_dead = self.candidates.get(&peer).is_some_and(|c| c.proven_dead);
         let silent = self.silent(peer);
@@ -326,13 +340,13 @@ impl Plan<'_> {
         self.is_alive(peer) && !waited_out
     }
 
-    /// Whether one of today's living voters has a termination notice.
+    /// Whether one of the current living voters has a termination notice.
     fn is_voter_leaving(&self) -> bool {
         let mut voters = self.status.configuration.voters.iter();
         voters.any(|peer| self.is_alive(*peer) && self.is_evicting(*peer))
     }
 
-    /// Time since the core last heard the peer: zero for this peer itself, the maximum for peers that are not members.
+    /// Time since the peer's last message: zero for this peer itself, and the maximum for peers that are not members.
     fn silent(&self, peer: PeerId) -> Duration {
         let progress = self.status.progress.get(&peer);
         let silent = progress.map_or(Duration::MAX, |progress| progress.silent);

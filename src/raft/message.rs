@@ -20,7 +20,7 @@ pub enum Message {
     },
     /// Answer to a pre-vote.
     PreVoteReply {
-        /// The term of the peer that asked, when it asked.
+        /// The term of the pre-candidate at the time of its request.
         term: Term,
         /// Whether the sender would vote for it.
         granted: bool,
@@ -69,7 +69,7 @@ pub enum Message {
     AppendRefused {
         /// `prev` of the refused append.
         prev: Index,
-        /// The highest index at which the logs may match, as far as the follower can tell.
+        /// The highest index at which the logs may match, as far as the follower knows.
         hint: Index,
         /// The term of the follower's entry there.
         hint_term: Term,

@@ -22,7 +22,7 @@ use super::types::{
 };
 
 /// For members that answer but lag, the leader keeps this many times the usual bytes of log, plus the size of the
-/// snapshot being sent. If more entries would have to follow, a new snapshot is the shorter way.
+/// snapshot being sent. If a member lags further, sending a new snapshot is cheaper.
 const KEPT_FOR_LAGGARDS: usize = 4;
 
 /// No cluster reaches this term: that would take an election per nanosecond for 292 years. A message with a higher term
@@ -53,7 +53,8 @@ pub struct Raft {
     pub(super) role: RoleState,
     pub(super) leader: Option<PeerId>,
     pub(super) leader_heard: Duration,
-    /// Until then, messages of this term's leader do not restore it as leader, because its process was seen gone.
+    /// Until this time, messages from this term's leader do not restore it as leader, because its process was reported
+    /// gone.
     pub(super) forsaken_until: Duration,
     pub(super) deadline: Duration,
     pub(super) log: Log,
@@ -275,8 +276,8 @@ impl Raft {
         self.leader = None;
     }
 
-    /// Accepts the leader of the current term and restarts the election timeout. If that leader's process was just seen
-    /// gone, does nothing: its late messages are still handled, but do not restore it.
+    /// Accepts the leader of the current term and restarts the election timeout. Does nothing if that leader's process
+    /// was just reported gone: its late messages are still handled, but do not restore it as leader.
     pub(super) fn follow(&mut self, leader: PeerId) {
         assert!(
             !matches!(self.role, RoleState::Leader(_)),
@@ -319,7 +320,7 @@ impl Raft {
                 progress.on_unreachable(now);
             }
         } else if self.leader.or(self.vote) == Some(peer) && peer != self.id() {
-            // The leader, or the candidate that this peer voted for.
+            // The unreachable peer is the leader, or the candidate that this peer voted for.
             self.forsake_leader();
         }
     }
@@ -343,7 +344,7 @@ impl Raft {
             Ordering::Greater => {
                 let changes_term = match envelope.message {
                     Message::PreVote { .. } => false,
-                    // A peer that was removed or cut off must not depose a leader that others still hear (dissertation
+                    // A peer that was removed or cut off must not depose a leader that others still reach (dissertation
                     // 4.2.3).
                     Message::Vote { transfer, .. } if !transfer && self.is_loyal() => return,
                     _ => true,
@@ -356,7 +357,8 @@ impl Raft {
         }
     }
 
-    /// Tells candidates and leaders of an earlier term about the later one. Drops other old messages.
+    /// Replies to candidates and leaders of an earlier term, so that they learn the current one. Drops other old
+    /// messages.
     fn on_old_message(&mut self, envelope: Envelope) {
         let answer = match envelope.message {
             Message::PreVote { .. } => Message::PreVoteReply {
@@ -417,7 +419,7 @@ impl Raft {
         }
     }
 
-    /// Does what follows from the step: commits, sends, answers reads, returns committed entries, compacts the log.
+    /// Finishes a step: commits, sends, answers reads, returns committed entries, and compacts the log.
     fn settle(&mut self) {
         if matches!(self.role, RoleState::Leader(_)) {
             self.advance_commit();

@@ -17,7 +17,7 @@ pub enum State {
     /// The leader does not know yet where the logs match. It sends one append at a time, and repeats it at every
     /// heartbeat.
     Probe {
-        /// An append is in flight.
+        /// Whether an append is in flight.
         sent: bool,
     },
     /// The logs match up to `matched`. Appends are sent without waiting for answers, within the window.
@@ -62,7 +62,7 @@ pub struct Progress {
     pub round_sent: u64,
     /// Time of its last message in this term. Initially: when this leader was elected or added the member.
     pub heard: Duration,
-    /// When its process was last seen gone.
+    /// When its process was last reported gone.
     gone: Option<Duration>,
     /// How entries are sent.
     pub state: State,
@@ -182,8 +182,8 @@ impl Progress {
         }
     }
 
-    /// Whether its process was seen gone and it has not been heard since. Messages sent before that may arrive later,
-    /// so messages within one heartbeat do not prove that it is alive.
+    /// Whether its process was reported gone and it has sent nothing since. Messages sent before the report may arrive
+    /// later, so messages within one heartbeat do not prove that it is alive.
     fn is_gone(&self, heartbeat: Duration) -> bool {
         self.gone.is_some_and(|gone| self.heard < gone + heartbeat)
     }
@@ -305,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_goes_back_to_what_is_known_to_agree() {
+    fn a_refusal_goes_back_to_the_matched_index() {
         let mut progress = replicating();
         progress.on_sent(11, 1);
         progress.on_sent(12, 1);
@@ -330,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn gone_until_it_speaks_later_than_what_may_still_have_been_on_the_way() {
+    fn a_member_is_gone_until_a_message_arrives_that_cannot_be_a_delayed_one() {
         const HEARTBEAT: Duration = Duration::from_millis(50);
         let mut progress = Progress::new(10, at(0));
         assert!(!progress.is_gone(HEARTBEAT));

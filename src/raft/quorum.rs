@@ -76,7 +76,8 @@ fn has_majority(voters: &BTreeSet<PeerId>, said_yes: impl Fn(PeerId) -> bool) ->
     voters.iter().filter(|peer| said_yes(**peer)).count() >= majority(voters.len())
 }
 
-/// Quadratic, but without allocation; there are only 3 or 5 voters.
+/// The highest index that a majority of these voters has reached. Quadratic, but without allocation; there are only 3
+/// or 5 voters.
 fn reached(voters: &BTreeSet<PeerId>, matched: impl Fn(PeerId) -> Index) -> Index {
     voters
         .iter()

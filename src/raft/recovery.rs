@@ -4,11 +4,13 @@
 //! answers, and an operator confirms the plan. Silence never proves that a peer is dead; that takes [`Evidence`].
 //!
 //! **The protocol.** A recovery ends epoch g and starts a later epoch p. Every survivor of g *promises* p to one
-//! winner. From then on its peer of g takes no part: it neither votes, nor appends, nor answers; and the survivor never
-//! promises p or an earlier epoch again. When all survivors have promised, the winner, and no other peer, starts p. It
-//! is the only voter, and its whole log is the initial state. The survivors are the members that are not proven dead.
-//! There can be one more: a peer that the newest configuration removed, such as the leader that committed it. It counts
-//! as a survivor, and must promise too, if at least one member survives and no surviving member's log reaches as far.
+//! winner. From then on the survivor takes no part in g: it does not vote, append or answer. It also never promises p
+//! or an earlier epoch again. When all survivors have promised, the winner, and no other peer, starts p. The winner is
+//! the only voter, and its whole log is the initial state.
+//!
+//! The survivors are the members that are not proven dead. There can be one more: a peer that the newest configuration
+//! removed, such as the leader that committed it. That peer counts as a survivor, and must promise too, if at least one
+//! member survives and no surviving member's log is as complete as its own.
 //!
 //! **Why an epoch has only one winner.** Assume that W and another peer V both start p. Before W started p, every
 //! member in its plan that was not proven dead had promised (p, W), including W itself.
@@ -24,12 +26,13 @@
 //! one uses a higher epoch, and may choose a better log.
 //!
 //! **Why epoch g is over.** To commit an entry in g, a leader needs a quorum of some configuration. If the winner's log
-//! has that configuration, its members have promised or are dead. If not, peers that are proven dead made it later, and
-//! the cluster went on without these survivors. Against that case there is only one protection: the coordinator asks
-//! every node that it can reach, and gives up if one of them has a leader of this cluster.
+//! has that configuration, its members have promised or are dead. Otherwise, peers that are now proven dead created
+//! that configuration later, and the cluster continued without these survivors. There is only one protection against
+//! that case: the coordinator asks every node that it can reach, and gives up if one of them has a leader of this
+//! cluster.
 //!
-//! All this depends on true evidence. If an operator declares living peers dead, the cluster may continue in two halves
-//! until they meet; from then on no node obeys the lower epoch.
+//! All this depends on correct evidence. If an operator declares living peers dead, the cluster may continue in two
+//! halves until they meet. From then on no node follows the lower epoch.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -70,9 +73,9 @@ pub struct RaftSummary {
     pub cluster: ClusterId,
     /// The highest epoch that it has promised; its own epoch if it never promised one.
     pub promised: u64,
-    /// It has promised a later epoch, and takes no more part in its own.
+    /// Whether it has promised a later epoch, and so takes no more part in its own.
     pub frozen: bool,
-    /// It follows a leader, or leads.
+    /// Whether it follows a leader, or leads.
     pub hears_leader: bool,
     /// Its term.
     pub term: Term,
@@ -95,7 +98,7 @@ pub struct RecoveryReport {
     /// [`RecoveryPlan::members`].
     #[serde(default)]
     pub contact: Bytes,
-    /// It is coordinating a recovery itself.
+    /// Whether it is coordinating a recovery itself.
     pub recovers: bool,
     /// Its Raft state, if it has any.
     pub summary: Option<RaftSummary>,
@@ -147,7 +150,7 @@ pub struct MemberReport {
     pub fate: MemberState,
 }
 
-/// What a recovery would do.
+/// The plan of a recovery.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecoveryPlan {
     /// The cluster, with the epoch that ends.
@@ -261,8 +264,12 @@ pub enum RecoveryRefused {
     NoState,
 }
 
-/// Makes a plan from the answers. `reports` has the answers by the address that was asked; `places` every member named
-/// in them; `gone` the members that the cloud reports as gone; `dead` the names that the operator declared dead.
+/// Makes a plan from the nodes' reports.
+///
+/// - `reports` has the reports, keyed by the queried address.
+/// - `processes` has every member that the reports name.
+/// - `gone` has the members that the cloud reports as gone.
+/// - `dead` has the names that the operator declared dead.
 pub fn plan_recovery(
     own: PeerId,
     reports: &BTreeMap<String, RecoveryReport>,
@@ -285,7 +292,7 @@ pub fn plan_recovery(
             .filter(|(_, summary)| summary.cluster.id == cluster)
             .collect(),
     };
-    evaluation.nobody_carries_on()?;
+    evaluation.ensure_no_leader_or_recovery()?;
     evaluation.plan()
 }
 
@@ -301,7 +308,7 @@ struct Evaluation<'a> {
 
 impl Evaluation<'_> {
     /// Checks that there is no leader and no other recovery.
-    fn nobody_carries_on(&self) -> Result<(), RecoveryRefused> {
+    fn ensure_no_leader_or_recovery(&self) -> Result<(), RecoveryRefused> {
         for (report, summary) in &self.summaries {
             let name = report.process.name.clone();
             if summary.hears_leader {
@@ -326,7 +333,7 @@ impl Evaluation<'_> {
             return Err(RecoveryRefused::NoState);
         }
         self.majority_is_lost(configuration)?;
-        self.dead_are_dead(configuration)?;
+        self.check_declared_dead(configuration)?;
         let mut members = self.members(configuration)?;
         let survivors = members.values().filter_map(|member| match &member.fate {
             MemberState::Survives(summary) => Some(summary.position),
@@ -379,7 +386,7 @@ impl Evaluation<'_> {
         process.map_or_else(|| id.to_string(), |process| process.name.clone())
     }
 
-    /// Checks that the voters that answer and may still vote are no quorum.
+    /// Checks that the voters that answer and may still vote are not a quorum.
     fn majority_is_lost(&self, configuration: &Configuration) -> Result<(), RecoveryRefused> {
         let answers = |id| self.summary(id).is_some_and(|summary| !summary.frozen);
         if !configuration.is_quorum(answers) {
@@ -393,7 +400,7 @@ impl Evaluation<'_> {
     }
 
     /// Checks that all names the operator declared dead belong to members, and that none of these answers.
-    fn dead_are_dead(&self, configuration: &Configuration) -> Result<(), RecoveryRefused> {
+    fn check_declared_dead(&self, configuration: &Configuration) -> Result<(), RecoveryRefused> {
         for name in self.dead {
             let of_that_name = |id: &PeerId| self.name(*id) == *name;
             let members: Vec<PeerId> = configuration.members().filter(of_that_name).collect();
@@ -451,8 +458,8 @@ impl Evaluation<'_> {
 
     /// The evidence that a member which does not answer is dead.
     fn death(&self, id: PeerId) -> Option<Evidence> {
-        // Cloned machines share an id, and names may be given twice by mistake. So only a process with the member's
-        // name, on its machine and at its exact address has replaced it.
+        // Cloned machines share an id, and a name may be used twice by mistake. So a process proves that it has
+        // replaced the member only if it has the same name, machine and address.
         let successor = self.processes.get(&id).and_then(|process| {
             let report = self.reports.get(&process.address)?;
             (report.id != id && report.process == *process).then_some(report)

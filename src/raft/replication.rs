@@ -1,9 +1,9 @@
 //! Log replication: propose, send, append, acknowledge, commit.
 //!
 //! An append without entries is both a heartbeat and a consistency check. It names the entry before the next one to
-//! send, so a follower that missed something refuses it and receives the entries again. Appends are pipelined, except
-//! while the leader still searches where a follower's log matches (`progress.rs`). Followers learn the commit index
-//! from the next append or, if there is none, from a `Committed` message that needs no answer.
+//! send, so a follower that missed entries refuses it and receives them again. Appends are pipelined, except while the
+//! leader is still searching for the point where a follower's log matches (`progress.rs`). Followers learn the commit
+//! index from the next append or, if there is none, from a `Committed` message that needs no answer.
 
 use std::time::Duration;
 
@@ -41,7 +41,7 @@ impl Raft {
     /// Sends to every member the entries that its window allows. If that does not include the newest read round or
     /// commit index, sends these too.
     pub(super) fn replicate_all(&mut self) {
-        self.for_each_line(|line| {
+        self.for_each_member(|line| {
             line.send_entries();
             if line.progress.round_sent < line.round {
                 line.send_empty();
@@ -62,7 +62,7 @@ impl Raft {
             }
             _ => return,
         }
-        self.for_each_line(|line| {
+        self.for_each_member(|line| {
             line.doubt_probe();
             if !line.send_entries() {
                 line.send_empty();
@@ -70,12 +70,12 @@ impl Raft {
         });
     }
 
-    fn for_each_line(&mut self, write: impl Fn(&mut Line<'_>)) {
+    fn for_each_member(&mut self, write: impl Fn(&mut MemberSender<'_>)) {
         let RoleState::Leader(leadership) = &mut self.role else {
             return;
         };
         for (peer, progress) in &mut leadership.progress {
-            write(&mut Line {
+            write(&mut MemberSender {
                 peer: *peer,
                 progress,
                 log: &self.log,
@@ -194,8 +194,8 @@ impl Leadership {
     }
 }
 
-/// What is needed to send messages to one member.
-struct Line<'a> {
+/// The state needed to send messages to one member.
+struct MemberSender<'a> {
     peer: PeerId,
     progress: &'a mut Progress,
     log: &'a Log,
@@ -205,7 +205,7 @@ struct Line<'a> {
     out: &'a mut Outbox,
 }
 
-impl Line<'_> {
+impl MemberSender<'_> {
     /// Sends the entries that the window allows. If the next entry is no longer in the log, switches to a snapshot,
     /// even if appends are in flight: later entries could not be checked against the member's log. True if anything was
     /// sent.
@@ -225,9 +225,9 @@ impl Line<'_> {
         sent_any
     }
 
-    /// Tells a member that entries it has are now committed. A member that the new configuration removes gets an append
-    /// instead, right after everything sent before. Nobody waits for its answer, and until it knows that the change is
-    /// committed, it might start an election.
+    /// Notifies a member that entries it has are now committed. A member that the new configuration removes gets an
+    /// append instead, right after all earlier messages. The leader does not wait for that member's answer, and the
+    /// member might start an election until it knows that the change is committed.
     fn send_committed(&mut self) {
         let commit = self.log.commit();
         if self.progress.commit_sent >= commit || !matches!(self.progress.state, State::Replicate) {
@@ -243,8 +243,8 @@ impl Line<'_> {
         }
     }
 
-    /// Assumes that an unanswered probe was lost, unless the member has been silent for long: then it may never read
-    /// the entries.
+    /// Assumes that an unanswered probe was lost, unless the member has been silent for a long time. Such a member may
+    /// never read the entries.
     fn doubt_probe(&mut self) {
         let listens = self.progress.silent(self.now) < self.config.election_timeout;
         if let State::Probe { sent } = &mut self.progress.state {

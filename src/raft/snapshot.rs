@@ -16,12 +16,12 @@ use super::node::{Raft, RoleState};
 use super::progress::{State, Transfer};
 use super::types::{Config, Configuration, Index, PeerId, Snapshot};
 
-/// After this silence of a member, its transfer releases the snapshot's memory.
+/// If a member is silent for this long, its transfer releases the snapshot's memory.
 const TRANSFER_SILENT_MAX: Duration = Duration::from_secs(10);
 /// After this time an unanswered [`super::Ready::snapshot_wanted`] is repeated.
 const SNAPSHOT_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// Memory reserved at once for an incoming snapshot. A larger one grows as it arrives, so a damaged length does no
-/// harm.
+/// The maximum memory reserved in advance for an incoming snapshot. A larger snapshot grows as it arrives, so a corrupt
+/// length does no harm.
 const INCOMING_RESERVE_BYTES_MAX: u64 = 64 << 20;
 
 impl Raft {

@@ -1,6 +1,6 @@
 //! Leadership transfer to a chosen voter (dissertation 3.10).
 //!
-//! The leader stops accepting proposals, waits until the target has its whole log, and tells it to start an election at
+//! The leader stops accepting proposals, waits until the target has its whole log, and asks it to start an election at
 //! once. If no election has replaced the leader after an election timeout, it continues to lead. The caller chooses the
 //! target.
 

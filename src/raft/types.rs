@@ -28,8 +28,8 @@ impl fmt::Debug for PeerId {
     }
 }
 
-/// A cluster and its epoch: one life of the cluster, counted up by each recovery from the loss of a majority. A peer
-/// drops and counts messages with another identity than its own.
+/// A cluster and its epoch. An epoch is one life of the cluster; each recovery from the loss of a majority starts a new
+/// one. A peer drops and counts messages whose `ClusterId` differs from its own.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Hash, Serialize, Deserialize)]
 pub struct ClusterId {
     /// 64 random bits drawn when the cluster is bootstrapped.
@@ -157,8 +157,8 @@ pub enum Start {
     Join,
 }
 
-/// A bootstrapped log begins after this index. Not 0, so that a peer that joins later always receives a snapshot first:
-/// the initial state is in no log entry, so only a snapshot can bring it.
+/// A bootstrapped log begins after this index. It is not 0, so that a peer that joins later always receives a snapshot
+/// first. The initial state is not in any log entry, so only a snapshot can transfer it.
 pub const BOOTSTRAP_INDEX: Index = 1;
 /// Term of [`BOOTSTRAP_INDEX`]; the first election is for the next term.
 pub const BOOTSTRAP_TERM: Term = 1;
@@ -251,9 +251,9 @@ pub struct PeerProgress {
     pub matched: Index,
     /// Time since the leader last received a message from it.
     pub silent: Duration,
-    /// Its process was seen gone, and no message arrived later than a heartbeat after that.
+    /// Whether its process was reported gone, and no message arrived later than a heartbeat after that.
     pub gone: bool,
-    /// It has kept up for at least 1 s: each catch-up round took less than an election timeout.
+    /// Whether it has kept up for at least 1 s: each catch-up round took less than an election timeout.
     pub caught_up: bool,
     /// Bytes of a snapshot sent and in total, while one is being sent.
     pub snapshot: Option<(u64, u64)>,
@@ -282,12 +282,12 @@ pub struct Status {
     pub progress: BTreeMap<PeerId, PeerProgress>,
 }
 
-/// Resources that a peer uses beside its log. The simulation checks them against the limits in [`Config`].
+/// The resources that a peer uses in addition to its log. The simulation checks them against the limits in [`Config`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Usage {
-    /// Most append messages in flight to one member.
+    /// The largest number of append messages in flight to one member.
     pub inflight_messages: usize,
-    /// Most bytes of entries in flight to one member.
+    /// The largest number of bytes of entries in flight to one member.
     pub inflight_bytes: usize,
     /// Size of the snapshot that is being sent.
     pub snapshot_bytes: usize,
@@ -359,7 +359,7 @@ pub struct Ready {
     pub reads: Vec<Answer<Index>>,
     /// Messages to send, in order per receiver. The network may lose or reorder them.
     pub messages: Vec<Envelope>,
-    /// The role, the term or the known leader changed.
+    /// Whether the role, the term or the known leader changed.
     pub role_changed: bool,
     /// A follower needs a snapshot. Answer with [`Input::Snapshot`] at the applied index, now or when it is encoded.
     /// Requested again only after 10 s, or if the log no longer reaches back to the snapshot that was given.

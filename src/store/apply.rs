@@ -23,7 +23,7 @@ pub struct Applied {
     pub events: Vec<Event>,
 }
 
-/// What a store holds in addition to its map, for metrics.
+/// The size of a store's data other than its map, for metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Usage {
     /// Events in the watch history.
@@ -36,7 +36,7 @@ pub struct Usage {
 
 /// The state machine.
 ///
-/// Invariant: neither the history's newest event nor its `floor` is later than the view.
+/// Invariant: the history's newest event and its `floor` are both at or before the view's revision.
 #[derive(Debug, Default)]
 pub struct Store {
     pub(super) view: View,
@@ -92,7 +92,7 @@ impl Store {
         self.history.since(after, prefix)
     }
 
-    /// What it holds in addition to the map.
+    /// The size of the history and of the outcome table.
     pub fn usage(&self) -> Usage {
         Usage {
             history_events: self.history.len(),
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn an_epoch_never_takes_revisions_back_and_survives_a_snapshot() {
+    fn an_epoch_never_lowers_the_revision_and_survives_a_snapshot() {
         let mut store = Store::new();
         store.begin_epoch(2, &[]);
         store.apply(&command(1, "a"));
@@ -243,9 +243,9 @@ mod tests {
         assert_eq!(restored.view().digest(), store.view().digest());
     }
 
-    /// A client that repeats what the last epoch did is answered, not served twice.
+    /// A proposal from the previous epoch that is repeated gets its stored answer, and is not executed twice.
     #[test]
-    fn an_epoch_remembers_what_the_last_one_did() {
+    fn an_epoch_keeps_the_outcomes_of_the_previous_one() {
         let mut store = Store::new();
         let before = store.apply(&command(1, "a")).outcome;
         store.begin_epoch(1, &[]);

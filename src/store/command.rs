@@ -47,7 +47,7 @@ impl Command {
         out.into()
     }
 
-    /// At least the encoded size, but not much more, because the log keeps the whole allocation.
+    /// An upper bound for the encoded size. It must be tight, because the log keeps the whole allocation.
     fn size_hint(&self) -> usize {
         let compare = self.transaction.compare.iter().map(|c| c.key.len());
         let operations = self.transaction.operations.iter().map(|o| match o {
@@ -81,7 +81,7 @@ mod tests {
 
     use super::*;
 
-    /// Bytes that a program of this command version, but of another build, might have written.
+    /// Bytes that another build with the same command version might have written.
     fn encoded(body: &serde_json::Value) -> Vec<u8> {
         let mut bytes = vec![COMMAND_VERSION];
         rmp_serde::encode::write_named(&mut bytes, body).unwrap();
@@ -124,7 +124,7 @@ mod tests {
         );
         let refused = Command::decode(&[]).unwrap_err();
         assert!(matches!(refused, CommandError::Empty), "{refused}");
-        // What begins to be something, and nothing.
+        // The start of an array, the start of a map, and nil.
         for trailing in [0x91, 0x81, 0xc0] {
             let mut longer = encoded(&command(json!({"Delete": {"key": "a"}})));
             longer.push(trailing);

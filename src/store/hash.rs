@@ -5,8 +5,8 @@
 /// An odd number with evenly spread bits (2^64 divided by the golden ratio), so that a product mixes low bits upwards.
 const MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;
 
-/// Each step is a bijection of the state and of the word, so two inputs that differ in only one word never have the
-/// same hash.
+/// The state of the hash. Each step is a bijection in both the state and the input word, so two inputs that differ in
+/// only one word never have the same hash.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct StableHash(u64);
 
@@ -52,8 +52,8 @@ mod tests {
     }
 
     #[test]
-    fn stays_what_it_was() {
-        // Computed apart from this program, by a few lines of Python.
+    fn known_hashes_do_not_change() {
+        // Computed independently, with a few lines of Python.
         assert_eq!(hash(&[]), 0xab16_9ebd_5d0c_32dc);
         assert_eq!(hash(&[b"kagero"]), 0x5d5e_7b8e_d0ea_0625);
         assert_eq!(hash(&[b"pods/default/web-1", b""]), 0x87ec_0f48_9ee7_5b4e);
@@ -67,7 +67,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn one_flipped_bit_shows(mut bytes: Vec<u8>, at: prop::sample::Index, bit in 0..8_u32) {
+        fn one_flipped_bit_changes_the_hash(mut bytes: Vec<u8>, at: prop::sample::Index, bit in 0..8_u32) {
             prop_assume!(!bytes.is_empty());
             let before = hash(&[&bytes]);
             let at = at.index(bytes.len());

@@ -7,8 +7,8 @@ use std::collections::VecDeque;
 
 use super::{Event, Revision};
 
-/// Default maximum number of events. A watcher that lists 150,000 pods and then starts its watch has some seconds for
-/// this, even at full load.
+/// The default maximum number of events. Even at full load, a client that lists 150,000 pods has a few seconds to start
+/// its watch.
 pub const HISTORY_EVENTS_MAX: usize = 16_384;
 
 /// Default maximum size in bytes. Enough for the last 1,500 changes of pods, which is a few seconds of a roll-out of
@@ -18,7 +18,7 @@ pub const HISTORY_BYTES_MAX: usize = 4 << 20;
 /// Memory for one event without its key and values: the event itself, and an allocation header for each of the three.
 const EVENT_OVERHEAD_BYTES: usize = size_of::<Event>() + 3 * 32;
 
-/// Limits of a history. The one that is reached first counts.
+/// The limits of a history. Events are dropped when either is reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HistoryBounds {
     /// Maximum number of events.

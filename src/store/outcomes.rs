@@ -2,7 +2,7 @@
 //!
 //! The table is part of the replicated state and must be equal on all replicas. So its limit is a number of entries,
 //! not an age; the oldest entry is dropped first. A proposal repeated after its entry was dropped would be executed
-//! again. [`Store::recall`] tells for which proposals this is possible, and these are not repeated.
+//! again. [`Store::recall`] detects the proposals for which this is possible, and callers do not repeat those.
 //!
 //! [`Store::recall`]: super::Store::recall
 
@@ -33,7 +33,7 @@ impl Outcomes {
     }
 
     /// Whether the table may have dropped a proposal that committed after `since`. Dropped entries are older than all
-    /// stored ones, so none of them committed after the first stored commit.
+    /// stored entries, so none of them committed after the oldest stored commit.
     pub(super) fn may_lack_commits_after(&self, since: Revision) -> bool {
         let committed = |(_, outcome): (ProposalId, &Outcome)| match outcome {
             Outcome::Committed { revision } => Some(*revision),
@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn forgets_the_oldest_first_whatever_their_names() {
+    fn drops_the_oldest_first_regardless_of_ids() {
         let mut outcomes = Outcomes::default();
         let id = |n: u64| ProposalId {
             origin: u64::MAX - n,

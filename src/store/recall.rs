@@ -17,7 +17,7 @@ pub enum Recalled {
 }
 
 impl Store {
-    /// Looks up a proposal. If it has committed, it must have committed after `since`.
+    /// Looks up a proposal. The caller guarantees that it did not commit at or before the revision `since`.
     pub fn recall(&self, id: ProposalId, since: Revision) -> Recalled {
         match self.outcomes.get(id) {
             Some(outcome) => Recalled::Applied(outcome.clone()),
@@ -62,7 +62,7 @@ mod tests {
     }
 
     #[test]
-    fn tells_what_each_proposal_came_to() {
+    fn returns_the_outcome_of_each_proposal() {
         let mut store = Store::new();
         let committed = put(&mut store, id(10), "a", 0);
         let conflict = put(&mut store, id(20), "a", 0);
@@ -80,7 +80,8 @@ mod tests {
             put(&mut store, id(revision), "a", revision - 1);
         }
         let recall = |store: &Store, since| store.recall(id(most + 10), since);
-        // The oldest that is remembered is the first of all; so far nothing was dropped, but the table cannot tell.
+        // The table is full and still has the very first proposal. Nothing was dropped yet, but the table cannot know
+        // that.
         assert_eq!(recall(&store, 0), Recalled::Forgotten);
         assert_eq!(recall(&store, 1), Recalled::NotApplied);
         put(&mut store, id(most + 1), "a", most);

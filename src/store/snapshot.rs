@@ -1,8 +1,8 @@
 //! Snapshots of the replicated state, taken in O(1), and their encoding.
 //!
-//! Layout: one version byte; then MessagePack values, one after the other: a header, each record, and each outcome, the
-//! latter two as arrays; then an 8-byte checksum of everything before it. The watch history is not included, because it
-//! may differ between replicas and a snapshot must not.
+//! The layout is one version byte, a sequence of MessagePack values, and an 8-byte checksum of everything before it.
+//! The values are a header, then each record and each outcome as an array. The watch history is not included, because
+//! it may differ between replicas and a snapshot must not.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -21,8 +21,9 @@ pub const SNAPSHOT_VERSION: u8 = 1;
 /// The checksum is computed in pieces of this size, so that an [`Encoder`] has little left to do at its end.
 const CHECKSUM_PIECE_BYTES: usize = 64 << 10;
 
-/// No cluster reaches this revision, and there must be room for later ones. A snapshot from an object store may contain
-/// any number; without this limit, all nodes that start from it could fail at the same write.
+/// The highest revision accepted in a snapshot. No cluster reaches it, and it leaves space for later revisions. A
+/// snapshot from an object store may contain any number; without this limit, all nodes that start from it could
+/// overflow at the same write.
 const REVISION_MAX: Revision = Revision::MAX / 2;
 
 /// Estimated size of a record without its value. A wrong estimate costs only a reallocation.
@@ -164,7 +165,7 @@ impl Encoder {
     }
 }
 
-/// The checksum of everything before it; an [`Encoder`] computes the same in pieces. Finds accidental damage, not
+/// The checksum of a snapshot's body; an [`Encoder`] computes the same in pieces. It detects accidental damage, not
 /// attacks.
 pub fn checksum(body: &[u8]) -> u64 {
     let mut hash = StableHash::new();
@@ -278,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_store_survives() {
+    fn an_empty_store_survives_a_snapshot() {
         let restored = Store::restore(&Store::new().snapshot().encode()).unwrap();
         assert_eq!(restored.revision(), 0);
         assert_eq!(restored.history(0, ""), Ok(Vec::new()));

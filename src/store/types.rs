@@ -98,7 +98,8 @@ pub struct Record {
 }
 
 impl PartialEq for Record {
-    /// Does not read a value that both share. To find one change, two views compare all its neighbours too.
+    /// Skips comparing the bytes if both records share the same value. This matters because diffing two views also
+    /// compares the unchanged records next to each change.
     fn eq(&self, other: &Self) -> bool {
         let counts = |one: &Self| (one.create_revision, one.mod_revision, one.version);
         let is_shared = std::ptr::eq::<[u8]>(self.value.as_ref(), other.value.as_ref());

@@ -22,9 +22,12 @@ pub const RECORD_BYTES: u64 = 256;
 /// The state of the store at one revision. It is cheap to clone and to keep, because it shares all unchanged records
 /// with later views.
 ///
-/// Invariants: `value_bytes` is the sum of the values' lengths. `replaced_bytes` is the same for all values that were
-/// replaced or deleted since the process started or restored its state. For every record
-/// `1 ≤ create_revision ≤ mod_revision ≤ revision` and `version ≥ 1`.
+/// Invariants:
+///
+/// - `value_bytes` is the sum of the values' lengths.
+/// - `replaced_bytes` is the sum of the lengths of all values that were replaced or deleted since the process started
+///   or restored its state.
+/// - For every record, `1 ≤ create_revision ≤ mod_revision ≤ revision` and `version ≥ 1`.
 #[derive(Clone, Debug, Default)]
 pub struct View {
     records: OrdMap<Arc<str>, Record>,
@@ -76,8 +79,9 @@ impl View {
         self.value_bytes
     }
 
-    /// Bytes of values that `earlier` has and this view no longer has: memory that only the earlier view keeps in use.
-    /// Never too low. If another state was restored between the two, it is the size of all earlier values.
+    /// The size of the values that `earlier` has and this view no longer has: memory that only the earlier view keeps
+    /// in use. The result is never too low. If another state was restored between the two, it is the size of all
+    /// earlier values.
     pub fn bytes_gone_since(&self, earlier: &Self) -> u64 {
         let gone = self.replaced_bytes.checked_sub(earlier.replaced_bytes);
         gone.unwrap_or(earlier.value_bytes)
@@ -113,8 +117,8 @@ impl View {
         hash.finish()
     }
 
-    /// The keys whose records differ from an earlier view's, in order, with their records now (none: deleted). It does not
-    /// read what both views share, so a few changes among many keys take microseconds.
+    /// The keys whose records differ from those in an earlier view, in order, each with its current record (`None` if
+    /// deleted). It skips the parts that both views share, so a few changes among many keys take microseconds.
     pub fn changes_since<'a>(
         &'a self,
         earlier: &'a Self,
@@ -139,7 +143,7 @@ impl View {
         self.records.range::<_, str>((start, Bound::Unbounded))
     }
 
-    /// Sets a key at the next `revision`. The map and all events of the key share its text.
+    /// Sets a key at the next `revision`. The map and all events of the key share one copy of the key's string.
     pub(super) fn put(&mut self, revision: Revision, key: &str, value: Bytes) -> Event {
         self.value_bytes += value.len() as u64;
         let mut current = Record {

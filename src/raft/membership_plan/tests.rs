@@ -101,7 +101,7 @@ fn learner(peer: u64) -> Change {
 }
 
 #[test]
-fn a_whole_cluster_is_left_alone() {
+fn a_healthy_cluster_is_not_changed() {
     assert_eq!(Scene::new(3, &[1, 2, 3], &[4]).plan(), None);
 }
 
@@ -141,7 +141,7 @@ fn three_of_three_never_shrink() {
 }
 
 #[test]
-fn an_even_number_that_lives_does_not_shrink_either() {
+fn an_even_number_of_living_voters_does_not_shrink() {
     assert_eq!(Scene::new(3, &[1, 2], &[]).plan(), None);
     assert_eq!(Scene::new(5, &[1, 2, 3, 4], &[]).plan(), None);
     assert_eq!(
@@ -189,7 +189,7 @@ fn a_learner_must_be_caught_up_allowed_and_staying() {
 }
 
 #[test]
-fn an_evicting_voter_makes_room_for_a_standby() {
+fn an_evicting_voter_is_replaced_by_a_standby() {
     let mut scene = Scene::new(3, &[1, 2, 3], &[4]);
     scene.known(2).evicting = true;
     assert_eq!(scene.plan(), Some(voters(&[1, 3, 4])));
@@ -198,8 +198,8 @@ fn an_evicting_voter_makes_room_for_a_standby() {
     assert_eq!(alone.plan(), None, "nobody to replace it");
 }
 
-/// One of three voters is dead and one has a termination notice. Two standbys replaced both at once, but had just died
-/// together.
+/// Regression test. One of three voters is dead and one has a termination notice. The plan replaced both at once, with
+/// two standbys that had just died together.
 #[test]
 fn remaining_voters_are_a_quorum() {
     let mut scene = Scene::new(3, &[1, 2, 3], &[4, 5]).dead(&[3]);
@@ -224,9 +224,9 @@ fn remaining_voters_are_a_quorum() {
     assert_eq!(five.plan(), Some(voters(&[1, 2, 3, 6, 7])), "two of five");
 }
 
-/// Two machines died. The standby on one of them had replaced a living voter, so no quorum was left.
+/// Regression test. Two machines died. The standby on one of them had replaced a living voter, so no quorum was left.
 #[test]
-fn an_evicting_voter_stays_while_those_after_it_may_have_died() {
+fn an_evicting_voter_stays_while_its_successors_may_have_died() {
     for silent in [3, 4] {
         let mut scene = Scene::new(3, &[1, 2, 3], &[4]);
         scene.known(2).evicting = true;
@@ -237,8 +237,8 @@ fn an_evicting_voter_stays_while_those_after_it_may_have_died() {
     }
 }
 
-/// One of three voters vanished silently, then another got a termination notice. Nothing was done until the first
-/// counted as dead, and the second ended while two standbys were idle.
+/// Regression test. One of three voters vanished silently, then another got a termination notice. The plan did nothing
+/// until the first counted as dead, and the second terminated while two standbys were idle.
 #[test]
 fn a_notice_does_not_wait_for_a_silent_voter_to_count_as_dead() {
     let mut scene = Scene::new(3, &[1, 2, 3], &[4, 5]);
@@ -265,7 +265,8 @@ fn without_a_voters_notice_a_silent_voter_has_its_ten_seconds() {
     assert_eq!(scene.plan(), None, "a better zone");
 }
 
-/// The new standby must have been heard, and so must the voter with the notice, because it has to agree.
+/// The new standby must have answered recently. So must the voter with the notice, because it has to vote for the
+/// change.
 #[test]
 fn a_silent_voter_is_not_swapped_for_one_that_may_have_died_with_another() {
     for silent in [2, 4] {
@@ -295,8 +296,9 @@ fn two_silent_of_five_and_a_notice() {
     assert_eq!(lost.plan(), None, "no quorum is heard");
 }
 
-/// How a member can look: heard now, recently, not for a second, not for ten; with or without a termination notice.
-const LOOKS: [(u64, bool); 6] = [
+/// The possible states of a member: silent for no time, briefly, for a second or for ten; with or without a termination
+/// notice.
+const MEMBER_STATES: [(u64, bool); 6] = [
     (0, false),
     (0, true),
     (205, false),
@@ -305,21 +307,21 @@ const LOOKS: [(u64, bool); 6] = [
     (10_000, false),
 ];
 
-/// Assume that every peer not heard a moment ago is dead, and that all new voters have died since. If today's voters
-/// still have a quorum then, so must the new set.
+/// Assume that every peer that did not answer very recently is dead, and that all new voters have died since. If the
+/// current voters still have a quorum then, the new set must have one too.
 #[test]
-fn no_step_loses_a_quorum_that_today_has_whoever_has_died_unnoticed() {
+fn no_step_loses_the_quorum_even_after_unnoticed_deaths() {
     let scenes: [(&[u64], &[u64]); 2] = [(&[1, 2, 3], &[4, 5]), (&[1, 2, 3, 4, 5], &[6])];
     let mut steps = 0;
     for (today, learners) in scenes {
         let others = || today.iter().chain(learners).filter(|peer| **peer != 1);
-        let looks = u32::try_from(LOOKS.len().pow(others().count() as u32)).unwrap();
+        let looks = u32::try_from(MEMBER_STATES.len().pow(others().count() as u32)).unwrap();
         for number in 0..looks {
             let mut scene = Scene::new(today.len(), today, learners);
             let mut rest = number as usize;
             for peer in others() {
-                let (millis, evicting) = LOOKS[rest % LOOKS.len()];
-                rest /= LOOKS.len();
+                let (millis, evicting) = MEMBER_STATES[rest % MEMBER_STATES.len()];
+                rest /= MEMBER_STATES.len();
                 scene.known(*peer).evicting = evicting;
                 let progress = scene.progress(*peer);
                 progress.silent = Duration::from_millis(millis);
@@ -369,7 +371,7 @@ fn no_zone_has_three_of_five_voters() {
 }
 
 #[test]
-fn a_standby_is_sought_where_fewest_are() {
+fn a_standby_is_chosen_from_the_emptiest_zone() {
     let mut scene = Scene::new(3, &[1, 2, 3], &[]);
     for (peer, zone) in [(1, "a"), (2, "a"), (3, "b"), (7, "a"), (8, "b")] {
         scene.known(peer).zone = zone.into();
@@ -378,7 +380,7 @@ fn a_standby_is_sought_where_fewest_are() {
 }
 
 #[test]
-fn a_standby_of_a_crowded_zone_makes_room() {
+fn a_standby_of_a_crowded_zone_is_removed() {
     let mut scene = Scene::new(3, &[1, 2, 3], &[4, 5]);
     for peer in 1..=5 {
         scene.known(peer).zone = if peer % 2 == 0 { "a" } else { "b" }.into();
@@ -398,7 +400,7 @@ fn a_standby_of_a_crowded_zone_makes_room() {
 }
 
 #[test]
-fn a_standby_too_many_goes() {
+fn a_surplus_standby_is_removed() {
     let mut scene = Scene::new(3, &[1, 2, 3], &[4, 5, 6]);
     scene.known(5).zone = "z1".into();
     let one = Change::RemoveLearners(set(&[5]));
@@ -437,7 +439,7 @@ fn no_living_voter_is_replaced_while_a_process_was_seen_gone() {
 }
 
 #[test]
-fn dead_learners_go() {
+fn dead_learners_are_removed() {
     let scene = Scene::new(3, &[1, 2, 3], &[4, 5]).dead(&[5]);
     let gone = Change::RemoveLearners(set(&[5]));
     assert_eq!(scene.plan(), Some(gone));
@@ -455,7 +457,7 @@ fn candidates_become_learners_up_to_the_standbys() {
 }
 
 #[test]
-fn a_dead_member_takes_no_standbys_place() {
+fn a_dead_member_does_not_count_as_a_standby() {
     let mut scene = Scene::new(3, &[1, 2, 3], &[4, 5]).dead(&[3]);
     for peer in [4, 5] {
         scene.progress(peer).caught_up = false;

@@ -191,7 +191,7 @@ fn promised_epoch_is_skipped() {
 }
 
 #[test]
-fn the_clouds_word_proves_a_death_but_not_of_one_that_answers() {
+fn the_cloud_proves_a_death_unless_the_member_answers() {
     let mut case = Case::of(&[], &[(1, 4, 8)]);
     case.gone = BTreeSet::from([id(2)]);
     let refused = case.refused();
@@ -207,7 +207,7 @@ fn the_clouds_word_proves_a_death_but_not_of_one_that_answers() {
 }
 
 #[test]
-fn silence_is_no_death() {
+fn silence_does_not_prove_a_death() {
     let refused = Case::of(&[], &[(1, 4, 8)]).refused();
     assert!(
         refused.starts_with("n2 (voter), n3 (voter) do not answer and are not proven dead"),
@@ -240,7 +240,7 @@ fn answering_node_cannot_be_declared_dead() {
 }
 
 #[test]
-fn a_name_that_nobody_has_is_an_error() {
+fn an_unknown_name_is_an_error() {
     let case = Case::of(&[], &[(1, 4, 8)]).dead(&["n2", "n3", "n33"]);
     let name = "n33".to_owned();
     assert_eq!(case.plan(), Err(RecoveryRefused::UnknownName { name }));
@@ -249,7 +249,7 @@ fn a_name_that_nobody_has_is_an_error() {
 /// The contact data comes from another version, so the member's name is unknown. The operator can still declare it
 /// dead.
 #[test]
-fn a_member_whose_place_is_not_known_goes_by_its_incarnation() {
+fn a_member_without_a_known_name_is_named_by_its_incarnation() {
     let incarnation = id(3).to_string();
     let case = |dead: &[&str]| {
         let mut case = Case::of(&[], &[(1, 4, 8)]).dead(dead);
@@ -288,7 +288,7 @@ fn a_majority_that_promised_cannot_elect_and_may_be_recovered() {
 }
 
 #[test]
-fn while_joint_either_half_is_enough_to_lose() {
+fn in_a_joint_configuration_losing_either_majority_allows_recovery() {
     let mut case = Case::of(&[], &[(1, 4, 8), (2, 4, 8)]).dead(&["n3", "n4", "n5"]);
     let joint = Configuration {
         voters: [1, 4, 5].map(id).into(),
@@ -307,7 +307,7 @@ fn while_joint_either_half_is_enough_to_lose() {
 
 /// The cluster continued with other members. A node that was removed meanwhile must not start a second cluster.
 #[test]
-fn a_leader_that_anybody_hears_ends_the_attempt() {
+fn a_leader_reported_by_any_node_ends_the_attempt() {
     let mut case = Case::of(&[], &[(1, 4, 8)]).dead(&["n3"]);
     let mut summary = case.summary(1).clone();
     summary.hears_leader = true;
@@ -329,7 +329,7 @@ fn another_clusters_leader_does_not_matter() {
 }
 
 #[test]
-fn two_recoveries_at_once_are_one_too_many() {
+fn a_second_concurrent_recovery_is_refused() {
     let mut case = Case::of(&[4], &[(1, 4, 8), (4, 4, 8)]).dead(&["n2", "n3"]);
     case.report(4).recovers = true;
     let name = "n4".to_owned();
@@ -347,7 +347,7 @@ fn node_without_state_cannot_recover() {
 }
 
 #[test]
-fn a_removed_member_asks_in_vain() {
+fn a_removed_member_cannot_recover() {
     let mut case = Case::of(&[4], &[(1, 4, 8), (4, 4, 9)]).dead(&["n2", "n3"]);
     let mut without = case.summary(4).configuration.clone();
     without.voters.remove(&id(1));
@@ -357,10 +357,10 @@ fn a_removed_member_asks_in_vain() {
     assert_eq!(case.plan(), Err(RecoveryRefused::NotMember { name }));
 }
 
-/// This peer led, committed a configuration without itself, and stepped down. The other peers with its last entries
+/// This peer led, committed a configuration without itself, and stepped down. The other peers that had its last entries
 /// died.
 #[test]
-fn a_leader_that_was_left_out_wins_if_nobody_else_has_its_last_entries() {
+fn a_removed_leader_wins_if_no_member_has_its_last_entries() {
     let case = |left_out: (Term, Index), member: (Term, Index)| {
         let answers = [(1, member.0, member.1), (9, left_out.0, left_out.1)];
         let mut case = Case::of(&[], &answers).dead(&["n2", "n3"]);
