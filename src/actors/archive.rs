@@ -167,8 +167,8 @@ impl Archive {
         self.create_claim(wanted).await
     }
 
-    /// Creates a claim and reads it back. The read shows who won if the answer to the write was lost, and usually
-    /// also if the store ignores the condition "only if absent".
+    /// Creates a claim and reads it back. The read shows which node won if the response to the write was lost, and
+    /// usually also if the store ignores the condition "only if absent".
     async fn create_claim(&self, wanted: &Claim) -> Result<Claim, ArchiveError> {
         let name = claim::name(wanted.epoch);
         let created = self.objects.create(&name, vec![wanted.encode()]);

@@ -1,7 +1,7 @@
 //! Looks up the result of a proposal whose proposer received no answer.
 //!
 //! The table of outcomes is limited. If a proposal may have been dropped from it, the result is "forgotten", never "not
-//! applied". Whether the proposal may still commit later is decided by the caller, who knows the log.
+//! applied". The caller has the log, and so must decide whether the proposal may still commit later.
 
 use super::{Outcome, ProposalId, Revision, Store};
 

@@ -105,7 +105,7 @@ fn due<'a>(
     let mut all = BTreeMap::<ObjectKey, Due>::new();
     for (ingress, object) in ingresses {
         for (secret, hosts) in secrets_of(ingress, object) {
-            // Only DNS can prove who owns a wildcard name.
+            // A wildcard name needs a DNS challenge, which is not supported.
             let hosts = hosts.into_iter().filter(|host| !host.starts_with('*'));
             let due = all.entry(secret.clone()).or_insert_with(|| Due {
                 secret,
