@@ -8,59 +8,23 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use k8s_openapi::api::core::v1::{Namespace, Node, PersistentVolume, Pod};
 
-use super::demand::{Demand, HostPort, images};
+use super::demand::{Demand, images};
+use super::node_state::NodeState;
 use super::numbered_nodes::NumberedNodes;
 use super::pods_by_traits::{PodTraits, PodsByTraits};
-use crate::resource::cache::nodes::{eviction, is_ready};
 use crate::resource::cache::pods::{is_terminated, is_terminating, node_name};
 use crate::resource::cache::{Cached, Change};
-use crate::resource::schema::quantity::Quantity;
 use crate::resource::{Cache, ObjectKey};
-
-/// Most pods on a node that does not report a limit: Kubernetes' default.
-const PODS_MAX_DEFAULT: u64 = 110;
-
-/// How many images are remembered for a node (Kubernetes' `nodeStatusMaxImages`).
-const IMAGES_MAX: usize = 50;
 
 /// Which waiting pods are tried again after a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Retry {
-    /// None.
+    /// No pods.
     None,
-    /// Those with rules about other pods (affinity, topology spread): one of the others got a node or new labels.
+    /// Pods with rules about other pods (affinity, topology spread), because another pod got a node or new labels.
     WithPodRules,
-    /// All: a node was added or changed, or a pod left one.
+    /// All pods, because a node was added or changed, or a pod left a node.
     All,
-}
-
-/// One node, with the sum of what its pods use.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct NodeState {
-    /// `None` if pods are bound to a name that has no Node object (yet, or any more).
-    pub(crate) node: Option<Arc<Node>>,
-    pub(crate) ready: bool,
-    /// Whether its machine has a termination notice.
-    pub(crate) evicting: bool,
-    pub(crate) cpu_millis_max: u64,
-    pub(crate) memory_bytes_max: u64,
-    pub(crate) pods_max: u64,
-    /// Sums over its pods. They are wider than one pod's request, because a client may bind any number of pods itself.
-    pub(crate) cpu_millis: u128,
-    pub(crate) memory_bytes: u128,
-    pub(crate) likely_cpu_millis: u128,
-    pub(crate) likely_memory_bytes: u128,
-    pub(crate) pods: u64,
-    /// Space on the disk, huge pages and devices in use, by resource.
-    pub(crate) others: OrdMap<String, u128>,
-    /// Host ports in use, with the number of pods that use each.
-    ports: OrdMap<HostPort, u32>,
-    /// The number of its pods of each controller, by the controller's UID.
-    pub(crate) owners: OrdMap<String, u32>,
-    /// The images of the pods that it ran last, the latest last. A pod starts sooner where its image is.
-    pub(super) images: Arc<[u64]>,
-    /// The number of its pods of each priority.
-    pub(super) priorities: OrdMap<i32, u32>,
 }
 
 /// The node on which a pod is counted, and what it uses there.
@@ -73,33 +37,34 @@ struct Placed {
     assumed: bool,
 }
 
-/// The node that others leave for a pod.
+/// The nominated node of a pod: the node on which other pods are preempted for it.
 #[derive(Clone, Debug)]
 struct Nominated {
     node: String,
-    /// Whether the cache does not show it yet.
+    /// Whether the nomination is not in the cache yet.
     assumed: bool,
 }
 
 /// All nodes, with what their pods use.
 ///
-/// Invariant: each node's sums, and `pods_by_traits`, are those of exactly the pods in `placed`. A node's images may be of pods
-/// that have ended.
+/// Invariant: each node's sums, and `pods_by_traits`, count exactly the pods in `placed`. A node's list of images may
+/// include images of pods that have ended.
 #[derive(Clone, Debug, Default)]
 pub struct Cluster {
     pub(crate) nodes: OrdMap<Arc<str>, Arc<NodeState>>,
     placed: OrdMap<ObjectKey, Placed>,
     pub(super) pods_by_traits: PodsByTraits,
-    /// Pods without a node, with the nodes that others leave for them.
+    /// The pods that have no node yet but have a nominated node.
     nominated: OrdMap<ObjectKey, Nominated>,
-    /// The claims and volumes, only in the copy for a plan: a cache that is kept would keep old pods in memory.
+    /// The claims and volumes. Only set in the copy for a plan, because a long-lived cache would keep old pods in
+    /// memory.
     pub(super) storage: Cache,
-    /// The nodes by number, also only in that copy.
+    /// The nodes by index. Also only set in the copy for a plan.
     numbered_nodes: NumberedNodes,
 }
 
 impl Cluster {
-    /// Builds it from the objects in a cache.
+    /// Builds the view from the objects in a cache.
     pub fn of(cache: &Cache) -> Self {
         let mut cluster = Self::default();
         for (key, _) in cache.list::<Node>() {
@@ -120,20 +85,20 @@ impl Cluster {
         }
     }
 
-    /// A copy for one plan, which has the nodes by number.
-    pub(super) fn lined_up(&self) -> Self {
+    /// A copy for one plan, in which nodes can be looked up by index.
+    pub(super) fn with_numbered_nodes(&self) -> Self {
         Self {
             numbered_nodes: NumberedNodes::of(self.nodes.iter()),
             ..self.clone()
         }
     }
 
-    /// The names of the nodes that have a Node object, by number.
+    /// The names of the nodes that have a Node object, by index.
     pub(super) fn names(&self) -> &Arc<[Arc<str>]> {
         self.numbered_nodes.names()
     }
 
-    /// The state of the node with this number.
+    /// The state of the node with this index.
     pub(super) fn state(&self, node: usize) -> &NodeState {
         let known = self.numbered_nodes.state(node);
         known.unwrap_or_else(|| &self.nodes[&self.numbered_nodes.names()[node]])
@@ -170,7 +135,7 @@ impl Cluster {
         } else if change.prefix == Namespace::PREFIX {
             room(change.labels_before.is_some())
         } else {
-            // A volume that nobody has claimed may be the one that a pod waits for.
+            // An unclaimed volume may be the one that a pod waits for.
             let volume = (change.prefix == PersistentVolume::PREFIX)
                 .then(|| cache.get::<PersistentVolume>(&change.key));
             let spec = volume.flatten().and_then(|volume| volume.spec.as_ref());
@@ -185,7 +150,7 @@ impl Cluster {
         self.put(key, node, Arc::new(demand_of(pod)), traits, true);
     }
 
-    /// Notes for which pod others leave a node; `None` if nobody does any more.
+    /// Sets the nominated node of a pod, or clears it with `None`.
     pub fn nominate(&mut self, key: &ObjectKey, node: Option<&str>) {
         match node {
             Some(node) => {
@@ -202,14 +167,14 @@ impl Cluster {
         self.placed.contains_key(key)
     }
 
-    /// The pods for which others leave their nodes.
+    /// The pods that have a nominated node, each with that node.
     pub(super) fn nominated(&self) -> impl Iterator<Item = (&ObjectKey, &str)> {
         self.nominated
             .iter()
             .map(|(key, of)| (key, of.node.as_str()))
     }
 
-    /// What a pod uses that the cache shows on this node.
+    /// The demand and traits of a pod, if the cache shows the pod on this node.
     pub(super) fn placed_on(
         &self,
         key: &ObjectKey,
@@ -220,7 +185,7 @@ impl Cluster {
         Some((placed.demand.clone(), placed.traits.clone()))
     }
 
-    /// The binding failed: counts the pod as the cache shows it.
+    /// Undoes [`assume`](Self::assume) after a failed binding: counts the pod as the cache shows it.
     pub fn withdraw(&mut self, cache: &Cache, key: &ObjectKey) {
         self.forget(key);
         self.refresh_pod(cache, key);
@@ -319,105 +284,7 @@ impl Cluster {
     }
 }
 
-impl NodeState {
-    fn describe(&mut self, node: Option<Arc<Node>>) {
-        let amount = |name: &str| allocatable(node.as_deref(), name);
-        self.cpu_millis_max = amount("cpu").map_or(0, Quantity::millis);
-        self.memory_bytes_max = amount("memory").map_or(0, Quantity::value);
-        self.pods_max = amount("pods").map_or(PODS_MAX_DEFAULT, Quantity::value);
-        self.ready = node.as_deref().is_some_and(is_ready);
-        self.evicting = node.as_deref().and_then(eviction).is_some();
-        self.node = node;
-    }
-
-    pub(super) fn add(&mut self, demand: &Demand) {
-        self.remember(&demand.images);
-        *self.priorities.entry(demand.priority).or_default() += 1;
-        self.cpu_millis += u128::from(demand.cpu_millis);
-        self.memory_bytes += u128::from(demand.memory_bytes);
-        self.likely_cpu_millis += u128::from(demand.likely_cpu_millis);
-        self.likely_memory_bytes += u128::from(demand.likely_memory_bytes);
-        self.pods += 1;
-        for (name, amount) in &demand.others {
-            *self.others.entry(name.clone()).or_default() += u128::from(*amount);
-        }
-        for port in &demand.ports {
-            *self.ports.entry(port.clone()).or_default() += 1;
-        }
-        if let Some(owner) = &demand.owner {
-            *self.owners.entry(owner.clone()).or_default() += 1;
-        }
-    }
-
-    /// Pods with these images ran here.
-    fn remember(&mut self, images: &[u64]) {
-        let news = images.iter().filter(|image| !self.images.contains(image));
-        let news: Vec<u64> = news.copied().collect();
-        if !news.is_empty() {
-            let excess = (self.images.len() + news.len()).saturating_sub(IMAGES_MAX);
-            let known = self.images.iter().copied().chain(news);
-            self.images = known.skip(excess).collect();
-        }
-    }
-
-    /// Whether a host port is in use. A port on all addresses conflicts with the same port on any address.
-    pub(crate) fn has_taken(&self, wanted: &HostPort) -> bool {
-        let everywhere = HostPort {
-            address: String::new(),
-            ..wanted.clone()
-        };
-        if *wanted != everywhere {
-            return self.ports.contains_key(wanted) || self.ports.contains_key(&everywhere);
-        }
-        let first = self.ports.range(everywhere..).next();
-        first
-            .is_some_and(|(port, _)| (port.port, &port.protocol) == (wanted.port, &wanted.protocol))
-    }
-
-    pub(super) fn subtract(&mut self, demand: &Demand) {
-        assert!(self.pods > 0, "only what was added is subtracted");
-        let left = self.priorities.remove(&demand.priority).unwrap_or_default();
-        if left > 1 {
-            self.priorities.insert(demand.priority, left - 1);
-        }
-        self.cpu_millis -= u128::from(demand.cpu_millis);
-        self.memory_bytes -= u128::from(demand.memory_bytes);
-        self.likely_cpu_millis -= u128::from(demand.likely_cpu_millis);
-        self.likely_memory_bytes -= u128::from(demand.likely_memory_bytes);
-        self.pods -= 1;
-        for (name, amount) in &demand.others {
-            let taken = self.others.remove(name).unwrap_or_default();
-            let left = taken - u128::from(*amount);
-            if left > 0 {
-                self.others.insert(name.clone(), left);
-            }
-        }
-        for port in &demand.ports {
-            let left = self.ports.remove(port).unwrap_or_default();
-            if left > 1 {
-                self.ports.insert(port.clone(), left - 1);
-            }
-        }
-        if let Some(owner) = &demand.owner {
-            let left = self
-                .owners
-                .remove(owner)
-                .unwrap_or_default()
-                .saturating_sub(1);
-            if left > 0 {
-                self.owners.insert(owner.clone(), left);
-            }
-        }
-    }
-}
-
-/// An unreadable request is refused when the pod is written. If one is stored nevertheless, it counts as nothing.
+/// The demand of a pod. Validation rejects unparsable resource requests; if one is stored anyway, the demand is zero.
 fn demand_of(pod: &Pod) -> Demand {
     Demand::of(pod).unwrap_or_default()
-}
-
-pub(crate) fn allocatable(node: Option<&Node>, name: &str) -> Option<Quantity> {
-    let status = node?.status.as_ref()?;
-    let amounts = status.allocatable.as_ref().or(status.capacity.as_ref())?;
-    Quantity::parse(&amounts.get(name)?.0).ok()
 }

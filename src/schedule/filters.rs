@@ -1,16 +1,15 @@
 //! Which nodes can run a pod: a table of filters, with Kubernetes' order and messages.
 //!
-//! The first filter that refuses a node gives the reasons. `scores.rs` compares the nodes that are left. What pods say about
-//! each other (`neighbours.rs`) comes last.
-
-use std::fmt;
+//! The first filter that rejects a node gives the reasons. Rules between pods (`neighbours.rs`) are checked last.
+//! `scores.rs` compares the nodes that pass.
 
 use k8s_openapi::api::core::v1::{Node, Pod, Taint};
 
 use super::affinity;
-use super::cluster::{NodeState, allocatable};
 use super::demand::Demand;
 use super::neighbours::Neighbours;
+use super::node_state::{NodeState, allocatable};
+use super::reason::Reason;
 use super::storage::Needs;
 use crate::resource::cache::pods::EPHEMERAL_STORAGE;
 use crate::resource::cache::taints::{NOT_READY, UNSCHEDULABLE, taints, tolerates};
@@ -21,7 +20,7 @@ use crate::resource::schema::quantity::Quantity;
 pub(crate) struct Wanted<'a> {
     pub(crate) pod: &'a Pod,
     pub(crate) demand: &'a Demand,
-    /// What its claims ask of the node.
+    /// What the pod's PersistentVolumeClaims require of the node.
     pub(super) needs: &'a Needs<'a>,
     pub(super) neighbours: &'a Neighbours<'a>,
 }
@@ -42,70 +41,9 @@ impl<'a> Wanted<'a> {
     }
 }
 
-/// Why a node cannot run a pod.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Reason {
-    Unschedulable,
-    Untolerated { key: String, value: String },
-    Evicting,
-    Affinity,
-    Ports,
-    TooManyPods,
-    Insufficient(String),
-    VolumeElsewhere,
-    NoVolume,
-    Spread,
-    SpreadWithoutLabel,
-    NotNear,
-    NotApart,
-    ApartFromOthers,
-}
-
-impl Reason {
-    /// Whether it may end when pods leave the node.
-    pub(super) fn ends_with_pods(&self) -> bool {
-        use Reason::{ApartFromOthers, Insufficient, NotApart, Ports, Spread, TooManyPods};
-        matches!(
-            self,
-            Ports | TooManyPods | Insufficient(_) | Spread | NotApart | ApartFromOthers
-        )
-    }
-}
-
-impl fmt::Display for Reason {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Unschedulable => f.write_str("node(s) were unschedulable"),
-            Self::Untolerated { key, value } => {
-                write!(f, "node(s) had untolerated taint {{{key}: {value}}}")
-            }
-            Self::Evicting => f.write_str("node(s) had a termination notice"),
-            Self::Affinity => f.write_str("node(s) didn't match Pod's node affinity/selector"),
-            Self::Ports => {
-                f.write_str("node(s) didn't have free ports for the requested pod ports")
-            }
-            Self::TooManyPods => f.write_str("Too many pods"),
-            Self::VolumeElsewhere => f.write_str("node(s) had volume node affinity conflict"),
-            Self::NoVolume => {
-                f.write_str("node(s) didn't find available persistent volumes to bind")
-            }
-            Self::Insufficient(resource) => write!(f, "Insufficient {resource}"),
-            Self::Spread => f.write_str("node(s) didn't match pod topology spread constraints"),
-            Self::SpreadWithoutLabel => f.write_str(
-                "node(s) didn't match pod topology spread constraints (missing required label)",
-            ),
-            Self::NotNear => f.write_str("node(s) didn't match pod affinity rules"),
-            Self::NotApart => f.write_str("node(s) didn't match pod anti-affinity rules"),
-            Self::ApartFromOthers => {
-                f.write_str("node(s) didn't satisfy existing pods anti-affinity rules")
-            }
-        }
-    }
-}
-
 type Filter = fn(Wanted<'_>, &Node, &NodeState) -> Vec<Reason>;
 
-/// Kubernetes' order. The filter `eviction` is Kagero's own.
+/// The filters, in Kubernetes' order. The filter `eviction` is Kagero's own.
 const FILTERS: [Filter; 8] = [
     cordon, readiness, taint, eviction, selection, ports, resources, volumes,
 ];
@@ -122,8 +60,8 @@ pub(crate) fn refusals(wanted: Wanted<'_>, state: &NodeState) -> Option<Vec<Reas
     Some(refused)
 }
 
-/// Whether the node can run the pod, but for what the pod says about other pods: each placement may change that for all
-/// nodes.
+/// Whether the node can run the pod, ignoring the pod's own rules about other pods. The result of those rules can
+/// change for all nodes with each placement.
 pub(super) fn may_fit(wanted: Wanted<'_>, state: &NodeState) -> bool {
     let node = state.node.as_deref();
     node.is_some_and(|node| {
@@ -190,7 +128,8 @@ fn ports(wanted: Wanted<'_>, _: &Node, state: &NodeState) -> Vec<Reason> {
     Vec::new()
 }
 
-/// Names everything that is lacking, so that people see it all at once. What is not requested is never lacking.
+/// Lists every insufficient resource, so that users see all at once. Resources that the pod does not request are
+/// ignored.
 fn resources(wanted: Wanted<'_>, node: &Node, state: &NodeState) -> Vec<Reason> {
     let Demand {
         cpu_millis,

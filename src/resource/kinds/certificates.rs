@@ -1,5 +1,5 @@
-//! The registry rows of `certificates.k8s.io`. `actors/certificates.rs` signs the requests of the API's users; all other signers
-//! bring their own program.
+//! The registry rows of `certificates.k8s.io`. `actors/certificates.rs` signs client certificates for the API's users.
+//! All other signers need an external controller.
 
 use serde_json::{Value, json};
 
@@ -52,7 +52,7 @@ pub(super) const SIGNING_REQUEST: Kind = Kind {
     fields: &[field("spec.signerName", &["/spec/signerName"])],
     rules: Rules {
         name: names::path_segment,
-        // As in Kubernetes, no client can change what was asked for.
+        // As in Kubernetes, the spec cannot be changed.
         carry: |new, current| carry(new, current, "spec"),
         validate: certificates::signing_request,
         warn: certificates::signer_is_missing,

@@ -53,7 +53,7 @@ pub fn kinds() -> &'static [Kind] {
     kinds::ALL
 }
 
-/// All resources, and after them those that are answered and never stored.
+/// All resources of the registry, followed by those that are served but never stored.
 pub fn served() -> impl Iterator<Item = &'static Kind> {
     kinds().iter().chain(UNSTORED)
 }
@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rows_are_found_by_place() {
+    fn rows_are_found_by_their_url() {
         for kind in kinds() {
             let found = find(kind.group, kind.version, kind.plural).unwrap();
             assert!(std::ptr::eq(found, kind), "{}", kind.kind);

@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn small_kinds_show_what_they_hold() {
+    fn small_kinds_show_their_contents() {
         let table = [
             (
                 "",
@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn a_row_carries_what_was_asked_for() {
+    fn a_row_includes_the_requested_part_of_the_object() {
         let kind = find("", "v1", "configmaps").unwrap();
         let object = json!({"kind": "ConfigMap", "metadata": {"name": "c", "resourceVersion": "4"}, "data": {}});
         let of = |text| {

@@ -6,7 +6,7 @@ use super::super::kinds::registry;
 use super::super::request::time;
 use super::super::request::{Deletion, Plan, Stamp, Status};
 use super::super::selector::Labels;
-use super::subresources::{created, posted, set_condition, typed};
+use super::subresource_steps::{created, posted, typed};
 use super::{Job, Stored, codec, delete, join};
 use crate::store::{Compare, Operation};
 
@@ -19,31 +19,19 @@ pub(super) fn plan(job: &Job<'_>, body: &Value, stamp: &Stamp<'_>) -> Result<Pla
     job.match_path(&mut decoded.object)?;
     decoded.object = posted(job, decoded.object)?;
     let (deletion, dry_run) = Deletion::from_options(&decoded.object["deleteOptions"]);
-    let paid = pay(job, &job.load()?.object, stamp)?;
+    let budget_update = take_from_budget(job, &job.load()?.object, stamp)?;
     let mut plan = delete::plan(job, &deletion, stamp.now)?;
     if dry_run {
         plan.transactions.clear();
     }
-    // In one transaction with the deletion, so that of two evictions at once only one can use the budget.
-    join(&mut plan.transactions, paid);
+    // The budget is updated in the deletion's transaction, so that two concurrent evictions cannot both use it.
+    join(&mut plan.transactions, budget_update);
     created(&mut plan);
     Ok(plan)
 }
 
-/// Notes on a pod that it is evicted, and does not end by its own fault.
-pub(super) fn mark(pod: &mut Value, stamp: jiff::Timestamp) {
-    let condition = json!({
-        "type": "DisruptionTarget",
-        "status": "True",
-        "reason": "EvictionByEvictionAPI",
-        "message": "Eviction API: evicting",
-        "lastTransitionTime": time::text(stamp),
-    });
-    set_condition(&mut pod["status"], condition);
-}
-
 /// Takes one disruption from the pod's budget, if it has one. Pods that do not run, or are already being deleted, need none.
-fn pay(
+fn take_from_budget(
     job: &Job<'_>,
     pod: &Value,
     stamp: &Stamp<'_>,

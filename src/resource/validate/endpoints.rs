@@ -5,15 +5,15 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 
 use super::container::port_number;
-use super::pod::{each, one_of};
+use super::fields::{each, one_of};
 use super::{Causes, address, at_most, complain};
 use crate::resource::request::names;
 use crate::resource::schema::json::{filled_text, is_filled};
 
 const PROTOCOLS: [&str; 3] = ["SCTP", "TCP", "UDP"];
-/// Most endpoints of a slice, as in Kubernetes.
+/// The maximum number of endpoints in a slice, as in Kubernetes.
 const ENDPOINTS_MAX: usize = 1_000;
-/// Most ports of a slice, and most addresses of an endpoint, as in Kubernetes.
+/// The maximum number of ports in a slice, and of addresses in an endpoint, as in Kubernetes.
 const PARTS_MAX: usize = 100;
 
 /// `v1 Endpoints`.

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 
 use super::affinity;
 use super::container::{self, Volumes};
+use super::fields::{each, one_of};
 use super::node::EFFECTS;
 use super::pod_certificate;
 use super::pod_counts;
@@ -82,7 +83,7 @@ pub(crate) fn spec(spec: &Value, path: &str, causes: &mut Causes) {
     );
 }
 
-/// Names of kernel settings: parts with dots or slashes between them.
+/// Validates the names of sysctls, whose parts are separated by dots or slashes.
 fn sysctls(security: &Value, path: &str, causes: &mut Causes) {
     let mut seen = BTreeSet::new();
     for (path, sysctl) in each(security, path, "sysctls") {
@@ -106,7 +107,7 @@ fn sysctls(security: &Value, path: &str, causes: &mut Causes) {
     }
 }
 
-/// A scheduler's name may be anything, because it is never looked up.
+/// The fields that hold names, with their rules. `schedulerName` may be anything, because it is never looked up.
 const NAMES: [(&str, names::Rule); 6] = [
     ("nodeName", names::dns_subdomain),
     ("serviceAccountName", names::dns_subdomain),
@@ -115,35 +116,6 @@ const NAMES: [(&str, names::Rule); 6] = [
     ("priorityClassName", names::dns_subdomain),
     ("runtimeClassName", names::dns_subdomain),
 ];
-
-/// The items of a list, with their paths.
-pub(super) fn each<'a>(object: &'a Value, path: &str, field: &str) -> Vec<(String, &'a Value)> {
-    let items = object[field].as_array().into_iter().flatten().enumerate();
-    let path = member(path, field);
-    items
-        .map(|(index, item)| (format!("{path}[{index}]"), item))
-        .collect()
-}
-
-/// The path of a member; the object itself has the path "".
-fn member(path: &str, field: &str) -> String {
-    let dot = if path.is_empty() { "" } else { "." };
-    format!("{path}{dot}{field}")
-}
-
-/// Adds an error if the field is set to any other value than these.
-pub(super) fn one_of(
-    object: &Value,
-    path: &str,
-    field: &str,
-    allowed: &[&str],
-    causes: &mut Causes,
-) {
-    let value = &object[field];
-    if !value.is_null() && !allowed.iter().any(|one| value == one) {
-        causes.not_supported(member(path, field), value, allowed);
-    }
-}
 
 /// Requires a name that is a DNS label and differs from those in `seen`.
 fn unique_label(item: &Value, path: &str, seen: &mut BTreeSet<String>, causes: &mut Causes) {
@@ -204,7 +176,7 @@ fn containers(spec: &Value, path: &str, volumes: &Volumes, causes: &mut Causes) 
     }
 }
 
-/// What an init container can only have if it goes on beside the others.
+/// Fields that an init container may have only if it is a sidecar.
 const ONLY_SIDECARS: [&str; 4] = [
     "lifecycle",
     "livenessProbe",

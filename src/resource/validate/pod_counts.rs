@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
-use super::pod::each;
+use super::fields::each;
 use super::{Causes, at_most as check_count};
 
 /// Maximum containers in each of a pod's two lists. Each needs at least one process, plus another one of the container
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn each_list_has_its_bound() {
+    fn each_list_has_a_limit() {
         let list = |items: usize| json!(vec![json!({"hostPort": 1}); items]);
         let most = json!({
             "containers": list(CONTAINERS_MAX), "initContainers": list(CONTAINERS_MAX), "volumes": list(VOLUMES_MAX),

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::Causes;
-use super::pod::one_of;
+use super::fields::one_of;
 
 /// The classes for what the cluster itself needs: name, priority, description. No other class may be as high.
 pub(crate) const SYSTEM_CLASSES: [(&str, i32, &str); 2] = [

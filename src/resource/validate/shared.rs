@@ -1,10 +1,10 @@
-//! Validates what a pod asks for as a whole (`spec.resources`): its containers may not ask for more.
+//! Validates pod-level resources (`spec.resources`). The pod's containers may not request more than these.
 
 use serde_json::Value;
 
 use super::Causes;
 use super::container;
-use super::pod::each;
+use super::fields::each;
 use crate::resource::admission::quota::text;
 use crate::resource::cache::pods::{Part, is_shared};
 use crate::resource::defaults::shared::of_containers;
