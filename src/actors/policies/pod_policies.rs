@@ -145,10 +145,10 @@ impl Sets {
 
 /// A rule, with the pods that its selectors find.
 struct Rule {
-    /// The allowed peers; empty for all.
-    peers: Vec<Peer>,
-    /// The addresses of `peers`.
-    addresses: Vec<Peers>,
+    /// The pods among its peers. Each is kept once, because thousands of selectors may find the same ones.
+    pods: BTreeMap<IpAddr, Arc<Pod>>,
+    /// The allowed peers.
+    addresses: BTreeSet<Peers>,
     /// The allowed ports; empty for all.
     ports: Vec<NetworkPolicyPort>,
 }
@@ -172,6 +172,8 @@ pub(super) fn pod_policies(cluster: &Cluster) -> PodPolicies {
         .map(|(.., address)| (*address, PodPolicy::default()))
         .collect();
     let mut sets = Sets::default();
+    // The kernel's rules so far, by address and by whether they are for egress.
+    let mut counts = BTreeMap::<(IpAddr, bool), usize>::new();
     for (key, policy) in &cluster.policies {
         let Some(spec) = &policy.spec else { continue };
         let chosen = spec.pod_selector.as_ref().map(Labels::of);
@@ -188,35 +190,22 @@ pub(super) fn pod_policies(cluster: &Cluster) -> PodPolicies {
         }
         let namespace = key.namespace.as_str();
         for direction in spec.policy_types.iter().flatten() {
-            if direction == "Egress" {
-                let mut allowed = Vec::new();
-                for rule in spec.egress.iter().flatten() {
-                    let (to, ports) = (rule.to.as_deref(), rule.ports.as_deref());
-                    let rule = cluster.rule(namespace, to, ports, &mut sets);
-                    allowed.extend(rule.for_egress(&mut sets));
-                }
-                for (.., address) in &limited {
-                    let egress = &mut judged.entry(*address).or_default().egress;
-                    let egress = egress.get_or_insert_default();
-                    egress.extend(allowed.iter().cloned());
-                }
-                continue;
+            let is_egress = direction == "Egress";
+            for (.., address) in &limited {
+                side(&mut judged, *address, is_egress);
             }
-            let rules = spec.ingress.iter().flatten();
-            let rules: Vec<Rule> = rules
-                .map(|rule| {
-                    cluster.rule(
-                        namespace,
-                        rule.from.as_deref(),
-                        rule.ports.as_deref(),
-                        &mut sets,
-                    )
-                })
-                .collect();
-            for (_, pod, address) in &limited {
-                let policy = judged.entry(*address).or_default();
-                let ingress = policy.ingress.get_or_insert_default();
-                ingress.extend(rules.iter().flat_map(|rule| rule.to_pod(pod)));
+            let ingress = spec.ingress.iter().flatten().filter(|_| !is_egress);
+            let ingress = ingress.map(|rule| (&rule.from, &rule.ports));
+            let egress = spec.egress.iter().flatten().filter(|_| is_egress);
+            for (peers, ports) in ingress.chain(egress.map(|rule| (&rule.to, &rule.ports))) {
+                let rule = cluster.rule(namespace, peers.as_deref(), ports.as_deref(), &mut sets);
+                let named = is_egress.then(|| rule.by_name(&mut sets));
+                for (_, pod, address) in &limited {
+                    let target: Option<&Pod> = if is_egress { None } else { Some(pod) };
+                    let more = rule.allowed(target).chain(named.iter().flatten().cloned());
+                    let count = counts.entry((*address, is_egress)).or_default();
+                    allow(side(&mut judged, *address, is_egress), count, more);
+                }
             }
         }
     }
@@ -231,15 +220,41 @@ pub(super) fn pod_policies(cluster: &Cluster) -> PodPolicies {
 /// With more, no namespace's policies would change any more.
 const RULES_MAX: usize = 5_000;
 
+/// How many rules of the kernel it needs.
+fn rules_of(allowed: &Allowed) -> usize {
+    let parts = match &allowed.peers {
+        Peers::Block { except, .. } => except.len() + 1,
+        Peers::All | Peers::Pods(_) => 1,
+    };
+    parts * allowed.ports.len().max(1)
+}
+
+/// Isolates a pod in one direction. Returns what is allowed there.
+fn side(judged: &mut PodPolicies, address: IpAddr, is_egress: bool) -> &mut BTreeSet<Allowed> {
+    let policy = judged.entry(address).or_default();
+    if is_egress {
+        policy.egress.get_or_insert_default()
+    } else {
+        policy.ingress.get_or_insert_default()
+    }
+}
+
+/// Adds to a pod's allowed connections, and counts their `rules`. Stops beyond [`RULES_MAX`]: the pod will be cut off
+/// anyway, and all peers at all ports of one policy could take gigabytes.
+fn allow(all: &mut BTreeSet<Allowed>, rules: &mut usize, more: impl Iterator<Item = Allowed>) {
+    for allowed in more {
+        if *rules > RULES_MAX {
+            return;
+        }
+        let needed = rules_of(&allowed);
+        if all.insert(allowed) {
+            *rules += needed;
+        }
+    }
+}
+
 /// Takes all connections of a direction from those pods for which their namespace has no rules left.
 fn cut_off_greedy<'a>(judged: &mut PodPolicies, pods: impl Iterator<Item = (&'a str, IpAddr)>) {
-    let rules_of = |allowed: &Allowed| {
-        let parts = match &allowed.peers {
-            Peers::Block { except, .. } => except.len() + 1,
-            Peers::All | Peers::Pods(_) => 1,
-        };
-        parts * allowed.ports.len().max(1)
-    };
     let mut used = BTreeMap::<&str, usize>::new();
     // Pods that may do the same share their rules.
     let mut counted = BTreeSet::<(&str, bool, BTreeSet<Allowed>)>::new();
@@ -275,11 +290,23 @@ impl Cluster {
         ports: Option<&[NetworkPolicyPort]>,
         sets: &mut Sets,
     ) -> Rule {
-        let peers = peers.unwrap_or_default().iter();
-        let peers: Vec<_> = peers.map(|peer| self.find(namespace, peer)).collect();
+        let (mut pods, mut addresses) = (BTreeMap::new(), BTreeSet::new());
+        for peer in peers.unwrap_or_default() {
+            addresses.insert(match self.find(namespace, peer) {
+                Peer::Pods(found) => {
+                    let set = sets.share(found.iter().map(|(address, _)| *address).collect());
+                    pods.extend(found);
+                    Peers::Pods(set)
+                }
+                Peer::Block(block) => block,
+            });
+        }
+        if addresses.is_empty() {
+            addresses.insert(Peers::All);
+        }
         Rule {
-            addresses: addresses(&peers, sets),
-            peers,
+            pods,
+            addresses,
             ports: ports.unwrap_or_default().to_vec(),
         }
     }
@@ -324,73 +351,41 @@ impl Cluster {
 }
 
 impl Rule {
-    /// Who may connect to a pod. A port's name is looked up in this pod.
-    fn to_pod(&self, pod: &Pod) -> Vec<Allowed> {
-        let ports: BTreeSet<_> = self
-            .ports
-            .iter()
-            .filter_map(|port| ports(port, Some(pod)))
-            .collect();
-        if ports.is_empty() && !self.ports.is_empty() {
-            return Vec::new();
-        }
-        let allowed = |peers| Allowed {
-            peers,
-            ports: ports.clone(),
-        };
-        self.addresses.iter().cloned().map(allowed).collect()
-    }
-
-    /// Where a pod may connect to. A port's name is looked up in each peer, so it may have another number in each.
-    fn for_egress(&self, sets: &mut Sets) -> Vec<Allowed> {
+    /// The allowed peers with their ports. A port's name is looked up in `target`, and left out if there is none.
+    fn allowed(&self, target: Option<&Pod>) -> impl Iterator<Item = Allowed> {
         let numbers: BTreeSet<_> = self
             .ports
             .iter()
-            .filter_map(|port| ports(port, None))
+            .filter_map(|port| ports(port, target))
             .collect();
-        let mut all = Vec::new();
-        if self.ports.is_empty() || !numbers.is_empty() {
-            let allowed = |peers| Allowed {
-                peers,
-                ports: numbers.clone(),
-            };
-            all.extend(self.addresses.iter().cloned().map(allowed));
-        }
+        let is_open = self.ports.is_empty() || !numbers.is_empty();
+        let open = self.addresses.iter().filter(move |_| is_open);
+        open.map(move |peers| Allowed {
+            peers: peers.clone(),
+            ports: numbers.clone(),
+        })
+    }
+
+    /// The named ports to which a pod may connect. A name is looked up in each peer, so it may have another number in each.
+    fn by_name(&self, sets: &mut Sets) -> Vec<Allowed> {
         let mut by_name: BTreeMap<Ports, BTreeSet<IpAddr>> = BTreeMap::new();
         let names = self
             .ports
             .iter()
             .filter(|port| matches!(port.port, Some(IntOrString::String(_))));
         for port in names {
-            for peer in &self.peers {
-                let Peer::Pods(pods) = peer else { continue };
-                for (address, pod) in pods {
-                    if let Some(ports) = ports(port, Some(pod)) {
-                        by_name.entry(ports).or_default().insert(*address);
-                    }
+            for (address, pod) in &self.pods {
+                if let Some(ports) = ports(port, Some(pod)) {
+                    by_name.entry(ports).or_default().insert(*address);
                 }
             }
         }
-        all.extend(by_name.into_iter().map(|(ports, pods)| Allowed {
+        let all = by_name.into_iter().map(|(ports, pods)| Allowed {
             peers: Peers::Pods(sets.share(pods)),
             ports: [ports].into(),
-        }));
-        all
+        });
+        all.collect()
     }
-}
-
-fn addresses(peers: &[Peer], sets: &mut Sets) -> Vec<Peers> {
-    if peers.is_empty() {
-        return vec![Peers::All];
-    }
-    let peers = peers.iter().map(|peer| match peer {
-        Peer::Pods(pods) => {
-            let addresses = pods.iter().map(|(address, _)| *address);
-            Peers::Pods(sets.share(addresses.collect()))
-        }
-        Peer::Block(block) => block.clone(),
-    });
-    peers.collect()
 }
 
 /// The numbers of a policy's port. A port's name is looked up in `pod`; `None` if there is no `pod`, or if it has no
@@ -474,6 +469,19 @@ mod tests {
         };
         assert_eq!(allowed(70), [Some(70), Some(70), None]);
         assert_eq!(allowed(71), [Some(0), Some(0), None]);
+    }
+
+    #[test]
+    fn no_more_rules_are_built_for_a_pod_that_will_be_cut_off() {
+        let to_port = |port: u16| Allowed {
+            peers: Peers::All,
+            ports: tcp([(port, port)]),
+        };
+        let (mut all, mut rules) = (BTreeSet::new(), 0);
+        allow(&mut all, &mut rules, [1, 1].into_iter().map(to_port));
+        assert_eq!(rules, 1, "equal ones count once");
+        allow(&mut all, &mut rules, (1..=u16::MAX).map(to_port));
+        assert_eq!(all.len(), RULES_MAX + 1);
     }
 
     fn address(last: u8) -> IpAddr {
