@@ -379,16 +379,17 @@ impl Dependencies {
     /// Collects the promises of all survivors. They are frozen from then on, so the winner's log must still be the
     /// greatest.
     async fn collect_promises(&self, plan: &RecoveryPlan) -> Result<Position, Status> {
-        let promise = MakePromise {
+        let promise = |id: PeerId| MakePromise {
             cluster: plan.from.id,
             promise: Promise {
                 epoch: plan.epoch,
                 winner: plan.winner,
             },
+            to: Some(id),
         };
         let asked = plan.survivors().map(async |(id, member, _)| {
             let promised = self
-                .promised(id, &member.process.address, promise.clone())
+                .promised(id, &member.process.address, promise(id))
                 .await;
             promised.map(|position| (id, position)).map_err(|status| {
                 let name = &member.process.name;

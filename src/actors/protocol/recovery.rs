@@ -19,6 +19,10 @@ pub struct MakePromise {
     pub cluster: u64,
     /// The epoch, and its winner.
     pub promise: Promise,
+    /// The peer that is asked. Members' certificates name no node, so a relay could pass the call to another member.
+    /// Earlier versions do not send it.
+    #[serde(default)]
+    pub to: Option<PeerId>,
 }
 
 /// The promise of one epoch to one winner.
@@ -36,6 +40,9 @@ pub enum PromiseRefused {
     /// It is not a member of that cluster.
     #[error("it is not a member of that cluster")]
     NotMember,
+    /// The call was meant for another peer.
+    #[error("another process answers at its address")]
+    OtherPeer,
     /// It is in that epoch already, or in a later one.
     #[error("it belongs to epoch {0} already")]
     Begun(u64),

@@ -260,6 +260,7 @@ fn promise(cluster: ClusterId, winner: PeerId) -> Call {
     Call::Promise(MakePromise {
         cluster: cluster.id,
         promise: Promise { epoch: 1, winner },
+        to: None,
     })
 }
 

@@ -204,6 +204,7 @@ fn calls(others_pod: PodName) -> Vec<(Call, u16)> {
             Call::Promise(MakePromise {
                 cluster: 1,
                 promise,
+                to: None,
             }),
             403,
         ),

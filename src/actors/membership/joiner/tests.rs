@@ -446,8 +446,12 @@ async fn node_that_may_not_follow_its_cluster_ends() {
         epoch: 3,
         winner: PeerId(2),
     };
-    let cluster = first.id;
-    let promised = peer.send(MakePromise { cluster, promise }).await;
+    let asked = MakePromise {
+        cluster: first.id,
+        promise,
+        to: None,
+    };
+    let promised = peer.send(asked).await;
     promised.unwrap().unwrap();
     let mut joiner = joiner(1);
     joiner.peer = peer.recipient();

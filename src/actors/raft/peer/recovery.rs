@@ -146,6 +146,9 @@ impl RaftPeer {
 
     /// Why this peer refuses the promise, if it does.
     fn objection(&self, asked: &MakePromise) -> Option<PromiseRefused> {
+        if asked.to.is_some_and(|to| to != self.id) {
+            return Some(PromiseRefused::OtherPeer);
+        }
         let own = self.newest_part().map(|member| member.cluster);
         let Some(own) = own.filter(|own| own.id == asked.cluster) else {
             return Some(PromiseRefused::NotMember);

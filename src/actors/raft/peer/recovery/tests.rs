@@ -39,8 +39,12 @@ async fn promise(
     winner: PeerId,
 ) -> Result<Position, PromiseRefused> {
     let promise = Promise { epoch, winner };
-    let cluster = CLUSTER.id;
-    peer.send(MakePromise { cluster, promise }).await.unwrap()
+    let asked = MakePromise {
+        cluster: CLUSTER.id,
+        promise,
+        to: Some(OWN),
+    };
+    peer.send(asked).await.unwrap()
 }
 
 async fn begin(peer: &Addr<RaftPeer>, epoch: u64) -> Result<Revision, BeginRefused> {
@@ -79,9 +83,26 @@ async fn one_winner_of_an_epoch_is_promised_and_nothing_earlier() {
     let elsewhere = MakePromise {
         cluster: CLUSTER.id + 1,
         promise,
+        to: None,
     };
     let refused = peer.send(elsewhere).await.unwrap();
     assert_eq!(refused, Err(PromiseRefused::NotMember));
+}
+
+#[actix::test]
+async fn a_peer_does_not_promise_in_place_of_another() {
+    let peer = survivor().await;
+    let relayed = MakePromise {
+        cluster: CLUSTER.id,
+        promise: Promise {
+            epoch: 1,
+            winner: OWN,
+        },
+        to: Some(OTHER),
+    };
+    let refused = peer.send(relayed).await.unwrap();
+    assert_eq!(refused, Err(PromiseRefused::OtherPeer));
+    assert!(!summary(&peer).await.frozen);
 }
 
 #[actix::test]
