@@ -32,8 +32,10 @@ use crate::resource::Status;
 use crate::resource::cache::nodes::{eviction, is_ready};
 use crate::store::{Event, Revision, View};
 use known_nodes::{KnownNode, KnownNodes};
+use token_limit::TokenLimit;
 
 mod known_nodes;
+mod token_limit;
 
 /// How often the leader checks whether the membership should change: well under the second after which a caught-up
 /// learner may be promoted.
@@ -87,6 +89,7 @@ pub struct Membership {
     /// The newest state, while this node leads.
     view: Option<View>,
     nodes: KnownNodes,
+    token_limit: TokenLimit,
     /// Whether a check or a change is under way.
     busy: bool,
     /// Whether to check again as soon as it ends.
@@ -115,6 +118,7 @@ impl Membership {
             voters_wanted,
             view: None,
             nodes: KnownNodes::default(),
+            token_limit: TokenLimit::default(),
             busy: false,
             urgent: false,
             shutdown: ShutdownTransfer::default(),
@@ -378,12 +382,12 @@ impl Handler<Admit> for Membership {
         let Some(view) = self.view.clone() else {
             return Box::pin(async { Err(not_leader()) });
         };
-        let (peer, submit, rpc_client) = (
-            self.peer.clone(),
-            self.submit.clone(),
-            self.rpc_client.clone(),
-        );
+        let nodes = &mut self.nodes;
+        let reservation = self.token_limit.reserve(nodes, &view, &asking.contact);
+        let (peer, submit) = (self.peer.clone(), self.submit.clone());
+        let rpc_client = self.rpc_client.clone();
         Box::pin(async move {
+            let reservation = reservation?;
             let stopping = |_| stopping();
             let (cluster, status) = peer
                 .send(GetStatus)
@@ -427,6 +431,7 @@ impl Handler<Admit> for Membership {
                 .send(Submit(vec![registration]))
                 .await
                 .map_err(stopping)?;
+            drop(reservation);
             for reply in replies {
                 reply?;
             }

@@ -1,0 +1,103 @@
+//! [`TokenLimit`] limits the Nodes of one join token. A stolen token with `*` allows any number of names, and the
+//! leader keeps a session for each Node.
+//!
+//! Pure. A node that has a Node already is never refused here, so workers can always restart.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use super::known_nodes::KnownNodes;
+use crate::actors::protocol::wire::Contact;
+use crate::resource::Status;
+use crate::store::View;
+
+/// The most Nodes of one token. A larger cluster uses several tokens.
+const NODES_MAX: usize = 500;
+
+/// Counts as a Node of its token until it is dropped.
+pub(super) type Reservation = Rc<()>;
+
+/// The registrations that are not in the state yet, by token. Each holds a clone of its token's entry.
+#[derive(Default)]
+pub(super) struct TokenLimit(BTreeMap<String, Reservation>);
+
+impl TokenLimit {
+    /// Reserves a place for a worker's new Node; `None` if the node needs none. The caller keeps the reservation until
+    /// the Node is written.
+    pub(super) fn reserve(
+        &mut self,
+        nodes: &mut KnownNodes,
+        view: &View,
+        contact: &Contact,
+    ) -> Result<Option<Reservation>, Status> {
+        let is_new = view.get(&format!("nodes//{}", contact.name)).is_none();
+        let Some(token) = contact.token.as_ref().filter(|_| is_new) else {
+            return Ok(None);
+        };
+        if !nodes.refresh(view) {
+            return Err(Status::unavailable("the leader is still reading the Nodes"));
+        }
+        let own = nodes
+            .iter()
+            .filter(|node| node.contact.token == contact.token);
+        self.0.retain(|_, entry| Rc::strong_count(entry) > 1);
+        let entry = self.0.entry(token.clone()).or_default();
+        let pending = Rc::strong_count(entry) - 1;
+        if own.count() + pending >= NODES_MAX {
+            let reason = format!(
+                "the token {token:?} has {NODES_MAX} Nodes, the most that one token may have: remove those of machines that \
+                 are gone with `kubectl delete node`, or make a token with another name with `kagero token`"
+            );
+            return Err(Status::new(403, "Forbidden", reason));
+        }
+        Ok(Some(Rc::clone(entry)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::actors::protocol::registration::register;
+    use crate::actors::testing::host::contact;
+    use crate::actors::testing::store::write;
+    use crate::raft::PeerId;
+    use crate::resource::Verb;
+    use crate::store::Store;
+
+    fn worker(name: &str, token: &str) -> Contact {
+        Contact {
+            name: name.to_owned(),
+            token: Some(token.to_owned()),
+            ..contact(4)
+        }
+    }
+
+    #[test]
+    fn a_token_has_a_limited_number_of_nodes() {
+        let (mut store, mut nodes) = (Store::new(), KnownNodes::default());
+        for number in 1..NODES_MAX {
+            let name = format!("w{number}");
+            let request = register(None, PeerId(number as u64), &worker(&name, "spot"));
+            let Verb::Create(node) = request.verb else {
+                panic!("it is new");
+            };
+            write(
+                &mut store,
+                &format!("nodes//{name}"),
+                Some(&node.to_string()),
+            );
+        }
+        let view = store.view();
+        assert!((0..9).any(|_| nodes.refresh(&view)));
+        let mut limit = TokenLimit::default();
+        let mut reserve = |node: Contact| limit.reserve(&mut nodes, &view, &node);
+        let last = reserve(worker("last", "spot")).unwrap();
+        let refused = reserve(worker("more", "spot")).unwrap_err();
+        assert!(refused.message.contains("kubectl delete node"));
+        assert!(reserve(worker("w1", "spot")).is_ok(), "it restarts");
+        assert!(reserve(worker("more", "other")).is_ok());
+        assert!(reserve(contact(1)).is_ok(), "a member");
+        drop(last);
+        assert!(reserve(worker("more", "spot")).is_ok(), "the other failed");
+    }
+}
