@@ -22,6 +22,9 @@ use crate::store::{Compare, Operation};
 const RECORD: &str = "kagero-pod-ranges/";
 /// Of a range for more nodes, the rest is not used. No cluster has so many.
 const NODE_BITS_MAX: u32 = 16;
+/// Workers get no new range from the last of so many parts, so that a stolen join token cannot keep members from
+/// getting one. That leaves 8 of the 256 ranges of a /16.
+const PARTS: u128 = 32;
 /// The field with the first range, and the list of all.
 const FIELDS: [&str; 2] = ["podCIDR", "podCIDRs"];
 
@@ -34,6 +37,8 @@ struct Contact {
     /// An address of the range that this node's pods already have. The record does not know it after the loss of a
     /// majority or of the whole cluster.
     pod_gateway: Option<IpAddr>,
+    /// Present if it is a worker.
+    token: Option<String>,
 }
 
 /// Adds a range to a Node that has none. Returns what its transaction must compare and write besides.
@@ -64,11 +69,13 @@ pub(super) fn give(job: &Job<'_>, object: &mut Value) -> Option<(Compare, Operat
         let number = |all: &Range| Some(all.distance(gateway)? >> node_bits(all));
         all.iter().find_map(number)
     });
+    let is_worker = contact.token.is_some();
+    let open = count - if is_worker { count / PARTS } else { 0 };
     let number = (0..count)
         .find(|number| owners_of(*number).any(|owner| *owner == name) && is_left(number))
-        .or_else(|| held.filter(|held| *held < count && is_left(held)))
-        .or_else(|| (0..count).find(|number| owners_of(*number).next().is_none()))
-        .or_else(|| (0..count).find(is_left))?;
+        .or_else(|| held.filter(|held| *held < open && is_left(held)))
+        .or_else(|| (0..open).find(|number| owners_of(*number).next().is_none()))
+        .or_else(|| (0..open).find(is_left))?;
     let texts: Vec<_> = ranges(number).map(|range| range.to_string()).collect();
     object["spec"][FIELDS[0]] = json!(texts[0]);
     object["spec"][FIELDS[1]] = json!(texts);

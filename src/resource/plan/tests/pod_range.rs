@@ -98,6 +98,21 @@ fn a_deleted_nodes_range_is_given_to_others_last() {
     );
 }
 
+#[test]
+fn workers_leave_the_last_ranges_to_members() {
+    let mut cluster = Cluster::new();
+    let cidr = "10.42.0.0/19";
+    let contact = json!({"podCidr": cidr, "token": "spot"}).to_string();
+    for number in 0..32 {
+        let name = format!("w{number}");
+        let worker = json!({"metadata": {"name": name, "annotations": {(CONTACT): contact}}});
+        cluster.send(&own(post("nodes", worker))).unwrap();
+    }
+    assert_eq!(range(&cluster, "w30"), "10.42.30.0/24");
+    assert_eq!(range(&cluster, "w31"), Value::Null);
+    assert_eq!(register(&mut cluster, "member", cidr), "10.42.31.0/24");
+}
+
 /// A record that is lost with a majority must not give running pods other addresses.
 #[test]
 fn a_node_keeps_the_range_that_its_pods_have() {
