@@ -1,7 +1,7 @@
 //! Layers on the disk: `layers/<diff id>/fs` is a layer's content, shared by all images that have it and by all nodes of
 //! the machine.
 //!
-//! A layer is complete or absent, because it is unpacked as `<diff id>.part` and renamed. A process that uses a layer
+//! A layer is complete or absent, because it is unpacked as `<name>.part` and renamed. A process that uses a layer
 //! which no image names yet holds the layer's lock together with others. A process that writes or removes a layer holds
 //! the lock alone.
 
@@ -112,6 +112,19 @@ impl Layers {
         }
     }
 
+    /// The turn to download a blob from a registry; `None` if another pull has it.
+    pub fn try_download(&self, registry: &str, blob: &Digest) -> io::Result<Option<DownloadTurn>> {
+        let both = Digest::of(format!("{registry} {blob}").as_bytes());
+        let name = format!("pull-{}", both.hex());
+        let file = self.lock_file(&name);
+        let lock = Lock::try_take(&file, Kind::Exclusive)?;
+        Ok(lock.map(|lock| DownloadTurn {
+            name,
+            file,
+            _lock: lock,
+        }))
+    }
+
     /// An empty directory to unpack into; what an interrupted attempt left is removed. The caller holds the lock of that
     /// name.
     pub fn begin(&self, name: &str) -> io::Result<Part> {
@@ -191,6 +204,28 @@ impl Layers {
         let names = entries
             .map(|entry| entry.map(|entry| entry.file_name().to_string_lossy().into_owned()));
         names.collect()
+    }
+}
+
+/// Keeps other pulls from downloading the same blob from the same registry. A download does not hold the layer's own
+/// lock, because any registry can name any layer and then stall.
+pub(crate) struct DownloadTurn {
+    name: String,
+    file: PathBuf,
+    _lock: Lock,
+}
+
+impl DownloadTurn {
+    /// The name of the part to unpack into.
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+}
+
+impl Drop for DownloadTurn {
+    fn drop(&mut self) {
+        // A file that stays is empty, and the next download of this blob uses it.
+        let _ = fs::remove_file(&self.file);
     }
 }
 

@@ -12,7 +12,7 @@ use crate::catalog::Origin;
 use crate::credentials::Credentials;
 use crate::digest::Digest;
 use crate::layer::{self, FreeSpace};
-use crate::layers::Held;
+use crate::layers::{DownloadTurn, Held};
 use crate::lock::Lock;
 use crate::manifest::{self, Described, Document};
 use crate::name::{Reference, Version};
@@ -221,8 +221,15 @@ impl ImageStore {
             let lock = match self.layers.hold(id).map_err(|error| self.failure(error))? {
                 Held::There(lock) => lock,
                 Held::Missing(lock) => {
+                    // Taken under the layer's lock, so that no other download has finished in between.
+                    let turn = self.layers.try_download(&registry.url(), &layer.digest);
+                    drop(lock);
+                    let Some(turn) = turn.map_err(|error| self.failure(error))? else {
+                        sleep(BUSY_LOOK).await;
+                        continue;
+                    };
                     progress.send_modify(|progress| progress.wanted += layer.size);
-                    let lock = self.download(registry, id, layer, progress, lock).await?;
+                    let lock = self.download(registry, id, layer, progress, turn).await?;
                     if !lock.share().map_err(|error| self.failure(error))? || !self.layers.has(id) {
                         continue; // somebody was quicker and removed it
                     }
@@ -246,7 +253,7 @@ impl ImageStore {
         id: &Digest,
         layer: &Descriptor,
         progress: &watch::Sender<Progress>,
-        lock: Lock,
+        turn: DownloadTurn,
     ) -> Result<Lock, ImageError> {
         let digest = layer.digest.clone();
         let (download, mut pieces) = pipe(&digest, layer.size);
@@ -254,7 +261,7 @@ impl ImageStore {
         let unpack = move || {
             let part = store
                 .layers
-                .begin(id.hex())
+                .begin(turn.name())
                 .map_err(|error| store.failure(error))?;
             let (found, unpacked) = layer::unpack(&mut pieces, &part.content())?;
             let brought = pieces.digest();
@@ -264,6 +271,13 @@ impl ImageStore {
                 );
                 return Err(ImageError::Corrupt(reason));
             }
+            let held = store.layers.wait(&id);
+            let lock = match held.map_err(|error| store.failure(error))? {
+                // A pull from another registry has finished first.
+                Held::There(lock) => return Ok(lock),
+                Held::Missing(lock) => lock,
+                Held::Busy => unreachable!("`wait` returns only when the layer is free"),
+            };
             store
                 .layers
                 .commit(part, &id, &unpacked)

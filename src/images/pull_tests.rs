@@ -428,6 +428,36 @@ async fn two_pulls_at_once_download_once() {
 }
 
 #[tokio::test]
+async fn a_registry_that_stalls_does_not_block_the_same_layer_of_another() {
+    let packed = || Packed::new(&[Tar::default().file("a", &noise(10_000))]);
+    let (slow, quick) = (packed(), packed());
+    let stalling = Server::start(move |request| {
+        let answer = slow.answer(&request.path);
+        let is_layer = request.path.contains("/blobs/") && !request.path.contains(slow.id.as_str());
+        if is_layer {
+            answer.stalls_after(0)
+        } else {
+            answer
+        }
+    });
+    let honest = Server::start(move |request| quick.answer(&request.path));
+    let store = Store::new();
+    let second = async {
+        // The first pull has begun to unpack.
+        while store.layers().is_empty() {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        store.pull(&format!("{}/a", honest.address)).await
+    };
+    let name = format!("{}/a", stalling.address);
+    tokio::select! {
+        biased;
+        first = store.pull(&name) => panic!("the second pull has waited for the first: {first:?}"),
+        image = second => assert!(image.unwrap().layers[0].join("a").exists()),
+    }
+}
+
+#[tokio::test]
 async fn unchanged_image_is_not_pulled_again() {
     let packed = |content: &str| Packed::new(&[Tar::default().file("a", content)]);
     let asked = AtomicUsize::new(0);

@@ -80,6 +80,11 @@ impl Registry {
         })
     }
 
+    /// The URL of the registry or mirror.
+    pub fn url(&self) -> String {
+        self.source.to_string()
+    }
+
     /// A manifest or index by its tag or digest, as it came.
     pub async fn manifest(&self, version: &str) -> Result<Vec<u8>, ImageError> {
         self.document(&format!("manifests/{version}"), Some(MANIFESTS))
