@@ -1,18 +1,42 @@
 //! Commands in containers: connects the files of `kagero-containers` to a client's channels.
 
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use kagero_containers::{ExecDescription, StartError, State, resize};
 use rustix::fs::{OFlags, fcntl_getfl, fcntl_setfl};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::unix::pipe;
+use tokio::sync::Semaphore;
 
 use super::{NativeRuntime, aside};
 use crate::env::exec::{AttachSpec, Ends, Exec, ExecError, ExecSpec, TerminalSize, of_stream};
 use crate::env::tcp;
+
+/// Commands that start in one pod at the same time. A start takes milliseconds, but a container that stops the command
+/// holds a thread for 20 s, and 110 pods share tokio's 512 threads with all other work on files and containers.
+const POD_STARTS_MAX: usize = 3;
+
+/// The turns to start a command, by the pod's UID. An entry lives as long as a start holds or awaits a turn.
+#[derive(Default)]
+pub(super) struct Starts(RefCell<BTreeMap<String, Weak<Semaphore>>>);
+
+impl Starts {
+    /// The turns of this container's pod. A container's id begins with that pod's UID (`labels.rs`).
+    fn of(&self, container: &str) -> Arc<Semaphore> {
+        let pod = container.split('.').next().unwrap_or_default();
+        let mut pods = self.0.borrow_mut();
+        pods.retain(|_, turns| turns.strong_count() > 0);
+        let known = pods.get(pod).and_then(Weak::upgrade);
+        let turns = known.unwrap_or_else(|| Arc::new(Semaphore::new(POD_STARTS_MAX)));
+        pods.insert(pod.to_owned(), Arc::downgrade(&turns));
+        turns
+    }
+}
 
 fn engine(error: impl std::fmt::Display) -> ExecError {
     ExecError::Engine(error.to_string())
@@ -32,6 +56,7 @@ impl NativeRuntime {
             stdin: spec.stdin,
             terminal: spec.terminal,
         };
+        let turn = self.starts.of(id).acquire_owned().await.map_err(engine)?;
         let (parts, id) = (Arc::clone(&self.parts), id.to_owned());
         let started = aside(move || {
             let state = parts.containers.state(&id).map_err(engine)?;
@@ -39,6 +64,8 @@ impl NativeRuntime {
                 return Err(ExecError::NotRunning(id));
             }
             let started = parts.containers.exec(&id, &wanted);
+            // The thread keeps the turn, because it goes on after a probe's timeout.
+            drop(turn);
             started.map_err(|error| match error {
                 StartError::Command(text) => ExecError::Command(text),
                 other => engine(other),
@@ -165,5 +192,22 @@ impl Drop for Command {
     fn drop(&mut self) {
         let command = self.0.take();
         tokio::task::spawn_blocking(move || drop(command));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pod_starts_few_commands_at_once_and_delays_no_other_pod() {
+        let starts = Starts::default();
+        let take = |container: &str| starts.of(container).try_acquire_owned().ok();
+        let held: Vec<_> = (0..9).filter_map(|n| take(&format!("a.c{n}.0"))).collect();
+        assert_eq!(held.len(), POD_STARTS_MAX);
+        assert!(take("b.c0.0").is_some());
+        drop(held);
+        assert!(take("a.c0.0").is_some());
+        assert_eq!(starts.0.borrow().len(), 1, "idle pods are forgotten");
     }
 }

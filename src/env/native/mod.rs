@@ -70,6 +70,7 @@ pub struct NativeRuntime {
     clock: Rc<dyn Clock>,
     changed: Rc<watch::Sender<u64>>,
     tasks: Vec<actix_rt::task::JoinHandle<()>>,
+    starts: exec::Starts,
 }
 
 /// What blocking threads use.
@@ -123,6 +124,7 @@ impl NativeRuntime {
             clock,
             changed,
             tasks,
+            starts: exec::Starts::default(),
         })
     }
 
