@@ -9,7 +9,7 @@ use super::super::request::{PatchType, Plan, Stamp, Status, Verb};
 use super::super::schema;
 use super::super::schema::json::{carry, filled_text, is_filled};
 use super::super::selector;
-use super::super::validate::{Causes, non_negative};
+use super::super::validate::{Causes, non_negative, pod_update};
 use super::codec;
 use super::decode::{self, Decoded, Wanted};
 use super::update::{count_generation, expect_current, must_have_read, put_or_remove};
@@ -84,6 +84,11 @@ fn status(job: &Job<'_>, now: Timestamp) -> Result<Plan, Status> {
     if job.kind.kind == "Pod" && !job.request.is_own() {
         // It follows from the spec, whatever a client says.
         carry(&mut object["status"], &current["status"], "qosClass");
+        let mut causes = Causes::default();
+        pod_update::addresses(&object, current, &mut causes);
+        if !causes.is_empty() {
+            return Err(Status::invalid(job.kind, job.name()?, &causes));
+        }
     }
     // What the control plane writes itself is not noted: it changes often, and has one writer.
     if !job.request.is_own() {

@@ -4,12 +4,27 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use super::Causes;
-use crate::resource::schema::json::{is_filled, items};
+use super::{Causes, address};
+use crate::resource::schema::json::{filled_text, is_filled, items};
 
 const DETAIL: &str = "pod updates may not change fields other than `spec.containers[*].image`,\
     `spec.initContainers[*].image`,`spec.activeDeadlineSeconds`,`spec.tolerations` (only additions to existing \
     tolerations),`spec.terminationGracePeriodSeconds` (allow it to be set to 1 if it was previously negative)";
+
+/// Checks the addresses that a client changes in a pod's status. They become endpoints, so the same rules apply. Those
+/// that the pod's node has written may stay: a pod of `--runtime process` can be at loopback.
+pub(crate) fn addresses(new: &Value, current: &Value, causes: &mut Causes) {
+    let (status, old) = (&new["status"], &current["status"]);
+    if status["podIP"] != old["podIP"] && filled_text(&status["podIP"]).is_some() {
+        address::destination(&status["podIP"], "status.podIP", causes);
+    }
+    if status["podIPs"] != old["podIPs"] {
+        let listed = status["podIPs"].as_array().into_iter().flatten();
+        for (index, one) in listed.enumerate() {
+            address::destination(&one["ip"], &format!("status.podIPs[{index}].ip"), causes);
+        }
+    }
+}
 
 /// Checks a change of a Pod (new, current).
 pub(crate) fn check(new: &Value, current: &Value, causes: &mut Causes) {

@@ -54,6 +54,30 @@ fn an_emptied_status_is_as_that_of_a_new_object() {
 }
 
 #[test]
+fn a_client_gives_no_pod_an_address_that_only_the_node_may_reach() {
+    let mut cluster = Cluster::new();
+    cluster.create("pods", pod("p"));
+    let change = |status: Value| merge("pods", "p/status", json!({ "status": status }));
+    for address in ["127.0.0.1", "169.254.169.254", "localhost"] {
+        for status in [
+            json!({"podIP": address}),
+            json!({"podIPs": [{"ip": address}]}),
+        ] {
+            assert_eq!(cluster.send(&change(status)).unwrap_err().code, 422);
+        }
+    }
+    let reported = Request {
+        user: crate::resource::cache::nodes::REGISTRAR.to_owned(),
+        ..change(json!({"podIP": "127.0.0.1"}))
+    };
+    cluster.send(&reported).unwrap();
+    cluster.send(&change(json!({"message": "m"}))).unwrap();
+    cluster
+        .send(&change(json!({"podIP": "10.42.0.9"})))
+        .unwrap();
+}
+
+#[test]
 fn a_status_for_another_incarnation_is_refused() {
     let mut cluster = Cluster::new();
     cluster.create("pods", pod("p"));
