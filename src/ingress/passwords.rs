@@ -98,7 +98,10 @@ impl Users {
         let Some((name, password)) = authorization.and_then(credentials) else {
             return false;
         };
-        let Some(hash) = self.hashes.get(&name) else {
+        // An unknown name is checked against another user's hash, so that the time does not show which names exist.
+        let own = self.hashes.get(&name);
+        let exists = own.is_some();
+        let Some(hash) = own.or_else(|| self.hashes.values().next()) else {
             return false;
         };
         let pair = digest(&SHA256, format!("{name}:{password}").as_bytes());
@@ -123,7 +126,7 @@ impl Users {
         )]
         let checked = tokio::task::spawn_blocking(move || {
             // The check goes on when its client leaves, so it must keep the turns itself.
-            let is_right = hash.fits(&password);
+            let is_right = std::hint::black_box(hash.fits(&password)) && exists;
             drop(turn);
             (is_right, own_turn)
         });
@@ -273,6 +276,15 @@ mod tests {
                     .await
             );
         }
+    }
+
+    #[tokio::test]
+    async fn an_unknown_name_waits_for_a_check_like_a_known_one() {
+        let users = Users::parse("r", &format!("me:{}", SECRET[3])).unwrap();
+        let _turn = users.turn.acquire().await.unwrap();
+        let (header, soon) = (basic("you:guess"), std::time::Duration::from_millis(10));
+        let answer = tokio::time::timeout(soon, users.know(Some(&header))).await;
+        assert!(answer.is_err());
     }
 
     #[test]
