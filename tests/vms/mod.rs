@@ -9,22 +9,26 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
+use std::time::Duration;
 
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::dev::{KAGERO, signal};
+use crate::dev::{KAGERO, signal, until};
 
 const UNIT: &str = include_str!("../../deploy/kagero.service");
 const CONFIG: &str = include_str!("../../deploy/config.yaml");
+
+/// Killed processes must be gone within this time.
+const ENDED_WITHIN: Duration = Duration::from_secs(30);
 
 /// How many machines have the cluster's secret.
 pub const MACHINES: usize = 3;
 /// One more, which has a join token at most.
 pub const WORKER: usize = MACHINES + 1;
 
-/// The machines, numbered from 1. Dropping them ends their nodes.
+/// The machines, numbered from 1. Dropping them ends all their processes.
 pub struct Vms {
     files: TempDir,
     nodes: Vec<Child>,
@@ -171,7 +175,15 @@ impl Vms {
         self.start(MACHINES, Some(secret));
     }
 
+    /// Kills what outlives a machine's node, its pods and their keeper, and removes its files.
     fn wipe(&self, machine: usize) {
+        until("the machine has no processes", ENDED_WITHIN, || {
+            let pids = run("ip", &format!("netns pids {}", Self::space(machine)));
+            for pid in pids.lines() {
+                signal(pid.parse().unwrap(), Signal::KILL);
+            }
+            pids.is_empty().then_some(()).ok_or(pids)
+        });
         for kind in ["run", "data", "credentials"] {
             let _ = fs::remove_dir_all(self.own(machine, kind));
         }
@@ -192,11 +204,13 @@ impl Drop for Vms {
     }
 }
 
-fn run(program: &str, words: &str) {
+/// Returns what the program has printed.
+fn run(program: &str, words: &str) -> String {
     let ran = Command::new(program)
         .args(words.split(' '))
         .output()
         .unwrap();
     let errors = String::from_utf8_lossy(&ran.stderr);
     assert!(ran.status.success(), "{program} {words}: {errors}");
+    String::from_utf8(ran.stdout).unwrap()
 }
