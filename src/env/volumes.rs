@@ -10,6 +10,7 @@ mod host_path;
 pub(super) mod message;
 mod mounted;
 mod moved;
+mod reserve;
 mod sized;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,6 +18,7 @@ use std::fs;
 use std::io::{self, Write};
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt, chown};
 use std::path::{Component, Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use rustix::fs::statvfs;
 
@@ -59,6 +61,8 @@ pub struct VolumeStore {
     /// This process sees the same file system as the containers. A service often does not (systemd's `PrivateTmp`,
     /// `ProtectHome`, `ProtectSystem`), but the container engine does.
     sees_host: bool,
+    /// Held while a pod with large files writes them, so that two such pods do not count on the same free space.
+    large_writes: Arc<Mutex<()>>,
 }
 
 impl VolumeStore {
@@ -69,6 +73,7 @@ impl VolumeStore {
             data_dir: data_dir.into(),
             parents_mode: CLOSED_MODE,
             sees_host: false,
+            large_writes: Arc::default(),
         }
     }
 
@@ -106,12 +111,19 @@ impl VolumeStore {
     }
 
     fn write_now(&self, uid: &str, volumes: &[Volume]) -> Result<(), VolumeError> {
+        let is_large = reserve::is_large(volumes);
         for volume in volumes {
             let written = match &volume.content {
                 VolumeContent::Files(files) => {
                     stay_inside(files)?;
                     let path = self.make_parent(&self.pod_dir(uid), volume);
-                    path.and_then(|path| replace_files(&path, files, volume.group))
+                    path.and_then(|path| {
+                        if is_large {
+                            self.replace_large(&path, files, volume.group)
+                        } else {
+                            replace_files(&path, files, volume.group)
+                        }
+                    })
                 }
                 VolumeContent::Empty { memory } => {
                     let pod = if *memory {
@@ -152,6 +164,16 @@ impl VolumeStore {
             })?;
         }
         Ok(())
+    }
+
+    /// Like [`replace_files`], but leaves the run directory's reserve to other pods.
+    fn replace_large(&self, path: &Path, files: &[File], group: Option<u32>) -> io::Result<()> {
+        let _turn = self
+            .large_writes
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        reserve::check(&self.run_dir, path, files)?;
+        replace_files(path, files, group)
     }
 
     /// Creates a volume that is a file system of its own.

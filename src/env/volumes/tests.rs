@@ -126,3 +126,24 @@ fn directories_are_made_as_deep_as_paths_go_and_no_deeper() {
     assert!(make_dirs(&endless, 0o700).is_err());
     trees::remove(&dir.path().join("a")).unwrap();
 }
+
+#[test]
+fn large_files_leave_room_for_other_pods() {
+    let dir = tempfile::tempdir().unwrap();
+    let run = dir.path().join("run");
+    fs::create_dir(&run).unwrap();
+    mounted::memory(&run, 4 << 20).unwrap();
+    if !mounted::is_mounted(&run).unwrap() {
+        return; // it needs root
+    }
+    let store = VolumeStore::new(run, dir.path().join("data"));
+    let large = volume(vec![File {
+        content: vec![0_u8; 1 << 20].into(),
+        ..file("a", "")
+    }]);
+    let written = ["a", "b", "c", "d", "a"].map(|uid| store.write_now(uid, &large).is_ok());
+    let small = store.write_now("e", &volume(vec![file("token", "t")]));
+    mounted::unmount_all(dir.path()).unwrap();
+    assert_eq!(written, [true, true, true, false, true]);
+    small.unwrap();
+}
