@@ -80,6 +80,11 @@ impl Registry {
         })
     }
 
+    /// The URL of the registry or mirror.
+    pub fn url(&self) -> String {
+        self.source.to_string()
+    }
+
     /// Fetches the raw bytes of a manifest or index, by tag or digest.
     pub async fn manifest(&self, version: &str) -> Result<Vec<u8>, ImageError> {
         self.document(&format!("manifests/{version}"), Some(MANIFESTS))

@@ -10,7 +10,7 @@ use super::super::request::time;
 use super::super::request::{Plan, Stamp, Status, Verb};
 use super::super::schema::json::{carry, filled_text, is_filled, remove};
 use super::super::selector;
-use super::super::validate::{Causes, non_negative};
+use super::super::validate::{Causes, non_negative, pod_update};
 use super::codec;
 use super::conditions::set_condition;
 use super::decode::{self, Wanted};
@@ -59,6 +59,11 @@ fn status(job: &Job<'_>, now: Timestamp) -> Result<Plan, Status> {
     if job.kind.kind == "Pod" && !job.request.is_own() {
         // The QoS class follows from the spec, so a client cannot change it.
         carry(&mut object["status"], &current["status"], "qosClass");
+        let mut causes = Causes::default();
+        pod_update::addresses(&object, current, &mut causes);
+        if !causes.is_empty() {
+            return Err(Status::invalid(job.kind, job.name()?, &causes));
+        }
     }
     // The control plane's own status writes do not update field owners: they are frequent, and have one writer.
     if !job.request.is_own() {
