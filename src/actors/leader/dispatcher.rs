@@ -13,12 +13,13 @@ use k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod};
 use super::adoption::{Adoption, adoptions, namespaces};
 use super::informer::{CacheBegan, CacheChanged, CacheEnded, CacheGrew};
 use super::session::CloseSession;
+use super::session::notifications::{ReplyHeard, SessionReady};
 use crate::actors::epoch::initial_state::InitialState;
 use crate::actors::membership::last_contact::NodeContact;
 use crate::actors::metrics::ClusterMetrics;
 use crate::actors::protocol::commit::ProposeError;
 use crate::actors::protocol::messages::Submit;
-use crate::actors::protocol::node_messages::{HeldPod, WireAssignment};
+use crate::actors::protocol::node_messages::WireAssignment;
 use crate::actors::protocol::wire::Contact;
 use crate::actors::raft::peer::{GetStatus, Propose, RaftPeer};
 use crate::control::{EventSource, Level, event};
@@ -45,7 +46,6 @@ use count::Counting;
 use leases::Leases;
 use lines::Line;
 use readers::Readers;
-pub(super) use unique::ReplyHeard;
 
 /// Pause before pods that could not be written are tried again.
 const ADOPT_AGAIN_MS: u64 = 500;
@@ -95,18 +95,6 @@ struct Awaited {
     /// The revision at which they were written, or at which another write came first.
     revision: Revision,
     adoptions: Vec<Adoption>,
-}
-
-/// A session has opened, so its node must receive all its pods.
-#[derive(Message)]
-#[rtype(result = "()")]
-pub(super) struct SessionReady {
-    /// The node.
-    pub(super) name: String,
-    /// Its incarnation.
-    pub(super) id: PeerId,
-    /// The pods that it holds from an earlier epoch.
-    pub(super) held: Vec<HeldPod>,
 }
 
 /// The writes of the pods that a node holds were answered.

@@ -16,7 +16,6 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::clocks::ClockWatch;
-use super::dispatcher::{ReplyHeard, SessionReady};
 use super::node_status::{Machine, UsageMeter};
 use super::usage::PodMeter;
 use crate::actors::membership::last_contact::NodeContact;
@@ -36,6 +35,7 @@ use crate::resource::{ObjectKey, Reply, Request, Status, limits};
 use frames::{PART_BYTES, in_parts, pass_on};
 use guard::Guard;
 use listening::listen;
+use notifications::{ReplyHeard, SessionReady};
 use readiness::Readiness;
 
 mod addresses;
@@ -44,6 +44,7 @@ mod frames;
 mod guard;
 mod listening;
 mod notes;
+pub(super) mod notifications;
 pub(super) mod readiness;
 mod termination_notice;
 #[cfg(test)]

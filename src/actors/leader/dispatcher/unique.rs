@@ -12,6 +12,7 @@ use actix::prelude::*;
 use k8s_openapi::api::core::v1::Pod;
 
 use super::{Dispatcher, LeaderState};
+use crate::actors::leader::session::notifications::ReplyHeard;
 use crate::actors::leader::session::{Acknowledge, Assign};
 use crate::actors::protocol::errors::{stopping, too_early};
 use crate::actors::protocol::messages::Submit;
@@ -25,21 +26,6 @@ use crate::resource::{Cache, ObjectKey, Reply, Request, Status, Verb};
 const CONFIRM_MS_MAX: u64 = 1_000;
 /// Pause before a deletion with an unknown outcome is tried again.
 const RELEASE_AGAIN: Duration = Duration::from_millis(500);
-
-/// A node has replied.
-#[derive(Message)]
-#[rtype(result = "()")]
-pub(in crate::actors) struct ReplyHeard {
-    /// The node.
-    pub(in crate::actors) name: String,
-    /// Its incarnation.
-    pub(in crate::actors) id: PeerId,
-    /// The id of the machine's boot, and the node's address. Only a process with the same ones can see the containers
-    /// that still run there.
-    pub(in crate::actors) home: String,
-    /// The reply's number, as the node counts.
-    pub(in crate::actors) number: u64,
-}
 
 /// A quorum was asked whether this node leads, after these replies had arrived.
 #[derive(Message)]
