@@ -18,9 +18,10 @@ use super::api::store_service::{
 };
 use super::api::streams::serve_stream;
 use super::follow::tell_follower;
+use super::membership::admission::Admit;
 use super::membership::formation::VETO;
 use super::membership::joiner::{Form, FormRefused, GetPart, Joiner, Part};
-use super::membership::voters::{Admit, Membership};
+use super::membership::voters::Membership;
 use super::membership::workers::WorkerDesk;
 use super::protocol::client::{RpcClient, RpcError, RpcRequest};
 use super::protocol::commit::Commit;

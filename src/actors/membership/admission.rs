@@ -19,11 +19,25 @@
 //! Long silence counts as death, because there is no better evidence. The last rule repairs the cases where this was
 //! wrong.
 
-use super::voters::Admit;
+use actix::Message;
+
 use crate::actors::protocol::errors::superseded;
 use crate::actors::protocol::wire::Contact;
-use crate::raft::PeerId;
+use crate::raft::{ClusterId, PeerId};
 use crate::resource::Status;
+
+/// Admit this incarnation. Answered with the cluster once its Node object is written.
+#[derive(Message, Clone)]
+#[rtype(result = "Result<ClusterId, Status>")]
+pub struct Admit {
+    /// The incarnation.
+    pub id: PeerId,
+    /// Its name and addresses.
+    pub contact: Contact,
+    /// It was admitted before and asks again. It gets its Node object back if that was deleted, but never takes its
+    /// name from a later process.
+    pub again: bool,
+}
 
 /// The process that holds the name that another process asks for.
 pub(super) struct Holder {

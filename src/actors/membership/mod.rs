@@ -1,6 +1,6 @@
 //! Cluster membership: bootstrap, join, admission, voters, leadership transfer.
 
-mod admission;
+pub mod admission;
 pub mod certificate;
 pub(crate) mod cloud;
 pub(crate) mod formation;

@@ -13,7 +13,7 @@ use futures::future::{LocalBoxFuture, OptionFuture};
 use k8s_openapi::api::core::v1::Node;
 use tokio::time::Instant;
 
-use super::admission::Holder;
+use super::admission::{Admit, Holder};
 use super::cloud::InstanceStatuses;
 use super::formation::ask_who;
 use super::last_contact::{LastContact, NodeContact};
@@ -43,19 +43,6 @@ const LOOK_MS: u64 = 200;
 const NAME_HELD_MS: u64 = 10_000;
 /// Node label that holds the failure domain.
 const ZONE: &str = "topology.kubernetes.io/zone";
-
-/// Admit this incarnation. Answered with the cluster once its Node object is written.
-#[derive(Message, Clone)]
-#[rtype(result = "Result<ClusterId, Status>")]
-pub struct Admit {
-    /// The incarnation.
-    pub id: PeerId,
-    /// Its name and addresses.
-    pub contact: Contact,
-    /// It was admitted before and asks again. It gets its Node object back if that was deleted, but never takes its
-    /// name from a later process.
-    pub again: bool,
-}
 
 /// A membership change was tried.
 #[derive(Message)]
