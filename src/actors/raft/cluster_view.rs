@@ -1,9 +1,29 @@
 //! [`ClusterView`]: what a node knows of its cluster.
 
-use super::peer::SoftState;
+use std::sync::Arc;
+
 use crate::actors::protocol::wire::Contact;
-use crate::raft::PeerId;
+use crate::raft::{ClusterId, Configuration, PeerId, Role, Term};
 use crate::store::View;
+
+/// A peer's role in its cluster, and what it knows of the others.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SoftState {
+    /// The cluster and epoch.
+    pub cluster: ClusterId,
+    /// This incarnation.
+    pub id: PeerId,
+    /// Its role.
+    pub role: Role,
+    /// Its term.
+    pub term: Term,
+    /// The leader that it knows.
+    pub leader: Option<PeerId>,
+    /// The voters, the learners, and how each is reached, as the peer's log has it.
+    pub configuration: Arc<Configuration>,
+    /// Whether this peer leads and has committed and applied an entry of its own term, so that its state is complete.
+    pub leads: bool,
+}
 
 /// What this node's Raft peer last published.
 #[derive(Clone, Debug)]

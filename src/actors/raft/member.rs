@@ -12,9 +12,9 @@ use bytes::Bytes;
 use rand::rngs::StdRng;
 use tokio::sync::oneshot;
 
-use super::peer::SoftState;
-use super::peer::archive::StartEpoch;
+use super::cluster_view::SoftState;
 use super::pending::PendingProposals;
+use super::start_epoch::StartEpoch;
 use crate::actors::epoch::initial_state::{EndedEpoch, remember};
 use crate::actors::protocol::commit::ProposeError;
 use crate::raft::{

@@ -4,5 +4,6 @@ pub mod cluster_view;
 mod member;
 pub mod peer;
 mod pending;
+pub mod start_epoch;
 pub mod state_quota;
 pub mod transport;

@@ -26,11 +26,12 @@ use crate::env::entropy::Entropy;
 use crate::env::machine::Machine;
 use crate::raft::{
     self, Change, ClusterId, Config, Configuration, Envelope, Input, PeerId, Ready, Rejected, Role,
-    Status, Term,
+    Status,
 };
 use crate::store::{Compacted, Event, HistoryBounds, Revision, View};
 use batch::Proposals;
 
+pub use super::cluster_view::SoftState;
 pub use propose::Propose;
 
 pub mod archive;
@@ -119,25 +120,6 @@ pub struct Published {
     pub restored: bool,
     /// The peer's role, its term and its leader.
     pub soft_state: SoftState,
-}
-
-/// A peer's role in its cluster, and what it knows of the others.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SoftState {
-    /// The cluster and epoch.
-    pub cluster: ClusterId,
-    /// This incarnation.
-    pub id: PeerId,
-    /// Its role.
-    pub role: Role,
-    /// Its term.
-    pub term: Term,
-    /// The leader that it knows.
-    pub leader: Option<PeerId>,
-    /// The voters, the learners, and how each is reached, as the peer's log has it.
-    pub configuration: Arc<Configuration>,
-    /// Whether this peer leads and has committed and applied an entry of its own term, so that its state is complete.
-    pub leads: bool,
 }
 
 /// The actors that receive a peer's output.

@@ -20,7 +20,7 @@ use super::restore_plan::{Begin, Loaded, RestorePlanError, RestorePlanner};
 use super::{Joiner, Next};
 use crate::actors::archive::Archive;
 use crate::actors::protocol::wire::Identity;
-use crate::actors::raft::peer::archive::StartEpoch;
+use crate::actors::raft::start_epoch::StartEpoch;
 use crate::env::clock::Clock;
 use crate::raft::ClusterId;
 

@@ -21,7 +21,7 @@ use crate::actors::archive::{
 };
 use crate::actors::protocol::client::RpcClient;
 use crate::actors::protocol::wire::Identity;
-use crate::actors::raft::peer::archive::StartEpoch;
+use crate::actors::raft::start_epoch::StartEpoch;
 use crate::env::clock::Clock;
 use crate::env::entropy::Entropy;
 use crate::raft::{BOOTSTRAP_INDEX, BOOTSTRAP_TERM, ClusterId};

@@ -10,9 +10,10 @@ use actix::prelude::*;
 use bytes::Bytes;
 
 use super::super::member::Member;
+use super::super::start_epoch::StartEpoch;
 use super::RaftPeer;
-use crate::raft::{ClusterId, Configuration, Index, Input, PeerId, Term};
-use crate::store::{Operation, Snapshot, Store};
+use crate::raft::{ClusterId, Index, Input, PeerId, Term};
+use crate::store::Snapshot;
 
 /// Get the applied state. `None` unless this peer leads with a complete state.
 #[derive(Message, Clone, Copy, Debug)]
@@ -32,24 +33,6 @@ pub struct Taken {
     pub snapshot: Snapshot,
     /// How each member is reached.
     pub contacts: Arc<BTreeMap<PeerId, Bytes>>,
-}
-
-/// Begin an epoch with this state, as its only voter. Only for a peer that is in no cluster.
-#[derive(Message, Debug)]
-#[rtype(result = "()")]
-pub struct StartEpoch {
-    /// The cluster and the epoch that begins.
-    pub cluster: ClusterId,
-    /// Its first configuration.
-    pub configuration: Configuration,
-    /// The state from the archive.
-    pub store: Store,
-    /// The log begins after this index.
-    pub index: Index,
-    /// The epoch's terms are higher than this one.
-    pub term: Term,
-    /// The record of the restore.
-    pub record: Vec<Operation>,
 }
 
 impl Handler<TakeSnapshot> for RaftPeer {
