@@ -2,6 +2,7 @@
 
 pub mod agent;
 mod checks;
+pub mod current_leader;
 pub mod folders;
 pub mod moves;
 mod operations;

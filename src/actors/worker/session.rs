@@ -12,6 +12,7 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::agent::NodeAgent;
+pub use super::current_leader::{CurrentLeader, GetCurrentLeader};
 use crate::actors::leader::session::POLL_MS;
 use crate::actors::membership::joiner::{Adopt, FoundByLeader, Joiner, SessionChanged};
 use crate::actors::protocol::lease::LEASE;
@@ -78,20 +79,6 @@ pub struct ReceivedFromLeader {
 pub struct SessionEnded {
     /// The connection.
     pub session_id: SessionId,
-}
-
-/// Get the leader that this node hears; `None` if it has heard none for a while.
-#[derive(Message)]
-#[rtype(result = "Option<CurrentLeader>")]
-pub struct GetCurrentLeader;
-
-/// A leader that this node has heard in its session.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct CurrentLeader {
-    /// Its cluster and epoch.
-    pub cluster: ClusterId,
-    /// Its peer address; "" if it did not send one.
-    pub address: String,
 }
 
 /// A leader polls its nodes. One that was silent for this long may no longer lead.
