@@ -5,26 +5,21 @@
 //! so none is forgotten when this process ends in between.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::rc::Rc;
 use std::time::Duration;
 
 use actix::prelude::*;
 use bytes::Bytes;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
-use k8s_openapi::api::storage::v1::StorageClass;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use memchr::memmem;
 
 use super::moves::Moves;
-use crate::actors::protocol::messages::{Consistency, Read, Submit, Watch};
+pub use super::volume_support::Dependencies;
+use super::volume_support::folder_of;
+use crate::actors::protocol::messages::{Consistency, Read, Watch};
+use crate::control::Level;
 use crate::control::volumes::local_path::{self, FolderAction, folder_action, is_ordered_here};
-use crate::control::{EventSource, Level, event};
-use crate::env::clock::Clock;
-use crate::env::entropy::Entropy;
-use crate::env::objects::Objects;
-use crate::env::runtime::ContainerRuntime;
 use crate::resource::cache::storage::{RESTORE, class_name, mark};
-use crate::store::{Record, View};
+use crate::store::Record;
 
 /// The start of the keys of volumes and of claims.
 const PREFIX: &str = "persistentvolume";
@@ -32,80 +27,6 @@ const PREFIX: &str = "persistentvolume";
 const AGAIN: Duration = Duration::from_secs(5);
 /// Pause before the state is read again, and while this node is not yet part of a cluster.
 const PAUSE: Duration = Duration::from_millis(500);
-
-/// What the actor needs.
-#[derive(Clone)]
-pub struct Dependencies {
-    /// This node's name.
-    pub node: String,
-    /// Makes and removes the folders.
-    pub runtime: Rc<dyn ContainerRuntime>,
-    /// Has volumes while they are between two nodes.
-    pub objects: Option<Rc<dyn Objects>>,
-    /// Returns the state.
-    pub read: Recipient<Read>,
-    /// Tells of changes.
-    pub watch: Recipient<Watch>,
-    /// Receives the writes.
-    pub submit: Recipient<Submit>,
-    /// The clock for Events.
-    pub clock: Rc<dyn Clock>,
-    /// For the names of Events.
-    pub entropy: Entropy,
-}
-
-impl Dependencies {
-    /// This node's copy of the state, once it has one. `None` if the node stops.
-    pub(super) async fn view(&self) -> Option<View> {
-        loop {
-            match self.read.send(Read(Consistency::AtLeast(0))).await.ok()? {
-                Ok(view) => return Some(view),
-                Err(_) => tokio::time::sleep(PAUSE).await,
-            }
-        }
-    }
-
-    pub(super) async fn class(&self, name: &str) -> Result<StorageClass, String> {
-        let view = self.read.send(Read(Consistency::AtLeast(0))).await;
-        let view = view.ok().and_then(Result::ok);
-        let key = format!("storageclasses.storage.k8s.io//{name}");
-        let record = view.as_ref().and_then(|view| view.get(&key));
-        let record =
-            record.ok_or_else(|| format!("storageclass.storage.k8s.io {name:?} not found"))?;
-        serde_json::from_slice(&record.value).map_err(|error| error.to_string())
-    }
-
-    /// Submits a write. Returns whether it was made: it is no error if the object is gone or somebody else was faster.
-    pub(super) async fn submit(&self, request: crate::resource::Request) -> Result<bool, String> {
-        let replies = self.submit.send(Submit(vec![request])).await;
-        match replies.ok().and_then(|replies| replies.into_iter().next()) {
-            Some(Ok(_)) => Ok(true),
-            Some(Err(status)) if !matches!(status.code, 404 | 409) => Err(status.to_string()),
-            _ => Ok(false),
-        }
-    }
-
-    /// Writes an Event.
-    pub(super) fn tell(
-        &self,
-        kind: &'static str,
-        meta: &ObjectMeta,
-        level: Level,
-        reason: &str,
-        message: &str,
-    ) {
-        let source = EventSource {
-            component: "local-path-provisioner",
-            api_version: "v1",
-            kind,
-            meta,
-        };
-        let message = format!("node {}: {message}", self.node);
-        let (now, mut entropy) = (self.clock.wall(), self.entropy.clone());
-        let event = event(source, level, reason, &message, now, &mut entropy);
-        self.submit.do_send(Submit(vec![event]));
-    }
-}
 
 /// The actor. It has one task, which lasts as long as the node.
 pub struct Folders(pub Dependencies);
@@ -319,10 +240,4 @@ impl Keeper {
         self.around
             .tell(kind, &meta, Level::Warning, reason, message);
     }
-}
-
-/// The name of a volume's folder.
-pub(super) fn folder_of(volume: &PersistentVolume) -> Option<&str> {
-    let source = volume.spec.as_ref()?.local.as_ref()?;
-    source.path.rsplit('/').next()
 }

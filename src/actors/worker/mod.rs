@@ -10,3 +10,4 @@ pub mod renewal;
 pub mod routes;
 pub mod session;
 pub mod termination_watcher;
+mod volume_support;

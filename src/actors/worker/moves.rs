@@ -16,7 +16,7 @@ use memchr::memmem;
 use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep};
 
-use super::folders::{Dependencies, folder_of};
+use super::volume_support::{Dependencies, folder_of};
 use crate::control::Level;
 use crate::control::volumes::local_path::{
     self, is_leaving, is_ordered_here, saved_object, saved_volumes,
