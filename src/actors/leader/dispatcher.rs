@@ -38,14 +38,14 @@ use crate::store::{Outcome, Revision};
 
 mod count;
 mod leases;
-mod lines;
 mod readers;
+mod sessions;
 mod unique;
 
 use count::Counting;
 use leases::Leases;
-use lines::Line;
 use readers::Readers;
+use sessions::SessionHandle;
 
 /// Pause before pods that could not be written are tried again.
 const ADOPT_AGAIN_MS: u64 = 500;
@@ -67,9 +67,9 @@ struct LeaderState {
     /// The leader's own peer address, once the cluster is known.
     leader: String,
     cache: Cache,
-    lines: BTreeMap<String, Line>,
+    sessions: BTreeMap<String, SessionHandle>,
     /// Nodes whose session may no longer match their Node object.
-    unsettled: BTreeSet<String>,
+    changed_nodes: BTreeSet<String>,
     /// The node of every bound pod. Invariant: the nodes have received these pods, or will when their session opens.
     placed: BTreeMap<ObjectKey, PlacedPod>,
     /// The nodes whose pods read each ConfigMap and Secret.
@@ -85,7 +85,7 @@ struct LeaderState {
     inherited: BTreeSet<String>,
     /// Replies to acknowledge once a quorum has confirmed that this node leads. While `confirming`, the quorum is being
     /// asked for earlier replies.
-    heard: Vec<ReplyHeard>,
+    replies: Vec<ReplyHeard>,
     confirming: bool,
 }
 
@@ -115,14 +115,14 @@ pub struct Dispatcher {
     submit: Recipient<Submit>,
     peer: Addr<RaftPeer>,
     /// Receives a message for every answer of a node.
-    spoke: Recipient<NodeContact>,
+    last_contact: Recipient<NodeContact>,
     metrics: ClusterMetrics,
     /// The state for a cache that is being filled; never set together with `leading`.
-    growing: Option<LeaderState>,
+    loading: Option<LeaderState>,
     leading: Option<LeaderState>,
     counting: Counting,
     /// The timer that continues to update the sessions.
-    settling: Option<SpawnHandle>,
+    next_batch: Option<SpawnHandle>,
 }
 
 /// The Raft peer has answered with the cluster's id.
@@ -141,7 +141,7 @@ impl Dispatcher {
         env: &Env,
         submit: Recipient<Submit>,
         peer: Addr<RaftPeer>,
-        spoke: Recipient<NodeContact>,
+        last_contact: Recipient<NodeContact>,
         metrics: ClusterMetrics,
     ) -> Self {
         let (network, clock, entropy) =
@@ -152,12 +152,12 @@ impl Dispatcher {
             entropy,
             submit,
             peer,
-            spoke,
+            last_contact,
             metrics,
-            growing: None,
+            loading: None,
             leading: None,
             counting: Counting::default(),
-            settling: None,
+            next_batch: None,
         }
     }
 
@@ -211,9 +211,9 @@ impl Dispatcher {
         leading.awaited = awaited;
         for (name, awaited) in &ready {
             if leading
-                .lines
+                .sessions
                 .get(name)
-                .is_some_and(|line| line.id == awaited.id)
+                .is_some_and(|handle| handle.id == awaited.id)
             {
                 leading.assign_all(name);
             }
@@ -264,7 +264,7 @@ impl Dispatcher {
 }
 
 /// Whether a node is ready according to the store.
-fn calls_ready(cache: &Cache, node: &str) -> bool {
+fn is_stored_as_ready(cache: &Cache, node: &str) -> bool {
     let node = cache.get::<Node>(&ObjectKey::new("", node));
     node.is_some_and(|node| is_ready(node))
 }
@@ -277,15 +277,15 @@ impl LeaderState {
             cluster: None,
             leader: String::new(),
             cache: Cache::default(),
-            lines: BTreeMap::new(),
-            unsettled: BTreeSet::new(),
+            sessions: BTreeMap::new(),
+            changed_nodes: BTreeSet::new(),
             placed: BTreeMap::new(),
             readers: Readers::default(),
             awaited: BTreeMap::new(),
             initial,
             leases: Leases::new(now),
             inherited: BTreeSet::new(),
-            heard: Vec::new(),
+            replies: Vec::new(),
             confirming: false,
         }
     }
@@ -295,7 +295,7 @@ impl LeaderState {
         self.cache = cache;
         for change in changes {
             match change.prefix.as_str() {
-                "nodes" => drop(self.unsettled.insert(change.key.name.clone())),
+                "nodes" => drop(self.changed_nodes.insert(change.key.name.clone())),
                 "pods" => {
                     self.place(&change.key);
                     let pod = self.cache.get::<Pod>(&change.key);
@@ -309,32 +309,34 @@ impl LeaderState {
 
     /// Sends a node all pods that it must run.
     fn assign_all(&mut self, node: &str) {
-        let mut news = News::default();
+        let mut update = NodeUpdate::default();
         let pods = self.cache.pods_on(node);
         // The node may have refused thousands of pods, and has nothing of them.
         for (key, pod) in pods.filter(|(_, pod)| !has_left_nothing(pod)) {
-            news.upsert.push(self.assignment(pod));
+            update.upsert.push(self.assignment(pod));
             let place = self.placed.get(key);
-            news.reads.extend(
+            update.reads.extend(
                 place
                     .into_iter()
                     .flat_map(|place| place.reads.iter().cloned()),
             );
         }
-        if let Some(line) = self.lines.get_mut(node) {
-            line.told.forget();
+        if let Some(handle) = self.sessions.get_mut(node) {
+            handle.sent.forget();
         }
-        self.tell_news(node, true, news);
+        self.send_update(node, true, update);
     }
 
     /// Sends a node the changes of its pods, with those ConfigMaps and Secrets that it does not have yet.
-    fn tell_news(&mut self, node: &str, full: bool, news: News) {
-        let Some(line) = self.lines.get_mut(node) else {
+    fn send_update(&mut self, node: &str, full: bool, update: NodeUpdate) {
+        let Some(handle) = self.sessions.get_mut(node) else {
             return;
         };
-        let maps = line.told.news(node, news.reads, &self.readers, &self.cache);
-        if full || !(maps.is_empty() && news.upsert.is_empty() && news.remove.is_empty()) {
-            self.tell(node, full, maps, news.upsert, news.remove);
+        let maps = handle
+            .sent
+            .updates(node, update.reads, &self.readers, &self.cache);
+        if full || !(maps.is_empty() && update.upsert.is_empty() && update.remove.is_empty()) {
+            self.send_assignment(node, full, maps, update.upsert, update.remove);
         }
     }
 
@@ -370,7 +372,7 @@ impl LeaderState {
 
     /// Sends every node what a batch of changes means for it.
     fn assign_changes(&mut self, changes: &[Change]) {
-        let mut news: BTreeMap<String, News> = BTreeMap::new();
+        let mut updates: BTreeMap<String, NodeUpdate> = BTreeMap::new();
         let (mut pods, mut objects) = (BTreeSet::new(), BTreeSet::new());
         for change in changes {
             let key = || change.key.clone();
@@ -383,38 +385,38 @@ impl LeaderState {
                 }
                 "persistentvolumeclaims" => drop(objects.insert(Read::Claim(key()))),
                 "persistentvolumes" => objects.extend(self.claim_of(&change.key).map(Read::Claim)),
-                "nodes" => drop(self.unsettled.insert(change.key.name.clone())),
+                "nodes" => drop(self.changed_nodes.insert(change.key.name.clone())),
                 _ => {}
             }
         }
         for key in pods {
             if let Some(left) = self.place(&key) {
-                let news = news.entry(left.node).or_default();
-                news.remove.push(left.uid);
-                news.reads.extend(left.reads);
+                let update = updates.entry(left.node).or_default();
+                update.remove.push(left.uid);
+                update.reads.extend(left.reads);
             }
             if let (Some(place), Some(pod)) = (self.placed.get(&key), self.cache.get::<Pod>(&key)) {
                 let assignment = self.assignment(pod);
-                let news = news.entry(place.node.clone()).or_default();
-                news.upsert.push(assignment);
-                news.reads.extend(place.reads.iter().cloned());
+                let update = updates.entry(place.node.clone()).or_default();
+                update.upsert.push(assignment);
+                update.reads.extend(place.reads.iter().cloned());
             }
         }
         for read in objects {
             for node in self.readers.of(&read) {
-                let news = news.entry(node.clone()).or_default();
-                news.reads.insert(read.clone());
+                let update = updates.entry(node.clone()).or_default();
+                update.reads.insert(read.clone());
             }
         }
-        for (name, news) in news {
-            self.tell_news(&name, false, news);
+        for (name, update) in updates {
+            self.send_update(&name, false, update);
         }
     }
 }
 
 /// What a batch of changes means for one node.
 #[derive(Default)]
-struct News {
+struct NodeUpdate {
     upsert: Vec<WireAssignment>,
     /// UIDs of pods that are no longer wanted.
     remove: Vec<String>,
@@ -446,7 +448,7 @@ impl Handler<CacheGrew> for Dispatcher {
         let now = self.clock.now();
         let initial = || InitialState::of(&message.view);
         let leading = self
-            .growing
+            .loading
             .get_or_insert_with(|| LeaderState::new(initial(), now));
         leading.grow(message.cache, &message.changes);
     }
@@ -457,7 +459,7 @@ impl Handler<CacheBegan> for Dispatcher {
 
     fn handle(&mut self, CacheBegan { term, .. }: CacheBegan, ctx: &mut Self::Context) {
         self.leading = self
-            .growing
+            .loading
             .take()
             .map(|leading| LeaderState { term, ..leading });
         let asked = self
@@ -520,9 +522,9 @@ impl Handler<SessionReady> for Dispatcher {
     type Result = ();
 
     fn handle(&mut self, ready: SessionReady, ctx: &mut Self::Context) {
-        let same = |line: &Line| line.id == ready.id;
+        let same = |handle: &SessionHandle| handle.id == ready.id;
         let leading = self.leading.as_ref();
-        if leading.is_some_and(|leading| leading.lines.get(&ready.name).is_some_and(same)) {
+        if leading.is_some_and(|leading| leading.sessions.get(&ready.name).is_some_and(same)) {
             self.adopt(ready, ctx);
         }
     }
@@ -568,10 +570,10 @@ impl Handler<CacheEnded> for Dispatcher {
     type Result = ();
 
     fn handle(&mut self, _: CacheEnded, _: &mut Self::Context) {
-        self.growing = None;
+        self.loading = None;
         if let Some(leading) = self.leading.take() {
-            for line in leading.lines.values() {
-                line.session.do_send(CloseSession);
+            for handle in leading.sessions.values() {
+                handle.session.do_send(CloseSession);
             }
         }
         self.metrics.reset();

@@ -134,15 +134,15 @@ pub(super) struct SessionActors {
     pub(super) entropy: Entropy,
     pub(super) submit: Recipient<Submit>,
     pub(super) ready: Recipient<SessionReady>,
-    pub(super) heard: Recipient<ReplyHeard>,
-    pub(super) spoke: Recipient<NodeContact>,
+    pub(super) replies: Recipient<ReplyHeard>,
+    pub(super) last_contact: Recipient<NodeContact>,
     pub(super) metrics: ClusterMetrics,
 }
 
 /// The actor.
 pub(super) struct NodeSession {
     target: Target,
-    around: SessionActors,
+    actors: SessionActors,
     /// The open connection. Dropping this sender closes it, and then the session dials again.
     outbox: Option<mpsc::Sender<Vec<ToNode>>>,
     opened: Instant,
@@ -192,7 +192,7 @@ struct Written {
 }
 
 impl NodeSession {
-    pub(super) fn new(target: Target, around: SessionActors) -> Self {
+    pub(super) fn new(target: Target, actors: SessionActors) -> Self {
         Self {
             ready: Readiness {
                 written: target.ready,
@@ -200,7 +200,7 @@ impl NodeSession {
             },
             notice: target.notice,
             target,
-            around,
+            actors,
             outbox: None,
             opened: Instant::now(),
             backoff: Backoff::default(),
@@ -221,7 +221,7 @@ impl NodeSession {
     }
 
     fn dial(&mut self, ctx: &mut Context<Self>) {
-        let (network, address) = (self.around.network.clone(), self.target.address.clone());
+        let (network, address) = (self.actors.network.clone(), self.target.address.clone());
         let (node, token) = (self.target.name.clone(), self.target.token.clone());
         let dialling = async move { dial_node(&*network, &address, &node, token.as_deref()).await };
         // A connection belongs to this thread and cannot be sent in a message, so the future calls a method instead.
@@ -239,7 +239,7 @@ impl NodeSession {
     ) {
         match result {
             Ok(((outbox, inbox), speaker)) => {
-                self.guard = Guard::against(&speaker, &self.target, &*self.around.network);
+                self.guard = Guard::against(&speaker, &self.target, &*self.actors.network);
                 let (sender, receiver) = mpsc::channel(MESSAGES_MAX);
                 tokio::task::spawn_local(pass_on(receiver, outbox, self.target.name.clone()));
                 (self.outbox, self.opened) = (Some(sender), Instant::now());
@@ -266,7 +266,7 @@ impl NodeSession {
         self.held.clear();
         let rest = self
             .backoff
-            .wait(&mut self.around.entropy)
+            .wait(&mut self.actors.entropy)
             .min(Duration::from_millis(REST_MS_MAX));
         ctx.run_later(rest, Self::dial);
     }
@@ -317,7 +317,7 @@ impl NodeSession {
     }
 
     fn now(&self) -> String {
-        self.around
+        self.actors
             .clock
             .wall()
             .strftime("%Y-%m-%dT%H:%M:%SZ")
@@ -348,7 +348,7 @@ impl NodeSession {
                 Err(error) => tracing::error!(pod = report.name, %error, "a report is unreadable"),
             }
         }
-        let (submit, me) = (self.around.submit.clone(), ctx.address());
+        let (submit, me) = (self.actors.submit.clone(), ctx.address());
         let writing = async move {
             // No answer means that the node is stopping.
             if let Ok(replies) = submit.send(Submit(requests)).await {
@@ -432,11 +432,13 @@ impl Handler<Heard> for NodeSession {
             None => up,
         };
         self.last_heard = Instant::now();
-        self.around.spoke.do_send(NodeContact(self.target.id));
+        self.actors
+            .last_contact
+            .do_send(NodeContact(self.target.id));
         if let ToLeader::Opened(description) | ToLeader::Alive(description) = &up
             && description.number > 0
         {
-            self.around.heard.do_send(ReplyHeard {
+            self.actors.replies.do_send(ReplyHeard {
                 name: self.target.name.clone(),
                 id: self.target.id,
                 home: format!("{} at {}", self.target.machine.boot, self.target.address),
@@ -457,15 +459,15 @@ impl Handler<Heard> for NodeSession {
                 self.describe(&description, ctx);
                 let (name, id) = (self.target.name.clone(), self.target.id);
                 let held = std::mem::take(&mut self.held);
-                self.around.ready.do_send(SessionReady { name, id, held });
+                self.actors.ready.do_send(SessionReady { name, id, held });
             }
             ToLeader::Alive(description) => {
                 self.usage
-                    .observe(&self.target.name, &description, &self.around.metrics);
-                let at_ms = self.around.clock.wall().as_millisecond();
+                    .observe(&self.target.name, &description, &self.actors.metrics);
+                let at_ms = self.actors.clock.wall().as_millisecond();
                 if let Some(usage) = self.pods.measure(&description, at_ms) {
                     let node = self.target.name.clone();
-                    let all = &self.around.metrics.usage;
+                    let all = &self.actors.metrics.usage;
                     all.send_modify(|all| drop(all.insert(node, Arc::new(usage))));
                 }
                 self.describe(&description, ctx);
@@ -478,7 +480,7 @@ impl Handler<Heard> for NodeSession {
                 );
                 self.write(ctx);
             }
-            ToLeader::Notes(notes) => self.tell(notes),
+            ToLeader::Notes(notes) => self.write_events(notes),
             ToLeader::Evicting(in_ms) => self.on_notice(in_ms, ctx),
             ToLeader::Refused(_) => unreachable!("handled above"),
         }
@@ -578,7 +580,7 @@ impl Handler<CloseSession> for NodeSession {
     type Result = ();
 
     fn handle(&mut self, _: CloseSession, ctx: &mut Self::Context) {
-        UsageMeter::forget(&self.target.name, &self.around.metrics);
+        UsageMeter::forget(&self.target.name, &self.actors.metrics);
         ctx.stop();
     }
 }

@@ -44,19 +44,19 @@ impl Leases {
     }
 
     /// A lease for a node, if it may have one. It gets none while an earlier process of the same name, in another home,
-    /// may still have one, nor before it has received the release of its pods. `told` is the revision that it has
+    /// may still have one, nor before it has received the release of its pods. `sent` is the revision that it has
     /// received.
     pub(super) fn grant(
         &mut self,
         node: &str,
         home: &str,
-        told: Revision,
+        sent: Revision,
         now: Duration,
     ) -> Option<Grant> {
         let of = self.nodes.entry(node.to_owned()).or_default();
         let other = of.given.as_ref().filter(|(_, before)| before != home);
         let waits = other.is_some_and(|(at, _)| now.saturating_sub(*at) <= WAIT);
-        if waits || of.releasing > 0 || of.released_at > told {
+        if waits || of.releasing > 0 || of.released_at > sent {
             return None;
         }
         of.given = Some((now, home.to_owned()));

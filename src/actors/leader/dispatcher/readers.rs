@@ -59,23 +59,23 @@ impl Readers {
 
 /// The versions of objects that one node has received, or will when its session opens.
 #[derive(Debug, Default)]
-pub(super) struct Told(BTreeMap<Read, String>);
+pub(super) struct SentObjects(BTreeMap<Read, String>);
 
-impl Told {
+impl SentObjects {
     /// Forgets what the node has received, so the next message to it contains everything again.
     pub(super) fn forget(&mut self) {
         self.0.clear();
     }
 
     /// Returns those of these objects that the node does not have yet, and records them as sent.
-    pub(super) fn news(
+    pub(super) fn updates(
         &mut self,
         node: &str,
         reads: BTreeSet<Read>,
         readers: &Readers,
         cache: &Cache,
     ) -> Vec<WireMap> {
-        let mut news = Vec::new();
+        let mut updates = Vec::new();
         for read in reads {
             let found = object(cache, &read).filter(|_| readers.has(node, &read));
             let (version, object) = found.unzip();
@@ -86,9 +86,9 @@ impl Told {
                 Some(version) => drop(self.0.insert(read.clone(), version)),
                 None => drop(self.0.remove(&read)),
             }
-            news.push(WireMap { read, object });
+            updates.push(WireMap { read, object });
         }
-        news
+        updates
     }
 }
 
@@ -170,29 +170,29 @@ mod tests {
         let read = Read::ConfigMap(key.clone());
         let reads = BTreeSet::from([read.clone()]);
         let mut readers = Readers::default();
-        let mut told = Told::default();
+        let mut sent = SentObjects::default();
         let mut world = World::new();
         let meta = json!({"name": "m", "namespace": "default"});
         world.create("configmaps", json!({"metadata": meta, "data": {"k": "1"}}));
-        let mut news = |readers: &Readers, world: &World| {
-            let news = told.news("n1", reads.clone(), readers, &world.cache);
-            let news = news.into_iter().map(|map| map.object.is_some());
-            news.collect::<Vec<_>>()
+        let mut updates = |readers: &Readers, world: &World| {
+            let updates = sent.updates("n1", reads.clone(), readers, &world.cache);
+            let updates = updates.into_iter().map(|map| map.object.is_some());
+            updates.collect::<Vec<_>>()
         };
         assert!(
-            news(&readers, &world).is_empty(),
+            updates(&readers, &world).is_empty(),
             "no pod of this node reads it"
         );
         readers.join("n1", &reads);
         readers.join("n1", &reads);
-        assert_eq!(news(&readers, &world), [true]);
-        assert!(news(&readers, &world).is_empty(), "it knows it");
+        assert_eq!(updates(&readers, &world), [true]);
+        assert!(updates(&readers, &world).is_empty(), "it knows it");
         world.patch("configmaps/default/m", json!({"data": {"k": "2"}}));
-        assert_eq!(news(&readers, &world), [true]);
+        assert_eq!(updates(&readers, &world), [true]);
         readers.leave("n1", &reads);
-        assert!(news(&readers, &world).is_empty(), "another pod reads it");
+        assert!(updates(&readers, &world).is_empty(), "another pod reads it");
         readers.leave("n1", &reads);
-        assert_eq!(news(&readers, &world), [false]);
+        assert_eq!(updates(&readers, &world), [false]);
         assert!(readers.0.is_empty(), "nothing stays of pods that are gone");
     }
 

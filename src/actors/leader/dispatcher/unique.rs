@@ -18,7 +18,7 @@ use crate::actors::protocol::errors::{stopping, too_early};
 use crate::actors::protocol::messages::Submit;
 use crate::actors::protocol::node_messages::{WireAssignment, WireMap};
 use crate::actors::raft::peer::ReadIndex;
-use crate::raft::{PeerId, Term};
+use crate::raft::Term;
 use crate::resource::cache::pods::{is_unique, node_name};
 use crate::resource::{Cache, ObjectKey, Reply, Request, Status, Verb};
 
@@ -32,7 +32,7 @@ const RELEASE_AGAIN: Duration = Duration::from_millis(500);
 #[rtype(result = "()")]
 struct Confirmed {
     term: Term,
-    heard: Vec<ReplyHeard>,
+    replies: Vec<ReplyHeard>,
     leads: bool,
 }
 
@@ -82,7 +82,7 @@ impl LeaderState {
 
     /// Sends an assignment to a node. If pods in it wait for a lease, the node is polled at once, not at the next
     /// interval.
-    pub(super) fn tell(
+    pub(super) fn send_assignment(
         &self,
         node: &str,
         full: bool,
@@ -91,9 +91,9 @@ impl LeaderState {
         remove: Vec<String>,
     ) {
         // A node without a session receives everything when it has one.
-        if let Some(line) = self.lines.get(node) {
+        if let Some(handle) = self.sessions.get(node) {
             let poll = !upsert.is_empty() && self.has_unique(node);
-            line.session.do_send(Assign {
+            handle.session.do_send(Assign {
                 full,
                 maps,
                 upsert,
@@ -135,17 +135,21 @@ impl Dispatcher {
         let Some(leading) = &mut self.leading else {
             return;
         };
-        if leading.confirming || leading.heard.is_empty() {
+        if leading.confirming || leading.replies.is_empty() {
             return;
         }
         leading.confirming = true;
-        let (term, heard) = (leading.term, std::mem::take(&mut leading.heard));
+        let (term, replies) = (leading.term, std::mem::take(&mut leading.replies));
         let (asked, me) = (self.peer.send(ReadIndex), ctx.address());
         let asking = async move {
             let within = Duration::from_millis(CONFIRM_MS_MAX);
             let answer = tokio::time::timeout(within, asked).await;
             let leads = matches!(answer, Ok(Ok(Ok(_))));
-            me.do_send(Confirmed { term, heard, leads });
+            me.do_send(Confirmed {
+                term,
+                replies,
+                leads,
+            });
         };
         ctx.spawn(asking.into_actor(self));
     }
@@ -168,13 +172,13 @@ impl Dispatcher {
 impl Handler<ReplyHeard> for Dispatcher {
     type Result = ();
 
-    fn handle(&mut self, heard: ReplyHeard, ctx: &mut Self::Context) {
+    fn handle(&mut self, reply: ReplyHeard, ctx: &mut Self::Context) {
         let Some(leading) = &mut self.leading else {
             return;
         };
-        if leading.has_unique(&heard.name) {
-            leading.heard.retain(|before| before.name != heard.name);
-            leading.heard.push(heard);
+        if leading.has_unique(&reply.name) {
+            leading.replies.retain(|before| before.name != reply.name);
+            leading.replies.push(reply);
             self.confirm(ctx);
         }
     }
@@ -196,16 +200,17 @@ impl Handler<Confirmed> for Dispatcher {
                 id,
                 home,
                 number,
-            } in confirmed.heard
+            } in confirmed.replies
             {
-                let Some(line) = leading.lines.get(&name).filter(|line| line.id == id) else {
+                let Some(handle) = leading.sessions.get(&name).filter(|handle| handle.id == id)
+                else {
                     continue;
                 };
                 // Everything in this cache was sent to the node before this message.
-                let told = leading.cache.revision();
-                if let Some(grant) = leading.leases.grant(&name, &home, told, now) {
+                let sent = leading.cache.revision();
+                if let Some(grant) = leading.leases.grant(&name, &home, sent, now) {
                     let start = grant.start;
-                    line.session.do_send(Acknowledge { number, start });
+                    handle.session.do_send(Acknowledge { number, start });
                 }
             }
         }

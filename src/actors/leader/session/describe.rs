@@ -12,8 +12,8 @@ impl NodeSession {
     pub(super) fn describe(&mut self, description: &NodeDescription, ctx: &mut Context<Self>) {
         let name = &self.target.name;
         if let Some(told_ms) = description.wall_ms {
-            let now = self.around.clock.wall();
-            self.clock.compare(name, told_ms, now, &self.around.metrics);
+            let now = self.actors.clock.wall();
+            self.clock.compare(name, told_ms, now, &self.actors.metrics);
         }
         let mut status = node_status(name, &self.target.machine, description, &self.clock);
         let ready = description.problem.is_none();

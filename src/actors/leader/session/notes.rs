@@ -10,8 +10,8 @@ use crate::control::{EventSource, Level, event};
 
 impl NodeSession {
     /// Writes an Event for each note, unless there are too many about its pod.
-    pub(super) fn tell(&mut self, notes: Vec<PodNote>) {
-        let wall = self.around.clock.wall();
+    pub(super) fn write_events(&mut self, notes: Vec<PodNote>) {
+        let wall = self.actors.clock.wall();
         let mut events = Vec::new();
         for note in notes.into_iter().take(SUBMIT_REQUESTS_MAX) {
             let meta = ObjectMeta {
@@ -31,7 +31,7 @@ impl NodeSession {
             } else {
                 Level::Normal
             };
-            let entropy = &mut self.around.entropy;
+            let entropy = &mut self.actors.entropy;
             events.push(event(
                 source,
                 level,
@@ -41,9 +41,9 @@ impl NodeSession {
                 entropy,
             ));
         }
-        let events = self.notes.pass(events, self.around.clock.now());
+        let events = self.notes.pass(events, self.actors.clock.now());
         if !events.is_empty() {
-            self.around.submit.do_send(Submit(events));
+            self.actors.submit.do_send(Submit(events));
         }
     }
 }

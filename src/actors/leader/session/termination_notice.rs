@@ -20,7 +20,7 @@ impl NodeSession {
     /// The node reports that its machine will be terminated in this many milliseconds; `None` withdraws the
     /// announcement.
     pub(super) fn on_notice(&mut self, in_ms: Option<u64>, ctx: &mut Context<Self>) {
-        let now = self.around.clock.wall();
+        let now = self.actors.clock.wall();
         let after = |ms| now.checked_add(Duration::from_millis(ms));
         let deadline = in_ms.map(|ms| after(ms).unwrap_or(Timestamp::MAX));
         let known = match (self.notice, deadline) {
@@ -42,7 +42,7 @@ impl NodeSession {
             ?deadline,
             "a node announced, moved or withdrew its termination"
         );
-        let (request, submit) = (announce(&node, notice.as_ref()), &self.around.submit);
+        let (request, submit) = (announce(&node, notice.as_ref()), &self.actors.submit);
         let writing = write(request, submit.clone(), node).into_actor(self);
         let before = self.announcing.replace(ctx.spawn(writing));
         if let Some(before) = before {

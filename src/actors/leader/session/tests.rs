@@ -68,17 +68,17 @@ async fn session(leader: &Handle) -> (Addr<NodeSession>, Box<dyn Listener>) {
     let wires = Wires::default();
     let listener = wires.network().listen(ADDRESS).await.unwrap();
     let ready = Ready.start();
-    let around = SessionActors {
+    let actors = SessionActors {
         network: wires.network(),
         clock: Rc::new(SystemClock::new()),
         entropy: Entropy::from_seed(1),
         submit: leader.0.clone().recipient(),
         ready: ready.clone().recipient(),
-        heard: ready.clone().recipient(),
-        spoke: ready.recipient(),
+        replies: ready.clone().recipient(),
+        last_contact: ready.recipient(),
         metrics: ClusterMetrics::new(&Registry::new()).unwrap(),
     };
-    (NodeSession::new(target(), around).start(), listener)
+    (NodeSession::new(target(), actors).start(), listener)
 }
 
 async fn accept(listener: &mut Box<dyn Listener>) -> Greeted {

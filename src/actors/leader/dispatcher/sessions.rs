@@ -9,8 +9,8 @@ use std::time::Duration;
 use actix::prelude::*;
 use k8s_openapi::api::core::v1::Node;
 
-use super::readers::Told;
-use super::{Dispatcher, calls_ready};
+use super::readers::SentObjects;
+use super::{Dispatcher, is_stored_as_ready};
 use crate::actors::leader::node_status::Machine;
 use crate::actors::leader::session::readiness::Stored;
 use crate::actors::leader::session::{CloseSession, NodeSession, SessionActors, Target};
@@ -26,7 +26,7 @@ const NODES_PER_TURN_MAX: usize = 50;
 const PAUSE: Duration = Duration::from_millis(2);
 
 /// What the dispatcher knows of one session.
-pub(super) struct Line {
+pub(super) struct SessionHandle {
     pub(super) session: Addr<NodeSession>,
     pub(super) id: PeerId,
     address: String,
@@ -34,7 +34,7 @@ pub(super) struct Line {
     /// Whether the node is ready according to the store, as the session was last informed.
     ready: bool,
     /// The ConfigMaps and Secrets that the node has.
-    pub(super) told: Told,
+    pub(super) sent: SentObjects,
 }
 
 impl Dispatcher {
@@ -45,7 +45,7 @@ impl Dispatcher {
                 .leading
                 .as_mut()
                 .filter(|leading| leading.cluster.is_some());
-            let Some(name) = leading.and_then(|leading| leading.unsettled.pop_first()) else {
+            let Some(name) = leading.and_then(|leading| leading.changed_nodes.pop_first()) else {
                 return;
             };
             self.update_session(name, ctx);
@@ -53,10 +53,10 @@ impl Dispatcher {
         let left = self
             .leading
             .as_ref()
-            .is_some_and(|leading| !leading.unsettled.is_empty());
-        if left && self.settling.is_none() {
-            self.settling = Some(ctx.run_later(PAUSE, |dispatcher, ctx| {
-                dispatcher.settling = None;
+            .is_some_and(|leading| !leading.changed_nodes.is_empty());
+        if left && self.next_batch.is_none() {
+            self.next_batch = Some(ctx.run_later(PAUSE, |dispatcher, ctx| {
+                dispatcher.next_batch = None;
                 dispatcher.update_sessions(ctx);
             }));
         }
@@ -73,19 +73,21 @@ impl Dispatcher {
         let node = leading.cache.get::<Node>(&ObjectKey::new("", &name));
         let wanted = node.and_then(|node| registered(node));
         let pod_range = node.and_then(|node| pod_ranges(node));
-        let ready = calls_ready(&leading.cache, &name);
-        if let Some(line) = leading.lines.get_mut(&name) {
+        let ready = is_stored_as_ready(&leading.cache, &name);
+        if let Some(handle) = leading.sessions.get_mut(&name) {
             let fits = |(id, contact): &(PeerId, Contact)| {
-                *id == line.id && contact.address == line.address && pod_range == line.pod_range
+                *id == handle.id
+                    && contact.address == handle.address
+                    && pod_range == handle.pod_range
             };
             if wanted.as_ref().is_some_and(fits) {
-                if std::mem::replace(&mut line.ready, ready) != ready {
-                    line.session.do_send(Stored(ready));
+                if std::mem::replace(&mut handle.ready, ready) != ready {
+                    handle.session.do_send(Stored(ready));
                 }
                 return;
             }
-            line.session.do_send(CloseSession);
-            leading.lines.remove(&name);
+            handle.session.do_send(CloseSession);
+            leading.sessions.remove(&name);
         }
         let Some((id, contact)) = wanted else { return };
         let address = contact.address;
@@ -112,19 +114,19 @@ impl Dispatcher {
             entropy: self.entropy.clone(),
             submit: self.submit.clone(),
             ready: ctx.address().recipient(),
-            heard: ctx.address().recipient(),
-            spoke: self.spoke.clone(),
+            replies: ctx.address().recipient(),
+            last_contact: self.last_contact.clone(),
             metrics: self.metrics.clone(),
         };
-        let line = Line {
+        let handle = SessionHandle {
             session: NodeSession::new(target, neighbours).start(),
             id,
             address,
             pod_range,
             ready,
-            told: Told::default(),
+            sent: SentObjects::default(),
         };
-        leading.lines.insert(name, line);
+        leading.sessions.insert(name, handle);
     }
 }
 
