@@ -1,8 +1,9 @@
-//! [`AccountSecrets`]: fills Secrets of type `kubernetes.io/service-account-token` with a token of the ServiceAccount that their
-//! annotation `kubernetes.io/service-account.name` names. Programs outside of the cluster log in with it, such as a CI.
+//! [`AccountSecrets`] writes a token into each Secret of type `kubernetes.io/service-account-token`. The token is for
+//! the ServiceAccount named in the annotation `kubernetes.io/service-account.name`. Programs outside of the cluster,
+//! such as a CI system, log in with it.
 //!
-//! Such a token lives as long as its Secret. The leader signs it; each member has the cluster's secret and could. After that was
-//! replaced, it signs a new one.
+//! The token is valid as long as its Secret exists. Every member has the cluster's secret, but only the leader signs
+//! these tokens. When the cluster's secret is rotated, the leader signs new ones.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -34,28 +35,28 @@ const WRITER: Writer = Writer {
 const PREFIX: &str = "secrets/";
 /// Time between two looks at all such Secrets: an account may be made after its Secret.
 const LOOK: Duration = Duration::from_secs(5);
-/// Secrets that are filled at a time. Each takes a millisecond of the thread that Raft uses.
+/// The maximum number of Secrets filled in one batch. Each takes a millisecond on the thread that Raft uses.
 const FILLED_MAX: usize = 16;
 
-/// What the task needs.
+/// The background task that fills the Secrets.
 pub struct AccountSecrets {
     /// The state, and whether this node leads.
     pub known: watch::Receiver<Option<ClusterView>>,
     /// Signs the tokens.
     pub signer: Signer,
-    /// Takes them.
+    /// Writes the tokens to the store.
     pub submit: Recipient<Submit>,
-    /// Says when they begin.
+    /// Provides the time at which a token is issued.
     pub clock: std::rc::Rc<dyn Clock>,
-    /// For their ids.
+    /// Generates token ids.
     pub entropy: Entropy,
 }
 
 impl AccountSecrets {
-    /// Works until the node stops.
+    /// Runs until the node stops.
     pub async fn run(self) {
         let mut replica = Replica::new(self.known.clone());
-        // The keys of such Secrets; most clusters have none.
+        // The keys of all token Secrets. Most clusters have none.
         let mut all = BTreeSet::new();
         let mut due = Instant::now();
         loop {
@@ -77,13 +78,13 @@ impl AccountSecrets {
             let filled = all.iter().filter_map(|key| self.fill(&view, key));
             let filled: Vec<_> = filled.take(FILLED_MAX).collect();
             if !filled.is_empty() {
-                // A refused write is tried again at the next look.
+                // A rejected write is retried at the next check.
                 let _ = self.submit.send(Submit(filled)).await;
             }
         }
     }
 
-    /// Writes a Secret's token, if it has none that this cluster's newest secret has signed.
+    /// Returns the write that stores a token in a Secret, unless it has one signed with the newest cluster secret.
     fn fill(&self, view: &View, key: &str) -> Option<Request> {
         let secret: Secret = serde_json::from_slice(&view.get(key)?.value).ok()?;
         let token = secret.data.as_ref().and_then(|data| data.get("token"));
@@ -102,7 +103,7 @@ impl AccountSecrets {
             "ca.crt": bytes(&self.signer.authorities()?),
             "namespace": bytes(&place.namespace),
         });
-        // Another object may have the name by now.
+        // The UID is a precondition: the Secret may have been replaced by another with the same name.
         let patch = json!({"metadata": {"uid": secret.metadata.uid}, "data": data});
         let kind = ResourceName::new("", "v1", "secrets");
         let verb = Verb::Patch(PatchType::Merge, patch);
@@ -110,7 +111,7 @@ impl AccountSecrets {
     }
 }
 
-/// What the token says; `None` as long as the account does not exist.
+/// The token's claims. `None` while the ServiceAccount does not exist.
 fn claims(
     view: &View,
     place: &ObjectKey,
@@ -128,7 +129,7 @@ fn claims(
     Claims::new(view, (&place.namespace, account), wanted, now, entropy).ok()
 }
 
-/// Notes which Secrets are for tokens. Returns whether there are new or changed ones.
+/// Updates `all`, the keys of the token Secrets. Returns whether any of them is new or has changed.
 fn collect(news: &News, all: &mut BTreeSet<String>) -> bool {
     let is_for_token = |record: &Record| {
         let names_type = memmem::find(&record.value, TOKEN_SECRET.as_bytes()).is_some();

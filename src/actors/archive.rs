@@ -1,9 +1,10 @@
 //! The cluster's archive in an object store: snapshots of its state, node lists, and claims of its epochs.
 //!
-//! One URL holds one cluster through all its epochs. A node *claims* an epoch before it begins the epoch, or before
-//! it saves anything of it, by creating the object of that name; the object store lets only one node create it.
-//! Claims are never removed. A claim whose epoch never began is made void by a second object. Every operation has a
-//! timeout. `snapshots.rs`, the joiner and the recovery coordinator decide when to save, bootstrap and recover.
+//! One URL holds one cluster through all its epochs. A node *claims* an epoch before it starts the epoch or saves any
+//! of its data. To claim it, the node creates an object named after the epoch; the object store lets only one node
+//! create it. Claims are never removed. If an epoch never started, a second object marks its claim as void. Every
+//! operation has a timeout. `snapshots.rs`, the joiner and the recovery coordinator decide when to save, bootstrap and
+//! recover.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -33,11 +34,11 @@ pub use node_list::{Listed, NodeList, NodeListName, listed_nodes};
 
 /// Timeout of listing, claiming and deleting, which move a few KB.
 const SMALL_MS_MAX: u64 = 20_000;
-/// Timeout of a snapshot: some 100 MB over 10 Mbit/s.
+/// The timeout for transferring a snapshot. Enough for a few hundred MB at 10 Mbit/s.
 const LARGE_MS_MAX: u64 = 200_000;
-/// Limit for node lists and claims. A node list of 5,000 nodes has a tenth of it; a claim has some hundred bytes.
+/// The size limit of node lists and claims. A list of 5,000 nodes needs a tenth of it, a claim a few hundred bytes.
 const SMALL_BYTES_MAX: u64 = 16 << 20;
-/// A snapshot is held in memory whole, beside the state that is read from it. A larger one is not written either.
+/// The size limit for reading and writing snapshots. A snapshot is held in memory together with its decoded state.
 const SNAPSHOT_BYTES_MAX: u64 = 4 << 30;
 /// How many snapshots of the present epoch, and of the one before it, are kept: the newest, and two to fall back to
 /// if the newest is damaged.
@@ -72,7 +73,7 @@ pub enum ArchiveError {
         name: String,
         /// The store's URL.
         store: String,
-        /// Why.
+        /// Why it cannot be read.
         reason: String,
     },
     /// The archive holds objects of more than one cluster.
@@ -95,7 +96,7 @@ pub enum ArchiveError {
     Unreadable {
         /// The store's URL.
         store: String,
-        /// Each snapshot's name, with what is wrong with it.
+        /// The name of each snapshot, with its error.
         skipped: Vec<String>,
     },
 }
@@ -109,7 +110,7 @@ pub struct FoundSnapshot {
     pub header: Header,
     /// The state.
     pub store: Store,
-    /// Newer snapshots that could not be read, each with what is wrong with it.
+    /// Newer snapshots that could not be read, each with its error.
     pub skipped: Vec<String>,
 }
 
@@ -125,12 +126,12 @@ impl Archive {
         Self { objects }
     }
 
-    /// The store's URL, to show to people.
+    /// The store's URL, for messages.
     pub fn url(&self) -> &str {
         self.objects.url()
     }
 
-    /// The fingerprint of the secret with which snapshots are encrypted from now on; `None` if they are not.
+    /// The fingerprint of the secret that encrypts new snapshots. `None` if snapshots are not encrypted.
     pub fn sealed_with(&self) -> Option<String> {
         self.objects.sealed_with()
     }
@@ -147,7 +148,7 @@ impl Archive {
         found.ok_or_else(|| self.damaged(&name, "it was just listed, and is gone"))
     }
 
-    /// Claims an epoch, and returns the claim that holds it: this one, or an earlier one. In an empty archive it also
+    /// Tries to claim an epoch, and returns the winning claim: `wanted`, or an earlier one. In an empty archive it also
     /// claims epoch 0, so that only one of several new clusters can use the archive.
     pub async fn claim(&self, wanted: &Claim) -> Result<Claim, ArchiveError> {
         if wanted.epoch > 0 && self.claims().await?.latest.is_none() {
@@ -164,8 +165,8 @@ impl Archive {
         self.create_claim(wanted).await
     }
 
-    /// Creates a claim and reads it back. The read shows who won if the answer to the write was lost, and usually
-    /// also if the store ignores the condition "only if absent".
+    /// Creates a claim and reads it back. The read shows which claim won if the response to the write was lost. It
+    /// usually does so even if the store ignores the condition "only if absent".
     async fn create_claim(&self, wanted: &Claim) -> Result<Claim, ArchiveError> {
         let name = claim::name(wanted.epoch);
         let created = self.objects.create(&name, vec![wanted.encode()]);
@@ -179,7 +180,7 @@ impl Archive {
         }
     }
 
-    /// Makes a claim void, for good. The caller knows that its epoch never began and never will.
+    /// Marks a claim as void, permanently. The caller must know that its epoch never started and never will.
     pub async fn make_void(&self, claim: &Claim) -> Result<(), ArchiveError> {
         let name = claim::void_name(claim.epoch);
         let created = self.objects.create(&name, vec![claim.encode()]);
@@ -232,8 +233,8 @@ impl Archive {
         Ok(())
     }
 
-    /// The newest snapshot that can be read, if there are any snapshots. Fails if none can be read, or if the archive
-    /// holds several clusters, counting the one that `claimed` the epochs.
+    /// Returns the newest readable snapshot, or `None` if there are no snapshots. Fails if none is readable, or if the
+    /// archive holds several clusters. `claimed`, the cluster that claimed the epochs, counts as one of them.
     pub async fn newest_snapshot(
         &self,
         claimed: Option<u64>,
@@ -245,7 +246,7 @@ impl Archive {
             let path = name.path();
             let read = self.objects.read(&path, SNAPSHOT_BYTES_MAX);
             let read = match self.within(LARGE_MS_MAX, "read", &path, read).await {
-                // Somebody without the secret wrote it, or the secret was replaced since.
+                // It was written without the secret, or the secret has been rotated since.
                 Err(ArchiveError::Objects(error)) if error.operation == OPEN => {
                     tracing::error!(%error, "a snapshot cannot be used");
                     skipped.push(format!("{path}: {}", error.reason));
@@ -383,7 +384,7 @@ impl Archive {
     }
 }
 
-/// Reads a snapshot, and checks that it is the one that its name says.
+/// Decodes a snapshot, and checks that its header matches its name.
 fn open(name: &Name, bytes: &Bytes) -> Result<(Header, Store), Unreadable> {
     let (header, body) = decode(bytes)?;
     if header.name() != *name {
@@ -396,7 +397,7 @@ fn open(name: &Name, bytes: &Bytes) -> Result<(Header, Store), Unreadable> {
     Ok((header, store))
 }
 
-/// The snapshots that are not needed, of a sorted list.
+/// Returns the snapshots that can be deleted. `names` must be sorted.
 fn superfluous(names: &[Name]) -> Vec<Name> {
     let mut epochs: Vec<&[Name]> = names.chunk_by(|a, b| a.epoch == b.epoch).collect();
     let Some(present) = epochs.pop() else {

@@ -1,8 +1,8 @@
-//! [`CertificateSigner`]: signs the approved CertificateSigningRequests of users of the API. The leader does it; each member
-//! has the cluster's secret and could.
+//! [`CertificateSigner`] signs approved CertificateSigningRequests for users of the API. Every member has the cluster's
+//! secret, but only the leader signs.
 //!
-//! As in Kubernetes, whoever may approve such requests can make users of any name. But no certificate makes an
-//! administrator (`system:masters`): no role gives that group its rights, so nobody could take them back.
+//! As in Kubernetes, a user who may approve such requests can create users with any name. But no certificate is issued
+//! for the group `system:masters`: its rights do not come from a role, so they could not be revoked.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -29,31 +29,31 @@ const WRITER: Writer = Writer {
 };
 /// The longest validity of a certificate, and the default.
 const SECONDS_MAX: u64 = 365 * 24 * 3_600;
-/// A certificate is valid from this long before it is made, because other machines' clocks may be slow.
-const EARLIER: Duration = Duration::from_secs(300);
+/// How far a certificate is backdated, because other machines' clocks may be slow.
+const BACKDATE: Duration = Duration::from_secs(300);
 /// How often the leader looks for open requests, even if nothing has changed.
 const LOOK: Duration = Duration::from_secs(5);
-/// Requests that are answered at a time. Each takes a millisecond of the thread that Raft uses.
+/// The maximum number of requests signed in one batch. Each takes a millisecond on the thread that Raft uses.
 const ANSWERS_MAX: usize = 16;
-/// What a user's certificate may be for.
+/// The usages that a user's certificate may have.
 const USES: [&str; 3] = ["client auth", "digital signature", "key encipherment"];
 
-/// What the task needs.
+/// The background task that signs the requests.
 pub struct CertificateSigner {
     /// The state, and whether this node leads.
     pub known: watch::Receiver<Option<ClusterView>>,
-    /// Has the cluster's secret.
+    /// Provides the cluster's secret.
     pub network: Rc<dyn Network>,
-    /// Takes the certificates.
+    /// Writes the certificates to the store.
     pub submit: Recipient<Submit>,
-    /// Says from when they are valid.
+    /// Provides the time from which a certificate is valid.
     pub clock: Rc<dyn Clock>,
-    /// For their serial numbers.
+    /// Generates serial numbers.
     pub entropy: Entropy,
 }
 
 impl CertificateSigner {
-    /// Works until the node stops.
+    /// Runs until the node stops.
     pub async fn run(self) {
         let mut replica = Replica::new(self.known.clone());
         let prefix = "certificatesigningrequests.certificates.k8s.io";
@@ -84,7 +84,7 @@ impl CertificateSigner {
         }
     }
 
-    /// The new status of a request: a certificate, or why there is none. `None` if the cluster has no secret.
+    /// The new status of a request: a certificate, or the reason for failure. `None` if the cluster has no secret.
     fn answer(&self, request: &CertificateSigningRequest) -> Option<Value> {
         let secret = self.network.secret()?;
         let now = self.clock.wall();
@@ -111,7 +111,7 @@ impl CertificateSigner {
         request: &CertificateSigningRequest,
         mut status: Value,
     ) -> crate::resource::Request {
-        // Another object may have the name by now.
+        // The UID is a precondition: the request may have been replaced by another with the same name.
         status["metadata"] = json!({"uid": request.metadata.uid});
         let place = ResourceName::new("certificates.k8s.io", "v1", "certificatesigningrequests");
         let verb = Verb::Patch(PatchType::Merge, status);
@@ -121,7 +121,7 @@ impl CertificateSigner {
     }
 }
 
-/// Whether it is approved, for this signer, and has no answer.
+/// Whether the request is approved, is for this signer, and has not been answered yet.
 fn is_due(request: &CertificateSigningRequest) -> bool {
     let Some(status) = &request.status else {
         return false;
@@ -140,7 +140,7 @@ fn is_due(request: &CertificateSigningRequest) -> bool {
         && !has("Failed")
 }
 
-/// The certificate in PEM, or why there is none.
+/// Returns the certificate in PEM, or the reason why it is not issued.
 fn grant(
     authorities: &Authorities,
     asked: &CertificateSigningRequest,
@@ -152,7 +152,7 @@ fn grant(
     if request.user.is_empty() {
         return Err("the request names no user: its subject needs a common name".to_owned());
     }
-    // The list of revoked users has a name a line.
+    // The list of revoked users has one name per line.
     if request.user.trim() != request.user || request.user.contains(char::is_control) {
         return Err("nobody could revoke a user with spaces around his name, or with control characters in it".to_owned());
     }
@@ -183,7 +183,7 @@ fn grant(
         .expiration_seconds
         .and_then(|seconds| u64::try_from(seconds).ok());
     let life = Duration::from_secs(seconds.unwrap_or(SECONDS_MAX).min(SECONDS_MAX));
-    let chain = authorities.grant(&request, (now - EARLIER, now + life), entropy);
+    let chain = authorities.grant(&request, (now - BACKDATE, now + life), entropy);
     let chain = chain.map_err(|error| format!("the request cannot be signed: {error}"))?;
     Ok(chain.iter().map(|der| certificate_pem(der)).collect())
 }
@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn users_get_what_was_approved_and_nobody_becomes_an_administrator() {
+    fn approved_certificates_are_issued_except_for_administrators() {
         let secret = ClusterSecret::parse("one 0123456789abcdefghijklmnopqrstuv").unwrap();
         let authorities = Authorities::new(&secret, Realm::Api);
         let now = SystemTime::UNIX_EPOCH + Duration::from_secs(1_809_302_400);
@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_was_approved_and_has_no_answer_is_signed() {
+    fn only_approved_and_unanswered_requests_are_signed() {
         let of = |types: &[&str]| {
             let mut request = request("", &[]);
             let conditions: Value = types

@@ -1,10 +1,10 @@
-//! What a node without a replica must know, so that its pods can connect to others and be reached: Nodes, Services,
-//! their endpoints, the cluster-scoped objects that pods read, and, while there are NetworkPolicies, the pods and
-//! namespaces that those select. Any member sends it ([`tell_follower`]). The node keeps it as a small state of its own
+//! Copies a small part of the state to nodes without a replica, so that their pods can use the network. That part is:
+//! Nodes, Services, their endpoints, the cluster-scoped objects that pods read, and, while NetworkPolicies exist, the
+//! pods and namespaces that they select. Any member can send it ([`tell_follower`]). The node keeps it in a local store
 //! ([`Follower`]), which its actors read like a replica.
 //!
 //! An attacker may control a worker, so these objects contain no Secret, no ConfigMap and no environment variable. The
-//! leader sends a worker only those of its own pods.
+//! leader sends such data to a worker only for the worker's own pods.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -44,10 +44,10 @@ const NAMESPACES: &str = "namespaces/";
 const PODS: &str = "pods/";
 /// Time between two messages to one follower. Thousands may follow.
 const PAUSE: Duration = Duration::from_millis(50);
-/// Bytes after which a part is full: far below a frame's limit.
+/// The size in bytes at which a part is full. It is far below the size limit of a frame.
 const PART_BYTES: usize = 1 << 20;
-/// A part with this many objects is full, too. To shorten so many pods takes some milliseconds of the thread that Raft
-/// uses.
+/// The number of objects at which a part is full. Trimming this many pods takes a few milliseconds on the thread that
+/// Raft uses.
 const PART_OBJECTS: usize = 256;
 /// How often a member checks whether it still hears a leader, and so has the newest state.
 const LOOK: Duration = Duration::from_secs(10);
@@ -56,7 +56,7 @@ const REST: Duration = Duration::from_millis(500);
 /// An epoch that no cluster reaches, so that a follower's revisions always differ from a replica's.
 const EPOCH: u64 = 1 << 23;
 
-/// Sends a node all changes until it disconnects, or until this member no longer hears a leader.
+/// Streams all changes to a node until it disconnects, or until this member loses contact with the leader.
 pub(super) async fn tell_follower(
     desk: WorkerDesk,
     outbox: &Outbox<FromListener>,
@@ -109,7 +109,7 @@ async fn tell(mut replica: Replica, outbox: &Outbox<FromListener>, queue: &CallQ
     }
 }
 
-/// Sends parts as they are made. False if the follower has left.
+/// Sends each part as soon as it is built. Returns false if the follower has disconnected.
 async fn send(
     outbox: &Outbox<FromListener>,
     parts: impl Iterator<Item = NewsPart>,
@@ -120,7 +120,7 @@ async fn send(
         if sent.is_err() {
             return false;
         }
-        // Gives other tasks their turn even if the connection accepts everything at once.
+        // Yield to other tasks, even if the connection accepts everything at once.
         match queue {
             Some(queue) => queue.wait().await,
             None => tokio::task::yield_now().await,
@@ -129,7 +129,7 @@ async fn send(
     true
 }
 
-/// What a follower receives of an object; `None` if it does not need the object.
+/// The data that a follower receives for an object. `None` if it does not need the object.
 fn for_follower(
     key: &str,
     value: Option<&Bytes>,
@@ -165,7 +165,7 @@ fn outline(pod: &[u8]) -> Bytes {
     outline.to_string().into()
 }
 
-/// Puts changes into parts. There is none if nothing has changed.
+/// Splits changes into parts. Returns no parts if nothing has changed.
 fn parts(
     is_all: bool,
     changes: impl Iterator<Item = (String, Option<Bytes>)>,
@@ -196,20 +196,20 @@ fn parts(
 
 /// Follows a member as long as this node has no replica.
 pub struct Follower {
-    /// Reaches members.
+    /// Connects to members.
     pub network: Rc<dyn Network>,
-    /// Knows where they are.
+    /// Provides the addresses of the members.
     pub joiner: Addr<Joiner>,
     /// This node's own state, if it has one.
     pub known: watch::Receiver<Option<ClusterView>>,
     /// This node's cluster.
     pub cluster: watch::Receiver<Option<ClusterId>>,
-    /// Chooses a member.
+    /// Used to pick a member at random.
     pub entropy: Entropy,
 }
 
 impl Follower {
-    /// Follows until the node stops. What it gets is published here.
+    /// Starts following until the node stops. Returns a channel with the newest received state.
     pub fn start(self) -> watch::Receiver<Option<View>> {
         let (tell, followed) = watch::channel(None);
         tokio::task::spawn_local(self.run(tell));
@@ -230,7 +230,7 @@ impl Follower {
                 tokio::select! {
                     () = follow(&*self.network, address, &mut mirror, &tell) => {}
                     _ = known.wait_for(Option::is_some) => {
-                        // Otherwise it would stay in memory beside the replica.
+                        // Free the mirror, which would otherwise stay in memory next to the replica.
                         mirror = Mirror::default();
                         tell.send_replace(None);
                     }
@@ -262,8 +262,8 @@ async fn follow(
     }
 }
 
-/// A follower's state. When the follower changes to another member, that member's state replaces this one without a
-/// gap.
+/// A follower's copy of the state. When the follower switches to another member, the old copy stays in use until the
+/// new member's state has arrived.
 #[derive(Default)]
 struct Mirror {
     store: Store,
@@ -292,7 +292,7 @@ impl Mirror {
                 changes.entry(key).or_insert(None);
             }
         }
-        // An unchanged object keeps its revision, so that nobody decodes it again.
+        // An unchanged object keeps its revision, so that readers do not decode it again.
         changes.retain(|key, value| view.get(key).map(|record| &record.value) != value.as_ref());
         let operations: Vec<_> = changes
             .into_iter()
@@ -320,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn a_follower_has_what_the_last_member_told_and_keeps_what_is_the_same() {
+    fn a_new_members_state_replaces_the_mirror_and_unchanged_objects_stay() {
         let mut mirror = Mirror::default();
         let all = [update("nodes//a", Some("1")), update("nodes//b", Some("1"))];
         for part in parts(true, all.into_iter()) {
@@ -333,7 +333,7 @@ mod tests {
             assert!(mirror.take(part));
         }
         assert_eq!(keys(&mirror), ["nodes//a"]);
-        // Another member begins again, in two parts.
+        // Another member sends its whole state, in two parts.
         let large = "x".repeat(PART_BYTES);
         let all = [
             update("nodes//a", Some("1")),
@@ -349,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn a_follower_learns_where_pods_are_and_nothing_that_is_in_them() {
+    fn a_follower_receives_pod_addresses_but_no_pod_contents() {
         let pod = json!({
             "metadata": { "labels": { "app": "db" }, "annotations": { "a": "private" } },
             "spec": {

@@ -1,7 +1,7 @@
-//! [`Admission`]: asks every webhook that is registered for a write, and then submits the write.
+//! [`Admission`] calls every admission webhook that is registered for a write, and then submits the write.
 //!
-//! The write is planned again after each answer (`resource/outside.rs`), so a slow webhook holds neither a lock nor a
-//! place in a queue. If the object changes in the meantime, the webhooks are asked again about the new object.
+//! The write is planned again after each response (`resource/outside.rs`), so a slow webhook holds no lock and blocks
+//! no queue. If the object changes in the meantime, the webhooks are called again with the new object.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -21,13 +21,13 @@ use crate::resource::outside::Heard;
 use crate::resource::{Reply, Request, Status};
 
 /// The time limit for all webhooks of a write together, as for a request in Kubernetes.
-const HEARING_MAX: Duration = Duration::from_secs(60);
-/// Calls for one write at the same time. Only the deletion of a collection can have as many.
+const WEBHOOKS_TIMEOUT: Duration = Duration::from_secs(60);
+/// The maximum number of concurrent webhook calls for one write. Only deleting a collection can reach it.
 const CALLS_MAX: usize = 16;
-/// How often a write is submitted whose objects change while webhooks think.
+/// The maximum number of attempts to submit a write whose objects change while the webhooks are called.
 const SUBMITS_MAX: usize = 8;
 
-/// Cheap to clone.
+/// Runs writes through the admission webhooks. Cheap to clone.
 #[derive(Clone)]
 pub struct Admission {
     consult: Recipient<Consult>,
@@ -38,7 +38,7 @@ pub struct Admission {
 }
 
 impl Admission {
-    /// Plans by `consult`, and writes by `submit`.
+    /// Creates a service that sends writes to `consult` for planning, and then to `submit`.
     pub fn new(
         consult: Recipient<Consult>,
         submit: Recipient<Submit>,
@@ -55,7 +55,7 @@ impl Admission {
         }
     }
 
-    /// What asks the webhooks.
+    /// The client that calls the webhooks.
     pub fn webhooks(&self) -> &Webhooks {
         &self.webhooks
     }
@@ -66,18 +66,18 @@ impl Admission {
         Self { submit, ..self }
     }
 
-    /// Asks the webhooks about a write, and submits it. `turn` waits until the write may be planned. Its result is held
-    /// during the planning, and not while a webhook is asked.
+    /// Calls the webhooks for a write, and submits it. `turn` waits for a permit to plan the write. The permit is held
+    /// during planning, but not during webhook calls.
     pub async fn write<T>(
         &self,
         request: Request,
         turn: impl AsyncFn() -> Result<T, Status>,
     ) -> Result<Reply, Status> {
-        let deadline = Instant::now() + HEARING_MAX;
+        let deadline = Instant::now() + WEBHOOKS_TIMEOUT;
         let mut request = Arc::new(request);
         let mut consistency = Consistency::AtLeast(0);
         for _ in 0..SUBMITS_MAX {
-            self.hear(&mut request, consistency, deadline, &turn)
+            self.call_webhooks(&mut request, consistency, deadline, &turn)
                 .await?;
             let _turn = turn().await?;
             let replies = self.submit.send(Submit(vec![Request::clone(&request)]));
@@ -94,14 +94,14 @@ impl Admission {
 
     /// Asks the webhooks whether a client may connect to a pod, as `kubectl exec` does. Nothing is written.
     pub async fn permit(&self, request: Request) -> Result<(), Status> {
-        let deadline = Instant::now() + HEARING_MAX;
+        let deadline = Instant::now() + WEBHOOKS_TIMEOUT;
         let (mut request, now) = (Arc::new(request), Consistency::AtLeast(0));
-        self.hear(&mut request, now, deadline, &async || Ok(()))
+        self.call_webhooks(&mut request, now, deadline, &async || Ok(()))
             .await
     }
 
-    /// Asks the webhooks until the request has all the answers that it needs.
-    async fn hear<T>(
+    /// Calls webhooks until the request has all the responses that it needs.
+    async fn call_webhooks<T>(
         &self,
         request: &mut Arc<Request>,
         consistency: Consistency,
@@ -130,7 +130,7 @@ impl Admission {
             });
             let answers = calls.buffer_unordered(CALLS_MAX).collect::<Vec<_>>();
             let Ok(answers) = timeout_at(deadline, answers).await else {
-                let seconds = HEARING_MAX.as_secs();
+                let seconds = WEBHOOKS_TIMEOUT.as_secs();
                 let why = format!("the admission webhooks did not answer within {seconds} s");
                 return Err(Status::timeout(why));
             };

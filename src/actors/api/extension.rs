@@ -1,5 +1,5 @@
-//! Connections to other API servers, which APIServices name. Such a server learns from headers who asks, and believes them
-//! because of this node's certificate.
+//! Connections to extension API servers, which are registered with APIServices. Such a server reads the user's
+//! identity from request headers, and trusts the headers because of this node's client certificate.
 
 use std::io;
 
@@ -18,7 +18,7 @@ fn host(server: &Extension) -> String {
     format!("{name}.{namespace}.svc")
 }
 
-/// Connects to such a server. `own` proves to it that this node may say who asks.
+/// Connects to an extension API server. `own` is the certificate that allows this node to pass on user identities.
 pub async fn connect(
     servers: &Webhooks,
     view: &View,
@@ -34,7 +34,7 @@ pub async fn connect(
         .await
 }
 
-/// Says to whom a request goes and who asks, as Kubernetes does.
+/// Sets the headers that name the target server and the requesting user, as Kubernetes does.
 pub fn address(headers: &mut HeaderMap, server: &Extension, user: &User) -> io::Result<()> {
     headers.insert(HOST, value(&host(server))?);
     name_user(headers, user)
@@ -62,7 +62,7 @@ fn value(text: &str) -> io::Result<HeaderValue> {
     HeaderValue::from_str(text).map_err(io::Error::other)
 }
 
-/// The name of extra data as a part of a header's name, which has fewer characters.
+/// Escapes a key of the user's extra data, because a header name allows fewer characters.
 fn escaped(name: &str) -> String {
     let escape = |byte: u8| match byte {
         b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'_' | b'.' => {
@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn headers_say_who_asks() {
+    fn headers_identify_the_user() {
         let mut headers = HeaderMap::new();
         let mut user = User::new("ann", &["cooks", "system:authenticated"]);
         let pod = ("example.com/pod name".to_owned(), vec!["a".to_owned()]);

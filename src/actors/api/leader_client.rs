@@ -36,7 +36,7 @@ mod write;
 const SUBMIT_MS_MAX: u64 = 10_000;
 /// A read succeeds or fails within this time. Kubernetes itself waits 3 s for a future resourceVersion.
 const READ_MS_MAX: u64 = 3_000;
-/// Time limit of one attempt at a ReadIndex or a forwarded call. After it the leader is looked up again.
+/// The timeout of one attempt at a ReadIndex or a forwarded call. After a timeout the leader is looked up again.
 const ATTEMPT_MS_MAX: u64 = 1_000;
 /// Pause before the next attempt, unless the Raft peer publishes something earlier.
 const LOOK_AGAIN_MS: u64 = 50;
@@ -53,7 +53,7 @@ pub(super) struct LeaderClient {
     pub(super) entropy: Entropy,
     pub(super) voters_wanted: usize,
     pub(super) pod_security: PodSecurity,
-    pub(super) kept: watch::Receiver<Option<SnapshotStatus>>,
+    pub(super) backup_status: watch::Receiver<Option<SnapshotStatus>>,
     pub(super) usage: watch::Receiver<ClusterUsage>,
     /// Lets one task at a time read the history.
     pub(super) history: Rc<Semaphore>,
@@ -109,11 +109,11 @@ impl LeaderClient {
             if Instant::now() >= deadline {
                 return Err(no_leader());
             }
-            self.look_again(deadline).await;
+            self.wait_before_retry(deadline).await;
         }
     }
 
-    /// The changes after one revision, up to another.
+    /// Returns the changes in a range of revisions.
     pub(super) async fn history(
         &self,
         prefix: String,
@@ -121,7 +121,7 @@ impl LeaderClient {
         up_to: Revision,
     ) -> Result<Vec<Event>, Status> {
         // The peer reads up to 16,384 changes for one call. It handles its other messages between two calls.
-        // A request stays in this queue even if its client has disconnected. So the queue is short.
+        // A request stays in this queue even if its client has disconnected, so the queue is kept short.
         let waits = self.history_queue.try_acquire();
         let _waits = waits.map_err(|_| {
             Status::too_many_requests("too many watches are being opened on this node", 1)
@@ -134,7 +134,7 @@ impl LeaderClient {
         Ok(events)
     }
 
-    /// Describes the cluster. If another node leads, asks that one.
+    /// Describes the cluster. If another node is the leader, forwards the request to it.
     pub(super) async fn describe(self) -> Result<ClusterStatus, Status> {
         let here = self.clone();
         let here = async || here.clone().describe_here().await;
@@ -145,7 +145,7 @@ impl LeaderClient {
         .await
     }
 
-    /// Asks this node if it leads, else the node that does, until one of them answers.
+    /// Runs a request on the leader, which is this node or another one. Retries until a leader responds.
     async fn ask_leader<T>(
         mut self,
         call: Call,
@@ -164,7 +164,7 @@ impl LeaderClient {
             match answered {
                 Attempt::Done(answered) => return answered,
                 Attempt::Elsewhere if Instant::now() >= deadline => return Err(no_leader()),
-                Attempt::Elsewhere => self.look_again(deadline).await,
+                Attempt::Elsewhere => self.wait_before_retry(deadline).await,
             }
         }
     }
@@ -177,7 +177,7 @@ impl LeaderClient {
             (Some((cluster, status)), Some(known)) if known.soft_state.leads => {
                 let wanted = self.voters_wanted;
                 let described = describe_members(cluster, &status, &known.view, wanted);
-                let snapshots = self.kept.borrow().clone().map(Box::new);
+                let snapshots = self.backup_status.borrow().clone().map(Box::new);
                 Ok(ClusterStatus {
                     snapshots,
                     ..described
@@ -187,7 +187,7 @@ impl LeaderClient {
         }
     }
 
-    /// What all nodes and pods use now. If another node leads, asks that one.
+    /// Returns the current resource usage of all nodes and pods. Forwards the request if another node is the leader.
     pub(super) async fn measure(self) -> Result<ClusterUsage, Status> {
         let here = self.clone();
         let here = async || here.measure_here();
@@ -201,7 +201,7 @@ impl LeaderClient {
         .await
     }
 
-    /// What this node's sessions have measured; `NotLeader` unless it leads.
+    /// Returns the resource usage that this node's sessions have measured, or `NotLeader` if it is not the leader.
     pub(super) fn measure_here(&self) -> Result<ClusterUsage, Status> {
         let known = self.known.borrow();
         let leads = known.as_ref().is_some_and(|known| known.soft_state.leads);
@@ -210,7 +210,7 @@ impl LeaderClient {
             .ok_or_else(errors::not_leader)
     }
 
-    /// Waits until a leader is known; if a term is given, the leader of a later term.
+    /// Waits until a leader is known. If a term is given, waits for the leader of a later term.
     async fn leader(
         &mut self,
         later_than: Option<Term>,
@@ -261,18 +261,18 @@ impl LeaderClient {
     }
 
     /// Waits until the Raft peer publishes something, at most [`LOOK_AGAIN_MS`], before another attempt.
-    async fn look_again(&mut self, deadline: Instant) {
+    async fn wait_before_retry(&mut self, deadline: Instant) {
         let soon = deadline.min(after(LOOK_AGAIN_MS));
         // In both cases the caller tries again, until its own deadline.
         let _ = timeout_at(soon, self.known.changed()).await;
     }
 }
 
-/// One attempt at something that only the leader can do.
+/// The result of one attempt at an operation that only the leader can perform.
 enum Attempt<T> {
-    /// It was done, or refused for good.
+    /// The operation succeeded or failed permanently.
     Done(Result<T, Status>),
-    /// Nothing was done; another node leads, or none.
+    /// Nothing was done, because the node that was asked is not the leader.
     Elsewhere,
 }
 

@@ -1,8 +1,8 @@
 //! [`LeaderOnly`] takes the writes of the leader's own actors. It passes them to this node's [`StoreService`], and only
 //! while this node leads.
 //!
-//! A leader's decisions must never be forwarded: a late write of a deposed leader ("this node is silent") would
-//! overwrite what its successor knows better. Clients' writes go directly to [`StoreService`], which finds the leader.
+//! A leader's decisions must never be forwarded: a late write of a former leader ("this node is silent") would
+//! overwrite the new leader's more recent data. Clients' writes go directly to [`StoreService`], which finds the leader.
 //!
 //! A controller may send a thousand writes at once. They are planned in parts, so that a client's request waits for one
 //! part and not for all.
@@ -14,7 +14,7 @@ use crate::actors::protocol::errors::stopping;
 use crate::actors::protocol::messages::Submit;
 use crate::resource::{Reply, Status};
 
-/// Requests that are planned together; this takes some milliseconds.
+/// The number of requests that are planned together. Planning them takes a few milliseconds.
 const PART_REQUESTS: usize = 16;
 
 /// The actor. It answers every request of a [`Submit`] with `NotLeader` unless this node leads.

@@ -1,4 +1,4 @@
-//! Streams a container's log: the node that received the API request asks the pod's node, on a connection of its own.
+//! Streams a container's log. The node that received the API request opens a separate connection to the pod's node.
 
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -21,9 +21,9 @@ use crate::env::frames::{ConnectionError, Inbox, Outbox};
 use crate::env::network::Network;
 use crate::resource::Status;
 
-/// Time limit for the pod's node to open the log. A container engine that hangs takes longer.
+/// The timeout for the pod's node to open the log. It only expires if the container engine hangs.
 const OPEN_MS_MAX: u64 = 10_000;
-/// Pieces that may be on their way to one client. Beyond that, the sending node waits for the client.
+/// The maximum number of chunks in flight to one client. At this limit, the sending node waits for the client.
 const PIECES_MAX: usize = 16;
 
 /// The actor that answers [`OpenLog`], and [`OpenStream`](crate::actors::protocol::streams::OpenStream).
@@ -66,7 +66,7 @@ async fn open_log(
         outbox
             .send(&FromDialler::ReadLog(open.clone()))
             .map_err(|error| unreachable(error.to_string()))?;
-        // The first frame tells an error from a log, so that an error can still be an HTTP status.
+        // Wait for the first frame, so that a failure to open the log can still be returned as an HTTP status.
         let first = inbox.next().await;
         Ok::<_, Status>((outbox, inbox, first))
     };
@@ -85,8 +85,8 @@ async fn open_log(
     Ok(stream)
 }
 
-/// Passes pieces on until the log ends or its reader leaves. It keeps reading the connection even while the reader
-/// takes nothing: a reader may pause for hours, but a connection that is not read counts as dead.
+/// Forwards chunks until the log ends or the client disconnects. It keeps reading the connection even while the client
+/// reads nothing: a client may pause for hours, but a connection that is not read counts as dead.
 async fn pump(
     outbox: Outbox<FromDialler>,
     mut inbox: Inbox<FromListener>,
@@ -100,7 +100,7 @@ async fn pump(
             () = pieces.closed() => return,
             Ok(place) = pieces.reserve(), if !waiting.is_empty() => {
                 place.send(Ok(waiting.pop_front().expect("it is not empty")));
-                // If this message is lost, the connection is lost too, and the inbox shows it.
+                // If sending fails, the connection is broken, and the next read from the inbox reports that.
                 drop(outbox.send(&FromDialler::LogTaken(1)));
             }
             frame = inbox.next(), if ended.is_none() => match frame {
@@ -112,7 +112,7 @@ async fn pump(
         }
     }
     if let Some(Some(status)) = ended {
-        // The reader may have left.
+        // The client may have disconnected.
         let _ = pieces.send(Err(status)).await;
     }
 }
@@ -139,7 +139,7 @@ pub(super) async fn contact_of(read: &Recipient<Read>, node: &str) -> Result<Con
         .ok_or_else(unknown)
 }
 
-/// The other side: streams a log from this node's agent into a connection, until the log ends or its reader leaves.
+/// Runs on the pod's node: streams a log from the agent into a connection, until the log ends or the reader closes it.
 pub(crate) async fn answer_log(
     agent: Recipient<ReadLog>,
     open: OpenLog,
@@ -162,7 +162,7 @@ pub(crate) async fn answer_log(
     };
     let opened = tokio::select! {
         biased;
-        // Before the log has begun, the reader sends nothing; it can only leave.
+        // The reader sends nothing before the log is open, so any input means that it has disconnected.
         _ = inbox.next() => return tracing::debug!(path, "the log's reader disconnected"),
         opened = agent.send(read) => opened,
     };
@@ -179,7 +179,7 @@ pub(crate) async fn answer_log(
     }
 }
 
-/// Sends pieces, at most [`PIECES_MAX`] more than the reader has taken. `None` if the reader left.
+/// Sends chunks, with at most [`PIECES_MAX`] unacknowledged. Returns `None` if the reader has disconnected.
 async fn send_pieces(
     mut stream: LogStream,
     outbox: &Outbox<FromListener>,
@@ -195,7 +195,7 @@ async fn send_pieces(
                 _ => return None,
             },
             piece = stream.recv(), if places > 0 => match piece {
-                // An empty piece means that the log is open, so it must not be sent again.
+                // An empty chunk signals that the log is open, so it must not be sent again.
                 Some(Ok(piece)) if piece.is_empty() => {}
                 Some(Ok(piece)) => {
                     places -= 1;

@@ -1,5 +1,5 @@
-//! Ports of pods, and of those behind a Service, as streams of bytes: the way in which the API reaches programs in the
-//! cluster, on whatever node they are.
+//! Opens byte streams to ports of pods, directly or through a Service. The API server uses them to reach programs on
+//! any node of the cluster.
 
 use bytes::Bytes;
 use serde_json::Value;
@@ -12,7 +12,7 @@ use crate::resource::cache::SERVICE_NAME;
 use crate::resource::kinds::registry::{self, Row};
 use crate::store::View;
 
-/// Bytes that wait between the pod's connection and the other end.
+/// The size of the buffer between the pod's connection and the caller, in bytes.
 const PIPE_BYTES: usize = 64 << 10;
 const PIECE_BYTES_MAX: usize = 16 << 10;
 
@@ -25,7 +25,7 @@ pub enum Listening {
     At(String),
 }
 
-/// The message that connects to something in a pod. Fails if the pod has no node.
+/// Builds the message that opens a stream to `target` in a pod. Fails if the pod has no node.
 pub fn open(pod: &Value, target: StreamTarget) -> Result<OpenStream, Status> {
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let name = text(&pod["metadata"]["name"]);
@@ -58,7 +58,7 @@ pub fn into_stream(exec: Exec) -> DuplexStream {
                 .await
                 .is_err()
             {
-                // The pod reads no more, but may still answer.
+                // The pod has stopped reading, but may still send a response.
                 std::future::pending::<()>().await;
             }
         }
@@ -97,8 +97,8 @@ pub(crate) fn number(port: &Value) -> Option<u16> {
     u16::try_from(port.as_u64()?).ok()
 }
 
-/// A ready endpoint behind a port of a Service. The port is given by its name or number; `turn` chooses one of several
-/// endpoints.
+/// Returns a ready endpoint of a Service port. The port is given by its name or number. `turn` is a counter that
+/// selects one of several endpoints.
 pub fn behind(
     view: &View,
     namespace: &str,

@@ -28,7 +28,7 @@ const CONNECT_MS_MAX: u64 = 1_000;
 /// How long a client may stay connected after the server has sent everything.
 const END_MS_MAX: u64 = 5_000;
 
-/// Clients that are forwarded at once; as many as the API serves itself. Another one takes the place of one of them.
+/// The maximum number of forwarded clients, equal to the API's own limit. A further client evicts one of them.
 const CLIENTS_MAX: usize = 4_096;
 
 /// A listener that returns only the connections that this node can serve itself, and forwards the others.
@@ -38,13 +38,13 @@ pub struct ApiProxy {
     known: watch::Receiver<Option<ClusterView>>,
     cluster: watch::Receiver<Option<ClusterId>>,
     joiner: Addr<Joiner>,
-    /// The clients that are forwarded.
-    places: Crowd,
+    /// The connection slots of the forwarded clients.
+    slots: Crowd,
 }
 
 impl ApiProxy {
-    /// Wraps a listener. This node serves the connections itself until `cluster` says that it belongs to a cluster
-    /// (health checks need answers before that), and then as long as `known` says that it holds a replica.
+    /// Wraps a listener. This node serves connections itself before it has joined a cluster (`cluster` is `None`),
+    /// because health checks need responses then. After that, it serves them only while it has a replica (`known`).
     pub fn new(
         listener: Box<dyn Listener>,
         network: Rc<dyn Network>,
@@ -52,14 +52,14 @@ impl ApiProxy {
         cluster: watch::Receiver<Option<ClusterId>>,
         joiner: Addr<Joiner>,
     ) -> Self {
-        let places = Crowd::new(CLIENTS_MAX);
+        let slots = Crowd::new(CLIENTS_MAX);
         Self {
             listener,
             network,
             known,
             cluster,
             joiner,
-            places,
+            slots,
         }
     }
 }
@@ -73,18 +73,18 @@ impl Listener for ApiProxy {
     async fn accept(&mut self) -> io::Result<(BoxStream, Remote)> {
         loop {
             let (stream, peer) = self.listener.accept().await?;
-            // Nothing may wait from here on: the caller may drop this future, and the connection with it.
+            // Do not await from here on: the caller may drop this future, and the connection would be dropped with it.
             if self.known.borrow().is_some() || self.cluster.borrow().is_none() {
                 return Ok((stream, peer));
             }
-            let passing = pass_on(stream, self.joiner.clone(), self.network.clone());
-            tokio::task::spawn_local(self.places.admit(peer.address.ip(), passing));
+            let passing = forward(stream, self.joiner.clone(), self.network.clone());
+            tokio::task::spawn_local(self.slots.admit(peer.address.ip(), passing));
         }
     }
 }
 
 /// Connects a client to the first replica that answers.
-async fn pass_on(mut client: BoxStream, joiner: Addr<Joiner>, network: Rc<dyn Network>) {
+async fn forward(mut client: BoxStream, joiner: Addr<Joiner>, network: Rc<dyn Network>) {
     // No answer means that the node is stopping.
     for api in joiner.send(FindApis).await.unwrap_or_default() {
         let connected = timeout(
@@ -103,8 +103,8 @@ async fn pass_on(mut client: BoxStream, joiner: Addr<Joiner>, network: Rc<dyn Ne
     tracing::warn!("no replica's API can be reached; disconnected a client");
 }
 
-/// Copies in both directions until the server has sent everything. The client then has [`END_MS_MAX`] to read it and to
-/// close, because a client that never closes must not keep its place.
+/// Copies in both directions until the server has sent everything. The client then has [`END_MS_MAX`] to read the rest
+/// and close, because a client that never closes must not occupy a slot forever.
 async fn copy_both(client: &mut BoxStream, server: &mut BoxStream) -> io::Result<()> {
     let (mut from_client, mut to_client) = tokio::io::split(client);
     let (mut from_server, mut to_server) = tokio::io::split(server);
@@ -137,7 +137,7 @@ mod tests {
     use super::*;
 
     #[actix::test]
-    async fn a_client_that_never_closes_is_let_go_when_the_server_has_ended() {
+    async fn a_client_that_never_closes_is_dropped_after_the_server_closes() {
         tokio::time::pause();
         let (mut outside, client) = duplex(64);
         let (server, mut inside) = duplex(64);

@@ -1,4 +1,4 @@
-//! The cluster's description, which `kagero status` prints, from the leader's Raft state and its store.
+//! Builds the cluster description that `kagero status` prints, from the leader's Raft state and its store.
 
 use crate::actors::archive;
 use crate::actors::epoch::recovery_record;

@@ -1,4 +1,4 @@
-//! [`StoreService`] takes every write, read and watch on this node, whichever node leads.
+//! [`StoreService`] handles every write, read and watch on this node, no matter which node is the leader.
 //!
 //! It keeps the newest published state and the watchers. Tasks that hold a [`LeaderClient`] do the work, and
 //! `crate::resource` plans the writes.
@@ -52,12 +52,12 @@ pub struct SubmitHere(pub Vec<Request>);
 #[rtype(result = "Result<ClusterStatus, Status>")]
 pub struct DescribeForwarded;
 
-/// A request for what everything uses that another node forwarded. Refused with `NotLeader` unless this node leads.
+/// A request for resource usage that another node forwarded. Refused with `NotLeader` unless this node leads.
 #[derive(Message)]
 #[rtype(result = "Result<ClusterUsage, Status>")]
 pub struct MeasureForwarded;
 
-/// Get what this node knows of its cluster.
+/// Returns this node's view of its cluster.
 #[derive(Message)]
 #[rtype(result = "Option<ClusterView>")]
 pub struct GetClusterView;
@@ -66,7 +66,7 @@ pub struct GetClusterView;
 #[derive(Message)]
 #[rtype(result = "()")]
 struct RemovalAsked {
-    /// The cluster and the id that they were asked about.
+    /// The cluster that the question was about.
     cluster: ClusterId,
     id: PeerId,
     removed: bool,
@@ -76,13 +76,13 @@ struct RemovalAsked {
 struct Watcher {
     prefix: String,
     batches: mpsc::Sender<Arc<Vec<Event>>>,
-    /// The position of each waiting batch in the stream of all changes, in bytes since the node's start; the oldest
-    /// first. Batches that were taken meanwhile are removed when the next one comes.
+    /// The offset of each queued batch in the stream of all changes, in bytes since the node started, oldest first.
+    /// Offsets of batches that the watcher has received are removed when the next batch is queued.
     waiting: VecDeque<u64>,
 }
 
 impl Watcher {
-    /// Whether the watcher has left, or is too far behind `now`.
+    /// Whether the watcher has disconnected, or is too far behind the offset `now`.
     fn is_lost(&mut self, now: u64) -> bool {
         let waiting = self.batches.max_capacity() - self.batches.capacity();
         let taken = self.waiting.len().saturating_sub(waiting);
@@ -115,21 +115,21 @@ pub struct StoreService {
     workers: Workers,
     known: watch::Sender<Option<ClusterView>>,
     watchers: Vec<Watcher>,
-    /// Bytes of all changes since the node's start.
-    changed: u64,
+    /// The total size of all changes since the node started, in bytes.
+    changed_bytes: u64,
     rpc_client: Addr<RpcClient>,
     clock: Rc<dyn Clock>,
     entropy: Entropy,
     voters_wanted: usize,
     pod_security: PodSecurity,
     peer: Addr<RaftPeer>,
-    /// Since when no leader is known, by the node's clock.
+    /// The time at which this node lost its leader, on the node's clock.
     leaderless_since: Option<Duration>,
     /// The node was removed from the cluster. What its Raft peer publishes is outdated until it has a leader again.
     removed: bool,
     /// The state of the backup, while this node leads and there is an archive.
-    kept: watch::Receiver<Option<SnapshotStatus>>,
-    /// What all nodes and pods use, while this node leads.
+    backup_status: watch::Receiver<Option<SnapshotStatus>>,
+    /// The resource usage of all nodes and pods, while this node leads.
     usage: watch::Receiver<ClusterUsage>,
     /// Lets other tasks run between writes, because short ones are planned on this thread.
     turns: Turns,
@@ -153,7 +153,7 @@ impl StoreService {
             workers: env.workers.clone(),
             known,
             watchers: Vec::new(),
-            changed: 0,
+            changed_bytes: 0,
             rpc_client,
             turns: Turns::new(clock.clone()),
             clock,
@@ -163,7 +163,7 @@ impl StoreService {
             peer,
             leaderless_since: None,
             removed: false,
-            kept: watch::channel(None).1,
+            backup_status: watch::channel(None).1,
             usage: watch::channel(ClusterUsage::default()).1,
             history: Rc::new(Semaphore::new(1)),
             history_queue: Rc::new(Semaphore::new(HISTORY_QUEUE_MAX)),
@@ -174,10 +174,10 @@ impl StoreService {
     #[must_use]
     pub fn telling_of(
         mut self,
-        kept: watch::Receiver<Option<SnapshotStatus>>,
+        backup_status: watch::Receiver<Option<SnapshotStatus>>,
         usage: watch::Receiver<ClusterUsage>,
     ) -> Self {
-        (self.kept, self.usage) = (kept, usage);
+        (self.backup_status, self.usage) = (backup_status, usage);
         self
     }
 
@@ -225,7 +225,7 @@ impl StoreService {
             entropy: self.entropy.clone(),
             voters_wanted: self.voters_wanted,
             pod_security: self.pod_security,
-            kept: self.kept.clone(),
+            backup_status: self.backup_status.clone(),
             usage: self.usage.clone(),
             history: self.history.clone(),
             history_queue: self.history_queue.clone(),
@@ -234,7 +234,7 @@ impl StoreService {
 
     /// Registers a watcher for everything that is published from now on.
     fn subscribe(&mut self, prefix: String) -> (Revision, mpsc::Receiver<Arc<Vec<Event>>>) {
-        // While nothing changes, nothing else removes the watchers that have left.
+        // Remove disconnected watchers here too, because `notify` does not run while nothing changes.
         self.watchers.retain(|watcher| !watcher.batches.is_closed());
         let (batches, events) = mpsc::channel(WATCH_BATCHES_MAX);
         self.watchers.push(Watcher {
@@ -252,10 +252,10 @@ impl StoreService {
 
     /// Sends each watcher the changes that it asked for, and drops those that are too slow or gone.
     fn notify(&mut self, events: &Arc<Vec<Event>>) {
-        let before = self.changed;
-        self.changed += events.iter().map(bytes).sum::<u64>();
-        let now = self.changed;
-        // Thousands may watch the same prefix; they share one batch.
+        let before = self.changed_bytes;
+        self.changed_bytes += events.iter().map(bytes).sum::<u64>();
+        let now = self.changed_bytes;
+        // Thousands of watchers may have the same prefix. They share one batch.
         let mut batches = BTreeMap::<String, Arc<Vec<Event>>>::new();
         self.watchers.retain_mut(|watcher| {
             if watcher.is_lost(now) {

@@ -1,8 +1,8 @@
 //! Connects a client to a command, a container or a port in a pod: the node that received the API request relays
 //! between the client and the pod's node.
 //!
-//! Both sides keep reading the connection while the client or the pod is slow, because a connection that is not read
-//! counts as dead. What they may hold is bounded, see `protocol/streams.rs`.
+//! Both nodes keep reading the connection while the client or the pod is slow, because a connection that is not read
+//! counts as dead. Their buffers are bounded, see `protocol/streams.rs`.
 
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -25,7 +25,7 @@ use crate::env::exec::{Exec, ExecError, ExecOutput, TerminalSize};
 use crate::env::frames::{Inbox, Outbox};
 use crate::resource::Status;
 
-/// Time limit for the pod's node to connect. A container engine that hangs takes longer.
+/// The timeout for the pod's node to connect. It only expires if the container engine hangs.
 const OPEN_MS_MAX: u64 = 20_000;
 
 impl Handler<OpenStream> for Logs {
@@ -64,7 +64,7 @@ impl Handler<OpenStream> for Logs {
     }
 }
 
-/// The client's ends of a connection to the pod's node.
+/// Starts relaying over a connection to the pod's node, and returns the channels for the client.
 fn relay(
     outbox: Outbox<FromDialler>,
     inbox: Inbox<FromListener>,
@@ -94,7 +94,7 @@ struct ClientEnd {
     outputs: mpsc::Sender<ExecOutput>,
 }
 
-/// The next piece; `None` once there are no more. Never returns without a channel.
+/// Receives the next chunk, or `None` at the end. Waits forever if there is no channel.
 async fn next(pieces: &mut Option<mpsc::Receiver<Bytes>>) -> Option<Bytes> {
     match pieces {
         Some(pieces) => pieces.recv().await,
@@ -111,8 +111,8 @@ async fn next_size(sizes: &mut Option<watch::Receiver<TerminalSize>>) -> Option<
 }
 
 impl ClientEnd {
-    /// Carries pieces in both directions until the end was passed on or the client has left. If a frame is lost, the
-    /// connection is lost too, and the inbox shows it.
+    /// Relays chunks in both directions until the stream ends or the client disconnects. If a frame cannot be sent, the
+    /// connection is broken, and the next read from the inbox reports that.
     async fn pump(mut self, outbox: Outbox<FromDialler>, mut inbox: Inbox<FromListener>) {
         let mut waiting: VecDeque<ExecOutput> = VecDeque::new();
         let mut places = STREAM_PIECES_MAX;
@@ -163,7 +163,7 @@ impl ClientEnd {
     }
 }
 
-/// The other side: connects to a pod on this node, and relays until the end or until the client has left.
+/// Runs on the pod's node: connects to the pod, and relays until the stream ends or the client disconnects.
 pub(crate) async fn serve_stream(
     agent: Recipient<ConnectStream>,
     open: OpenStream,
@@ -173,7 +173,7 @@ pub(crate) async fn serve_stream(
     let pod = format!("{}/{}", open.namespace, open.pod);
     let opened = tokio::select! {
         biased;
-        // Before it is open, the client's side sends nothing; it can only leave.
+        // The client's node sends nothing before the stream is open, so any input means that it has disconnected.
         _ = inbox.next() => return tracing::debug!(pod, "a client disconnected before its stream was open"),
         opened = agent.send(ConnectStream(open)) => opened,
     };
@@ -192,7 +192,7 @@ pub(crate) async fn serve_stream(
 /// The pod's end of a connection.
 struct PodEnd {
     exec: Exec,
-    /// Input that the pod has not taken.
+    /// Input that the pod has not read yet.
     waiting: VecDeque<Bytes>,
     /// No more input will come.
     ends: bool,
@@ -207,7 +207,7 @@ impl PodEnd {
         }
     }
 
-    /// Relays until the end, which it returns. `None` if the client has left.
+    /// Relays until the stream ends, and returns how it ended. `None` if the client has disconnected.
     async fn pump(
         mut self,
         outbox: &Outbox<FromListener>,
@@ -233,9 +233,9 @@ impl PodEnd {
                     }
                     _ => return None,
                 },
-                is_taken = give(stdin, &mut self.waiting), if has_input => {
+                is_taken = write_next_chunk(stdin, &mut self.waiting), if has_input => {
                     if !is_taken {
-                        // The command reads no more input. The client need not know: it may be sending the rest.
+                        // The command has closed its input. The client is not notified, and may still send the rest.
                         self.exec.stdin = None;
                     }
                     send(FromPod::Taken(1))?;
@@ -255,7 +255,7 @@ impl PodEnd {
         }
     }
 
-    /// Takes what the client's side has sent. `None` if it sends more than it may.
+    /// Handles a frame from the client's node. Returns `None` if that node exceeds the flow control limit.
     fn on_frame(&mut self, frame: ToPod, places: &mut usize) -> Option<()> {
         match frame {
             ToPod::Input(piece) if self.waiting.len() < STREAM_PIECES_MAX => {
@@ -274,8 +274,11 @@ impl PodEnd {
     }
 }
 
-/// Passes on the first piece that waits. False if nobody reads it any more: then it is dropped.
-async fn give(stdin: Option<mpsc::Sender<Bytes>>, waiting: &mut VecDeque<Bytes>) -> bool {
+/// Writes the first queued chunk to `stdin`. If `stdin` is closed, drops the chunk and returns false.
+async fn write_next_chunk(
+    stdin: Option<mpsc::Sender<Bytes>>,
+    waiting: &mut VecDeque<Bytes>,
+) -> bool {
     let place = match &stdin {
         Some(stdin) => stdin.reserve().await.ok(),
         None => None,

@@ -1,7 +1,7 @@
-//! [`Webhooks`]: asks servers outside of the control plane, at a URL or behind a Service.
+//! [`Webhooks`] calls servers outside of the control plane, at a URL or behind a Service.
 //!
-//! A webhook that misbehaves harms only the requests that need it. Each call has its own connection and a time limit,
-//! the answer has a bounded length, and redirections are not followed.
+//! A webhook that misbehaves harms only the requests that need it. Each call has its own connection and a timeout, the
+//! size of the response is limited, and redirects are not followed.
 
 use std::cell::Cell;
 use std::io;
@@ -30,14 +30,14 @@ use crate::env::workers::Workers;
 use crate::resource::outside::{Answer, Place, Question};
 use crate::store::View;
 
-/// The longest answer, in bytes: a patch that replaces the largest object, as base64 in JSON.
+/// The maximum size of a response, in bytes. Enough for a patch that replaces the largest object, as base64 in JSON.
 const ANSWER_BYTES_MAX: usize = 3 << 20;
-/// Answers up to this length do not count towards [`ROOM_KIB`], in bytes.
+/// Responses up to this size, in bytes, do not count towards [`BUDGET_KIB`].
 const SMALL_BYTES_MAX: usize = 16 << 10;
-/// How many KiB all longer answers may take together.
-const ROOM_KIB: usize = 32 << 10;
+/// The memory that all larger responses may use together, in KiB.
+const BUDGET_KIB: usize = 32 << 10;
 
-/// Asks servers. Cheap to clone.
+/// The HTTP client for webhooks. Cheap to clone.
 #[derive(Clone)]
 pub struct Webhooks {
     network: Rc<dyn Network>,
@@ -55,12 +55,12 @@ impl Webhooks {
             network,
             streams,
             workers,
-            room: Rc::new(Semaphore::new(ROOM_KIB)),
+            room: Rc::new(Semaphore::new(BUDGET_KIB)),
             calls: Rc::default(),
         }
     }
 
-    /// Asks a question. Returns within its time limit. The view tells where Services lead.
+    /// Calls a webhook, and returns within its timeout. `view` is used to find the endpoints of a Service.
     pub async fn ask(&self, view: &View, question: &Question) -> Answer {
         let limit = Duration::from_secs(question.seconds_max.into());
         match timeout(limit, self.exchange(view, question)).await {
@@ -136,7 +136,8 @@ impl Webhooks {
         self.reach(found.map_err(io::Error::other)?).await
     }
 
-    /// Speaks TLS with a server that has one of these authorities (PEM), or any. `own` proves to it who asks.
+    /// Opens TLS with a server whose certificate is signed by one of `authorities` (PEM). Without them, the
+    /// server is not verified. `own` is the client certificate.
     pub async fn secure(
         &self,
         stream: BoxStream,
@@ -191,7 +192,7 @@ impl Webhooks {
         }
     }
 
-    /// Reads an answer. Fails if it is too long, or if all answers together take too much memory.
+    /// Reads a response. Fails if it is too large, or if all responses together use too much memory.
     async fn read(&self, mut body: Incoming) -> io::Result<(Bytes, Vec<SemaphorePermit<'_>>)> {
         let (mut read, mut room) = (BytesMut::new(), Vec::new());
         while let Some(frame) = body.frame().await {

@@ -1,10 +1,11 @@
 //! Adopts pods after a recovery: pods that a node runs but that the recovered store does not have are written again,
 //! rather than killed.
 //!
-//! Pure. The newest acknowledged writes may be lost with the majority that had them, but the containers that they
-//! started still run. A pod that is stored without a node lost only its binding, and gets it back. A pod that was
-//! deleted must not come back when its node returns late; `epoch/initial_state.rs` tells the two apart. Only the
-//! process that received a pod can have it adopted, because no other has the pod's spec.
+//! This module does no I/O. The newest acknowledged writes may be lost together with the majority that had them, but
+//! the containers that they started still run. A pod that is stored without a node lost only its binding, and is bound
+//! again. A pod that was deleted must not come back when its node returns late; `epoch/initial_state.rs` distinguishes
+//! lost pods from deleted ones. Only the process that received a pod can offer it for adoption, because no other
+//! process has the pod's spec.
 
 use k8s_openapi::api::core::v1::{Namespace, Pod, PodStatus};
 use rand::RngCore;
@@ -38,7 +39,7 @@ pub(super) struct Adoption {
 }
 
 impl Adoption {
-    /// Whether the pod is stored as it was to be written.
+    /// Whether the store has the pod as this adoption wanted to write it.
     pub(super) fn is_kept(&self, cache: &Cache) -> bool {
         let stored = cache.get::<Pod>(&self.key);
         stored.is_some_and(|stored| {
@@ -48,8 +49,8 @@ impl Adoption {
     }
 }
 
-/// The writes for the pods that a node holds. There is none for a pod that is known, was deleted, has ended, was about
-/// to be deleted, or cannot be read.
+/// Returns the writes for the pods that a node holds. Skips pods that are already stored, were deleted, have ended,
+/// were about to be deleted, or cannot be decoded.
 pub(super) fn adoptions(
     cache: &Cache,
     node: &str,
@@ -179,10 +180,10 @@ mod tests {
     use crate::store::{Command, Outcome, ProposalId, Store};
 
     const NODE: &str = "n1";
-    /// The last revision of epoch 0 that epoch 1 knows.
+    /// The last revision of epoch 0 that survived into epoch 1.
     const KEPT: Revision = 10;
 
-    /// A pod as its node received it, at a later revision than the next epoch knows.
+    /// A pod as its node received it, at a revision that did not survive into the next epoch.
     fn pod(name: &str, owner: Option<&str>) -> Value {
         let mut pod = json!({
             "apiVersion": "v1",

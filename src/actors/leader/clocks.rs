@@ -1,28 +1,29 @@
-//! [`ClockWatch`] compares a node's clock with the leader's, and tells people if they differ: by a condition, a metric and a log line.
+//! [`ClockWatch`] compares a node's clock with the leader's. It reports a difference in a Node condition, a metric and
+//! a log line.
 //!
-//! It cannot know which of the two is wrong, and nothing else depends on its result.
+//! It cannot know which of the two clocks is wrong, and nothing else depends on its result.
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use crate::actors::metrics::ClusterMetrics;
 
-/// Clocks that differ by more are reported. Tokens allow for twice as much.
+/// A larger difference between the clocks is reported. Token validation tolerates twice this difference.
 const OFF_SECONDS: u64 = 30;
-/// The report ends below this, so that it does not come and go at the limit.
+/// The report is cleared when the difference falls below this value, so that it does not flap at the limit.
 const RIGHT_SECONDS: u64 = 20;
 
-/// What is known of one node's clock.
+/// The result of the recent comparisons with one node's clock.
 #[derive(Default)]
 pub(super) struct ClockWatch {
     /// The last measurement was over the limit.
     was_over: bool,
-    /// `None` until that is known.
+    /// Whether the clock is wrong. `None` until that is known.
     is_off: Option<bool>,
 }
 
 impl ClockWatch {
-    /// Takes the time that a node has just told.
+    /// Compares the time that a node has just reported with the leader's time.
     pub(super) fn compare(
         &mut self,
         node: &str,
@@ -39,7 +40,7 @@ impl ClockWatch {
         let is_over = seconds_ahead.unsigned_abs() > limit;
         let was_over = std::mem::replace(&mut self.was_over, is_over);
         if is_over && !was_over {
-            // One message may be old, because one of the machines stood still.
+            // A single message may be late, because one of the machines was paused.
             return;
         }
         metrics.clocks.with_label_values(&[node]).set(seconds_ahead);
@@ -51,7 +52,7 @@ impl ClockWatch {
         }
     }
 
-    /// The Node's condition. It has no figure, because each change of it is a write.
+    /// The Node's condition. It does not contain the difference, because every change of it would cause a write.
     pub(super) fn condition(&self) -> Option<Value> {
         let (status, reason, message) = if self.is_off? {
             ("True", "ClocksDiffer", advice())
@@ -99,7 +100,7 @@ mod tests {
             assert_eq!(condition["status"].as_str(), status, "{ahead}");
             assert_eq!(metrics.clocks.with_label_values(&["n"]).get(), shown);
         }
-        // A worker may say anything.
+        // A worker may report any value.
         watch.compare("n", i64::MIN, now, &metrics);
         assert_eq!(watch.is_off, Some(true));
     }

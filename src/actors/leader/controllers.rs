@@ -1,7 +1,7 @@
 //! [`ControllerHost`] runs the controllers on the leader: it queues keys for committed changes, reconciles them, and
 //! submits the writes.
 //!
-//! What a controller does is in `crate::control`. On a node that does not lead, the host is idle.
+//! The controllers' logic is in `crate::control`. On a node that does not lead, the host is idle.
 
 mod batch;
 mod churn;
@@ -42,13 +42,13 @@ use rand::RngCore;
 use reconciling::{Reconciled, Round, RoundEnded, work_bytes};
 use writing::Admitting;
 
-/// Most keys that are reconciled in one round.
+/// The maximum number of keys reconciled in one round.
 const KEYS_PER_ROUND_MAX: usize = 256;
 const _: () = assert!(OUTCOME_WRITES_MAX == SUBMIT_REQUESTS_MAX);
-/// How long controllers are asked for keys in one turn. The searches for dependents and for adopters may each take as long
-/// again.
+/// The time budget per turn for mapping changes to keys. The searches for dependents and for adopters each have a
+/// separate budget of the same size.
 const ASKING_MAX: Duration = Duration::from_millis(3);
-/// Submits in flight. A few hide the latency of a commit; more would only queue up at the leader.
+/// The maximum number of submits in flight. A few hide the latency of a commit; more would only wait in a queue.
 const SUBMITS_IN_FLIGHT_MAX: usize = 4;
 /// How often expired events are looked for; events live for an hour.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
@@ -57,7 +57,7 @@ const SWEEP_PAUSE: Duration = Duration::from_millis(100);
 /// Shortest wait of the timer, so that the actor does not spin when the clock stands still.
 const TIMER_MIN: Duration = Duration::from_millis(1);
 
-/// Asks the controllers about one change, and returns whether there was anything to ask.
+/// Asks the controllers which keys one change affects. Returns false if no change was left.
 type Question = fn(&mut News, &[Box<dyn Controller>], &Cache, &mut [WorkQueue<ObjectKey>]) -> bool;
 
 /// The deletes of a sweep were answered.
@@ -78,14 +78,14 @@ pub struct ControllerHost {
     /// Incremented when leadership begins and when it ends, so that answers from an earlier leadership are recognised.
     leadership: u64,
     /// The state for a cache that is being filled; never set together with `leading`.
-    growing: Option<LeaderState>,
+    loading: Option<LeaderState>,
     leading: Option<LeaderState>,
     timer: Option<SpawnHandle>,
-    /// What pods use now.
+    /// The current resource usage of pods.
     usage: watch::Receiver<ClusterUsage>,
-    /// What other API servers have measured for autoscalers.
+    /// The metrics that extension API servers provide for autoscalers.
     outside_metrics: watch::Receiver<OutsideMetrics>,
-    /// Asks admission webhooks, if there may be some.
+    /// Calls admission webhooks. `None` if webhooks are not used.
     admission: Option<Admitting>,
 }
 
@@ -101,7 +101,7 @@ struct LeaderState {
     /// would create its pods twice). So such a key stays busy: changes mark it, and it is handed out only when the
     /// cache has caught up. Kubernetes' controllers keep "expectations" for the same reason.
     awaiting: BTreeMap<Revision, Vec<Work>>,
-    /// Keys that rest after much work, so that other work comes first.
+    /// Keys that are paused after expensive work, so that other work can run.
     pace: Pace,
     /// Delays owners whose new pods are deleted at once.
     churn: PodChurn,
@@ -110,11 +110,11 @@ struct LeaderState {
     effort: Effort,
     /// Whether a round is under way.
     reconciling: bool,
-    /// Keys for which the last round had no time.
+    /// Keys that did not fit into the time budget of the last round.
     left: VecDeque<(usize, ObjectKey)>,
     in_flight: usize,
-    /// Keys that wait for admission webhooks.
-    heard: usize,
+    /// The number of keys that wait for admission webhooks.
+    admitting_keys: usize,
     /// The controller whose turn is next.
     next_controller: usize,
     events: EventTtl,
@@ -124,7 +124,7 @@ struct LeaderState {
 }
 
 impl LeaderState {
-    /// Ends the work on a key, once the cache shows its writes. After much work the key stays busy for a while.
+    /// Finishes a key once the cache contains its writes. After expensive work the key stays busy for a while.
     fn finish(&mut self, work: Work, now: Duration) {
         if let Some(work) = self.pace.rest(work, now) {
             self.queues[work.controller].done(&work.key);
@@ -148,7 +148,7 @@ impl ControllerHost {
             entropy,
             filter: EventFilter::default(),
             leadership: 0,
-            growing: None,
+            loading: None,
             leading: None,
             timer: None,
             usage: watch::channel(ClusterUsage::default()).1,
@@ -157,7 +157,7 @@ impl ControllerHost {
         }
     }
 
-    /// Tells the controllers what pods use now, and what other API servers have measured.
+    /// Gives the controllers the resource usage of pods and the metrics from extension API servers.
     #[must_use]
     pub fn measuring(
         self,
@@ -177,7 +177,7 @@ impl ControllerHost {
         Self { workers, ..self }
     }
 
-    /// Begins to reconcile what is due, and sets the timer for the rest.
+    /// Starts reconciling the keys that are due, and sets the timer for the others.
     fn turn(&mut self, ctx: &mut Context<Self>) {
         self.ask_about_news(ctx);
         self.ask(News::follow);
@@ -189,7 +189,7 @@ impl ControllerHost {
         self.set_timer(now, ctx);
     }
 
-    /// Asks the controllers about changes, on another thread if there are many objects.
+    /// Asks the controllers which keys the changes affect. Uses another thread if there are many objects.
     fn ask_about_news(&mut self, ctx: &mut Context<Self>) {
         let Some(leading) = &mut self.leading else {
             return;
@@ -262,7 +262,7 @@ impl ControllerHost {
         {
             keys.push_back(next);
         }
-        // A few hundred keys may take a minute. Whatever is new has its turn between two of them.
+        // A few hundred keys may take a minute. Newly due keys go first, so that they do not wait for all of them.
         keys.extend(left);
         let Some(leading) = self.leading.as_mut().filter(|_| !keys.is_empty()) else {
             return;
@@ -293,7 +293,7 @@ impl ControllerHost {
         ctx.spawn(run.into_actor(self));
     }
 
-    /// Takes over what became of a key; `None` if there is nothing to submit.
+    /// Handles the result of reconciling a key. Returns `None` if there is nothing to submit.
     fn take(&mut self, reconciled: Reconciled, batch: &mut Batch) -> Option<KeyWrites> {
         let leading = self.leading.as_mut()?;
         let Reconciled {
@@ -338,13 +338,13 @@ impl ControllerHost {
         }
     }
 
-    /// The state, if this node still has the leadership in which a message was sent.
+    /// Returns the leader state, unless leadership has changed since the message with this `leadership` was sent.
     fn state_of(&mut self, leadership: u64) -> Option<&mut LeaderState> {
         let is_current = leadership == self.leadership;
         self.leading.as_mut().filter(|_| is_current)
     }
 
-    /// Releases the keys that have rested.
+    /// Releases the keys whose pause has ended.
     fn wake(&mut self, now: Duration) {
         let Some(leading) = &mut self.leading else {
             return;
@@ -354,7 +354,7 @@ impl ControllerHost {
         }
     }
 
-    /// Deletes expired events, one sweep at a time: until they are gone, the next sweep would find the same ones.
+    /// Deletes expired Events. Only one sweep runs at a time, because a second one would find the same Events.
     fn sweep_events(&mut self, now: Duration, ctx: &mut Context<Self>) {
         let Some(leading) = &mut self.leading else {
             return;
@@ -378,7 +378,7 @@ impl ControllerHost {
         ctx.spawn(wait.into_actor(self));
     }
 
-    /// Submits events without waiting for an answer, and drops those that would be too many.
+    /// Submits Events without waiting for a reply. Drops Events that exceed the rate limit.
     fn tell(&mut self, requests: Vec<Request>) {
         let mut requests = self.filter.pass(requests, self.clock.now());
         while !requests.is_empty() {
@@ -455,7 +455,7 @@ impl ControllerHost {
             leading.finish(writes.work, now);
         }
         self.tell(events);
-        // If it fails, the next refusal is noted.
+        // If this write fails, the next rejection is recorded instead.
         if let Some(noted) = noted {
             self.submit.do_send(Submit(vec![noted]));
         }
@@ -471,7 +471,7 @@ impl Handler<CacheGrew> for ControllerHost {
 
     fn handle(&mut self, message: CacheGrew, _: &mut Context<Self>) {
         let now = self.clock.now();
-        let leading = self.growing.get_or_insert_with(|| LeaderState {
+        let leading = self.loading.get_or_insert_with(|| LeaderState {
             cache: Cache::default(),
             queues: self.controllers.iter().map(|c| first(&**c)).collect(),
             applied: 0,
@@ -483,7 +483,7 @@ impl Handler<CacheGrew> for ControllerHost {
             reconciling: false,
             left: VecDeque::new(),
             in_flight: 0,
-            heard: 0,
+            admitting_keys: 0,
             next_controller: 0,
             events: EventTtl::default(),
             next_sweep: now,
@@ -499,7 +499,7 @@ impl Handler<CacheGrew> for ControllerHost {
     }
 }
 
-/// The first queue of a controller.
+/// Creates a controller's initial queue.
 fn first(controller: &dyn Controller) -> WorkQueue<ObjectKey> {
     let mut queue = WorkQueue::default();
     for key in controller.wanted() {
@@ -513,7 +513,7 @@ impl Handler<CacheBegan> for ControllerHost {
 
     fn handle(&mut self, CacheBegan { term, cache }: CacheBegan, ctx: &mut Context<Self>) {
         self.leadership += 1;
-        self.leading = self.growing.take().map(|leading| LeaderState {
+        self.leading = self.loading.take().map(|leading| LeaderState {
             applied: cache.revision(),
             cache,
             ..leading
@@ -528,7 +528,7 @@ impl Handler<CacheEnded> for ControllerHost {
 
     fn handle(&mut self, _: CacheEnded, ctx: &mut Context<Self>) {
         self.leadership += 1;
-        (self.growing, self.leading) = (None, None);
+        (self.loading, self.leading) = (None, None);
         self.set_timer(self.clock.now(), ctx);
     }
 }

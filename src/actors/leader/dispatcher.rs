@@ -74,30 +74,30 @@ struct LeaderState {
     placed: BTreeMap<ObjectKey, PlacedPod>,
     /// The nodes whose pods read each ConfigMap and Secret.
     readers: Readers,
-    /// Nodes that receive all their pods as soon as the cache has reached a revision, because pods that they hold were
-    /// written at it.
+    /// Nodes whose adopted pods were written, but are not in the cache yet. Each receives all its pods as soon as the
+    /// cache reaches the revision of that write.
     awaited: BTreeMap<String, Awaited>,
-    /// What the epoch began with. Empty unless it began with a recovery.
+    /// The state at the start of the epoch. Empty unless the epoch started with a recovery.
     initial: InitialState,
     /// The leases for unique pods.
     leases: Leases,
     /// UIDs of the unique pods that were bound when this node began to lead.
     inherited: BTreeSet<String>,
-    /// Replies to acknowledge once a quorum has confirmed that this node leads. While `confirming`, the quorum is being
-    /// asked for earlier replies.
+    /// Replies to acknowledge once a quorum has confirmed that this node leads. `confirming` is true while the
+    /// confirmation for earlier replies is in flight.
     replies: Vec<ReplyHeard>,
     confirming: bool,
 }
 
-/// The pods that a node holds, after they were written or refused.
+/// The adoption of a node's pods, after the writes were committed or rejected.
 struct Awaited {
     id: PeerId,
-    /// The revision at which they were written, or at which another write came first.
+    /// The revision at which the pods were written, or at which a conflicting write came first.
     revision: Revision,
     adoptions: Vec<Adoption>,
 }
 
-/// The writes of the pods that a node holds were answered.
+/// The writes that adopt a node's pods have finished.
 #[derive(Message)]
 #[rtype(result = "()")]
 struct AdoptionTried {
@@ -107,7 +107,7 @@ struct AdoptionTried {
     outcomes: Vec<Result<Outcome, ProposeError>>,
 }
 
-/// The actor.
+/// The actor that sends pods to the nodes.
 pub struct Dispatcher {
     network: Rc<dyn Network>,
     clock: Rc<dyn Clock>,
@@ -121,7 +121,7 @@ pub struct Dispatcher {
     loading: Option<LeaderState>,
     leading: Option<LeaderState>,
     counting: Counting,
-    /// The timer that continues to update the sessions.
+    /// The timer for the next batch of session updates.
     next_batch: Option<SpawnHandle>,
 }
 
@@ -161,7 +161,7 @@ impl Dispatcher {
         }
     }
 
-    /// Writes the pods that a node holds and the store does not have; then the node receives all its pods.
+    /// Writes the pods that a node has but the store does not, and then sends the node all its pods.
     fn adopt(&mut self, ready: SessionReady, ctx: &mut Context<Self>) {
         let Some(leading) = &mut self.leading else {
             return;
@@ -223,8 +223,8 @@ impl Dispatcher {
         }
     }
 
-    /// Writes an Event for each pod that says whether it was adopted. The store decides that, not the result of the
-    /// write: a write with an unknown outcome is tried again, and then conflicts with itself.
+    /// Writes an Event for each pod that says whether it was adopted. That is read from the store, not from the result
+    /// of the write: a write with an unknown outcome is retried, and then conflicts with its own first attempt.
     fn report_adoptions(&mut self, node: &str, adoptions: &[Adoption]) {
         let Some(leading) = &self.leading else { return };
         let now = self.clock.wall();
@@ -258,7 +258,7 @@ impl Dispatcher {
                 &mut self.entropy,
             ));
         }
-        // If these are lost, the pods' annotation still shows it.
+        // If these Events are lost, an annotation on the pods still records the adoption.
         self.submit.do_send(Submit(events));
     }
 }
@@ -270,7 +270,7 @@ fn is_stored_as_ready(cache: &Cache, node: &str) -> bool {
 }
 
 impl LeaderState {
-    /// A state that knows only what the epoch began with.
+    /// Creates a state that contains only the initial state of the epoch.
     fn new(initial: InitialState, now: Duration) -> Self {
         Self {
             term: 0,
@@ -290,7 +290,7 @@ impl LeaderState {
         }
     }
 
-    /// Records what is in a cache that is being filled.
+    /// Records the nodes and pods that were added to the cache while it is being filled.
     fn grow(&mut self, cache: Cache, changes: &[Change]) {
         self.cache = cache;
         for change in changes {
@@ -311,7 +311,7 @@ impl LeaderState {
     fn assign_all(&mut self, node: &str) {
         let mut update = NodeUpdate::default();
         let pods = self.cache.pods_on(node);
-        // The node may have refused thousands of pods, and has nothing of them.
+        // Skip pods that the node rejected. There may be thousands, and the node has nothing to clean up for them.
         for (key, pod) in pods.filter(|(_, pod)| !has_left_nothing(pod)) {
             update.upsert.push(self.assignment(pod));
             let place = self.placed.get(key);
@@ -370,7 +370,7 @@ impl LeaderState {
         ))
     }
 
-    /// Sends every node what a batch of changes means for it.
+    /// Sends each node the part of a batch of changes that affects it.
     fn assign_changes(&mut self, changes: &[Change]) {
         let mut updates: BTreeMap<String, NodeUpdate> = BTreeMap::new();
         let (mut pods, mut objects) = (BTreeSet::new(), BTreeSet::new());
@@ -414,7 +414,7 @@ impl LeaderState {
     }
 }
 
-/// What a batch of changes means for one node.
+/// The part of a batch of changes that affects one node.
 #[derive(Default)]
 struct NodeUpdate {
     upsert: Vec<WireAssignment>,
@@ -542,7 +542,7 @@ impl Handler<AdoptionTried> for Dispatcher {
             return;
         }
         if tried.outcomes.iter().any(Result::is_err) {
-            // The next attempt recognises what this one may have written.
+            // The next attempt detects the pods that this attempt may have written.
             ctx.notify_later(tried.ready, Duration::from_millis(ADOPT_AGAIN_MS));
             return;
         }

@@ -1,10 +1,10 @@
 //! [`Informer`] keeps the leader's only cache of decoded objects, and informs the leader's other actors of changes.
 //!
-//! Every object is decoded once and shared. A clone of the cache costs nothing and never changes, so each reader works
-//! on the state that it received last. When this node begins to lead, the cache is filled piece by piece, and
-//! everything else on the node's only thread has its turn in between: writes are served, and other nodes still hear
-//! their leader. On a node that does not lead the cache is empty; an old one is freed on a worker thread.
-//! Pods that are not in use are kept as JSON only ([`PodRelease`]).
+//! Every object is decoded once and shared. A clone of the cache is cheap and immutable, so each reader works on the
+//! state that it received last. When this node becomes the leader, the cache is filled in batches. Between batches the
+//! node's only thread does its other work, so writes are served and followers still receive heartbeats. On a node that
+//! does not lead, the cache is empty; an old cache is freed on a worker thread. Pods that are not in use are kept only
+//! as JSON ([`PodRelease`]).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,8 +21,8 @@ use crate::store::{Event, View};
 /// The pause between two pieces of a sweep, in which other work has its turn.
 const SWEEP_PAUSE: Duration = Duration::from_millis(10);
 
-/// Sent to a reader: this node leads, and its cache is being filled. Record these objects, but do not act on them yet,
-/// because what belongs to them may still be missing. Sent at least once before [`CacheBegan`].
+/// Sent to a reader while a new leader fills its cache. The reader should record these objects but not act on them
+/// yet, because related objects may still be missing. Sent at least once before [`CacheBegan`].
 #[derive(Message, Clone)]
 #[rtype(result = "()")]
 pub struct CacheGrew {
@@ -30,7 +30,7 @@ pub struct CacheGrew {
     pub view: View,
     /// The objects so far.
     pub cache: Cache,
-    /// Those that are new, have changed or are gone since the last such message.
+    /// The objects that were added, changed or deleted since the previous message.
     pub changes: Arc<Vec<Change>>,
     /// The same changes as the store has them, including kinds that are not cached. An object that is new to the cache
     /// has no previous record.
@@ -41,14 +41,14 @@ pub struct CacheGrew {
 #[derive(Message, Clone)]
 #[rtype(result = "()")]
 pub struct CacheBegan {
-    /// The term won.
+    /// The term in which this node leads.
     pub term: Term,
     /// Every object of the cached kinds, as in the last [`CacheGrew`].
     pub cache: Cache,
 }
 
-/// Sent to a reader while this node leads: these changes were committed and are in the cache. Between two such messages
-/// no change is missing. There may be no changes, if only pods were released.
+/// Sent to a reader while this node leads: these changes were committed and are in the cache. Every change is sent.
+/// The list may be empty if the cache only dropped the decoded form of unused pods.
 #[derive(Message, Clone)]
 #[rtype(result = "()")]
 pub struct CacheChanged {
@@ -67,8 +67,8 @@ pub struct CacheEnded(
     #[expect(dead_code, reason = "the last one to drop it frees what it holds")] Arc<RetiredCache>,
 );
 
-/// A former leader's cache. To free it takes a second with 150,000 pods, so the last reader that drops it leaves that
-/// to a worker thread.
+/// A former leader's cache. Freeing it takes a second with 150,000 pods, so it is freed on a worker thread when the
+/// last reader drops it.
 struct RetiredCache {
     state: State,
     workers: Workers,
@@ -90,7 +90,7 @@ pub struct CacheReader {
 }
 
 impl CacheReader {
-    /// From an actor that handles all four.
+    /// Creates a reader from an actor that handles all four cache messages.
     pub fn of<A>(address: &Addr<A>) -> Self
     where
         A: Actor<Context = Context<A>>
@@ -108,11 +108,11 @@ impl CacheReader {
     }
 }
 
-/// The informer's cache, and what is to be done about a change.
+/// The state of the informer's cache.
 enum State {
     /// This node does not lead.
     Idle,
-    /// It leads since this term, and the cache is being filled from the newest state.
+    /// This node leads in this term, and the cache is being filled from the newest state.
     Filling {
         term: Term,
         view: View,
@@ -122,12 +122,12 @@ enum State {
     Whole(Cache),
 }
 
-/// The actor. Invariant: the next piece is scheduled exactly while the state is `Filling`.
+/// The actor. Invariant: the next batch is scheduled exactly while the state is `Filling`.
 pub struct Informer {
     readers: Vec<CacheReader>,
     workers: Workers,
     state: State,
-    /// The task that reads the next piece.
+    /// The task that reads the next batch.
     next: Option<SpawnHandle>,
     release: PodRelease,
 }
@@ -144,8 +144,8 @@ impl Informer {
         }
     }
 
-    /// Reads the next piece and sends it to the readers. The piece after it waits until everything else had a turn.
-    fn read_on(&mut self, ctx: &mut Context<Self>) {
+    /// Reads the next batch and sends it to the readers. Yields to other work before the following batch.
+    fn read_next_batch(&mut self, ctx: &mut Context<Self>) {
         let State::Filling {
             term,
             view,
@@ -166,7 +166,7 @@ impl Informer {
             return;
         }
         let others = tokio::task::yield_now().into_actor(self);
-        self.next = Some(ctx.spawn(others.map(|(), informer, ctx| informer.read_on(ctx))));
+        self.next = Some(ctx.spawn(others.map(|(), informer, ctx| informer.read_next_batch(ctx))));
         self.state = State::Filling {
             term,
             view,
@@ -175,7 +175,7 @@ impl Informer {
     }
 
     fn grow(&self, view: &View, cache: &Cache, taken: Taken) {
-        complain(taken.unreadable);
+        log_unreadable(taken.unreadable);
         let (changes, events) = (Arc::new(taken.changes), Arc::new(taken.events));
         for reader in &self.readers {
             reader.grew.do_send(CacheGrew {
@@ -187,7 +187,7 @@ impl Informer {
         }
     }
 
-    /// Releases some pods that are not in use. The next ones wait until everything else had a turn.
+    /// Drops the decoded form of a batch of unused pods. Yields to other work before the next batch.
     fn sweep(&mut self, ctx: &mut Context<Self>) {
         let mut is_finished = true;
         if let State::Whole(cache) = &mut self.state {
@@ -231,7 +231,7 @@ fn announce(
 }
 
 /// Logs stored objects that this program cannot read, once for all readers.
-fn complain(unreadable: Vec<(String, serde_json::Error)>) {
+fn log_unreadable(unreadable: Vec<(String, serde_json::Error)>) {
     for (key, error) in unreadable {
         tracing::error!(key, %error, "a stored object cannot be read and is ignored");
     }
@@ -255,7 +255,7 @@ impl Handler<BecameLeader> for Informer {
             view,
             filling: Filling::default(),
         };
-        self.read_on(ctx);
+        self.read_next_batch(ctx);
     }
 }
 
@@ -278,7 +278,7 @@ impl Handler<Applied> for Informer {
             State::Whole(cache) => {
                 let (changes, unreadable) = cache.apply(&events);
                 assert_eq!(cache.revision(), view.revision(), "no event is missing");
-                complain(unreadable);
+                log_unreadable(unreadable);
                 self.release.on_changes(cache, &changes);
                 announce(&self.readers, cache, changes, &events);
             }

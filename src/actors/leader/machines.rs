@@ -1,8 +1,8 @@
 //! [`MachineKeeper`] runs on the leader: it asks the cloud which machines exist, and starts and stops them as
-//! `control/machines.rs` decides. It also removes the Nodes of machines that were deleted, and counts what the month costs.
+//! `control/machines.rs` decides. It also removes the Nodes of deleted machines, and tracks the monthly cost.
 //!
-//! If there is no leader for a minute, every member starts machines: perhaps a majority was taken, and nobody else is left. It
-//! writes the Events about that when there is a leader again.
+//! If there is no leader for a minute, every member starts machines: the cloud may have reclaimed a majority, and this
+//! member may be the last one. The member writes the Events about that when there is a leader again.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -29,41 +29,41 @@ use crate::resource::{Cache, ObjectKey, Request};
 
 /// How often the cloud is asked. Azure wants a request for each machine, and allows some thousand an hour.
 const LOOK: Duration = Duration::from_secs(30);
-/// How often the ledger is written if no machine comes or goes. A new leader counts on from its last entry.
+/// How often the cost ledger is written while the machines do not change. A new leader continues from its last entry.
 const WRITE: SignedDuration = SignedDuration::from_mins(10);
-/// Silent nodes whose machines are asked for at a time.
+/// The maximum number of silent nodes whose machines are looked up in one check.
 const SILENT_MAX: usize = 16;
 
-/// Events that wait for a leader. A machine that does not start gives some ten a day.
-const UNTOLD_MAX: usize = 100;
+/// The maximum number of Events that wait for a leader. A machine that fails to start causes a few dozen per day.
+const UNSENT_EVENTS_MAX: usize = 100;
 /// After this time without a leader, a node starts machines itself. An election takes a second.
 const ORPHANED: Duration = Duration::from_secs(60);
 
-/// What the keeper uses.
+/// The dependencies of [`MachineKeeper`].
 pub struct Dependencies {
     /// The cloud.
     pub cloud: Rc<dyn Cloud>,
-    /// The operator's wishes.
+    /// The operator's settings.
     pub options: MachineOptions,
-    /// Writes, if this node leads.
+    /// Submits writes, only while this node leads.
     pub submit: Recipient<Submit>,
-    /// Writes, whoever leads.
+    /// Submits writes through any leader.
     pub report: Recipient<Submit>,
     /// The names of the nodes that vote.
     pub voters: Box<dyn Fn() -> BTreeSet<String>>,
     /// Whether this node knows a leader.
     pub has_leader: Box<dyn Fn() -> bool>,
-    /// What the month has cost, as far as this node knows.
+    /// Returns the cost of the month so far, according to this node's state.
     pub spent: Box<dyn Fn(Timestamp) -> f64>,
-    /// Tells the time.
+    /// The clock.
     pub clock: Rc<dyn Clock>,
     /// Random numbers for pauses and Events.
     pub entropy: Entropy,
-    /// What the machines cost.
+    /// The metrics for the machines' cost.
     pub metrics: MachineMetrics,
 }
 
-/// The cloud answered.
+/// The cloud has returned the list of machines.
 #[derive(Message)]
 #[rtype(result = "()")]
 struct Listed {
@@ -73,12 +73,12 @@ struct Listed {
     deleted: Vec<ObjectKey>,
 }
 
-/// The cloud was told to start a machine.
+/// A request to the cloud to start a machine has finished.
 #[derive(Message)]
 #[rtype(result = "()")]
 struct Tried {
     leadership: u64,
-    /// Nobody led when the order was given.
+    /// There was no leader when the request was sent.
     alone: bool,
     machine: Machine,
     started: Started,
@@ -87,18 +87,18 @@ struct Tried {
 /// These Events could not be written yet.
 #[derive(Message)]
 #[rtype(result = "()")]
-struct Untold(Vec<Request>);
+struct UnsentEvents(Vec<Request>);
 
 /// What exists only while this node leads.
 struct Leading {
     cache: Cache,
-    /// Pods that wait for room on a node.
+    /// Pods that wait for a node with enough free resources.
     pending: BTreeSet<ObjectKey>,
     fleet: Fleet,
     ledger: Ledger,
     /// When the ledger was last written, and how many machines ran then.
     written: (Timestamp, usize),
-    /// Machines that were stopped here and whose end the ledger has not seen yet.
+    /// Machines that this node has stopped, but that the ledger still counts as running.
     stopped: BTreeSet<String>,
 }
 
@@ -115,7 +115,7 @@ impl Leading {
         self.cache = cache;
     }
 
-    /// How many pods have no machine that runs.
+    /// The number of pods that have no running machine.
     fn interrupted(&self) -> usize {
         let nodes = self.cache.list();
         let silent = nodes.filter(|(_, node)| !is_ready(node));
@@ -127,18 +127,18 @@ impl Leading {
     }
 }
 
-/// The actor.
+/// The actor that starts and stops machines.
 pub struct MachineKeeper {
-    around: Dependencies,
-    /// Counted up when leadership begins and ends, so that answers from an earlier one are recognised.
+    deps: Dependencies,
+    /// Incremented when leadership begins and ends, so that responses from an earlier leadership are recognised.
     leadership: u64,
     leading: Option<Leading>,
     /// Whether the cache of `leading` is complete.
     leads: bool,
-    /// Since when there has been no leader, by this node's clock, and what was tried since then.
+    /// The time at which the leader was lost, on this node's clock, and the machine starts attempted since then.
     orphaned: Option<(Duration, Fleet)>,
-    /// The Events about that, until a leader can write them.
-    untold: Vec<Request>,
+    /// The Events about those attempts. They wait until a leader can write them.
+    unsent_events: Vec<Request>,
     asking: bool,
     /// The last request to the cloud failed.
     failing: bool,
@@ -146,25 +146,25 @@ pub struct MachineKeeper {
 
 impl MachineKeeper {
     /// An idle keeper.
-    pub fn new(around: Dependencies) -> Self {
+    pub fn new(deps: Dependencies) -> Self {
         Self {
-            around,
+            deps,
             leadership: 0,
             leading: None,
             leads: false,
             orphaned: None,
-            untold: Vec::new(),
+            unsent_events: Vec::new(),
             asking: false,
             failing: false,
         }
     }
 
     fn look(&mut self, ctx: &mut Context<Self>) {
-        if self.leads || (self.around.has_leader)() {
+        if self.leads || (self.deps.has_leader)() {
             self.orphaned = None;
             self.report(ctx);
         } else {
-            let now = self.around.clock.now();
+            let now = self.deps.clock.now();
             let (since, _) = self.orphaned.get_or_insert_with(|| (now, Fleet::default()));
             if now.saturating_sub(*since) < ORPHANED {
                 return;
@@ -176,12 +176,12 @@ impl MachineKeeper {
         self.asking = true;
         let cache = self.leading.as_ref().filter(|_| self.leads);
         let cache = cache.map(|leading| &leading.cache);
-        let now = self.around.clock.wall();
+        let now = self.deps.clock.wall();
         let silent = cache
             .map(|cache| silent_nodes(cache, now))
             .unwrap_or_default();
-        let has_pools = !self.around.options.pools.is_empty();
-        let (cloud, leadership) = (self.around.cloud.clone(), self.leadership);
+        let has_pools = !self.deps.options.pools.is_empty();
+        let (cloud, leadership) = (self.deps.cloud.clone(), self.leadership);
         let me = ctx.address();
         let asking = async move {
             let silent = silent.into_iter().take(SILENT_MAX);
@@ -204,7 +204,7 @@ impl MachineKeeper {
         ctx.spawn(asking.into_actor(self));
     }
 
-    /// Notes what the cloud says, and decides.
+    /// Records the machines that the cloud reported, and decides which to start and stop.
     fn decide(&mut self, machines: &[Machine], ctx: &mut Context<Self>) -> Vec<Request> {
         let Dependencies {
             options,
@@ -213,7 +213,7 @@ impl MachineKeeper {
             entropy,
             metrics,
             ..
-        } = &mut self.around;
+        } = &mut self.deps;
         let Some(leading) = &mut self.leading else {
             return Vec::new();
         };
@@ -249,12 +249,12 @@ impl MachineKeeper {
         writes
     }
 
-    /// Starts machines although nobody leads. Nothing can be written: Events wait, and the ledger stays as it is.
+    /// Starts machines while there is no leader. Nothing can be written, so Events wait and the ledger is unchanged.
     fn decide_alone(&mut self, machines: &[Machine], ctx: &mut Context<Self>) {
         let Some((_, fleet)) = &mut self.orphaned else {
             return;
         };
-        let now = self.around.clock.wall();
+        let now = self.deps.clock.wall();
         let sight = Sight {
             cache: &Cache::default(),
             machines,
@@ -262,9 +262,9 @@ impl MachineKeeper {
             voters: &BTreeSet::new(),
             now,
         };
-        let spent = (self.around.spent)(now);
-        let entropy = &mut self.around.entropy;
-        let orders = fleet.look(&self.around.options, sight, spent, entropy);
+        let spent = (self.deps.spent)(now);
+        let entropy = &mut self.deps.entropy;
+        let orders = fleet.look(&self.deps.options, sight, spent, entropy);
         if !orders.machines.is_empty() {
             tracing::warn!("there is no leader: this node starts machines itself");
         }
@@ -274,7 +274,7 @@ impl MachineKeeper {
 
     fn carry_out(&self, orders: Vec<Order>, ctx: &mut Context<Self>) {
         for order in orders {
-            let (cloud, leadership) = (self.around.cloud.clone(), self.leadership);
+            let (cloud, leadership) = (self.deps.cloud.clone(), self.leadership);
             let (me, alone) = (ctx.address(), !self.leads);
             let carried_out = async move {
                 if let Some((machine, started)) = carry_out(&*cloud, order).await {
@@ -292,17 +292,17 @@ impl MachineKeeper {
 
     /// Keeps Events until there is a leader.
     fn keep(&mut self, events: Vec<Request>) {
-        let room = UNTOLD_MAX.saturating_sub(self.untold.len());
-        self.untold.extend(events.into_iter().take(room));
+        let room = UNSENT_EVENTS_MAX.saturating_sub(self.unsent_events.len());
+        self.unsent_events.extend(events.into_iter().take(room));
     }
 
-    /// Writes the Events about what was done while nobody led.
+    /// Writes the Events about the actions taken while there was no leader.
     fn report(&mut self, ctx: &mut Context<Self>) {
-        if self.untold.is_empty() {
+        if self.unsent_events.is_empty() {
             return;
         }
-        let events = std::mem::take(&mut self.untold);
-        let (report, me) = (self.around.report.clone(), ctx.address());
+        let events = std::mem::take(&mut self.unsent_events);
+        let (report, me) = (self.deps.report.clone(), ctx.address());
         let reporting = async move {
             let Ok(replies) = report.send(Submit(events.clone())).await else {
                 return; // the node is stopping
@@ -312,7 +312,7 @@ impl MachineKeeper {
                 .zip(replies)
                 .filter_map(|(event, reply)| {
                     let status = reply.err()?;
-                    // The leader may have gone. Otherwise the Event is already there, or it can never be written.
+                    // Retry if the leader may have been lost. Any other error means that the Event exists or is invalid.
                     let may_succeed = status.code >= 500 || status.code == 429;
                     if !may_succeed && status.reason != "AlreadyExists" {
                         tracing::warn!(
@@ -322,20 +322,20 @@ impl MachineKeeper {
                     }
                     may_succeed.then_some(event)
                 });
-            me.do_send(Untold(refused.collect()));
+            me.do_send(UnsentEvents(refused.collect()));
         };
         ctx.spawn(reporting.into_actor(self));
     }
 
-    /// Writes, without waiting for the result: what failed is decided again at the next look.
+    /// Submits writes without waiting for the result. A failed write is decided again at the next check.
     fn write(&self, writes: Vec<Request>) {
         if !writes.is_empty() {
-            self.around.submit.do_send(Submit(writes));
+            self.deps.submit.do_send(Submit(writes));
         }
     }
 }
 
-/// Tells the cloud to start or stop a machine. Returns what became of a start.
+/// Asks the cloud to start or stop a machine. For a start, returns its result.
 async fn carry_out(cloud: &dyn Cloud, order: Order) -> Option<(Machine, Started)> {
     match order {
         Order::Start(machine) => {
@@ -380,7 +380,7 @@ impl Handler<Listed> for MachineKeeper {
         self.asking = false;
         let mut writes = Vec::new();
         if let Some(leading) = &self.leading {
-            let (now, entropy) = (self.around.clock.wall(), &mut self.around.entropy);
+            let (now, entropy) = (self.deps.clock.wall(), &mut self.deps.entropy);
             for node in &listed.deleted {
                 tracing::info!(
                     node = node.name,
@@ -398,7 +398,7 @@ impl Handler<Listed> for MachineKeeper {
                     self.decide_alone(&machines, ctx);
                 }
             }
-            Ok(None) if self.around.options.pools.is_empty() => {}
+            Ok(None) if self.deps.options.pools.is_empty() => {}
             Ok(None) => {
                 if !std::mem::replace(&mut self.failing, true) {
                     tracing::warn!("--machines has no effect: there is no cloud that starts them");
@@ -431,7 +431,7 @@ impl Handler<Tried> for MachineKeeper {
         let (fleet, cache) = match (&mut self.leading, &mut self.orphaned) {
             (Some(leading), _) if is_current && !alone => (&mut leading.fleet, &leading.cache),
             (_, Some((_, fleet))) if is_current && alone => (fleet, &empty),
-            // There is a leader again, who knows nothing of this start.
+            // There is a leader again, and it does not know about this start.
             _ if alone => (&mut forgotten, &empty),
             _ => return,
         };
@@ -440,9 +440,9 @@ impl Handler<Tried> for MachineKeeper {
             machines: &[],
             pending: &none,
             voters: &nobody,
-            now: self.around.clock.wall(),
+            now: self.deps.clock.wall(),
         };
-        let entropy = &mut self.around.entropy;
+        let entropy = &mut self.deps.entropy;
         let told = fleet.on_started(&machine, &started, sight, entropy);
         let told = told.into_iter().collect();
         if alone {
@@ -453,10 +453,10 @@ impl Handler<Tried> for MachineKeeper {
     }
 }
 
-impl Handler<Untold> for MachineKeeper {
+impl Handler<UnsentEvents> for MachineKeeper {
     type Result = ();
 
-    fn handle(&mut self, Untold(events): Untold, _: &mut Self::Context) {
+    fn handle(&mut self, UnsentEvents(events): UnsentEvents, _: &mut Self::Context) {
         self.keep(events);
     }
 }
@@ -507,6 +507,6 @@ impl Handler<CacheEnded> for MachineKeeper {
         self.leadership += 1;
         (self.leads, self.asking) = (false, false);
         self.leading = None;
-        self.around.metrics.reset();
+        self.deps.metrics.reset();
     }
 }

@@ -1,10 +1,10 @@
 //! [`Manifests`] applies the operator's manifests after a cluster was bootstrapped or restored. The leader does this
 //! once per epoch.
 //!
-//! Each object is created, or merged into the existing one (RFC 7386: what the manifest contains wins, what it leaves
-//! out stays), like every other write. This does not keep a cluster equal to its manifests: later changes stay. They
-//! are not applied after a recovery, because a recovered cluster still has its objects. A ConfigMap marks that the
-//! manifests were applied, so that the next leader continues where a lost one stopped.
+//! Each object is created, or merged into the existing one, by an ordinary write (RFC 7386: fields in the manifest win,
+//! other fields stay). The manifests are not enforced afterwards, so later changes stay. They are not applied after a
+//! recovery, because a recovered cluster still has its objects. A ConfigMap records that the manifests were applied; if
+//! the leader fails before writing it, the next leader finishes the work.
 
 use std::time::Duration;
 
@@ -31,8 +31,8 @@ const NAMESPACE_DEFAULT: &str = "default";
 const MARK_NAMESPACE: &str = "kube-system";
 /// What that ConfigMap contains if the leader had no manifests.
 const NONE: &str = "the first leader of this epoch was given no manifests";
-/// Attempts to write an object. What it needs may be missing or busy at first: the namespaces that every cluster has
-/// are created at the same time.
+/// The maximum number of attempts to write an object. The first ones may fail, for example because the default
+/// namespaces are created at the same time.
 const ATTEMPTS_MAX: usize = 20;
 /// Pause between two attempts.
 const AGAIN_MS: u64 = 500;
@@ -97,7 +97,8 @@ impl Manifest {
         self.kind.kind == "Namespace"
     }
 
-    /// `secret` is the cluster's. An account's tokens name its UID, so it gets the same one wherever the secret is the same.
+    /// Builds the create request. A ServiceAccount's UID is derived from `secret`, the cluster's secret. Its tokens
+    /// contain the UID, so they stay valid in every cluster with the same secret.
     fn create(&self, secret: Option<&ClusterSecret>) -> Request {
         let (resource, mut object) = (self.kind.resource_name(), self.object.clone());
         if let Some(metadata) = object["metadata"].as_object_mut() {
@@ -119,18 +120,18 @@ impl Manifest {
     }
 }
 
-/// What the actor needs.
+/// The dependencies of [`Manifests`].
 #[derive(Clone)]
 pub struct Dependencies {
     /// The manifests, in the order in which they are applied.
     pub manifests: Vec<Manifest>,
-    /// Tells which epoch this is.
+    /// Provides the current epoch.
     pub peer: Addr<RaftPeer>,
     /// Receives the writes.
     pub submit: Recipient<Submit>,
-    /// Has the cluster's secret.
+    /// Provides the cluster's secret.
     pub network: std::rc::Rc<dyn Network>,
-    /// The clock for the mark and for Events.
+    /// The clock for the marker ConfigMap and for Events.
     pub clock: std::rc::Rc<dyn Clock>,
     /// For the names of Events.
     pub entropy: Entropy,
@@ -138,18 +139,17 @@ pub struct Dependencies {
 
 /// The actor. Invariant: a task runs only while this node leads.
 pub struct Manifests {
-    around: Dependencies,
+    deps: Dependencies,
     task: Option<SpawnHandle>,
 }
 
 impl Manifests {
     /// An actor that is idle until this node leads. It applies the manifests in the given order, except that namespaces
     /// come first.
-    pub fn new(mut around: Dependencies) -> Self {
-        around
-            .manifests
+    pub fn new(mut deps: Dependencies) -> Self {
+        deps.manifests
             .sort_by_key(|manifest| !manifest.comes_first());
-        Self { around, task: None }
+        Self { deps, task: None }
     }
 }
 
@@ -161,8 +161,8 @@ impl Handler<BecameLeader> for Manifests {
     type Result = ();
 
     fn handle(&mut self, BecameLeader { view, .. }: BecameLeader, ctx: &mut Self::Context) {
-        // A leader without manifests writes the mark too: a later leader that has some must not apply them so late.
-        let applying = self.around.clone().apply_all(view);
+        // A leader without manifests writes the marker too, so that a later leader with manifests does not apply them.
+        let applying = self.deps.clone().apply_all(view);
         self.task = Some(ctx.spawn(applying.into_actor(self)));
     }
 }
@@ -210,7 +210,7 @@ impl Dependencies {
                 Ok(()) => tracing::info!(place = manifest.place, "applied a manifest"),
                 Err(status) => {
                     refused += 1;
-                    self.complain(&manifest, &status);
+                    self.report_failure(&manifest, &status);
                 }
             }
         }
@@ -268,7 +268,7 @@ impl Dependencies {
         reply.unwrap_or_else(|| Err(crate::actors::protocol::errors::stopping()))
     }
 
-    fn complain(&mut self, manifest: &Manifest, status: &Status) {
+    fn report_failure(&mut self, manifest: &Manifest, status: &Status) {
         tracing::error!(place = manifest.place, %status, "a manifest is refused");
         let namespace = (!manifest.namespace.is_empty()).then(|| manifest.namespace.clone());
         let meta = ObjectMeta {
@@ -316,7 +316,7 @@ fn mark_key(name: &str) -> String {
 mod tests {
     use super::*;
 
-    /// A token names its account's UID. Otherwise a CI's token would end with the loss of all machines.
+    /// A token contains its account's UID. With a random UID, a CI's token would be invalid after losing all machines.
     #[test]
     fn an_account_has_the_same_uid_wherever_the_secret_is_the_same() {
         let uid = |name: &str, half: &str| {

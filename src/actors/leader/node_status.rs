@@ -1,7 +1,8 @@
-//! A node's description as Kubernetes' `NodeStatus`, and as metrics.
+//! Converts a node's description into Kubernetes' `NodeStatus`, and into metrics.
 //!
-//! Pure. Heartbeats come every two seconds and are not replicated. So `lastHeartbeatTime` is when the node's status was
-//! last written, not when the node was last heard. Usage goes only to the metrics, because it changes all the time.
+//! This module does no I/O. Heartbeats come every two seconds and are not replicated. So `lastHeartbeatTime` is the
+//! time of the last status write, not of the last heartbeat. Resource usage goes only to the metrics, because it
+//! changes all the time.
 
 use serde_json::{Value, json};
 use tokio::time::Instant;
@@ -15,13 +16,13 @@ use crate::resource::discovery::git_version;
 /// A node's machine, from the contact in its registration.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Machine {
-    /// Stays the same over restarts.
+    /// The machine id, which survives reboots.
     pub(super) id: String,
-    /// Stays the same until the machine restarts.
+    /// The boot id, which changes at every reboot.
     pub(super) boot: String,
 }
 
-/// The status, without conditions' times.
+/// Builds the status, without the timestamps of its conditions.
 pub(super) fn node_status(
     name: &str,
     machine: &Machine,
@@ -41,7 +42,7 @@ pub(super) fn node_status(
         .iter()
         .map(|ip| json!({ "type": "InternalIP", "address": ip.to_string() }));
     let host_name = json!({ "type": "Hostname", "address": name });
-    // A patch merges addresses by their type, which would make one of two.
+    // A patch merges addresses by their type, so two addresses of the same type would become one.
     let whole = (description.addresses.len() > 1).then(|| json!({ "$patch": "replace" }));
     let pressures = Resource::ALL.map(|resource| pressure(resource, description));
     let conditions = [ready_condition(description)].into_iter().chain(pressures);
@@ -77,7 +78,7 @@ fn ready_condition(description: &NodeDescription) -> Value {
     }
 }
 
-/// Whether the node is short of something, worded as in the kubelet.
+/// The pressure condition for a resource, with the kubelet's wording.
 fn pressure(resource: Resource, description: &NodeDescription) -> Value {
     let is_short = description.shortages.contains(&resource);
     let (reason, message) = match (resource, is_short) {
@@ -104,8 +105,8 @@ fn pressure(resource: Resource, description: &NodeDescription) -> Value {
     json!({ "type": resource.condition(), "status": status, "reason": reason, "message": message })
 }
 
-/// Writes when the conditions were heard, and when shortages began or ended since the status `before`. The caller knows more
-/// about `Ready`, the first one.
+/// Sets the conditions' heartbeat times, and the transition times of pressure conditions that differ from `before`.
+/// The caller sets the transition time of `Ready`, the first condition.
 pub(super) fn date_conditions(status: &mut Value, before: Option<&Value>, now: &Value) {
     let conditions = status["conditions"].as_array_mut();
     for (at, condition) in conditions.into_iter().flatten().enumerate() {
@@ -125,7 +126,7 @@ pub(super) struct UsageMeter {
 }
 
 impl UsageMeter {
-    /// Removes a node's metrics: the node is gone, or another session counts from now on.
+    /// Removes a node's metrics, because the node is gone or another session takes over.
     pub(super) fn forget(node: &str, metrics: &ClusterMetrics) {
         // A node that was never observed has no metrics.
         let _ = metrics.cpu.remove_label_values(&[node]);
@@ -134,8 +135,8 @@ impl UsageMeter {
         metrics.usage.send_modify(|usage| drop(usage.remove(node)));
     }
 
-    /// Updates the metrics from a description. One without usage is skipped; the next one with usage then gives the
-    /// rate since the last one that had it.
+    /// Updates the metrics from a description. A description without usage is skipped, so the next rate covers the
+    /// time since the last description with usage.
     pub(super) fn observe(
         &mut self,
         node: &str,
@@ -178,7 +179,7 @@ mod tests {
     use crate::agent::{PodUsage, Usage};
 
     #[tokio::test(start_paused = true)]
-    async fn an_engine_that_once_says_nothing_of_its_pods_makes_no_figure_absurd() {
+    async fn a_description_without_usage_does_not_distort_the_rate() {
         let metrics = ClusterMetrics::new(&Registry::new()).unwrap();
         let mut meter = UsageMeter::default();
         let usage = |seconds: u64| Usage {

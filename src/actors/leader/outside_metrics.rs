@@ -1,7 +1,7 @@
-//! [`MetricsReader`], on the leader, asks other API servers (such as prometheus-adapter) for metrics that
-//! HorizontalPodAutoscalers need, and gives them to the controllers. If no autoscaler needs such a metric, it does nothing.
+//! [`MetricsReader`] runs on the leader. It fetches the metrics that HorizontalPodAutoscalers need from extension API
+//! servers (such as prometheus-adapter), and passes them to the controllers. It is idle if no autoscaler needs them.
 //!
-//! A server that hangs or sends nonsense harms only the autoscalers that need it: they say so in their conditions.
+//! A server that hangs or sends invalid data affects only the autoscalers that need it. Their conditions report that.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -38,28 +38,28 @@ const INTERVAL: Duration = Duration::from_secs(15);
 const ANSWERS_MAX: Duration = Duration::from_secs(10);
 /// Time to collect changes of autoscalers, most of which are only their own reports.
 const SOON: Duration = Duration::from_secs(1);
-/// Requests at the same time, to each of the two APIs.
+/// The maximum number of concurrent requests to each of the two metrics APIs.
 const AT_ONCE_MAX: usize = 16;
-/// Most metrics that are read, of one namespace and of all. Each needs a connection of its own, which takes a millisecond of
-/// computing.
+/// The maximum number of metrics read per namespace, and in total. Each needs its own connection, which costs a
+/// millisecond of CPU time.
 const OF_NAMESPACE_MAX: usize = 32;
 const METRICS_MAX: usize = 1_024;
 
-/// What is needed to ask other API servers.
+/// The client for extension API servers that provide metrics.
 #[derive(Clone)]
 pub struct MetricServers {
-    /// Connects to them.
+    /// Connects to the servers.
     pub servers: Webhooks,
-    /// Proves to them who asks.
+    /// Signs the client certificate that the servers trust.
     pub signer: Signer,
-    /// Tells the time.
+    /// The clock.
     pub clock: Rc<dyn Clock>,
     /// Random numbers for certificates.
     pub entropy: Entropy,
 }
 
 impl MetricServers {
-    /// Reads a metric. The view has the APIServices, and where their Services lead.
+    /// Reads a metric. `view` is used to find the APIService and the endpoints of its Service.
     pub async fn read(&self, view: &View, query: &MetricQuery) -> Readings {
         let (server, target) = query.place(view)?;
         let ask = async {
@@ -67,7 +67,7 @@ impl MetricServers {
             let mut request = request
                 .body(Full::<Bytes>::default())
                 .map_err(io::Error::other)?;
-            // The account of Kubernetes' own autoscaler, which the manifests of such servers name.
+            // Use the account of Kubernetes' own autoscaler, because the manifests of such servers grant access to it.
             let mut user = User::service_account("kube-system", "horizontal-pod-autoscaler");
             user.groups.push(MASTERS.to_owned());
             address(request.headers_mut(), &server, &user)?;
@@ -98,7 +98,7 @@ impl MetricServers {
             });
             readings.buffer_unordered(AT_ONCE_MAX).collect().await
         };
-        // Different servers have them, and one that hangs must not hold up the other.
+        // Custom and external metrics come from different servers. One that hangs must not delay the other.
         let is_external = |query: &MetricQuery| query.subject == Subject::External;
         let (external, custom) = queries.into_iter().partition(is_external);
         let (external, custom) = join(read(external), read(custom)).await;
@@ -106,7 +106,7 @@ impl MetricServers {
     }
 }
 
-/// Parts those that are read from those that are too many.
+/// Splits the queries into those within the limits and those beyond them.
 fn within_bounds(queries: BTreeSet<MetricQuery>) -> (Vec<MetricQuery>, Vec<MetricQuery>) {
     let (mut of_namespaces, mut all) = (BTreeMap::<String, usize>::new(), 0);
     queries.into_iter().partition(|query| {
@@ -126,13 +126,13 @@ struct MetricsRead {
     readings: BTreeMap<MetricQuery, Readings>,
 }
 
-/// The actor.
+/// The actor that fetches the metrics.
 pub struct MetricsReader {
     servers: MetricServers,
     /// The newest state, with the APIServices.
     view: Box<dyn Fn() -> Option<View>>,
     tell: watch::Sender<OutsideMetrics>,
-    /// Counted up when leadership begins and ends, so that answers from an earlier one are recognised.
+    /// Incremented when leadership begins and ends, so that responses from an earlier leadership are recognised.
     leadership: u64,
     /// The newest objects, while this node leads.
     cache: Option<Cache>,
@@ -145,7 +145,7 @@ pub struct MetricsReader {
 }
 
 impl MetricsReader {
-    /// An idle reader, and what it will tell. `view` returns the newest state.
+    /// Returns an idle reader, and the channel on which it publishes the metrics. `view` returns the newest state.
     pub fn new(
         servers: MetricServers,
         view: impl Fn() -> Option<View> + 'static,
@@ -309,7 +309,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_namespace_with_many_metrics_takes_none_from_others() {
+    fn a_namespace_with_many_metrics_does_not_starve_others() {
         let query = |namespace: &str, number: usize| MetricQuery {
             namespace: namespace.to_owned(),
             metric: format!("m{number:03}"),

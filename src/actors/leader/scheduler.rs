@@ -34,17 +34,17 @@ use crate::schedule::{
 };
 use crate::store::Revision;
 
-/// Plans whose writes are in flight. With a hundred thousand waiting pods, more would only delay clients' requests.
+/// The maximum number of plans with writes in flight. With many pending pods, more would only delay client requests.
 const PLANS_IN_FLIGHT_MAX: usize = 2;
-/// To check one node for one pod takes as long as to parse a text of this length, in bytes.
-const BYTES_PER_LOOK: usize = 32;
+/// Estimates the cost of checking one node for one pod: it takes as long as parsing this many bytes.
+const BYTES_PER_NODE_CHECK: usize = 32;
 /// Shortest wait of the timer, so that the actor does not spin when the clock stands still.
 const TIMER_MIN: Duration = Duration::from_millis(1);
 
-/// A pod that had no node when a recovered epoch began may run somewhere, because its binding may have been lost. It
-/// waits for this long after a leader began: until every node has opened its session and reported its pods, or counts
-/// as silent, and 2 s more, in which the last report is written. This is shorter than the 15 s after which a silent
-/// node's pods are replaced.
+/// How long a new leader waits before it schedules pods that had no node at the start of a recovered epoch. Such a pod
+/// may already run somewhere, because its binding may have been lost. By this time every node has reported its pods or
+/// counts as silent, with 2 s extra to write the last report. It is shorter than the 15 s after which a silent node's
+/// pods are replaced.
 const HOLD_MS: u64 = SILENCE_NOT_READY_MS + 2_000;
 
 /// A plan is ready.
@@ -54,7 +54,7 @@ struct Planned {
     leadership: u64,
     pods: Vec<(ObjectKey, Arc<Pod>)>,
     plan: Plan,
-    /// How long it took to make it.
+    /// How long planning took.
     took: Duration,
 }
 
@@ -86,7 +86,7 @@ pub struct Scheduler {
     /// Incremented when leadership begins and when it ends, so that answers from an earlier leadership are recognised.
     leadership: u64,
     /// The state for a cache that is being filled; never set together with `leading`.
-    growing: Option<LeaderState>,
+    loading: Option<LeaderState>,
     leading: Option<LeaderState>,
     timer: Option<SpawnHandle>,
 }
@@ -98,12 +98,12 @@ struct LeaderState {
     pending: PendingPods,
     /// The claims of the pending pods.
     claims: AwaitedClaims,
-    /// Pods in work whose claims have changed meanwhile. If no node was found, they are tried again at once.
+    /// Pods whose claims changed while they were being scheduled. If no node was found, they are retried at once.
     outdated: BTreeSet<ObjectKey>,
     /// The revision up to which `cache` reflects the store.
     applied: Revision,
-    /// Pods whose bindings have committed at a revision that the cache has not reached. If a pod of that name has no
-    /// node once the cache has reached it, it is another pod, and is scheduled.
+    /// Pods whose bindings were committed at a revision that the cache has not reached yet. If a pod with that name
+    /// still has no node at that revision, it is a new pod, and is scheduled.
     awaiting: BTreeMap<Revision, Vec<ObjectKey>>,
     /// UIDs of pods that are not scheduled before [`HOLD_MS`] have passed.
     held: BTreeSet<String>,
@@ -131,7 +131,7 @@ impl LeaderState {
         }
     }
 
-    /// Takes over changes. Returns which pods may fit now that did not before.
+    /// Applies changes. Returns which unschedulable pods should be retried.
     fn take(&mut self, cache: Cache, changes: &[Change], now: Duration) -> Retry {
         self.applied = cache.revision();
         self.cache = cache;
@@ -151,7 +151,7 @@ impl LeaderState {
         retry
     }
 
-    /// Queues a pod, or removes it from the queue, as the cache has it.
+    /// Adds a pod to the queue or removes it, according to its state in the cache.
     fn update_queue(&mut self, key: &ObjectKey, now: Duration) {
         let held = |uid: &String| self.held.contains(uid);
         let pod = self.cache.get::<Pod>(key);
@@ -187,7 +187,7 @@ impl Scheduler {
             entropy,
             filter: EventFilter::default(),
             leadership: 0,
-            growing: None,
+            loading: None,
             leading: None,
             timer: None,
         }
@@ -215,14 +215,14 @@ impl Scheduler {
         self.set_timer(now, ctx);
     }
 
-    /// Plans beside Raft's thread if there are many nodes: one pod may take seconds then.
+    /// Plans outside of Raft's thread if there are many nodes, because one pod may take seconds then.
     fn plan(&self, pods: Vec<(ObjectKey, Arc<Pod>)>, ctx: &mut Context<Self>) {
         let Some(leading) = &self.leading else {
             return;
         };
         let cluster = leading.cluster.with_storage(&leading.cache);
         let seed = self.entropy.clone().next_u64();
-        let bytes = looks(&cluster, &pods) * BYTES_PER_LOOK;
+        let bytes = looks(&cluster, &pods) * BYTES_PER_NODE_CHECK;
         let bytes = leading.effort.bytes(bytes, self.clock.now());
         let (workers, leadership, me) = (self.workers.clone(), self.leadership, ctx.address());
         let run = async move {
@@ -243,7 +243,7 @@ impl Scheduler {
         ctx.spawn(run.into_actor(self));
     }
 
-    /// The state, if this node still has the leadership in which a message was sent.
+    /// Returns the leader state, unless leadership has changed since the message with this `leadership` was sent.
     fn state_of(&mut self, leadership: u64) -> Option<&mut LeaderState> {
         let is_current = leadership == self.leadership;
         self.leading.as_mut().filter(|_| is_current)
@@ -311,7 +311,7 @@ impl Scheduler {
         attempts
     }
 
-    /// Lets pods leave for more important ones. If a write is lost, the next plan chooses the same pods.
+    /// Evicts pods in favour of pods with a higher priority. If a write is lost, the next plan chooses the same pods.
     fn preempt(&mut self, preemptions: &[Preemption]) {
         let Some(leading) = &self.leading else { return };
         let (wall, mut requests, mut told) = (self.clock.wall(), Vec::new(), Vec::new());
@@ -368,8 +368,8 @@ impl Scheduler {
     }
 }
 
-/// A plan for these pods. A pod that makes the planner panic must neither end one leader after another nor keep the
-/// others waiting, so each is planned alone then.
+/// Plans these pods. If the planner panics, each pod is planned alone, so that one bad pod neither crashes one leader
+/// after another nor blocks the other pods.
 fn contained_plan(
     mut cluster: Cluster,
     pods: &[(ObjectKey, Arc<Pod>)],
@@ -407,7 +407,7 @@ impl Handler<CacheGrew> for Scheduler {
     fn handle(&mut self, message: CacheGrew, _: &mut Context<Self>) {
         let unbound_at_start = || InitialState::of(&message.view).unbound();
         let leading = self
-            .growing
+            .loading
             .get_or_insert_with(|| LeaderState::new(unbound_at_start()));
         leading.take(message.cache, &message.changes, self.clock.now());
     }
@@ -418,7 +418,7 @@ impl Handler<CacheBegan> for Scheduler {
 
     fn handle(&mut self, _: CacheBegan, ctx: &mut Context<Self>) {
         self.leadership += 1;
-        self.leading = self.growing.take();
+        self.leading = self.loading.take();
         if self
             .leading
             .as_ref()
@@ -440,7 +440,7 @@ impl Handler<CacheEnded> for Scheduler {
 
     fn handle(&mut self, _: CacheEnded, ctx: &mut Context<Self>) {
         self.leadership += 1;
-        (self.growing, self.leading) = (None, None);
+        (self.loading, self.leading) = (None, None);
         self.set_timer(self.clock.now(), ctx);
     }
 }
@@ -562,7 +562,7 @@ impl Scheduler {
         }
     }
 
-    /// The cache shows the result of a binding. A pod that still has no node is tried again.
+    /// Called when the cache contains the result of a binding. Retries the pod if it still has no node.
     fn settle(&mut self, pod: &ObjectKey, now: Duration) {
         let Some(leading) = &mut self.leading else {
             return;

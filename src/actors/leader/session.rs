@@ -1,8 +1,8 @@
 //! [`NodeSession`] is the leader's session with one node: it dials the node, sends its pods, polls it, and writes what
 //! it reports to the store.
 //!
-//! The leader calls the node, never the reverse (as in Borg). A node from which nothing was heard for
-//! [`SILENCE_NOT_READY_MS`] is marked as not ready. The controller of node life cycles decides what follows.
+//! The leader connects to the node, never the reverse (as in Borg). A node that sends nothing for
+//! [`SILENCE_NOT_READY_MS`] is marked as not ready. The node lifecycle controller decides what happens to its pods.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -64,15 +64,15 @@ const RETRY_MS: u64 = 500;
 /// Longest pause between two attempts to dial, because a node that comes back must receive its pods soon.
 const REST_MS_MAX: u64 = 1_000;
 
-/// Most pods that a node may report as held; many times what a node runs.
+/// The maximum number of pods that a node may report from an earlier epoch. Far more than any node runs.
 const HELD_MAX: usize = 10_000;
 
-/// Messages that may wait to be sent to the node. An assignment is one message, with all its frames. If a node reads
-/// more slowly, it is better to send everything again.
+/// The maximum number of messages queued for the node. An assignment with all its frames is one message. If the queue
+/// is full, it is cheaper to reconnect and send everything again.
 const MESSAGES_MAX: usize = 1_024;
 
-/// Pods for the node. Dropped unless the session is open and the node has received its full set, or this is the full
-/// set.
+/// Sends pods to the node. Ignored if the session is not open. A partial update is also ignored until the node has
+/// received its full set of pods.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(super) struct Assign {
@@ -88,14 +88,14 @@ pub(super) struct Assign {
     pub(super) poll: bool,
 }
 
-/// Give the node a lease: its description was received, and this node still led afterwards. Dropped if the session is
-/// not open.
+/// Grants the node a lease, after its description was received and a quorum confirmed that this node still leads.
+/// Ignored if the session is not open.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(super) struct Acknowledge {
     /// The description's number.
     pub(super) number: u64,
-    /// True if no other node can run the unique pods that are wanted there.
+    /// True if no other node can still be running the unique pods assigned to this node.
     pub(super) start: bool,
 }
 
@@ -104,7 +104,7 @@ pub(super) struct Acknowledge {
 #[rtype(result = "()")]
 pub(super) struct CloseSession;
 
-/// The node, and the leader that calls it.
+/// Identifies the node, and the leader that connects to it.
 #[derive(Clone)]
 pub(super) struct Target {
     pub(super) name: String,
@@ -112,9 +112,9 @@ pub(super) struct Target {
     pub(super) address: String,
     /// The token with which it joined, if it is a worker.
     pub(super) token: Option<String>,
-    /// The range of its pods, according to the store.
+    /// The address range of the node's pods, according to the store.
     pub(super) pod_range: Option<String>,
-    /// The ranges of all pods.
+    /// The address ranges of all pods in the cluster.
     pub(super) pod_cidr: Option<String>,
     pub(super) machine: Machine,
     pub(super) cluster: ClusterId,
@@ -139,7 +139,7 @@ pub(super) struct SessionActors {
     pub(super) metrics: ClusterMetrics,
 }
 
-/// The actor.
+/// The actor for the leader's session with one node.
 pub(super) struct NodeSession {
     target: Target,
     actors: SessionActors,
@@ -165,7 +165,7 @@ pub(super) struct NodeSession {
     guard: Option<Guard>,
     /// The pods that the node reported as held, before the session was open.
     held: Vec<HeldPod>,
-    /// Holds back Events about pods, if they are too many.
+    /// Rate-limits the Events about pods.
     notes: EventFilter,
     /// When the node's machine will be terminated, as this session last wrote it.
     notice: Option<Timestamp>,
@@ -175,7 +175,7 @@ pub(super) struct NodeSession {
 /// The node has sent a message.
 #[derive(Message)]
 #[rtype(result = "()")]
-struct Heard(ToLeader);
+struct Received(ToLeader);
 
 /// The connection ended.
 #[derive(Message)]
@@ -255,25 +255,25 @@ impl NodeSession {
             }
             Err(error) => {
                 tracing::debug!(node = self.target.name, %error, "cannot reach a node");
-                self.rest(ctx);
+                self.reconnect_later(ctx);
             }
         }
     }
 
-    fn rest(&mut self, ctx: &mut Context<Self>) {
+    fn reconnect_later(&mut self, ctx: &mut Context<Self>) {
         self.outbox = None;
         self.complete = false;
         self.held.clear();
-        let rest = self
+        let delay = self
             .backoff
             .wait(&mut self.actors.entropy)
             .min(Duration::from_millis(REST_MS_MAX));
-        ctx.run_later(rest, Self::dial);
+        ctx.run_later(delay, Self::dial);
     }
 
-    /// Sends a message to the node. A full buffer means that the node does not read; its silence will show.
-    fn send(&mut self, down: ToNode) {
-        self.send_all(vec![down]);
+    /// Sends a message to the node. A full buffer means that the node is not reading, so the session reconnects.
+    fn send(&mut self, message: ToNode) {
+        self.send_all(vec![message]);
     }
 
     fn send_all(&mut self, frames: Vec<ToNode>) {
@@ -324,7 +324,7 @@ impl NodeSession {
             .to_string()
     }
 
-    /// Writes what is waiting, one batch at a time, so that an older report never overtakes a newer one.
+    /// Writes the pending status and reports, one batch at a time, so that an older report never overtakes a newer one.
     fn write(&mut self, ctx: &mut Context<Self>) {
         if self.writing || (self.reports.is_empty() && self.status.is_none()) {
             return;
@@ -373,11 +373,11 @@ fn request(report: &PodReport) -> Result<Request, serde_json::Error> {
     Ok(report_pod(&key, &report.uid, status))
 }
 
-/// The reason of a refusal (413) that does not change as long as the object does not.
+/// The reason of a 413 rejection. A retry fails in the same way until the object changes.
 const TOO_LARGE: &str = "RequestEntityTooLarge";
 
-/// Whether a refused write is worth another attempt. It is not if the object is gone, is another one, or has no room
-/// for it.
+/// Whether a rejected write should be retried. It should not if the object was deleted or replaced, or if the write is
+/// invalid or too large.
 fn worth_retrying(status: &Status) -> bool {
     !matches!(
         status.reason.as_str(),
@@ -410,15 +410,15 @@ impl Handler<SessionClosed> for NodeSession {
 
     fn handle(&mut self, SessionClosed(reason): SessionClosed, ctx: &mut Self::Context) {
         tracing::debug!(node = self.target.name, reason, "the session ended");
-        self.rest(ctx);
+        self.reconnect_later(ctx);
     }
 }
 
-impl Handler<Heard> for NodeSession {
+impl Handler<Received> for NodeSession {
     type Result = ();
 
-    fn handle(&mut self, Heard(up): Heard, ctx: &mut Self::Context) {
-        if let ToLeader::Refused(reason) = up {
+    fn handle(&mut self, Received(message): Received, ctx: &mut Self::Context) {
+        if let ToLeader::Refused(reason) = message {
             tracing::info!(
                 node = self.target.name,
                 reason = limits::shown(&reason),
@@ -427,15 +427,15 @@ impl Handler<Heard> for NodeSession {
             self.outbox = None;
             return;
         }
-        let up = match &mut self.guard {
-            Some(guard) => guard.hear(up),
-            None => up,
+        let message = match &mut self.guard {
+            Some(guard) => guard.filter(message),
+            None => message,
         };
         self.last_heard = Instant::now();
         self.actors
             .last_contact
             .do_send(NodeContact(self.target.id));
-        if let ToLeader::Opened(description) | ToLeader::Alive(description) = &up
+        if let ToLeader::Opened(description) | ToLeader::Alive(description) = &message
             && description.number > 0
         {
             self.actors.replies.do_send(ReplyHeard {
@@ -445,7 +445,7 @@ impl Handler<Heard> for NodeSession {
                 number: description.number,
             });
         }
-        match up {
+        match message {
             ToLeader::Holds(pods) if self.held.len() + pods.len() > HELD_MAX => {
                 tracing::error!(
                     node = self.target.name,

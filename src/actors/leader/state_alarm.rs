@@ -1,7 +1,7 @@
-//! [`StateAlarm`] reports when the cluster's state is full, and when it no longer is: in the log and as Events.
+//! [`StateAlarm`] logs and writes Events when the cluster's state reaches its size quota, and when it has space again.
 //!
-//! It is like etcd's alarm `NOSPACE`, but ends by itself. It refuses nothing: `raft/state_quota.rs` checks each write,
-//! so a small one may still fit while the alarm is on.
+//! It is like etcd's alarm `NOSPACE`, but clears itself. It rejects no writes: `raft/state_quota.rs` checks each write,
+//! so a small write may still succeed while the alarm is on.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -35,7 +35,7 @@ pub struct StateAlarm {
     timer: Option<SpawnHandle>,
     /// The refused writes, as of the last check.
     refused: RefusedWrites,
-    /// While the alarm is on: when there was last too little room, by the node's clock.
+    /// While the alarm is on: the last time at which the state was too full, on the node's clock.
     full: Option<Duration>,
 }
 

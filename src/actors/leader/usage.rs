@@ -1,4 +1,4 @@
-//! [`PodMeter`] turns the CPU time that containers have used so far into what they use now.
+//! [`PodMeter`] computes the current CPU usage of containers from their cumulative CPU time.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -8,13 +8,13 @@ use tokio::time::Instant;
 use crate::actors::protocol::node_messages::NodeDescription;
 use crate::resource::cache::usage::{NodeUsage, Used};
 
-/// CPU time is measured over up to this time, as long as Kubernetes' metrics-server does.
+/// The window over which CPU usage is averaged. It is the same as in Kubernetes' metrics-server.
 const WINDOW: Duration = Duration::from_secs(15);
-/// The fewest seconds between two marks. Each takes some kilobytes.
+/// The minimum time between two samples. Each sample takes a few kilobytes.
 const MARK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The CPU time that everything on a node had used at a time, nanoseconds.
-struct Mark {
+/// A sample of the cumulative CPU time of a node and its containers, in nanoseconds.
+struct Sample {
     at: Instant,
     machine: Option<u64>,
     pods: BTreeMap<String, BTreeMap<String, u64>>,
@@ -23,13 +23,13 @@ struct Mark {
 /// Measures one node.
 #[derive(Default)]
 pub(super) struct PodMeter {
-    /// The oldest first; the first is about [`WINDOW`] old.
-    marks: VecDeque<Mark>,
+    /// The samples, oldest first. The first is about [`WINDOW`] old.
+    samples: VecDeque<Sample>,
 }
 
 impl PodMeter {
-    /// What the node and its pods use, by its newest description. What is too young to have used anything measurable is
-    /// left out.
+    /// Computes the usage of the node and its pods from its newest description. Anything that started too recently to
+    /// have a rate is left out.
     pub(super) fn measure(
         &mut self,
         description: &NodeDescription,
@@ -39,7 +39,7 @@ impl PodMeter {
             return None;
         }
         let now = Instant::now();
-        let oldest = self.marks.front().map_or(now, |mark| mark.at);
+        let oldest = self.samples.front().map_or(now, |sample| sample.at);
         let mut usage = NodeUsage {
             at_ms,
             window_ms: (now - oldest).as_millis() as u64,
@@ -49,7 +49,7 @@ impl PodMeter {
             let uid = pod.uid.clone();
             let mut containers = BTreeMap::new();
             for (name, used) in &pod.containers {
-                let before = |mark: &Mark| mark.pods.get(&uid)?.get(name).copied();
+                let before = |sample: &Sample| sample.pods.get(&uid)?.get(name).copied();
                 if let Some(cpu_nanos) = self.rate(now, used.cpu_nanos, before) {
                     let memory_bytes = used.memory_bytes;
                     containers.insert(
@@ -66,47 +66,52 @@ impl PodMeter {
             }
         }
         usage.machine = description.machine.and_then(|used| {
-            let cpu_nanos = self.rate(now, used.cpu_nanos, |mark| mark.machine)?;
+            let cpu_nanos = self.rate(now, used.cpu_nanos, |sample| sample.machine)?;
             let memory_bytes = used.memory_bytes;
             Some(Used {
                 cpu_nanos,
                 memory_bytes,
             })
         });
-        self.mark(now, description);
+        self.sample(now, description);
         Some(usage)
     }
 
-    /// CPU time a second since the oldest mark that has it. A container that was restarted counts from zero again.
-    fn rate(&self, now: Instant, nanos: u64, before: impl Fn(&Mark) -> Option<u64>) -> Option<u64> {
-        self.marks.iter().find_map(|mark| {
-            let used = nanos.checked_sub(before(mark)?)?;
-            let seconds = (now - mark.at).as_secs_f64();
+    /// CPU time per second since the oldest sample with a value. A restarted container counts from zero again.
+    fn rate(
+        &self,
+        now: Instant,
+        nanos: u64,
+        before: impl Fn(&Sample) -> Option<u64>,
+    ) -> Option<u64> {
+        self.samples.iter().find_map(|sample| {
+            let used = nanos.checked_sub(before(sample)?)?;
+            let seconds = (now - sample.at).as_secs_f64();
             (seconds > 0.0).then(|| (used as f64 / seconds) as u64)
         })
     }
 
-    fn mark(&mut self, now: Instant, description: &NodeDescription) {
+    fn sample(&mut self, now: Instant, description: &NodeDescription) {
         if self
-            .marks
+            .samples
             .back()
             .is_some_and(|last| now - last.at < MARK_INTERVAL)
         {
             return;
         }
         while self
-            .marks
+            .samples
             .get(1)
             .is_some_and(|second| now - second.at >= WINDOW)
         {
-            self.marks.pop_front();
+            self.samples.pop_front();
         }
         let pods = description.usage.iter().map(|pod| {
             let containers = pod.containers.iter();
             let nanos = containers.map(|(name, used)| (name.clone(), used.cpu_nanos));
             (pod.uid.clone(), nanos.collect())
         });
-        self.marks.push_back(Mark {
+        self.samples.push_back(Sample {
             at: now,
             machine: description.machine.map(|used| used.cpu_nanos),
             pods: pods.collect(),
@@ -153,10 +158,10 @@ mod tests {
                 (usage.pods["u"]["c"], usage.machine),
                 (expected, Some(expected))
             );
-            // Marks are 6 s apart here: the oldest is kept until the second is old enough.
+            // Samples are 6 s apart here. The oldest is kept until the second one is old enough.
             assert!(usage.window_ms <= 27_000, "{}", usage.window_ms);
         }
-        // It rests from now on, and is soon known to.
+        // The container is idle from now on, and the rate soon shows that.
         for _ in 0..11 {
             tokio::time::advance(Duration::from_secs(2)).await;
             meter.measure(&description(used, "c"), 0).unwrap();

@@ -1,22 +1,22 @@
-//! Decides which process may have a node's name. Only one process has it at a time; incarnation ids tell them apart.
+//! Decides which process may use a node's name. Only one process has the name at a time. Processes are distinguished by
+//! their incarnation ids. This module does no I/O.
 //!
-//! Pure. If a later process on the same machine has a node's name, the earlier process counts as proven dead: its vote
-//! is given away at once, and a recovery of a lost majority may rely on it. The rules must make this true, as far as
-//! two processes can be told apart from here:
+//! If a later process on the same machine gets a node's name, the earlier process counts as proven dead. Its vote is
+//! reassigned at once, and a recovery from a lost majority may rely on its death. So the rules must ensure, as far as
+//! the leader can check, that the earlier process (the *holder*) is really dead:
 //!
 //! - A process that listens at the holder's address has outlived the holder, because two processes cannot share an
-//!   address. So a restart in place does not have to wait.
-//!   A worker's word about its address and its machine proves nothing: it may be in an attacker's hands, who wants the pods of
-//!   another worker. So it must answer there itself.
-//! - On the holder's machine, at another address, the newcomer is refused while the holder answers, or was heard
-//!   recently: it may only be slow. The holder may lead, and its pods run; the newcomer has nothing yet, and was given
-//!   the name by mistake. Kubernetes lets two kubelets of one name overwrite each other's Node; Consul refuses the
-//!   second, as Kagero does.
-//! - On another machine, the newcomer is refused until the holder has been silent for long enough.
-//! - A process that comes back (it was suspended or cut off) after another one took its name is superseded and must
-//!   end, because its death has already had consequences. Its next incarnation asks like any newcomer.
+//!   address. So a restart in place does not have to wait. The address and machine that a worker reports are not
+//!   trusted, because an attacker may want another worker's pods. So a worker must respond at that address itself.
+//! - A new process on the holder's machine, at another address, is rejected while the holder responds or was in contact
+//!   recently, because the holder may only be slow. The holder may be the leader and has running pods, while the new
+//!   process has nothing yet and was given the name by mistake. Kubernetes lets two kubelets with one name overwrite
+//!   each other's Node. Consul rejects the second one, as Kagero does.
+//! - A new process on another machine is rejected until the holder has been silent for long enough.
+//! - A process that comes back (it was suspended or partitioned) after another one took its name is superseded and must
+//!   exit, because the cluster has already acted on its death. Its next incarnation joins like any new process.
 //!
-//! Long silence counts as death, because there is no better evidence. The last rule repairs the cases where this was
+//! A long silence counts as death, because there is no better evidence. The last rule handles the cases where this was
 //! wrong.
 
 use actix::Message;
@@ -26,7 +26,7 @@ use crate::actors::protocol::wire::Contact;
 use crate::raft::{ClusterId, PeerId};
 use crate::resource::Status;
 
-/// Admit this incarnation. Answered with the cluster once its Node object is written.
+/// Asks the leader to admit an incarnation. Returns the cluster's id once the Node object is written.
 #[derive(Message, Clone)]
 #[rtype(result = "Result<ClusterId, Status>")]
 pub struct Admit {
@@ -34,8 +34,8 @@ pub struct Admit {
     pub id: PeerId,
     /// Its name and addresses.
     pub contact: Contact,
-    /// It was admitted before and asks again. It gets its Node object back if that was deleted, but never takes its
-    /// name from a later process.
+    /// True if the incarnation was admitted before. Its Node object is recreated if it was deleted, but it never takes
+    /// the name from a later process.
     pub again: bool,
 }
 
@@ -43,78 +43,82 @@ pub struct Admit {
 pub(super) struct Holder {
     pub(super) id: PeerId,
     pub(super) contact: Contact,
-    /// Whether it was heard recently.
-    pub(super) heard: bool,
-    /// Whether it is the leader, which decides here.
+    /// Whether the leader has had contact with it recently.
+    pub(super) recent_contact: bool,
+    /// Whether it is the leader itself, which makes this decision.
     pub(super) leads: bool,
 }
 
 impl Holder {
     /// Whether the decision needs to know which process answers at the holder's address.
-    pub(super) fn is_to_be_asked(&self, asking: &Admit) -> bool {
-        let is_worker = asking.contact.token.is_some();
-        // A worker that is not ready does not count as heard, but it may run.
-        if is_worker && !asking.again {
+    pub(super) fn needs_probe(&self, request: &Admit) -> bool {
+        let is_worker = request.contact.token.is_some();
+        // A worker that is not ready has no recent contact, but it may still be running.
+        if is_worker && !request.again {
             return true;
         }
-        self.is_on_machine_of(asking) && (asking.again || !self.is_at_address_of(asking))
+        self.is_on_machine_of(request) && (request.again || !self.is_at_address_of(request))
     }
 
-    /// Whether the asking process gets the name. `occupant` is the process that answers at the holder's address, if
-    /// that was asked and any process answers.
-    pub(super) fn yields(&self, asking: &Admit, occupant: Option<PeerId>) -> Result<(), Status> {
+    /// Decides whether the requesting process gets the name. `occupant` is the process that responded at the holder's
+    /// address, if the address was probed and any process responded.
+    pub(super) fn check_takeover(
+        &self,
+        request: &Admit,
+        occupant: Option<PeerId>,
+    ) -> Result<(), Status> {
         let Contact { address, .. } = &self.contact;
-        let name = &asking.contact.name;
-        if asking.again && occupant != Some(asking.id) {
-            if occupant.is_none() && self.is_at_address_of(asking) {
-                return Err(self.undecided(asking));
+        let name = &request.contact.name;
+        if request.again && occupant != Some(request.id) {
+            if occupant.is_none() && self.is_at_address_of(request) {
+                return Err(self.undecided(request));
             }
             return Err(superseded(format!(
                 "node name {name:?} was taken over by a later process, {} at {address}: this one is superseded",
                 self.id
             )));
         }
-        if self.is_on_machine_of(asking) {
-            let shares = self.is_at_address_of(asking);
-            let answers = occupant.map_or(self.heard, |occupant| occupant == self.id);
-            if shares && asking.contact.token.is_some() && occupant != Some(asking.id) {
+        if self.is_on_machine_of(request) {
+            let shares = self.is_at_address_of(request);
+            let answers = occupant.map_or(self.recent_contact, |occupant| occupant == self.id);
+            if shares && request.contact.token.is_some() && occupant != Some(request.id) {
                 return Err(match occupant {
-                    Some(_) => self.refuse(asking, "process of this machine"),
-                    None => self.undecided(asking),
+                    Some(_) => self.refuse(request, "process of this machine"),
+                    None => self.undecided(request),
                 });
             }
             let lives = self.leads || (!shares && answers);
             return if lives {
-                Err(self.refuse(asking, "process of this machine"))
+                Err(self.refuse(request, "process of this machine"))
             } else {
                 Ok(())
             };
         }
-        if self.heard || occupant == Some(self.id) {
-            return Err(self.refuse(asking, "machine"));
+        if self.recent_contact || occupant == Some(self.id) {
+            return Err(self.refuse(request, "machine"));
         }
         Ok(())
     }
 
-    fn is_on_machine_of(&self, asking: &Admit) -> bool {
-        self.contact.machine_id == asking.contact.machine_id
+    fn is_on_machine_of(&self, request: &Admit) -> bool {
+        self.contact.machine_id == request.contact.machine_id
     }
 
-    fn is_at_address_of(&self, asking: &Admit) -> bool {
-        self.contact.address == asking.contact.address
+    fn is_at_address_of(&self, request: &Admit) -> bool {
+        self.contact.address == request.contact.address
     }
 
-    /// The asking process has the holder's address, so one of the two should have answered there.
-    fn undecided(&self, asking: &Admit) -> Status {
+    /// The error if the requesting process has the holder's address, but neither of the two responded there.
+    fn undecided(&self, request: &Admit) -> Status {
         let reason = format!(
             "no process answers at {}, the address of node {:?}: cannot decide which process has the name",
-            self.contact.address, asking.contact.name
+            self.contact.address, request.contact.name
         );
         Status::new(503, "ServiceUnavailable", reason)
     }
 
-    fn refuse(&self, asking: &Admit, what: &str) -> Status {
-        let (name, address) = (&asking.contact.name, &self.contact.address);
+    fn refuse(&self, request: &Admit, what: &str) -> Status {
+        let (name, address) = (&request.contact.name, &self.contact.address);
         let reason = format!(
             "node name {name:?} is held by another live {what}, {} at {address}; choose another --name",
             self.id
@@ -138,37 +142,37 @@ mod tests {
         same_address: bool,
         again: bool,
         leads: bool,
-        heard: bool,
+        recent_contact: bool,
         /// Whether the asking process has joined with a token.
         worker: bool,
         occupant: Option<PeerId>,
     }
 
-    /// The code of the refusal, or 0 if the process is admitted; and whether the holder's address is asked.
+    /// Returns the status code of the rejection (0 if admitted), and whether the holder's address is probed.
     fn verdict(case: Case) -> (u16, bool) {
-        let mut asking = contact(2);
-        asking.name = contact(1).name;
+        let mut request = contact(2);
+        request.name = contact(1).name;
         if case.same_machine {
-            asking.machine_id = contact(1).machine_id;
+            request.machine_id = contact(1).machine_id;
         }
         if case.same_address {
-            asking.address = contact(1).address;
+            request.address = contact(1).address;
         }
-        asking.token = case.worker.then(|| "spot".to_owned());
+        request.token = case.worker.then(|| "spot".to_owned());
         let holder = Holder {
             id: HOLDER,
             contact: contact(1),
-            heard: case.heard,
+            recent_contact: case.recent_contact,
             leads: case.leads,
         };
-        let asking = Admit {
+        let request = Admit {
             id: NEWCOMER,
-            contact: asking,
+            contact: request,
             again: case.again,
         };
-        let code = holder.yields(&asking, case.occupant).err();
+        let code = holder.check_takeover(&request, case.occupant).err();
         let code = code.map_or(0, |status| status.code);
-        (code, holder.is_to_be_asked(&asking))
+        (code, holder.needs_probe(&request))
     }
 
     const RESTART: Case = Case {
@@ -176,19 +180,19 @@ mod tests {
         same_address: true,
         again: false,
         leads: false,
-        heard: true,
+        recent_contact: true,
         worker: false,
         occupant: None,
     };
     /// A new process on the holder's machine, at another address, while the holder is silent.
     const BESIDE: Case = Case {
         same_address: false,
-        heard: false,
+        recent_contact: false,
         ..RESTART
     };
     const ELSEWHERE: Case = Case {
         same_machine: false,
-        heard: true,
+        recent_contact: true,
         ..BESIDE
     };
     /// A process that was admitted before.
@@ -197,7 +201,7 @@ mod tests {
         ..RESTART
     };
 
-    /// This case, if this process answers at the holder's address.
+    /// Returns the case in which process `id` responds at the holder's address.
     fn answers(case: Case, id: PeerId) -> Case {
         let occupant = Some(id);
         Case { occupant, ..case }
@@ -210,11 +214,11 @@ mod tests {
             ..RESTART
         };
         let silent = Case {
-            heard: false,
+            recent_contact: false,
             ..ELSEWHERE
         };
         let slow = Case {
-            heard: true,
+            recent_contact: true,
             ..BESIDE
         };
         let cases = [
@@ -236,21 +240,21 @@ mod tests {
         }
     }
 
-    /// Its token allows the name, and it says whatever it likes of its machine and its address.
+    /// A worker's token allows the name, and the worker can report any machine and address.
     #[test]
-    fn a_worker_takes_no_living_workers_place() {
+    fn a_worker_cannot_replace_a_living_worker() {
         let worker = Case {
             worker: true,
             ..RESTART
         };
         let beside = Case {
             worker: true,
-            heard: true,
+            recent_contact: true,
             ..BESIDE
         };
         let not_ready = Case {
             worker: true,
-            heard: false,
+            recent_contact: false,
             ..ELSEWHERE
         };
         let cases = [

@@ -400,13 +400,13 @@ impl Handler<Admit> for Membership {
                 let holder = Holder {
                     id,
                     contact,
-                    heard: is_alive(&status, id, node),
+                    recent_contact: is_alive(&status, id, node),
                     leads: id == status.id,
                 };
-                let asked = holder.is_to_be_asked(&asking);
+                let asked = holder.needs_probe(&asking);
                 let asked = asked.then(|| ask_who(&rpc_client, &holder.contact.address));
                 let occupant = OptionFuture::from(asked).await.flatten();
-                holder.yields(&asking, occupant.map(|who| who.id))?;
+                holder.check_takeover(&asking, occupant.map(|who| who.id))?;
             }
             let Admit { id, contact, .. } = asking;
             let registration = register(existing.as_ref(), id, &contact);

@@ -1,17 +1,17 @@
-//! Has the leader commit transactions, each at most once, even if the leader changes meanwhile.
+//! Sends transactions to the leader. Each is committed at most once, even if the leader changes meanwhile.
 //!
 //! A leader may commit a transaction and then die, or transfer its leadership, before it answers. So each transaction
 //! has an id, and the planning node asks again with the same ids until its deadline. Two rules keep a transaction from
 //! being executed twice:
 //!
-//! - A leader proposes it in the term for which it was asked, or not at all. After a leader that did not answer, only
-//!   the leader of a later term is asked. Once that leader has applied an entry of its own term, every earlier proposal
-//!   is decided.
-//! - A leader that is asked again first looks for the ids among the outcomes that it has applied (they are replicated),
-//!   and answers with those. It proposes only what was not executed, and nothing if the outcomes may have been
-//!   forgotten.
+//! - A leader proposes a transaction only in the term named in the request. If a leader does not respond, the request
+//!   is only retried with the leader of a later term. Once that leader has applied an entry of its own term, every
+//!   earlier proposal is decided.
+//! - A leader that receives a retry first looks up the ids among the applied outcomes (they are replicated), and
+//!   returns the outcomes that it finds. It proposes only the transactions that were not executed. It proposes nothing
+//!   if the outcomes may already have been discarded.
 //!
-//! When a client repeats a request, it gets new ids: it is another write.
+//! A request that a client repeats gets new ids, so it counts as a separate write.
 
 use std::cell::Cell;
 use std::mem::take;
@@ -29,14 +29,13 @@ use crate::raft::{PeerId, Rejected};
 use crate::resource::Status;
 use crate::store::{Operation, Outcome, ProposalId, Revision, Transaction};
 
-/// Ids from here on belong to transactions that a node planned for the leader. A peer counts its own proposals up from
-/// 1.
+/// The first id of the transactions that a node plans for the leader. A peer's own proposals are numbered from 1.
 const PLANNED_FROM: u64 = 1 << 63;
 /// Approximate size of the transactions in one call, in bytes. A single one may be larger (an object has 1.5 MiB at
 /// most).
 const CALL_BYTES_MAX: usize = 2 << 20;
-/// How long the next leader is waited for after one that did not answer: several elections. There is no next leader if
-/// only the connection to the current one was lost.
+/// How long to wait for a new leader after the old one did not respond. Long enough for several elections. No new
+/// leader appears if only the connection to the current one was lost.
 const NEXT_LEADER_MS_MAX: u64 = 4_000;
 
 /// The outcome of each transaction, in order.
@@ -50,7 +49,7 @@ pub(in crate::actors) struct ProposalIds {
 }
 
 impl ProposalIds {
-    /// The ids of one incarnation, which must have only one series.
+    /// Creates the id generator of an incarnation. Each incarnation must have only one.
     pub(in crate::actors) fn new(origin: PeerId) -> Self {
         let next = Rc::new(Cell::new(PLANNED_FROM));
         Self { origin, next }
@@ -106,7 +105,7 @@ impl LeaderClient {
         Ok(outcomes)
     }
 
-    /// Asks one leader after another, until one gives the outcomes.
+    /// Sends the transactions to one leader after another, until a leader returns their outcomes.
     async fn commit_by_any(
         &mut self,
         mut commit: Commit,
@@ -141,7 +140,7 @@ impl LeaderClient {
                 Attempt::Done(Ok(outcomes)) => match verdict(&outcomes) {
                     Verdict::Decided => return Ok(outcomes),
                     Verdict::Nothing if Instant::now() >= deadline => return Err(refused()),
-                    Verdict::Nothing => self.look_again(deadline).await,
+                    Verdict::Nothing => self.wait_before_retry(deadline).await,
                     Verdict::Unknown => unanswered = Some(term),
                 },
                 Attempt::Done(Err(status)) if is_outcome_unknown(&status) => {
@@ -151,12 +150,12 @@ impl LeaderClient {
                     );
                     unanswered = Some(term);
                 }
-                // What this leader refuses, the one before may have committed.
+                // The previous leader may have committed the transactions that this leader rejects.
                 Attempt::Done(Err(status)) => {
                     return Err(unanswered.map_or(status, |_| outcome_unknown()));
                 }
                 Attempt::Elsewhere if Instant::now() >= deadline => return Err(refused()),
-                Attempt::Elsewhere => self.look_again(deadline).await,
+                Attempt::Elsewhere => self.wait_before_retry(deadline).await,
             }
         }
     }
@@ -171,7 +170,7 @@ impl LeaderClient {
         }
     }
 
-    /// Asks the leader, until another one leads: from then on that one knows the outcomes.
+    /// Sends the transactions to the leader. Stops waiting if the leader changes: the new leader knows the outcomes.
     async fn forward_commit(
         &self,
         address: String,
@@ -197,7 +196,7 @@ impl LeaderClient {
 
 /// What a leader's answer means for a whole call.
 enum Verdict {
-    /// Each transaction has an outcome, or was refused for good.
+    /// Each transaction has an outcome, or was rejected permanently.
     Decided,
     /// Certainly none was executed, because the node that was asked does not lead.
     Nothing,

@@ -1,9 +1,9 @@
 //! Writes: the node that received a request plans it, and the leader commits the result.
 //!
-//! The planning node turns a request into transactions, against its own copy of the state, and sends the leader only
-//! those. The leader compares, then applies. So a request that crashes or delays the process that plans it harms one
-//! node, and neither the leader nor the next leader. A copy that lags behind does no harm either: the leader's
-//! comparison fails, and the write is planned again on newer state.
+//! The planning node turns a request into transactions, using its own copy of the state, and sends only the
+//! transactions to the leader. The leader checks their preconditions and applies them. So a request that crashes or
+//! stalls the planner harms one node, and not one leader after another. A stale copy of the state is harmless too: the
+//! preconditions fail, and the write is planned again on a newer state.
 
 use std::collections::BTreeSet;
 use std::mem::take;
@@ -21,13 +21,14 @@ use crate::resource::plan::{COLLECTION_WORK_BYTES, charged_namespace, plan_again
 use crate::resource::{Plan, PlannedReply, Reply, Request, Stamp, Status, Verb};
 use crate::store::{Outcome, Revision, View};
 
-/// How often writes are planned again without any of them succeeding. Each loss means that another write succeeded.
+/// The maximum number of planning rounds in a row in which no write succeeds. Each conflict means that a competing
+/// write succeeded.
 const PLANS_MAX: usize = 64;
 
 /// Which node may commit a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum By {
-    /// The node that leads, whichever it is.
+    /// The current leader, on any node.
     AnyLeader,
     /// This node, while it leads in this term.
     This(Term),
@@ -41,10 +42,10 @@ type Replies = [Option<Result<Reply, Status>>];
 struct Planned {
     /// Requests that need a write.
     writes: Vec<(usize, Plan)>,
-    /// Requests that the state answers without a write.
+    /// Requests that can be answered from the state, without a write.
     answers: Vec<(usize, Result<PlannedReply, Status>)>,
-    /// The namespaces whose quotas planned writes change. Another write that changes them is
-    /// planned on the state after this one.
+    /// The namespaces whose quota usage the planned writes change. Any further write that changes the same usage is
+    /// planned in the next round.
     charged: BTreeSet<String>,
 }
 
@@ -68,7 +69,7 @@ impl Planned {
 }
 
 impl LeaderClient {
-    /// Plans the requests here, and has the leader commit them. The replies are in the order of the requests.
+    /// Plans the requests here, and commits them through the leader. The replies are in the order of the requests.
     pub(in crate::actors) async fn submit(
         mut self,
         requests: Vec<Request>,
@@ -103,7 +104,7 @@ impl LeaderClient {
         replies.collect()
     }
 
-    /// Plans and commits until each request has its reply. An error applies to those that have none.
+    /// Plans and commits until each request has a reply. An error applies to the requests that have no reply yet.
     async fn write_until(
         &mut self,
         requests: &Arc<[Request]>,
@@ -112,8 +113,8 @@ impl LeaderClient {
         replies: &mut Replies,
     ) -> Result<(), Status> {
         let (mut reached, mut began) = (0, None);
-        // An object that a selector does not find is not compared, so a copy that lags behind would leave out
-        // acknowledged ones.
+        // No precondition covers an object that the selector did not find. So a stale copy of the state could miss
+        // objects whose creation was already acknowledged.
         let is_collection = |r: &Request| matches!(r.verb, Verb::DeleteCollection { .. });
         if by == By::AnyLeader && requests.iter().any(is_collection) {
             reached = self.newest(by, deadline).await?.revision();
@@ -150,7 +151,7 @@ impl LeaderClient {
             }
             let written = done.flatten().map(|reply| reply.revision).max();
             if written > Some(reached) {
-                // Others waited for these writes.
+                // Other requests had to wait for these writes.
                 (plans, reached) = (0, written.unwrap_or(reached));
             }
             if Instant::now() >= deadline {
@@ -158,8 +159,8 @@ impl LeaderClient {
             }
             reached = reached.max(lost.revision);
             if lost.to_a_deletion && by == By::AnyLeader {
-                // A deleted key does not tell when it was deleted. Without this read, the node would plan again after
-                // every commit until it has reached the deletion.
+                // A conflict on a deleted key does not report the revision of the deletion. Without this read, the node
+                // would plan again after every commit until it has applied the deletion.
                 reached = reached.max(self.newest(by, deadline).await?.revision());
             }
         }
@@ -195,13 +196,13 @@ impl LeaderClient {
                 Ok(view) => return Ok(view),
                 Err(_) if by != By::AnyLeader => return Err(not_leader()),
                 Err(status) if Instant::now() >= deadline => return Err(status),
-                Err(_) => self.look_again(deadline).await,
+                Err(_) => self.wait_before_retry(deadline).await,
             }
         }
     }
 
-    /// Plans the requests that have no reply yet. Long requests of clients are planned on worker threads, where they
-    /// wait for each other. Those of the leader's own actors do not wait there, because the cluster depends on them.
+    /// Plans the requests that have no reply yet. Large client requests are queued for the worker threads. Requests of
+    /// the leader's own actors skip that queue, because the cluster depends on them.
     async fn plan(
         &self,
         (by, deadline): (By, Instant),
@@ -266,7 +267,7 @@ impl LeaderClient {
         Ok(planned)
     }
 
-    /// Has the leader commit the plans, and fills in the replies.
+    /// Commits the plans through the leader, and fills in the replies.
     async fn commit_plans(
         &mut self,
         plans: Vec<(usize, Plan)>,
@@ -313,8 +314,8 @@ impl LeaderClient {
     }
 }
 
-/// Groups requests, so that planning a group reads about [`LONG_BYTES_MIN`]. Each request comes with the bytes that
-/// planning it reads.
+/// Groups requests so that planning one group reads about [`LONG_BYTES_MIN`] bytes. Each request comes with the
+/// number of bytes that planning it reads.
 fn in_groups(requests: impl Iterator<Item = (usize, usize)>) -> Vec<(Vec<usize>, usize)> {
     let mut groups: Vec<(Vec<usize>, usize)> = Vec::new();
     for (at, bytes) in requests {
@@ -355,8 +356,8 @@ fn answer(
     }
 }
 
-/// The outcome of a plan, from the outcomes of its transactions: the last one's if all were committed, else the worst.
-/// If one may or may not have been executed, that is the outcome of the plan.
+/// Combines the outcomes of a plan's transactions: the last outcome if all were committed, otherwise the worst one.
+/// If the outcome of any transaction is unknown, so is the outcome of the plan.
 fn all_of(
     outcomes: impl Iterator<Item = Result<Outcome, ProposeError>>,
 ) -> Result<Outcome, ProposeError> {
@@ -393,7 +394,7 @@ mod tests {
     }
 
     #[test]
-    fn a_plan_is_as_well_off_as_the_worst_of_its_transactions() {
+    fn a_plan_has_the_worst_outcome_of_its_transactions() {
         let committed = |revision| Ok(Outcome::Committed { revision });
         let conflict = || {
             Ok(Outcome::Conflict {

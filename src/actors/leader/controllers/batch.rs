@@ -1,4 +1,4 @@
-//! What the controllers submit together, and what the replies mean.
+//! Collects the controllers' writes into batches, and interprets the replies.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ pub(super) struct KeyWrites {
     pub(super) cut: bool,
 }
 
-/// What one turn submits. Invariant: the counts in `keys` add up to the number of `requests`.
+/// The writes of one turn. Invariant: the counts in `keys` add up to the number of `requests`.
 #[derive(Default)]
 pub(super) struct Batch {
     pub(super) keys: Vec<KeyWrites>,
@@ -28,7 +28,7 @@ pub(super) struct Batch {
 }
 
 impl Batch {
-    /// Adds an outcome, cut to what one submit can carry.
+    /// Adds the writes of an outcome, truncated to the size limit of one submit.
     pub(super) fn add(&mut self, work: Work, outcome: Outcome) -> KeyWrites {
         let mut writes = KeyWrites {
             work,
@@ -47,7 +47,7 @@ impl Batch {
         writes
     }
 
-    /// Splits off what fits into one submit. Some requests of the last key may remain.
+    /// Splits off the requests that fit into one submit. Some requests of the last key may remain.
     pub(super) fn split_first(&mut self) -> Self {
         let mut first = std::mem::take(self);
         if first.requests.len() > SUBMIT_REQUESTS_MAX {
@@ -61,8 +61,8 @@ impl Batch {
     }
 }
 
-/// The Events of writes that were answered, and what to note on the object whose write was refused. Hundreds of writes may be
-/// refused for the same reason, so only the first refusal is reported.
+/// Returns the Events for writes that have a reply, and the note to record on an object whose write was rejected.
+/// Hundreds of writes may be rejected for the same reason, so only the first rejection is reported.
 pub(super) fn events_of_replies(
     events: Vec<(usize, Request)>,
     replies: &[Result<Reply, Status>],
@@ -84,7 +84,7 @@ pub(super) fn events_of_replies(
     (told, noted)
 }
 
-/// Whether a write was refused for what it contains, and not because it came too late or too early.
+/// Whether a write was rejected because of its content, rather than its timing.
 fn is_refusal(status: &Status) -> bool {
     (400..500).contains(&status.code) && !matches!(status.code, 404 | 409 | 429)
 }
@@ -110,7 +110,7 @@ fn failed_event(mut event: Request, status: &Status) -> Option<Request> {
     Some(event)
 }
 
-/// After how long a write that came too early may be tried again.
+/// The delay before retrying a write that was rejected as too early.
 pub(super) fn retry_after(status: &Status) -> Option<Duration> {
     let details: serde_json::Value = serde_json::from_str(&status.details).ok()?;
     let seconds = details["retryAfterSeconds"].as_u64()?;

@@ -2,9 +2,9 @@
 //! a node with a taint that its pods do not tolerate, would create and lose hundreds of pods every few milliseconds,
 //! without end.
 //!
-//! Only the creation of pods waits; everything else that the controller asks for is written. A pod that lived for some
-//! seconds may be replaced at once, because machines die, and then thousands of pods are. Nothing here knows why a pod
-//! was deleted.
+//! Only the creation of pods is delayed; all other writes of the controller go through. A pod that lived for a few
+//! seconds may be replaced at once, because thousands of pods must be replaced when machines fail. This module does not
+//! know why a pod was deleted.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -17,14 +17,14 @@ use crate::resource::cache::pods::{is_active, phase};
 use crate::resource::cache::{Cached, Change};
 use crate::resource::{Cache, ObjectKey, Verb};
 
-/// A pod that is gone sooner than this after its creation was created in vain. An owner whose pods last longer may
-/// replace them at once, every time.
+/// A pod that is deleted within this time after its creation counts as lost. An owner whose pods live longer may
+/// always replace them at once.
 const LASTING: Duration = Duration::from_secs(5);
 /// The first wait; each further one is twice as long.
 const WAIT_FIRST: Duration = Duration::from_millis(10);
-/// The longest wait, so that a person who has repaired the cause does not wait longer.
+/// The longest wait. It limits the delay after an operator has fixed the cause.
 const WAIT_MAX: Duration = Duration::from_secs(60);
-/// Doublings counted; 2^13 first waits are past `WAIT_MAX`.
+/// The maximum number of doublings. 2^13 times `WAIT_FIRST` already exceeds `WAIT_MAX`.
 const FAILURES_COUNTED_MAX: u32 = 13;
 /// An owner that has created no pods for this long is forgotten.
 const FORGET_AFTER: Duration = Duration::from_secs(180);
@@ -33,26 +33,26 @@ const FORGET_AFTER: Duration = Duration::from_secs(180);
 #[derive(Default)]
 pub(super) struct PodChurn {
     /// By the owner's UID.
-    makers: BTreeMap<String, Maker>,
-    /// Pods that are deleted because their ReplicaSet wants fewer; they were not created in vain.
+    owners: BTreeMap<String, OwnerBackoff>,
+    /// Pods that are deleted because their ReplicaSet scales down. They do not count as lost.
     unwanted: BTreeSet<ObjectKey>,
     next_forgetting: Duration,
 }
 
 #[derive(Default)]
-struct Maker {
+struct OwnerBackoff {
     /// How many pods the owner created last, and when.
     made: usize,
     made_at: Duration,
     /// How many of these were deleted too soon.
     lost: usize,
-    /// How often in a row the owner created pods in vain.
+    /// The number of consecutive times that the owner lost most of its new pods.
     failures: u32,
     /// The owner creates no pods before this time.
     until: Duration,
 }
 
-impl Maker {
+impl OwnerBackoff {
     /// Whether the owner had to wait, and has created no pods since.
     fn has_waited(&self) -> bool {
         self.until > self.made_at
@@ -70,7 +70,7 @@ impl PodChurn {
             let Some(owner) = change.owners.iter().find(|owner| owner.controller) else {
                 continue;
             };
-            let Some(maker) = self.makers.get_mut(&owner.uid) else {
+            let Some(backoff) = self.owners.get_mut(&owner.uid) else {
                 continue;
             };
             let active =
@@ -83,13 +83,13 @@ impl PodChurn {
             let after = new.get::<Pod>(&change.key);
             let has_worked = after.is_some_and(|pod| phase(pod) == "Succeeded");
             let is_lost = !active(new) && !has_worked;
-            if was_active && is_young && is_lost && !maker.has_waited() {
-                maker.lost += 1;
+            if was_active && is_young && is_lost && !backoff.has_waited() {
+                backoff.lost += 1;
             }
         }
     }
 
-    /// Removes the creation of pods from an outcome if most of those created last were deleted at once.
+    /// Removes pod creations from an outcome if most of the owner's previous new pods were deleted at once.
     pub(super) fn hold_back(&mut self, outcome: &mut Outcome, now: Duration) {
         self.unwanted
             .extend(outcome.writes.iter().filter_map(scaled_down));
@@ -97,8 +97,8 @@ impl PodChurn {
         let Some(owner) = owners.next() else { return };
         let count = 1 + owners.count();
         self.forget(now);
-        let maker = self.makers.entry(owner.to_owned()).or_default();
-        if let Some(wait) = maker.wait(count, now) {
+        let backoff = self.owners.entry(owner.to_owned()).or_default();
+        if let Some(wait) = backoff.wait(count, now) {
             let others = |write: &Write| owner_of_new_pod(write).is_none();
             outcome.writes.retain(others);
             outcome.requeue_within(wait);
@@ -108,15 +108,16 @@ impl PodChurn {
     fn forget(&mut self, now: Duration) {
         if now >= self.next_forgetting {
             self.next_forgetting = now + FORGET_AFTER;
-            let is_known = |maker: &Maker| maker.made_at.max(maker.until) + FORGET_AFTER > now;
-            self.makers.retain(|_, maker| is_known(maker));
-            // These were not deleted after all.
+            let is_known =
+                |backoff: &OwnerBackoff| backoff.made_at.max(backoff.until) + FORGET_AFTER > now;
+            self.owners.retain(|_, backoff| is_known(backoff));
+            // The deletion of these pods did not happen.
             self.unwanted.clear();
         }
     }
 }
 
-impl Maker {
+impl OwnerBackoff {
     /// Records that the owner creates `count` pods now, or returns how long it has to wait.
     fn wait(&mut self, count: usize, now: Duration) -> Option<Duration> {
         let in_vain = self.lost > 0 && 2 * self.lost >= self.made;
@@ -136,7 +137,7 @@ impl Maker {
     }
 }
 
-/// The pod that this write deletes because its ReplicaSet wants fewer.
+/// Returns the pod that this write deletes because its ReplicaSet scales down.
 fn scaled_down(write: &Write) -> Option<ObjectKey> {
     let request = &write.request;
     let deletes = matches!(request.verb, Verb::Delete(_)) && request.resource.plural == "pods";
@@ -173,15 +174,15 @@ mod tests {
         Duration::from_millis(n)
     }
 
-    /// Creates and loses this many pods, as soon as allowed, until a time; returns how often.
-    fn rounds(maker: &mut Maker, made: usize, lost: usize, until: Duration) -> usize {
-        let (mut now, mut rounds) = (maker.made_at.max(maker.until), 0);
+    /// Repeatedly creates `made` pods and loses `lost` of them, as fast as allowed. Returns the rounds before `until`.
+    fn rounds(backoff: &mut OwnerBackoff, made: usize, lost: usize, until: Duration) -> usize {
+        let (mut now, mut rounds) = (backoff.made_at.max(backoff.until), 0);
         while now < until {
-            if let Some(wait) = maker.wait(made, now) {
+            if let Some(wait) = backoff.wait(made, now) {
                 now += wait;
             } else {
                 rounds += 1;
-                maker.lost += lost;
+                backoff.lost += lost;
                 now += ms(5);
             }
         }
@@ -189,31 +190,31 @@ mod tests {
     }
 
     #[test]
-    fn an_owner_that_makes_pods_in_vain_waits_ever_longer() {
-        let mut maker = Maker::default();
+    fn an_owner_that_keeps_losing_pods_backs_off() {
+        let mut backoff = OwnerBackoff::default();
         let minute = ms(60_000);
-        let in_vain = rounds(&mut maker, 100, 100, minute);
+        let in_vain = rounds(&mut backoff, 100, 100, minute);
         assert!((12..=14).contains(&in_vain), "{in_vain}");
-        assert!(rounds(&mut maker, 100, 60, 10 * minute) <= 10);
+        assert!(rounds(&mut backoff, 100, 60, 10 * minute) <= 10);
     }
 
     #[test]
     fn an_owner_that_loses_few_pods_does_not_wait() {
-        let mut maker = Maker::default();
-        assert_eq!(rounds(&mut maker, 500, 110, ms(1_000)), 200);
+        let mut backoff = OwnerBackoff::default();
+        assert_eq!(rounds(&mut backoff, 500, 110, ms(1_000)), 200);
     }
 
     #[test]
-    fn pods_that_last_end_the_waits() {
-        let mut maker = Maker::default();
-        rounds(&mut maker, 1, 1, ms(60_000));
-        let now = maker.until.max(maker.made_at) + ms(100_000);
-        assert_eq!(maker.wait(1, now), None);
-        maker.lost = 0;
-        assert_eq!(maker.wait(1, now + LASTING), None);
-        maker.lost = 1;
+    fn surviving_pods_reset_the_backoff() {
+        let mut backoff = OwnerBackoff::default();
+        rounds(&mut backoff, 1, 1, ms(60_000));
+        let now = backoff.until.max(backoff.made_at) + ms(100_000);
+        assert_eq!(backoff.wait(1, now), None);
+        backoff.lost = 0;
+        assert_eq!(backoff.wait(1, now + LASTING), None);
+        backoff.lost = 1;
         let soon = now + LASTING + ms(5);
-        assert_eq!(maker.wait(1, soon), Some(WAIT_FIRST));
+        assert_eq!(backoff.wait(1, soon), Some(WAIT_FIRST));
     }
 
     /// A Job with short tasks would otherwise pause for longer after each of them.
@@ -242,9 +243,9 @@ mod tests {
                 labels_before: None,
             };
             let mut churn = PodChurn::default();
-            churn.makers.insert("u".into(), Maker::default());
+            churn.owners.insert("u".into(), OwnerBackoff::default());
             churn.take(std::slice::from_ref(&change), &old, &world.cache, world.now);
-            assert_eq!(churn.makers["u"].lost, lost, "{phase}");
+            assert_eq!(churn.owners["u"].lost, lost, "{phase}");
         }
     }
 
@@ -274,7 +275,7 @@ mod tests {
         };
         for is_scaled_down in [true, false] {
             let mut churn = PodChurn::default();
-            churn.makers.insert("u".into(), Maker::default());
+            churn.owners.insert("u".into(), OwnerBackoff::default());
             if is_scaled_down {
                 let meta = old.get::<Pod>(&key).unwrap().metadata.clone();
                 let request = replica_set::WRITER.delete::<Pod>(&key, &meta);
@@ -287,7 +288,7 @@ mod tests {
             }
             let changes = std::slice::from_ref(&change);
             churn.take(changes, &old, &world.cache, world.now);
-            assert_eq!(churn.makers["u"].lost, usize::from(!is_scaled_down));
+            assert_eq!(churn.owners["u"].lost, usize::from(!is_scaled_down));
         }
     }
 }

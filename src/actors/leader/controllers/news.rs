@@ -1,12 +1,13 @@
-//! The changes about which the controllers have not been asked yet: each controller says which of its keys a change
-//! concerns.
+//! Maps committed changes to the keys that must be reconciled. Each controller returns the keys that a change affects.
 //!
-//! The controllers are asked about one change after another, with a pause after some milliseconds, so that Raft has its
-//! turn. In a large cluster that happens on another thread ([`Questions`]), because one pod may have to be compared with
-//! the selectors of ten thousand Services. Two searches are made in parts, so that other changes do not wait for them. One
-//! finds the objects of a deleted owner, of which there may be a hundred thousand. The other, which comes last, finds the
-//! ReplicaSets that may adopt a pod without an owner. In a namespace with ten thousand ReplicaSets this takes as long as all
-//! other work together.
+//! Changes are processed one after another, with a pause every few milliseconds so that Raft can run. In a large
+//! cluster this happens on another thread ([`Questions`]), because one pod may have to be compared with the selectors
+//! of ten thousand Services.
+//!
+//! Two searches run in small steps, so that they do not delay other changes. The first finds the dependents of a
+//! deleted owner, of which there may be a hundred thousand. The second has the lowest priority, and finds the
+//! ReplicaSets that may adopt a pod without an owner. In a namespace with ten thousand ReplicaSets it takes as long as
+//! all other work together.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -24,17 +25,17 @@ use crate::resource::{Cache, ObjectKey};
 /// The queue of each controller, in the order of the controllers.
 type Queues = [WorkQueue<ObjectKey>];
 
-/// What the controllers must still be asked about.
+/// The changes and searches that have not been mapped to keys yet.
 #[derive(Default)]
 pub(super) struct News {
     changes: VecDeque<Arc<Vec<Change>>>,
-    /// How many changes of the first batch they were asked about.
+    /// The number of changes in the first batch that are already processed.
     asked: usize,
-    /// Whether they are being asked on another thread.
+    /// Whether another thread is processing changes right now.
     is_asking: bool,
     /// Owners whose dependents are to be reconciled, each with the number of the controller that finds them.
     owners: WorkQueue<(usize, String)>,
-    /// The owner whose dependents are being queued, and the last of those that were.
+    /// The owner whose dependents are being queued, and the last dependent that was queued.
     following: Option<((usize, String), Option<ObjectKey>)>,
     /// Objects without an owner, each with the number of the controller that may adopt it.
     free: WorkQueue<(usize, ObjectKey)>,
@@ -42,16 +43,16 @@ pub(super) struct News {
     search: Option<((usize, ObjectKey), Option<ObjectKey>)>,
 }
 
-/// The next changes, to ask the controllers about them on another thread.
+/// A batch of changes to map to keys on another thread.
 pub(super) struct Questions {
     controllers: Arc<Vec<Box<dyn Controller>>>,
     cache: Cache,
     changes: Arc<Vec<Change>>,
-    /// How many of them they were asked about.
+    /// The number of changes in the batch that are already processed.
     asked: usize,
 }
 
-/// What the controllers say about some changes.
+/// The keys that the controllers returned for several changes.
 #[derive(Default)]
 pub(super) struct Answers {
     /// The number of changes.
@@ -59,7 +60,7 @@ pub(super) struct Answers {
     answers: Vec<Answer>,
 }
 
-/// What one controller says about a change.
+/// The keys that one controller returned for one change.
 struct Answer {
     controller: usize,
     keys: Vec<ObjectKey>,
@@ -68,7 +69,7 @@ struct Answer {
     free: Option<ObjectKey>,
 }
 
-/// The controllers were asked on another thread.
+/// Another thread has finished mapping changes to keys.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(super) struct Asked {
@@ -76,11 +77,11 @@ pub(super) struct Asked {
     pub(super) answers: Answers,
 }
 
-/// Asks all controllers about a change.
+/// Asks all controllers which keys a change affects.
 fn ask(controllers: &[Box<dyn Controller>], cache: &Cache, change: &Change) -> Vec<Answer> {
     let ask = |at: usize| {
         let controller = &controllers[at];
-        // An object that makes a controller panic must not end one leader after another. The panic is in the log.
+        // An object that makes a controller panic must not crash one leader after another. The panic is logged.
         let asked = contain(|| Answer {
             controller: at,
             keys: controller.keys_for(change, cache),
@@ -95,7 +96,7 @@ fn ask(controllers: &[Box<dyn Controller>], cache: &Cache, change: &Change) -> V
 }
 
 impl Questions {
-    /// Asks about at least one change, and about others for [`ASKING_MAX`].
+    /// Processes at least one change, and continues until [`ASKING_MAX`] has passed.
     pub(super) fn ask(self) -> Answers {
         let (began, mut answers) = (Instant::now(), Answers::default());
         for change in self.changes.iter().skip(self.asked) {
@@ -116,7 +117,7 @@ fn is_permission(change: &Change) -> bool {
 }
 
 impl News {
-    /// Adds changes that were just committed. Keys that were refused may try again if these may allow them.
+    /// Adds newly committed changes. Retries keys whose writes were rejected, if these changes may allow the writes.
     pub(super) fn add(&mut self, changes: Arc<Vec<Change>>, queues: &mut Queues) {
         let permissions = changes.iter().filter(|change| is_permission(change));
         let namespaces: BTreeSet<&str> = permissions.map(|c| &*c.key.namespace).collect();
@@ -127,13 +128,13 @@ impl News {
         self.changes.push_back(changes);
     }
 
-    /// Whether nothing is left to ask about now.
+    /// Whether there is nothing to process right now.
     pub(super) fn is_empty(&self) -> bool {
         let is_asked = self.changes.is_empty() || self.is_asking;
         is_asked && self.owners.is_empty() && self.free.is_empty()
     }
 
-    /// The next change, which has the number `asked`, and those committed with it.
+    /// Returns the batch that contains the next change. That change is at index `asked`.
     fn next(&mut self) -> Option<Arc<Vec<Change>>> {
         while !self.is_asking {
             let changes = self.changes.front()?;
@@ -162,7 +163,7 @@ impl News {
         true
     }
 
-    /// What to ask on another thread. [`Self::answered`] must follow.
+    /// Returns the next batch for another thread. The caller must pass the result to [`Self::answered`].
     pub(super) fn questions(
         &mut self,
         controllers: &Arc<Vec<Box<dyn Controller>>>,
@@ -181,7 +182,7 @@ impl News {
     /// Queues the keys that the other thread has found.
     pub(super) fn answered(&mut self, answers: Answers, queues: &mut Queues) {
         self.is_asking = false;
-        // Without an answer, something is broken. The same question must not break it again.
+        // No answers means that the thread failed. Skip the change, so that it does not cause the same failure again.
         self.asked += answers.asked.max(1);
         self.queue(answers.answers, queues);
     }
@@ -234,7 +235,7 @@ impl News {
         cache: &Cache,
         queues: &mut Queues,
     ) -> bool {
-        // Nothing in this queue is delayed, so any time is late enough.
+        // This queue has no delayed items, so the time argument does not matter.
         let next = || Some((self.free.take(Duration::ZERO)?, None));
         let Some((object, last)) = self.search.take().or_else(next) else {
             return false;

@@ -1,36 +1,35 @@
-//! Lets a key rest after much work, so that other work comes first: users' requests are served by the same thread.
+//! Pauses a key after expensive work, so that other work can run: the same thread serves users' requests.
 //!
-//! The rest depends on the time that the work took, so controllers slow down on a busy node and not on an idle one. No
-//! change is lost meanwhile: a key that rests counts as busy, and is handed out again if it changed.
+//! The pause is proportional to the time that the work took, so controllers slow down on a busy node but not on an idle
+//! one. No change is lost meanwhile: a paused key counts as busy, and is reconciled again if it changed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::resource::ObjectKey;
 
-/// The divisor of the time that reconciling one key may take, which is a tenth. A ReplicaSet of ten thousand pods takes
-/// some milliseconds to reconcile, at each change of one of its pods.
+/// Reconciling one key may use at most 1/10 of the time. A ReplicaSet with ten thousand pods takes a few milliseconds
+/// to reconcile, at every change of one of its pods.
 const RECONCILED_SHARE: u32 = 10;
-/// This many writes of one key at once are a burst.
+/// The number of writes in one reconciliation that counts as a burst.
 const BURST_WRITES: usize = 200;
-/// After a burst, all keys with bursts rest. They rest this many times as long as it took until the cache showed the
-/// writes. What follows from them (events, placement, messages to nodes) is several times as much work, and is done
-/// meanwhile.
+/// After a burst, all keys with bursts are paused. The pause is this factor times the time until the cache contained
+/// the writes. The follow-up work (Events, scheduling, messages to nodes) is several times larger, and runs meanwhile.
 const BURST_SHARE: u32 = 12;
-/// How often a key may write before it is slowed down. Long tasks end before that, because a burst counts once: even
-/// the deletion of a namespace of half a million objects, or of a ReplicaSet of a quarter of a million pods.
+/// The number of write rounds after which a key is throttled. A burst counts as one round, so even long tasks finish
+/// earlier: deleting a namespace with half a million objects, or a ReplicaSet with a quarter of a million pods.
 const ROUNDS_MAX: u32 = 500;
-/// After that, the key may write once in this interval. Without this limit, two controllers that undo each other's
-/// work, or a controller and a client, would write as fast as the cluster can, for ever.
+/// A throttled key may write once per interval. Without this limit, two controllers that undo each other's work, or a
+/// controller and a client, would write at full speed forever.
 const ROUND_INTERVAL: Duration = Duration::from_millis(200);
-/// When the rounds of this many keys are counted, those that no longer matter are removed.
+/// The minimum number of tracked keys before expired entries are removed.
 const COUNTED_MIN: usize = 4_096;
-/// A shorter rest is not worth a timer.
+/// A shorter pause is not worth a timer.
 const REST_MIN: Duration = Duration::from_millis(2);
-/// The longest rest after one reconciliation.
+/// The longest pause after one reconciliation.
 const REST_MAX: Duration = Duration::from_secs(5);
 
-/// One reconciliation of one key. Times are the node's monotonic clock's.
+/// One reconciliation of one key. Times are from the node's monotonic clock.
 pub(super) struct Work {
     pub(super) controller: usize,
     pub(super) key: ObjectKey,
@@ -41,11 +40,11 @@ pub(super) struct Work {
     pub(super) writes: usize,
 }
 
-/// The keys that rest, by the time at which each continues.
+/// The paused keys, ordered by the end of their pause.
 #[derive(Default)]
 pub(super) struct Pace {
     resting: BTreeSet<(Duration, usize, ObjectKey)>,
-    /// The next burst of any key begins no earlier.
+    /// The earliest time for the next burst of any key.
     next_burst: Duration,
     rounds: Rounds,
 }
@@ -53,19 +52,19 @@ pub(super) struct Pace {
 /// Counts how often each key writes.
 #[derive(Default)]
 struct Rounds {
-    /// When a key would be done with its rounds so far if it wrote once in each [`ROUND_INTERVAL`]. A time in the past
-    /// has no effect.
+    /// For each key, the time at which its rounds so far would end at a rate of one per [`ROUND_INTERVAL`]. A time in
+    /// the past has no effect.
     done_at: BTreeMap<(usize, ObjectKey), Duration>,
-    /// When there are this many entries, those in the past are removed.
-    room: usize,
+    /// The number of entries at which the expired ones are removed.
+    prune_at: usize,
 }
 
 impl Rounds {
     /// Counts one more round of a key, and returns when the next one may come.
     fn count(&mut self, work: &Work, now: Duration) -> Duration {
-        if self.done_at.len() >= self.room {
+        if self.done_at.len() >= self.prune_at {
             self.done_at.retain(|_, done_at| *done_at > now);
-            self.room = COUNTED_MIN.max(2 * self.done_at.len());
+            self.prune_at = COUNTED_MIN.max(2 * self.done_at.len());
         }
         let who = (work.controller, work.key.clone());
         let done_at = self.done_at.entry(who).or_default();
@@ -75,7 +74,7 @@ impl Rounds {
 }
 
 impl Pace {
-    /// Lets a key rest if it caused much work; otherwise returns it.
+    /// Pauses a key if its work was expensive. Otherwise returns the work to the caller.
     pub(super) fn rest(&mut self, work: Work, now: Duration) -> Option<Work> {
         let mut until = now + (work.reconciled * RECONCILED_SHARE).min(REST_MAX);
         if work.writes >= BURST_WRITES {
@@ -93,14 +92,14 @@ impl Pace {
         None
     }
 
-    /// A key that has rested.
+    /// Removes and returns a key whose pause has ended.
     pub(super) fn take(&mut self, now: Duration) -> Option<(usize, ObjectKey)> {
         self.resting.first().filter(|(until, ..)| *until <= now)?;
         let (_, controller, key) = self.resting.pop_first()?;
         Some((controller, key))
     }
 
-    /// When the next key will have rested.
+    /// The time at which the next pause ends.
     pub(super) fn next_due(&self) -> Option<Duration> {
         self.resting.first().map(|(until, ..)| *until)
     }
@@ -125,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn little_work_needs_no_rest() {
+    fn cheap_work_needs_no_pause() {
         let mut pace = Pace::default();
         let (short, few) = (Duration::from_micros(100), 3);
         assert!(pace.rest(work("a", ms(0), short, few), ms(500)).is_some());
@@ -133,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_that_takes_long_to_look_through_waits_for_ten_times_as_long() {
+    fn a_slow_key_is_paused_for_ten_times_its_reconcile_time() {
         let mut pace = Pace::default();
         assert!(pace.rest(work("a", ms(0), ms(8), 0), ms(8)).is_none());
         assert_eq!(pace.next_due(), Some(ms(88)));
@@ -142,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_that_never_ceases_to_write_is_slowed_down_alone() {
+    fn only_the_key_that_keeps_writing_is_throttled() {
         let mut pace = Pace::default();
         let (mut now, mut rounds) = (ms(1_000), 0);
         while now < ms(61_000) {

@@ -1,7 +1,7 @@
-//! Reconciles keys beside Raft's thread.
+//! Reconciles keys outside of Raft's thread.
 //!
-//! One ReplicaSet may be compared with a hundred thousand pods, which takes seconds. On Raft's thread that would depose
-//! the leader, and the next one would begin with the same key.
+//! One ReplicaSet may be compared with a hundred thousand pods, which takes seconds. On Raft's thread that would cost
+//! the leader its leadership, and the next leader would start with the same key.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -16,17 +16,16 @@ use crate::control::{Controller, Outcome};
 use crate::env::workers::contain;
 use crate::resource::{Cache, ObjectKey};
 
-/// No further key is begun after this time, so that the writes for those before do not wait.
+/// The time after which a round starts no further key, so that the writes for the earlier keys are not delayed.
 const ROUND_MAX: Duration = Duration::from_millis(5);
-/// The time to reconcile a key grows with the number of cached objects: at most by the time that it takes to parse a
-/// text of this length, in bytes, for each object.
+/// Estimates the cost of reconciling a key: for each cached object, at most the time to parse this many bytes.
 pub(super) const BYTES_PER_OBJECT: usize = 16;
 
 /// The keys of one round.
 pub(super) struct Round {
     pub(super) controllers: Arc<Vec<Box<dyn Controller>>>,
     pub(super) cache: Cache,
-    /// Each with the number of its controller.
+    /// The keys, each with the index of its controller.
     pub(super) keys: VecDeque<(usize, ObjectKey)>,
     pub(super) wall: jiff::Timestamp,
     pub(super) seed: u64,
@@ -47,17 +46,17 @@ pub(super) struct Reconciled {
 pub(super) struct RoundEnded {
     pub(super) leadership: u64,
     pub(super) done: Vec<Reconciled>,
-    /// Keys for which there was no time.
+    /// Keys that did not fit into the time budget.
     pub(super) left: VecDeque<(usize, ObjectKey)>,
 }
 
-/// How much work it may be to look through a cache, for [`Workers::run`](crate::env::workers::Workers::run).
+/// Estimates the cost of scanning a cache, for [`Workers::run`](crate::env::workers::Workers::run).
 pub(super) fn work_bytes(cache: &Cache) -> usize {
     cache.len() * BYTES_PER_OBJECT
 }
 
 impl Round {
-    /// Reconciles the keys, at least one. Returns those for which there was no time, too.
+    /// Reconciles at least one key. Returns the results, and the keys that did not fit into the time budget.
     pub(super) fn run(mut self) -> (Vec<Reconciled>, VecDeque<(usize, ObjectKey)>) {
         let mut entropy = StdRng::seed_from_u64(self.seed);
         let began = Instant::now();
@@ -65,7 +64,7 @@ impl Round {
         while let Some((controller, key)) = self.keys.pop_front() {
             let since = Instant::now();
             let reconciler = &self.controllers[controller];
-            // An object that makes its controller panic must not end one leader after another.
+            // An object that makes its controller panic must not crash one leader after another.
             let outcome =
                 contain(|| reconciler.reconcile(&self.cache, &key, self.wall, &mut entropy))
                     .map_err(|error| error.to_string())

@@ -1,7 +1,8 @@
-//! Submits what the controllers want to write, and asks admission webhooks about what users have asked for.
+//! Submits the controllers' writes. Writes that are made on behalf of a user go through the admission webhooks.
 //!
-//! A pod that a ReplicaSet makes is admitted as if its user had made it. Only its own ReplicaSet waits for that: all other
-//! keys are written meanwhile. Statuses and Events are not admitted, because no user has asked for them.
+//! A pod that a ReplicaSet creates is admitted as if the user had created it. Only that ReplicaSet waits for the
+//! webhooks; all other keys are written meanwhile. Status updates and Events skip admission, because no user requested
+//! them.
 
 use actix::prelude::*;
 use futures::stream::{self, StreamExt};
@@ -18,13 +19,13 @@ use crate::resource::plan::concern;
 use crate::resource::{Reply, Request, Status};
 use crate::store::View;
 
-/// Most keys that wait for webhooks at once. Others are tried again after [`PAUSE`].
-const HEARD_MAX: usize = 256;
+/// The maximum number of keys that wait for webhooks at once. Further keys are retried after [`PAUSE`].
+const ADMITTING_KEYS_MAX: usize = 256;
 const PAUSE: Duration = Duration::from_secs(1);
-/// Writes of one key about which webhooks are asked at once.
+/// The maximum number of writes of one key that go through webhooks concurrently.
 const WRITES_MAX: usize = 8;
 
-/// What is needed to ask webhooks.
+/// What is needed to call webhooks.
 #[derive(Clone)]
 pub(super) struct Admitting {
     admission: Admission,
@@ -50,7 +51,7 @@ struct Admitted {
 }
 
 impl Admitting {
-    /// The state, if webhooks concern one of these writes.
+    /// Returns the state if a webhook applies to any of these writes.
     fn concerned(&self, requests: &[Request]) -> Option<View> {
         let known = self.known.borrow();
         let view = &known.as_ref()?.view;
@@ -58,7 +59,7 @@ impl Admitting {
         found.then(|| view.clone())
     }
 
-    /// Writes all requests. Those that concern no webhook do not wait for the others.
+    /// Writes all requests. A request to which no webhook applies does not wait for the others.
     async fn write(
         self,
         view: View,
@@ -66,7 +67,8 @@ impl Admitting {
         submit: Recipient<Submit>,
     ) -> Vec<Result<Reply, Status>> {
         let all = requests.into_iter().enumerate();
-        let (heard, free): (Vec<_>, Vec<_>) = all.partition(|(_, one)| concerns(&view, one));
+        let (admitting_keys, free): (Vec<_>, Vec<_>) =
+            all.partition(|(_, one)| concerns(&view, one));
         let (places, free): (Vec<usize>, Vec<Request>) = free.into_iter().unzip();
         let mut replies = Vec::new();
         if !free.is_empty() {
@@ -75,12 +77,12 @@ impl Admitting {
             let written = written.unwrap_or_else(|_| vec![Err(stopping()); count]);
             replies.extend(places.into_iter().zip(written));
         }
-        let heard = stream::iter(heard).map(async |(at, request)| {
+        let admitting_keys = stream::iter(admitting_keys).map(async |(at, request)| {
             let reply = self.admission.write(request, async || Ok(())).await;
             (at, reply)
         });
-        let mut heard = std::pin::pin!(heard.buffer_unordered(WRITES_MAX));
-        while let Some(reply) = heard.next().await {
+        let mut admitting_keys = std::pin::pin!(admitting_keys.buffer_unordered(WRITES_MAX));
+        while let Some(reply) = admitting_keys.next().await {
             replies.push(reply);
         }
         replies.sort_by_key(|(at, _)| *at);
@@ -93,7 +95,7 @@ fn concerns(view: &View, request: &Request) -> bool {
 }
 
 impl ControllerHost {
-    /// Asks admission webhooks about what the controllers write; `known` has the webhooks.
+    /// Sends the controllers' writes through admission webhooks. The webhook configurations are read from `known`.
     #[must_use]
     pub fn admitting(
         self,
@@ -104,7 +106,7 @@ impl ControllerHost {
         Self { admission, ..self }
     }
 
-    /// Submits the writes of one key if webhooks must be asked about them. Returns the writes if no webhook concerns it.
+    /// Submits the writes of one key if a webhook applies to them. Otherwise returns the writes to the caller.
     fn admit(
         &mut self,
         writes: KeyWrites,
@@ -120,7 +122,7 @@ impl ControllerHost {
             return Some(writes);
         };
         let requests = batch.requests.split_off(begin);
-        if leading.heard >= HEARD_MAX {
+        if leading.admitting_keys >= ADMITTING_KEYS_MAX {
             let (now, queue) = (
                 self.clock.now(),
                 &mut leading.queues[writes.work.controller],
@@ -129,7 +131,7 @@ impl ControllerHost {
             leading.finish(writes.work, now);
             return None;
         }
-        leading.heard += 1;
+        leading.admitting_keys += 1;
         let (leadership, me, submit) = (self.leadership, ctx.address(), self.submit.clone());
         let write = async move {
             let replies = admitting.write(view, requests, submit).await;
@@ -219,7 +221,7 @@ impl Handler<Admitted> for ControllerHost {
         let Some(leading) = self.state_of(message.leadership) else {
             return;
         };
-        leading.heard -= 1;
+        leading.admitting_keys -= 1;
         let now = self.clock.now();
         self.on_replies(message.writes, &message.replies, now);
         self.turn(ctx);

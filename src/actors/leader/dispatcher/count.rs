@@ -1,4 +1,4 @@
-//! Counts the cluster's pods and nodes for the dashboards, some thousand pods at a time.
+//! Counts the cluster's pods and nodes for the dashboards, a few thousand pods at a time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -25,7 +25,7 @@ pub(super) struct Counting {
 }
 
 impl Dispatcher {
-    /// Continues the count, and shows the result once every pod has been counted.
+    /// Continues the count, and updates the metrics once every pod has been counted.
     pub(super) fn count(&mut self) {
         let Some(leading) = &self.leading else {
             self.counting = Counting::default();
@@ -51,7 +51,7 @@ impl Dispatcher {
 }
 
 impl Counting {
-    /// Counts some more pods; returns whether those were the last.
+    /// Counts the next batch of pods. Returns whether the count is complete.
     fn advance(&mut self, cache: &Cache, ready: &BTreeSet<&str>) -> bool {
         let mut pods = cache.pod_summaries_after(self.last.as_ref());
         let mut last = None;
@@ -65,7 +65,7 @@ impl Counting {
     }
 }
 
-/// The phase as which a pod is counted. A pod that runs on a silent node is unknown.
+/// The phase under which a pod is counted. A running pod on a node that is not ready counts as unknown.
 fn phase(pod: &PodSummary, ready: &BTreeSet<&str>) -> &'static str {
     match pod.phase() {
         "Running" if pod.node_name().is_some_and(|node| !ready.contains(node)) => "unknown",

@@ -1,8 +1,8 @@
-//! [`Leases`]: what the leader knows of its nodes' leases for unique pods. It decides which node may have a lease, and
-//! which node has been silent for long enough that its unique pods may be deleted.
+//! [`Leases`] tracks, on the leader, the nodes' leases for unique pods. It decides which node may get a lease, and
+//! which node has been silent for so long that its unique pods may be *released*: deleted without asking the node.
 //!
-//! Pure. It knows the leases that were given since this node leads. An earlier leader's leases were confirmed before
-//! this one was elected, so they count as given when this table was made.
+//! This module does no I/O. It only knows the leases granted since this node became the leader. An earlier leader's
+//! leases were confirmed before this leader was elected, so they count as granted when this table was created.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,16 +16,16 @@ use crate::store::Revision;
 /// no lease.
 pub(super) struct Leases {
     began: Duration,
-    nodes: BTreeMap<String, OfNode>,
+    nodes: BTreeMap<String, NodeLease>,
 }
 
 #[derive(Default)]
-struct OfNode {
-    /// When a lease was last given, and to which home (see `ReplyHeard`).
+struct NodeLease {
+    /// When the last lease was granted, and to which boot id and address (`ReplyHeard::home`).
     given: Option<(Duration, String)>,
     /// Deletions of its pods whose outcome is not known yet.
     releasing: usize,
-    /// The node must have received the state of this revision, because other pods of it were released by then.
+    /// The revision that the node must have received before its next lease. Pods of the node were released up to it.
     released_at: Revision,
 }
 
@@ -43,9 +43,9 @@ impl Leases {
         Self { began: now, nodes }
     }
 
-    /// A lease for a node, if it may have one. It gets none while an earlier process of the same name, in another home,
-    /// may still have one, nor before it has received the release of its pods. `sent` is the revision that it has
-    /// received.
+    /// Grants a node a lease, if that is safe. It is not safe while an earlier process with the same name but another
+    /// `home` may still hold a lease, or before the node has received the release of its pods. `sent` is the revision
+    /// up to which the node has been sent changes.
     pub(super) fn grant(
         &mut self,
         node: &str,
@@ -98,7 +98,7 @@ mod tests {
     const LONG: Duration = Duration::from_hours(1);
 
     #[test]
-    fn a_new_leader_lets_nobody_start_and_lets_nothing_go_before_its_wait_is_over() {
+    fn a_new_leader_waits_before_it_allows_starts_or_releases() {
         let mut leases = Leases::new(LONG);
         assert_eq!(leases.grant("n1", "b", 0, LONG), KEEP);
         assert_eq!(leases.begin_release("n2", LONG + WAIT), Err(ms(0)));
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_is_waited_for_from_its_last_lease() {
+    fn the_wait_for_a_node_starts_at_its_last_lease() {
         let mut leases = Leases::new(ms(0));
         assert_eq!(leases.grant("n1", "b", 0, LONG), START);
         let then = LONG + ms(4_000);
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn released_node_gets_no_lease_before_it_knows() {
+    fn a_node_gets_no_lease_before_it_has_received_the_release() {
         let mut leases = Leases::new(ms(0));
         leases.begin_release("n1", LONG).unwrap();
         leases.begin_release("n1", LONG).unwrap();

@@ -1,8 +1,6 @@
-//! Keeps one session for each registered Node object. It checks a node at a time, and only those whose Node has
-//! changed.
+//! Keeps one session for each registered Node object. Only nodes whose Node object has changed are checked.
 //!
-//! A new leader has thousands of sessions to open. It opens some, and then everything else on the node's thread has its
-//! turn.
+//! A new leader has thousands of sessions to open. It opens them in batches, and yields to other work between batches.
 
 use std::time::Duration;
 
@@ -20,18 +18,18 @@ use crate::raft::PeerId;
 use crate::resource::ObjectKey;
 use crate::resource::cache::nodes::eviction;
 
-/// Nodes that are checked in one turn; some milliseconds if all of them are dialled.
+/// The maximum number of nodes checked in one batch. Dialling all of them takes a few milliseconds.
 const NODES_PER_TURN_MAX: usize = 50;
 /// Pause before the next turn, so that connections are opened at a rate that the system's queues can take.
 const PAUSE: Duration = Duration::from_millis(2);
 
-/// What the dispatcher knows of one session.
+/// The dispatcher's handle to one session.
 pub(super) struct SessionHandle {
     pub(super) session: Addr<NodeSession>,
     pub(super) id: PeerId,
     address: String,
     pod_range: Option<String>,
-    /// Whether the node is ready according to the store, as the session was last informed.
+    /// The stored Ready condition that was last sent to the session.
     ready: bool,
     /// The ConfigMaps and Secrets that the node has.
     pub(super) sent: SentObjects,
@@ -130,7 +128,7 @@ impl Dispatcher {
     }
 }
 
-/// The ranges of a node's pods, with a comma between two.
+/// The address ranges of a node's pods, separated by commas.
 fn pod_ranges(node: &Node) -> Option<String> {
     let spec = node.spec.as_ref()?;
     let all = spec.pod_cidrs.as_ref().map(|all| all.join(","));

@@ -1,10 +1,10 @@
-//! The leader's side of unique pods, of which only one may run at any moment. It acknowledges the replies of nodes,
-//! which gives them leases. It also keeps the controllers on this node from deleting a unique pod that its node may
-//! still run (`protocol/lease.rs`).
+//! The leader's handling of unique pods, which must never run on two machines at once. It acknowledges the nodes'
+//! replies, and each acknowledgement grants a lease. It also prevents the controllers on this node from deleting a
+//! unique pod that its node may still be running (`protocol/lease.rs`).
 //!
-//! Controllers write through this actor: a deletion that does not ask the node waits until it is safe. A client's
-//! deletion with `--force --grace-period=0` does not come through here, because with it the client confirms that the
-//! pod is gone.
+//! Controllers write through this actor, which delays a forced deletion until it is safe. A client's deletion with
+//! `--force --grace-period=0` does not pass through here, because with these flags the client confirms that the pod is
+//! gone.
 
 use std::time::Duration;
 
@@ -27,7 +27,7 @@ const CONFIRM_MS_MAX: u64 = 1_000;
 /// Pause before a deletion with an unknown outcome is tried again.
 const RELEASE_AGAIN: Duration = Duration::from_millis(500);
 
-/// A quorum was asked whether this node leads, after these replies had arrived.
+/// The result of asking a quorum whether this node still leads. The replies had arrived before it was asked.
 #[derive(Message)]
 #[rtype(result = "()")]
 struct Confirmed {
@@ -47,7 +47,7 @@ struct ReleaseTried {
 /// A unique pod to delete without asking its node, which has been silent for long enough.
 #[derive(Clone)]
 struct Release {
-    /// The term in which this was decided. The leader of another term has not waited.
+    /// The term in which this was decided. It is valid only in that term, because another leader has not waited.
     term: Term,
     node: String,
     pod: ObjectKey,
@@ -61,15 +61,15 @@ impl LeaderState {
         pods.any(|(_, pod)| pod.is_unique())
     }
 
-    /// Whether no node can have run a pod before it was bound, here, in this term. Its name was free then, because a
-    /// cluster forgets nothing in its first epoch.
+    /// Whether no node can have run this pod before: it was bound by this leader, in this term, in the cluster's first
+    /// epoch. No writes are lost in the first epoch, so the pod's name was really free.
     fn is_fresh(&self, pod: &Pod) -> bool {
         let uid = pod.metadata.uid.as_ref();
         self.cluster.is_some_and(|cluster| cluster.epoch == 0)
             && uid.is_some_and(|uid| !self.inherited.contains(uid))
     }
 
-    /// What a node receives for a pod.
+    /// Builds the assignment that a node receives for a pod.
     pub(super) fn assignment(&self, pod: &Pod) -> WireAssignment {
         let json = serde_json::to_vec(pod).expect("API objects have only string keys");
         WireAssignment {
@@ -104,8 +104,8 @@ impl LeaderState {
     }
 }
 
-/// The unique pod that this request deletes at once, and its node, which would not be asked.
-fn unasked(cache: &Cache, request: &Request) -> Option<(ObjectKey, String)> {
+/// If this request deletes a unique pod without waiting for its node, returns the pod and the node.
+fn forced_deletion(cache: &Cache, request: &Request) -> Option<(ObjectKey, String)> {
     let Verb::Delete(deletion) = &request.verb else {
         return None;
     };
@@ -130,7 +130,7 @@ async fn try_once(submit: Recipient<Submit>, request: Request) -> Result<Reply, 
 }
 
 impl Dispatcher {
-    /// Asks a quorum whether this node leads, for all replies that have arrived. There is one such question at a time.
+    /// Asks a quorum whether this node leads, for all replies received so far. Only one such check runs at a time.
     fn confirm(&mut self, ctx: &mut Context<Self>) {
         let Some(leading) = &mut self.leading else {
             return;
@@ -154,7 +154,7 @@ impl Dispatcher {
         ctx.spawn(asking.into_actor(self));
     }
 
-    /// Finds out whether a deletion succeeded, by trying it again. Its node was given no lease meanwhile.
+    /// Retries a deletion to find out whether it succeeded. The pod's node has not been granted a lease meanwhile.
     fn try_again(&mut self, release: Release, ctx: &mut Context<Self>) {
         let same = |leading: &LeaderState| leading.term == release.term;
         if !self.leading.as_ref().is_some_and(same) {
@@ -226,8 +226,8 @@ impl Handler<Submit> for Dispatcher {
         let (mut free, mut replies, mut releases) = (Vec::new(), Vec::new(), Vec::new());
         for (at, request) in requests.into_iter().enumerate() {
             let leading = self.leading.as_mut();
-            let found =
-                leading.and_then(|leading| Some((unasked(&leading.cache, &request)?, leading)));
+            let found = leading
+                .and_then(|leading| Some((forced_deletion(&leading.cache, &request)?, leading)));
             let Some(((pod, node), leading)) = found else {
                 free.push((at, request));
                 continue;

@@ -1,4 +1,4 @@
-//! The scheduler's Events, in Kubernetes' words.
+//! The scheduler's Events, with the same wording as in Kubernetes.
 
 use k8s_openapi::api::core::v1::Pod;
 
@@ -51,7 +51,7 @@ fn source(pod: &Pod) -> EventSource<'_> {
     }
 }
 
-/// A pod leaves its node for a more important one.
+/// The Event for a pod that is evicted in favour of a pod with a higher priority.
 pub(super) fn preempted(
     victim: &Pod,
     winner: Option<&Pod>,

@@ -1,7 +1,8 @@
-//! [`Addresses`] knows which addresses a worker may not name for itself or for its pods. Other nodes send packets and requests
-//! there: a member's Ingress proxy would fetch from the member's own metadata service, and pass the answer on.
+//! [`Addresses`] checks the IP addresses that a worker reports for itself and its pods. Other nodes send traffic to
+//! these addresses. Without the check, a worker could make a member's Ingress proxy query the member's own cloud
+//! metadata service and return the response.
 //!
-//! Pure. Addresses of other machines are not refused, because nothing proves whose they are.
+//! This module does no I/O. Addresses of other machines are allowed, because their owner cannot be verified.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -17,7 +18,7 @@ const POD_ADDRESSES_MAX: usize = 2;
 /// The addresses of one worker.
 #[derive(Default)]
 pub(super) struct Addresses {
-    /// Where the leader has reached it.
+    /// The address at which the leader reached the worker.
     reached: Option<IpAddr>,
     /// The ranges of its own pods.
     own: Vec<Range>,
@@ -25,7 +26,7 @@ pub(super) struct Addresses {
     all: Vec<Range>,
 }
 
-/// What is read of a pod's status.
+/// The fields of a pod's status that are checked.
 #[derive(Deserialize)]
 struct PodStatus {
     #[serde(rename = "podIP")]
@@ -46,7 +47,7 @@ fn host(address: &str) -> Option<IpAddr> {
 }
 
 impl Addresses {
-    /// `address` is `host:port`; ranges have a comma between two.
+    /// `address` is `host:port`. `own` and `all` are address ranges, separated by commas.
     pub(super) fn new(address: &str, own: Option<&str>, all: Option<&str>) -> Self {
         let ranges = |text: Option<&str>| -> Vec<Range> {
             let texts = text.unwrap_or_default().split(',');
@@ -59,7 +60,8 @@ impl Addresses {
         }
     }
 
-    /// Believes a worker at loopback only if the leader is there too, because a NodePort leads from loopback to other machines.
+    /// Accepts a worker on a loopback address only if the leader is on loopback too. Otherwise the address proves
+    /// nothing, because a NodePort forwards from loopback to other machines.
     pub(super) fn seen_from(mut self, leader: &str) -> Self {
         let is_near = host(leader).is_some_and(|leader| !is_outside(leader));
         self.reached = self.reached.filter(|at| is_near || is_outside(*at));
@@ -76,8 +78,8 @@ impl Addresses {
             || (is_outside(address) && !is_in(&self.all))
     }
 
-    /// Keeps those of the node's addresses that are allowed. The first is the one where it was reached, as an honest node says:
-    /// nodes with the same first address count as one machine, and get each other's local connections.
+    /// Removes the node addresses that are not allowed. Puts the address at which the node was reached first, as an
+    /// honest node does: nodes with the same first address count as one machine, and share local connections.
     pub(super) fn correct_node(&self, addresses: &mut Vec<IpAddr>) {
         addresses.retain(|address| self.allow(*address));
         if let Some(reached) = self.reached.filter(|reached| is_outside(*reached))
@@ -88,8 +90,8 @@ impl Addresses {
         }
     }
 
-    /// Takes the pod's addresses out of a status unless all are allowed. The rest stays, because an honest worker may
-    /// report on a pod from the range that it had before a recovery.
+    /// Removes the pod's addresses from a status, unless all of them are allowed. The rest of the status stays, because
+    /// an honest worker may report a pod from the range that it had before a recovery.
     pub(super) fn correct(&self, status: &mut Bytes) {
         let is_allowed =
             |text: &String| text.is_empty() || text.parse().is_ok_and(|ip| self.allow(ip));

@@ -1,4 +1,4 @@
-//! Keeps a Node's status equal to what the node says of itself. A description that changes nothing is not written.
+//! Keeps a Node's status in sync with the description that the node sends. An unchanged description is not written.
 
 use actix::prelude::*;
 use serde_json::json;

@@ -6,13 +6,13 @@ use crate::actors::protocol::node_messages::{WireAssignment, WireMap};
 use crate::actors::protocol::wire::{FromDialler, ToNode};
 use crate::env::frames::{Outbox, SendError};
 
-/// Bytes of assignments in one frame: far below a frame's limit, so that heartbeats never wait long behind it.
+/// The size of one part of an assignment, in bytes. Far below the frame limit, so that heartbeats never wait long.
 pub(super) const PART_BYTES: usize = 1 << 20;
-/// After this many frames of an assignment the node is polled, because it may take longer to read them all than a
-/// silent node is waited for.
+/// The node is polled after this many frames of an assignment. Otherwise it could count as silent while it is still
+/// reading a large assignment.
 pub(super) const FRAMES_BETWEEN_POLLS: usize = 8;
 
-/// Sends the leader's messages over the connection, as fast as it takes them.
+/// Sends the leader's messages over the connection, as fast as the connection accepts them.
 pub(super) async fn pass_on(
     mut messages: mpsc::Receiver<Vec<ToNode>>,
     outbox: Outbox<FromDialler>,
@@ -22,7 +22,7 @@ pub(super) async fn pass_on(
         for down in frames {
             match outbox.send_when_ready(&FromDialler::Link(down)).await {
                 Ok(()) => {}
-                // No stored object is that large. Without this one, the node can still receive the others.
+                // No stored object is that large. Skip this frame, so that the node still receives the others.
                 Err(error @ SendError::TooLarge { .. }) => {
                     tracing::error!(node, %error, "an object is too large to be sent to its node");
                 }
@@ -61,7 +61,7 @@ pub(super) fn in_parts(
     frames
 }
 
-/// Parts of at most [`PART_BYTES`], or of one object that is larger.
+/// Splits objects into parts of at most [`PART_BYTES`]. A larger object gets a part of its own.
 fn parts<T>(objects: Vec<T>, bytes: impl Fn(&T) -> usize) -> Vec<Vec<T>> {
     let (mut parts, mut room) = (Vec::<Vec<T>>::new(), 0);
     for object in objects {

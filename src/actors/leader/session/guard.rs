@@ -16,17 +16,17 @@ use crate::actors::protocol::wire::ToLeader;
 use crate::env::network::{Network, Speaker};
 use crate::resource::ObjectKey;
 
-/// The most bytes of a pod's status. That of 256 containers, the most that a pod may have, takes about 200 KB.
+/// The size limit of a pod's status. A pod with the maximum of 256 containers needs about 200 KB.
 const STATUS_BYTES_MAX: usize = 256 << 10;
-/// The most bytes of all pods that a worker holds from an earlier epoch. The leader decodes them at once.
+/// The size limit of all pods that a worker reports from an earlier epoch. The leader decodes them all at once.
 const HELD_BYTES_MAX: usize = 16 << 20;
-/// The most bytes of changed pods that wait for a worker. With more it is better to send everything again.
+/// The size limit of pod updates queued for a worker. Beyond it, it is cheaper to send everything again.
 const WAITING_BYTES_MAX: usize = 16 << 20;
-/// The most characters of a text about the node. Every node has a copy, and Nodes are written also when the state is full.
+/// The length limit of a text in a node's description. Every node has a copy, and Nodes are exempt from the quota.
 const TEXT_CHARS_MAX: usize = 1_024;
-/// The most addresses of a node. It needs one in each family.
+/// The maximum number of addresses of a node. It needs one per address family.
 const ADDRESSES_MAX: usize = 4;
-/// The most containers of a pod, of all three kinds, whose usage or status is kept.
+/// The maximum number of containers per pod (regular, init and ephemeral) whose usage or status is kept.
 const CONTAINERS_MAX: usize = 768;
 /// The conditions that `agent/status.rs` writes. Others belong to controllers, and would pile up in the pod.
 const CONDITIONS: [&str; 7] = [
@@ -41,16 +41,16 @@ const CONDITIONS: [&str; 7] = [
 /// The longest name of a container, in bytes.
 const NAME_BYTES_MAX: usize = 63;
 
-/// The pods of one worker, on one connection.
+/// Validates one worker's messages on one connection.
 pub(super) struct Guard {
     node: String,
     seals: Seals,
     addresses: Addresses,
-    /// By UID.
+    /// The pods that were sent to the worker, by UID.
     pods: BTreeMap<String, ObjectKey>,
     /// The worker has opened the session.
     is_open: bool,
-    /// Bytes of the pods that it has said to hold.
+    /// The total size of the pods that the worker has reported from an earlier epoch.
     held_bytes: usize,
     /// Bytes of changed pods in each of the last assignments, the oldest first.
     sent: VecDeque<usize>,
@@ -83,7 +83,7 @@ struct Condition {
     r#type: String,
 }
 
-/// Whether an agent could have written the lists of this status. To plan one with thousands of entries takes 200 ms.
+/// Whether the lists in this status could come from an agent. Planning one with thousands of entries takes 200 ms.
 fn is_plausible(status: &[u8]) -> bool {
     let Ok(lists) = serde_json::from_slice::<Lists>(status) else {
         return false;
@@ -104,7 +104,7 @@ fn is_plausible(status: &[u8]) -> bool {
 }
 
 impl Guard {
-    /// None against a member.
+    /// Creates a guard for a worker. Returns `None` for a member.
     pub(super) fn against(
         speaker: &Speaker,
         target: &Target,
@@ -152,8 +152,8 @@ impl Guard {
         }
     }
 
-    /// Counts changed pods that are sent while so many messages wait. True if too much waits: each report of a worker comes
-    /// back to it as a changed pod, so one that reads slowly could fill the leader's memory.
+    /// Records pod updates that are sent while `waiting` messages are queued. Returns true if too many bytes are
+    /// queued. Each report of a worker is sent back to it as an update, so a slow reader could fill the leader's memory.
     pub(super) fn is_behind(&mut self, waiting: usize, changed: &[WireAssignment]) -> bool {
         let taken = self.sent.len().saturating_sub(waiting);
         self.sent.drain(..taken);
@@ -168,17 +168,17 @@ impl Guard {
         own.is_some_and(|own| own.namespace == namespace && own.name == name)
     }
 
-    fn gave(&self, held: &HeldPod) -> bool {
+    fn has_valid_seal(&self, held: &HeldPod) -> bool {
         self.seals.fits(&held.seal, &self.node, &held.pod)
     }
 
-    /// Counts a pod that the worker holds.
-    fn has_room(&mut self, held: &HeldPod) -> bool {
+    /// Counts a pod that the worker reports from an earlier epoch. Returns whether the total is within the limit.
+    fn fits_limit(&mut self, held: &HeldPod) -> bool {
         self.held_bytes += held.uid.len() + held.pod.len() + held.status.len();
         self.held_bytes <= HELD_BYTES_MAX && held.status.len() <= STATUS_BYTES_MAX
     }
 
-    fn believe(&self, mut description: NodeDescription) -> NodeDescription {
+    fn sanitize(&self, mut description: NodeDescription) -> NodeDescription {
         let usage = &mut description.usage;
         usage.retain(|pod| {
             let mut names = pod.containers.keys();
@@ -206,12 +206,12 @@ impl Guard {
         description
     }
 
-    /// Removes from a message what the worker cannot know.
-    pub(super) fn hear(&mut self, said: ToLeader) -> ToLeader {
-        let before = count(&said);
-        let believed = match said {
+    /// Removes the parts of a message that the worker is not allowed to report.
+    pub(super) fn filter(&mut self, message: ToLeader) -> ToLeader {
+        let before = count(&message);
+        let accepted = match message {
             ToLeader::Holds(mut pods) => {
-                pods.retain(|pod| self.gave(pod) && self.has_room(pod));
+                pods.retain(|pod| self.has_valid_seal(pod) && self.fits_limit(pod));
                 for pod in &mut pods {
                     self.addresses.correct(&mut pod.status);
                 }
@@ -232,15 +232,15 @@ impl Guard {
             }
             ToLeader::Opened(description) if !self.is_open => {
                 self.is_open = true;
-                ToLeader::Opened(self.believe(description))
+                ToLeader::Opened(self.sanitize(description))
             }
             // Each `Opened` makes the leader send all pods and Secrets, so only the first one counts.
             ToLeader::Opened(description) | ToLeader::Alive(description) => {
-                ToLeader::Alive(self.believe(description))
+                ToLeader::Alive(self.sanitize(description))
             }
-            ToLeader::Refused(_) | ToLeader::Evicting(_) => said,
+            ToLeader::Refused(_) | ToLeader::Evicting(_) => message,
         };
-        let dropped = before - count(&believed);
+        let dropped = before - count(&accepted);
         if dropped > 0 {
             // A pod may have been taken from the node a moment ago.
             tracing::info!(
@@ -249,7 +249,7 @@ impl Guard {
                 "a worker spoke of pods that it does not have, or said too much of them"
             );
         }
-        believed
+        accepted
     }
 }
 
@@ -259,8 +259,8 @@ fn shorten(text: &mut String) {
     }
 }
 
-fn count(said: &ToLeader) -> usize {
-    match said {
+fn count(message: &ToLeader) -> usize {
+    match message {
         ToLeader::Holds(pods) => pods.len(),
         ToLeader::Reports(reports) => reports.len(),
         ToLeader::Notes(notes) => notes.len(),
@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn a_worker_speaks_of_its_own_pods_only() {
+    fn a_worker_reports_only_on_its_own_pods() {
         let mut guard = guard("spot-1");
         guard.send(
             true,
@@ -300,19 +300,19 @@ mod tests {
             &[],
         );
         guard.send(false, &mut [], &["2".to_owned()]);
-        let said = [("1", "web"), ("1", "db"), ("2", "old"), ("3", "db")];
-        let reports = said.map(|(uid, name)| PodReport {
+        let pods = [("1", "web"), ("1", "db"), ("2", "old"), ("3", "db")];
+        let reports = pods.map(|(uid, name)| PodReport {
             namespace: "a".to_owned(),
             name: name.to_owned(),
             uid: uid.to_owned(),
             status: bytes::Bytes::new(),
             gone: true,
         });
-        let ToLeader::Reports(believed) = guard.hear(ToLeader::Reports(reports.to_vec())) else {
+        let ToLeader::Reports(accepted) = guard.filter(ToLeader::Reports(reports.to_vec())) else {
             panic!("it stays what it is");
         };
-        assert_eq!(believed, reports[..1]);
-        let notes = said.map(|(uid, name)| PodNote {
+        assert_eq!(accepted, reports[..1]);
+        let notes = pods.map(|(uid, name)| PodNote {
             namespace: "a".to_owned(),
             name: name.to_owned(),
             uid: uid.to_owned(),
@@ -320,14 +320,14 @@ mod tests {
             reason: String::new(),
             message: String::new(),
         });
-        let ToLeader::Notes(believed) = guard.hear(ToLeader::Notes(notes.to_vec())) else {
+        let ToLeader::Notes(accepted) = guard.filter(ToLeader::Notes(notes.to_vec())) else {
             panic!("it stays what it is");
         };
-        assert_eq!(believed, notes[..1]);
+        assert_eq!(accepted, notes[..1]);
     }
 
     #[test]
-    fn after_a_recovery_a_worker_gives_back_what_it_got_and_invents_nothing() {
+    fn after_a_recovery_a_worker_can_only_report_pods_it_was_assigned() {
         let mut pods = [assignment("1", "web")];
         guard("spot-1").send(true, &mut pods, &[]);
         let [given] = pods;
@@ -343,16 +343,17 @@ mod tests {
                 .into(),
             ..held.clone()
         };
-        let hear = |node: &str, pod: &HeldPod| guard(node).hear(ToLeader::Holds(vec![pod.clone()]));
-        assert_eq!(count(&hear("spot-1", &held)), 1);
-        assert_eq!(count(&hear("spot-1", &invented)), 0);
-        assert_eq!(count(&hear("spot-2", &held)), 0, "it was another node's");
+        let filter =
+            |node: &str, pod: &HeldPod| guard(node).filter(ToLeader::Holds(vec![pod.clone()]));
+        assert_eq!(count(&filter("spot-1", &held)), 1);
+        assert_eq!(count(&filter("spot-1", &invented)), 0);
+        assert_eq!(count(&filter("spot-2", &held)), 0, "it was another node's");
     }
 
     #[test]
     fn a_worker_opens_a_session_once() {
         let mut guard = guard("spot-1");
-        let mut open = || guard.hear(ToLeader::Opened(NodeDescription::default()));
+        let mut open = || guard.filter(ToLeader::Opened(NodeDescription::default()));
         assert!(matches!(open(), ToLeader::Opened(_)));
         assert!(matches!(open(), ToLeader::Alive(_)));
     }
@@ -368,13 +369,13 @@ mod tests {
             status: vec![b' '; STATUS_BYTES_MAX].into(),
             seal: given.seal,
         };
-        let believed = count(&guard.hear(ToLeader::Holds(vec![held; 100])));
-        assert!((1..=HELD_BYTES_MAX / STATUS_BYTES_MAX).contains(&believed));
+        let accepted = count(&guard.filter(ToLeader::Holds(vec![held; 100])));
+        assert!((1..=HELD_BYTES_MAX / STATUS_BYTES_MAX).contains(&accepted));
         let long = NodeDescription {
             os_image: "a".repeat(1 << 20),
             ..NodeDescription::default()
         };
-        assert_eq!(guard.believe(long).os_image.len(), TEXT_CHARS_MAX);
+        assert_eq!(guard.sanitize(long).os_image.len(), TEXT_CHARS_MAX);
     }
 
     #[test]
@@ -383,12 +384,12 @@ mod tests {
             memory_bytes: u64::MAX,
             ..NodeDescription::default()
         };
-        let believed = guard("spot-1").believe(huge);
-        assert!(i64::try_from(believed.memory_bytes).is_ok());
+        let accepted = guard("spot-1").sanitize(huge);
+        assert!(i64::try_from(accepted.memory_bytes).is_ok());
     }
 
     #[test]
-    fn a_worker_that_reads_slowly_is_given_up() {
+    fn a_worker_that_reads_slowly_is_disconnected() {
         let large = [WireAssignment {
             pod: vec![0; 1 << 20].into(),
             ..assignment("1", "web")

@@ -1,20 +1,20 @@
-//! Passes a node's messages on to its session. A worker's are read at a limited rate, because an attacker may control it,
-//! and the session shares its thread with Raft. What they say is checked in `guard.rs`.
+//! Forwards a node's messages to its session. A worker's messages are rate-limited, because an attacker may control the
+//! worker and the session shares its thread with Raft. `guard.rs` checks their content.
 
 use std::time::Duration;
 
 use actix::Addr;
 use tokio::time::{Instant, sleep_until};
 
-use super::{Heard, NodeSession, SessionClosed};
+use super::{NodeSession, Received, SessionClosed};
 use crate::actors::protocol::wire::{FromListener, ToLeader};
 use crate::env::frames::Inbox;
 
-/// A worker's messages in a second. A pod that starts causes about five.
+/// The rate limit for a worker's messages. Starting a pod causes about five messages.
 const MESSAGES_PER_SECOND: u32 = 250;
-/// So many bytes of pods count as one more message. That allows 1 MB a second.
+/// This many bytes of pod data count as one more message. That allows 1 MB per second.
 const MESSAGE_BYTES: usize = 4 << 10;
-/// What each entry of a list counts for, in bytes.
+/// The size that each list entry counts as, in bytes.
 const ENTRY_BYTES: usize = 64;
 
 /// Listens until the connection ends.
@@ -26,11 +26,11 @@ pub(super) async fn listen(
     let mut rate = Rate::new();
     let reason = loop {
         match inbox.next().await {
-            Some(Ok(FromListener::Link(up))) => {
-                let weight = weight(&up);
-                session.do_send(Heard(up));
+            Some(Ok(FromListener::Link(message))) => {
+                let weight = weight(&message);
+                session.do_send(Received(message));
                 if is_worker {
-                    rate.keep(weight).await;
+                    rate.throttle(weight).await;
                 }
             }
             Some(Ok(_)) => break "an unexpected frame".to_owned(),
@@ -41,9 +41,9 @@ pub(super) async fn listen(
     session.do_send(SessionClosed(reason));
 }
 
-/// For how many messages this one counts.
-fn weight(up: &ToLeader) -> u32 {
-    let bytes: usize = match up {
+/// The number of messages that this one counts as for the rate limit.
+fn weight(message: &ToLeader) -> u32 {
+    let bytes: usize = match message {
         ToLeader::Holds(pods) => pods
             .iter()
             .map(|pod| ENTRY_BYTES + pod.pod.len() + pod.status.len())
@@ -62,7 +62,7 @@ fn weight(up: &ToLeader) -> u32 {
     1 + (bytes / MESSAGE_BYTES) as u32
 }
 
-/// The messages since a moment.
+/// A rate limiter for messages.
 struct Rate {
     since: Instant,
     messages: u32,
@@ -77,7 +77,7 @@ impl Rate {
     }
 
     /// Counts messages, and waits if they came too quickly.
-    async fn keep(&mut self, messages: u32) {
+    async fn throttle(&mut self, messages: u32) {
         self.messages += messages;
         if self.messages >= MESSAGES_PER_SECOND {
             let due = Duration::from_secs(1) * self.messages / MESSAGES_PER_SECOND;
@@ -95,10 +95,10 @@ mod tests {
     async fn a_flood_is_read_slowly_and_a_few_messages_at_once() {
         tokio::time::pause();
         let (start, mut rate) = (Instant::now(), Rate::new());
-        rate.keep(MESSAGES_PER_SECOND - 1).await;
+        rate.throttle(MESSAGES_PER_SECOND - 1).await;
         assert_eq!(start.elapsed(), Duration::ZERO);
         for _ in 0..3 * MESSAGES_PER_SECOND {
-            rate.keep(1).await;
+            rate.throttle(1).await;
         }
         assert!(start.elapsed() >= Duration::from_secs(3));
     }

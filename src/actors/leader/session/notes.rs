@@ -1,5 +1,5 @@
-//! Writes what a node tells about its pods as Events. They are lost if the leader changes just then: an Event is a hint
-//! for people, and nothing depends on it.
+//! Writes a node's notes about its pods as Events. They are lost if the leader changes at that moment. That is
+//! acceptable, because an Event is only a hint for people.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 

@@ -1,8 +1,8 @@
 //! Detects that the stored Ready condition is not the one that this session wrote, and writes it again.
 //!
-//! Another writer may be the last: the session with the node's earlier process, which was about to report its silence,
-//! or any client that may write Nodes. Without this, a node whose description does not change would count as silent for
-//! ever.
+//! Another writer may overwrite it: the session with the node's previous process, which was about to mark the node as
+//! silent, or any client that may write Nodes. Without this check, a node whose description does not change would stay
+//! not ready forever.
 
 use actix::prelude::*;
 
@@ -22,8 +22,8 @@ pub(super) struct Readiness {
 pub(crate) struct Stored(pub(crate) bool);
 
 impl NodeSession {
-    /// Takes over the stored condition, unless something is still to be written. If it differs from what was written,
-    /// the node's next description is written again.
+    /// Adopts the stored condition, unless a write is still pending. If it differs from the one that this session
+    /// wrote, the node's next description is written again.
     pub(super) fn compare_with_store(&mut self) {
         let written = !self.writing && self.status.is_none();
         if written && self.ready.written != self.ready.stored {

@@ -1,4 +1,4 @@
-//! When a node reports that its machine will be terminated, writes this to its Node object.
+//! Records in a node's Node object that its machine will be terminated, when the node reports that.
 //!
 //! Controllers and the membership keeper read it there, and act on it.
 
@@ -51,7 +51,7 @@ impl NodeSession {
     }
 }
 
-/// Writes until it succeeds, or cannot succeed. It also ends with the session.
+/// Retries a write until it succeeds, fails permanently, or the session ends.
 async fn write(request: Request, submit: Recipient<Submit>, node: String) {
     loop {
         // No answer means that the node is stopping.

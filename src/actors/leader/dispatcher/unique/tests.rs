@@ -113,7 +113,7 @@ fn only_what_asks_no_node_is_held_back() {
     for pod in [unique("db-0"), pod("web", &json!([]))] {
         world.create("pods", pod);
     }
-    let found = |request: &Request| unasked(&world.cache, request).map(|(_, node)| node);
+    let found = |request: &Request| forced_deletion(&world.cache, request).map(|(_, node)| node);
     let gone = Some("gone".to_owned());
     assert_eq!(found(&request("pods", "db-0", Some(0))), gone);
     assert_eq!(found(&request("pods", "db-0", Some(1))), None);
