@@ -114,7 +114,7 @@ impl RaftMetrics {
         })
     }
 
-    /// Takes over the state after a step of the Raft core.
+    /// Updates the metrics after a step of the Raft core.
     pub(super) fn observe(&self, epoch: u64, status: &Status, view: &View) {
         self.epoch.set(epoch as i64);
         self.term.set(status.term as i64);
@@ -129,8 +129,8 @@ impl RaftMetrics {
         self.observe_leader(status);
     }
 
-    /// Adds the core's new counts. A node that moves to another cluster counts from zero there, but these metrics
-    /// continue.
+    /// Adds the increase of the core's counters. They restart from zero when the node moves to another cluster, but
+    /// these metrics keep counting.
     pub(super) fn count(&self, now: &Counters) {
         let mut before = self.counted.borrow_mut();
         if *before == *now {
@@ -144,13 +144,13 @@ impl RaftMetrics {
     }
 
     /// Sets the sizes of the watch history and of the log.
-    pub(super) fn hold(&self, usage: &Usage, log_bytes: usize) {
+    pub(super) fn set_memory_sizes(&self, usage: &Usage, log_bytes: usize) {
         self.history.set(usage.history_bytes as i64);
         self.log.set(log_bytes as i64);
     }
 
     /// Sets the size of the state, and its quota; 0 without one.
-    pub(super) fn fill(&self, view: &View, quota: u64) {
+    pub(super) fn set_state_size(&self, view: &View, quota: u64) {
         self.room.used.set(view.memory_bytes() as i64);
         self.room.quota.set(quota as i64);
     }
@@ -175,8 +175,8 @@ impl RaftMetrics {
         (read(&self.commit), read(&self.applied))
     }
 
-    /// The replica at its last observation: its epoch, the highest term that it knew, the last entry that it had
-    /// applied, and the store's revision.
+    /// The replica's progress when it was last observed: its epoch, its highest known term, its last applied entry,
+    /// and the store's revision.
     pub fn reached(&self) -> (u64, u64, u64, u64) {
         let read = |gauge: &IntGauge| u64::try_from(gauge.get()).unwrap_or_default();
         let (epoch, term) = (read(&self.epoch), read(&self.term));
@@ -216,7 +216,7 @@ impl RaftMetrics {
         }
     }
 
-    /// Counts each leader once, even if this node lost sight of it for a while.
+    /// Counts each leader once, even if this node lost contact with it for a while.
     fn observe_leader(&self, status: &Status) {
         let Some(leader) = status.leader else { return };
         let now = Some((status.term, leader));
@@ -309,7 +309,7 @@ pub struct ClusterMetrics {
     pub(super) memory: IntGaugeVec,
     /// Seconds by which a node's clock is ahead of the leader's.
     pub(super) clocks: IntGaugeVec,
-    /// What each node and each pod uses.
+    /// The resource usage of each node and each pod.
     pub(super) usage: Arc<watch::Sender<ClusterUsage>>,
 }
 
@@ -340,7 +340,7 @@ impl ClusterMetrics {
         })
     }
 
-    /// What each node and each pod uses; empty while this node does not lead.
+    /// The resource usage of each node and each pod. Empty while this node does not lead.
     pub fn usage(&self) -> watch::Receiver<ClusterUsage> {
         self.usage.subscribe()
     }
@@ -356,7 +356,7 @@ impl ClusterMetrics {
     }
 }
 
-/// The cloud's machines; only on the leader.
+/// Metrics of the cloud's machines. Only the leader sets them.
 #[derive(Clone)]
 pub struct MachineMetrics {
     machines: IntGaugeVec,
@@ -392,7 +392,7 @@ impl MachineMetrics {
         })
     }
 
-    /// Sets how many machines run and do not, and what is known of the month.
+    /// Sets the numbers of running and stopped machines, and the figures of the current month.
     pub(super) fn set(&self, on: usize, off: usize, month: &Ledger) {
         self.machines.with_label_values(&["true"]).set(on as i64);
         self.machines.with_label_values(&["false"]).set(off as i64);
@@ -429,7 +429,7 @@ impl IngressMetrics {
             "kagero_ingress_request_duration_seconds",
             "Time from a request to an Ingress until its answer began",
         );
-        // From a backend that answers from its memory to a long poll.
+        // The buckets range from a response out of a backend's memory to a long poll.
         let seconds = seconds.buckets(vec![0.001, 0.005, 0.025, 0.1, 0.5, 2.5, 10.0, 60.0]);
         Ok(Self {
             requests: registered(registry, IntCounterVec::new(requests, &["code"]))?,
@@ -473,7 +473,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_counts_once_and_who_left_has_no_lag() {
+    fn a_leader_counts_once_and_a_removed_member_has_no_lag() {
         let registry = Registry::new();
         let metrics = RaftMetrics::new(&registry).unwrap();
         let view = crate::store::Store::new().view();

@@ -1,4 +1,4 @@
-//! Actix actors around the pure cores. They carry messages, and perform what the cores decide.
+//! The Actix actors that drive the pure state machines: they pass messages to them, and perform the resulting I/O.
 //!
 //! They know nothing of HTTP. An actor receives the actors that it needs in its constructor, as `Recipient`s or
 //! `Addr`s, never from a registry.

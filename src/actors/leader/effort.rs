@@ -1,19 +1,19 @@
-//! [`Effort`]: whether the work of the controllers or of the scheduler is too long for Raft's thread.
+//! [`Effort`] decides whether the work of the controllers or the scheduler is too slow to run on Raft's thread.
 //!
-//! It is in a large cluster. But a few objects may make long work, too, if they are large or concern each other.
+//! That is the case in a large cluster. A few objects can cause slow work too, if they are large or affect each other.
 
 use std::time::Duration;
 
 use crate::env::workers::LONG_BYTES_MIN;
 
-/// If one step takes longer, the next ones are not taken by Raft's thread, for as long as [`CAUTION`].
+/// If one step takes longer than this, the following steps run on another thread for the duration [`CAUTION`].
 const STEP_MAX: Duration = Duration::from_millis(10);
 const CAUTION: Duration = Duration::from_secs(60);
 
-/// How long the last steps took.
+/// Remembers whether a recent step was slow.
 #[derive(Debug, Default)]
 pub(super) struct Effort {
-    /// Until then all work counts as long, because some was.
+    /// Until this time all work counts as slow, because a recent step was slow.
     long_until: Duration,
 }
 
@@ -26,7 +26,7 @@ impl Effort {
     }
 
     /// The size of the next step's input, in bytes, for [`Workers::run`](crate::env::workers::Workers::run). `bytes` is
-    /// what it seems to be.
+    /// the caller's estimate.
     pub(super) fn bytes(&self, bytes: usize, now: Duration) -> usize {
         if now < self.long_until {
             bytes.max(LONG_BYTES_MIN)

@@ -1,5 +1,5 @@
-//! How a node without the cluster's secret gets its certificate: it sends its token to a member, over a connection on which only
-//! the member has proved who it is.
+//! Gets a certificate for a node without the cluster's secret. The node sends its join token to a member, over a
+//! connection on which only the member is authenticated.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -22,7 +22,7 @@ use crate::env::tls::{Secured, WorkerPass};
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause before the members are asked again, after none of them has answered.
 const AGAIN: Duration = Duration::from_secs(1);
-/// Pause before a certificate is asked for again that could not be renewed. It is valid for many hours more.
+/// The delay before a failed renewal is retried. The old certificate is still valid for many hours.
 const RENEW_AGAIN: Duration = Duration::from_secs(60);
 
 /// What a worker needs to renew its certificate.
@@ -41,13 +41,13 @@ pub enum JoinError {
     /// The certificate in the token cannot be used.
     #[error("--token: {0}")]
     Token(std::io::Error),
-    /// A member refused it, for this reason.
+    /// A member rejected the token, for this reason.
     #[error("the cluster refuses this node: {0}")]
     Refused(String),
 }
 
 impl Worker {
-    /// Asks the seeds until one gives a certificate for the token, and puts TLS under all of the node's connections.
+    /// Asks the seeds until one issues a certificate for the token, and enables TLS on all of the node's connections.
     pub async fn join(
         env: &mut Env,
         token: JoinToken,
@@ -89,7 +89,7 @@ impl Worker {
         Ok(worker)
     }
 
-    /// Asks these members for a certificate until one gives it, and uses it.
+    /// Asks these members until one issues a certificate, and installs it.
     async fn renew(&mut self, members: &[String]) -> Result<(), NoCertificate> {
         let key = OwnKey::new(self.entropy.bytes());
         let mut last = NoCertificate::ForNow("no member is known".to_owned());
@@ -100,7 +100,7 @@ impl Worker {
                 public_key: key.public.clone().into(),
             };
             match get_certificate(&*self.network, address, request).await {
-                Ok(issued) => return self.show(key, issued),
+                Ok(issued) => return self.install(key, issued),
                 Err(refused @ NoCertificate::Refused(_)) => return Err(refused),
                 Err(error) => last = error,
             }
@@ -108,7 +108,7 @@ impl Worker {
         Err(last)
     }
 
-    fn show(&mut self, key: OwnKey, issued: IssuedCertificate) -> Result<(), NoCertificate> {
+    fn install(&mut self, key: OwnKey, issued: IssuedCertificate) -> Result<(), NoCertificate> {
         let pass = WorkerPass {
             own: Some(Pair {
                 chain: issued.chain.iter().map(|der| der.to_vec()).collect(),
@@ -139,18 +139,18 @@ impl Worker {
     }
 }
 
-/// Why a member gave no certificate.
+/// Why a member issued no certificate.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NoCertificate {
-    /// It never will for this token.
+    /// The token was rejected permanently.
     #[error("{0}")]
     Refused(String),
-    /// No certificate now. The same member may give one later, or another member may.
+    /// A temporary failure. A retry with this member or another one may succeed.
     #[error("{0}")]
     ForNow(String),
 }
 
-/// Asks the member at this address.
+/// Requests a certificate from the member at this address.
 pub async fn get_certificate(
     network: &dyn Network,
     address: &str,

@@ -1,7 +1,8 @@
-//! Asks the cloud about silent members. If the machine was stopped or deleted after the process started, the process is proven dead.
+//! Asks the cloud about silent members. A member's process is proven dead if its machine was stopped or deleted after
+//! the process started.
 //!
-//! It does not ask about members that answer, because they are alive whatever the cloud says. If the cloud does not
-//! answer in time, nothing is concluded.
+//! Members that respond are not looked up, because they are alive whatever the cloud reports. If the cloud does not
+//! respond in time, nothing is concluded.
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
@@ -18,7 +19,7 @@ use crate::raft::{PeerId, Status};
 
 /// Timeout for the cloud's answer. Its API takes tenths of a second, and callers wait for it.
 const ANSWER_MS_MAX: u64 = 2_000;
-/// Silence after which a leader asks: twice an election timeout, so that a lost packet does not cause a question.
+/// The silence after which the leader asks the cloud: two election timeouts, so that one lost packet causes no request.
 const SILENT_MS: u64 = 1_000;
 /// Pause between two questions. Clouds throttle clients that ask some thousand times an hour.
 const AGAIN_MS: u64 = 2_000;
@@ -48,7 +49,7 @@ pub(crate) async fn gone_members<Id: Ord + Display>(
     join_all(asked).await.into_iter().flatten().collect()
 }
 
-/// What the leader has learnt from the cloud.
+/// The instance statuses that the leader has received from the cloud.
 pub(super) struct InstanceStatuses {
     cloud: Rc<dyn Cloud>,
     /// Members whose instance is gone.
@@ -58,7 +59,7 @@ pub(super) struct InstanceStatuses {
 }
 
 impl InstanceStatuses {
-    /// Knows nothing yet.
+    /// Creates an empty table.
     pub(super) fn new(cloud: Rc<dyn Cloud>) -> Self {
         Self {
             cloud,
@@ -72,8 +73,8 @@ impl InstanceStatuses {
         self.gone.contains(&id)
     }
 
-    /// Adds an answer of the cloud.
-    pub(super) fn hear(&mut self, gone: BTreeSet<PeerId>) {
+    /// Records the members whose instances the cloud reported as gone.
+    pub(super) fn record_gone(&mut self, gone: BTreeSet<PeerId>) {
         self.gone.extend(gone);
     }
 
@@ -82,7 +83,7 @@ impl InstanceStatuses {
         self.gone.retain(|id| may_be_member(*id));
     }
 
-    /// The question to ask now, if any: about the silent members that are not known to be gone.
+    /// Returns the request to send to the cloud now, if any. It covers the silent members not yet known to be gone.
     pub(super) fn question(
         &mut self,
         status: &Status,

@@ -1,4 +1,4 @@
-//! What seeds ask each other before a cluster exists, and the first configuration of a new cluster.
+//! The requests that seeds send each other before a cluster exists, and the first configuration of a new cluster.
 //!
 //! The joiner makes the decisions.
 
@@ -15,8 +15,8 @@ use crate::raft::{ClusterId, Configuration, PeerId};
 /// A seed that has not answered within this time counts as silent in this round.
 const ANSWER_MS_MAX: u64 = 1_000;
 
-/// Seeds that are all empty wait this long before they bootstrap a cluster: they may all have lost a cluster that lives
-/// on at other nodes. Its leader calls a returning node within 2 s (1 s for dialling and 1 s of pause,
+/// How long empty seeds wait before they bootstrap a cluster. They may all have restarted, while their cluster is still
+/// alive on other nodes. Its leader connects to a returning node within 2 s (1 s for dialling and a 1 s pause, see
 /// `leader/session.rs`), and an election takes another second.
 const BOOTSTRAP_PATIENCE_MS: u64 = 3_000;
 
@@ -131,13 +131,14 @@ pub(super) fn silent<'a>(
     silent.map(String::as_str)
 }
 
-/// The error text if the seeds are not as many nodes as addresses.
+/// Returns an error text if the seed addresses do not belong to distinct nodes.
 pub(super) fn mixed_up(identities: &BTreeMap<String, Identity>) -> Option<String> {
     shared_name(identities).or_else(|| shared_process(identities))
 }
 
-/// The error text if one process answers at two seeds. A certificate does not name an address, so anybody on the way can
-/// send a node's questions back to it. It would find all seeds empty, and replace the living cluster by a snapshot.
+/// Returns an error text if one process responds at two seed addresses. A certificate contains no address, so an
+/// attacker on the network could redirect a node's requests back to the node itself. The node would then find all seeds
+/// empty, and replace the running cluster with a snapshot.
 fn shared_process(identities: &BTreeMap<String, Identity>) -> Option<String> {
     let mut seen: BTreeMap<PeerId, &str> = BTreeMap::new();
     identities.iter().find_map(|(address, who)| {
@@ -150,8 +151,8 @@ fn shared_process(identities: &BTreeMap<String, Identity>) -> Option<String> {
     })
 }
 
-/// The error text if two seeds have the same name. Only one of them could be a node, and a cluster of both would take
-/// each for the other's next process.
+/// Returns an error text if two seeds have the same name. Only one of them could be a node, and the cluster would treat
+/// one as a restart of the other.
 fn shared_name(identities: &BTreeMap<String, Identity>) -> Option<String> {
     let mut named: BTreeMap<&str, &Identity> = BTreeMap::new();
     identities.values().find_map(|who| {

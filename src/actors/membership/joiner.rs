@@ -1,10 +1,9 @@
-//! How a process finds its cluster: [`Joiner`] asks the seeds, then joins their cluster or helps to bootstrap a new
-//! one.
+//! [`Joiner`] finds the cluster for this process: it asks the seeds, then joins their cluster or helps to bootstrap one.
 //!
-//! A new cluster is bootstrapped only if all seeds answer, all are empty and no leader calls for a while, or if the
-//! operator says `--init`. The first seed in order of address does it. If two seeds have the same name, no cluster is
-//! bootstrapped and each seed logs an error, because only the operator knows which of them has the wrong name. Later
-//! the joiner keeps this incarnation registered: a node that hears no leader for a while asks for admission again.
+//! A new cluster is bootstrapped only with `--init`, or if all seeds respond, none is in a cluster, and no leader
+//! connects for a while. The seed with the lowest address bootstraps it. If two seeds have the same name, no cluster is
+//! bootstrapped and each seed logs an error, because only the operator knows which name is wrong. Later the joiner
+//! keeps this incarnation registered: a node that has no leader for a while asks for admission again.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -33,29 +32,29 @@ mod tests;
 
 /// `--init` waits this long for seeds that do not answer, because one of them may know a cluster.
 const INIT_PATIENCE_MS: u64 = 5_000;
-/// `--init` waits this long for other seeds that are bootstrapping a cluster. They make a claim, or give it up, in less
-/// time (`archive.rs`); but a seed that waits for a dead one may wait for ever.
+/// `--init` waits this long for other seeds that are bootstrapping a cluster. They make or abandon their claim in less
+/// time (`archive.rs`). The limit is needed because a seed that waits for a dead seed may wait forever.
 const INIT_YIELDS_MS: u64 = 60_000;
 /// Pause between two rounds of asking the seeds.
 const ROUND_MS: u64 = 250;
-/// A leader that calls for an earlier process of this node repeats its call at least every 2 s, and the next leader
-/// calls as soon as it is elected. After this long without a call, three times as long as a node may be silent, the
-/// cluster counts as dead.
+/// How long a cluster counts as alive after its leader tried to reach an earlier process of this node. A leader retries
+/// at least every 2 s, and a new leader tries as soon as it is elected. The value is three times the silence after
+/// which a node is not ready.
 const CALL_LASTS_MS: u64 = 30_000;
 /// A node that had no session with a leader for this long asks for admission again.
 const UNLINKED_MS_MAX: u64 = 5_000;
 
-/// The session with the leader at this peer address ("" if it is unknown) opened; or, with `None`, it closed.
+/// A session with the leader at this peer address ("" if unknown) has opened. `None` means that the session closed.
 #[derive(Message, Clone)]
 #[rtype(result = "()")]
 pub struct SessionChanged(pub Option<String>);
 
-/// This epoch's leader called this node, or the epoch began here. Belong to the epoch if it is later than this node's.
+/// Join this epoch if it is later than this node's. Sent when the epoch's leader connects, or the epoch starts here.
 #[derive(Message, Clone, Copy)]
 #[rtype(result = "()")]
 pub struct Adopt(pub ClusterId);
 
-/// A leader called for an earlier incarnation of this node, so its cluster is alive.
+/// A leader tried to reach an earlier incarnation of this node, so its cluster is alive.
 #[derive(Message, Clone)]
 #[rtype(result = "()")]
 pub struct FoundByLeader {
@@ -63,7 +62,7 @@ pub struct FoundByLeader {
     pub leader: String,
 }
 
-/// Belong to this new cluster. The seed that bootstraps it asks for this.
+/// Join this new cluster. Sent by the seed that bootstraps it.
 #[derive(Message)]
 #[rtype(result = "Result<(), FormRefused>")]
 pub struct Form {
@@ -76,7 +75,7 @@ pub struct Form {
 /// Why a seed refuses to belong to a new cluster.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FormRefused {
-    /// There is a cluster already, so nobody may bootstrap another.
+    /// A cluster exists already, so no other one may be bootstrapped.
     #[error("{0}")]
     Elsewhere(String),
     /// The request is wrong, or this seed takes part in another attempt.
@@ -89,18 +88,18 @@ pub enum FormRefused {
 #[rtype(result = "Part")]
 pub struct GetPart;
 
-/// A node's part in a cluster, all at one moment.
+/// A consistent snapshot of this node's cluster membership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Part {
     /// Its cluster.
     pub cluster: Option<ClusterId>,
-    /// It has no cluster, and a leader called for an earlier incarnation of it recently.
+    /// It has no cluster, and a leader recently tried to reach an earlier incarnation of it.
     pub called: bool,
     /// It has no cluster, and is about to bootstrap one.
     pub bootstraps: bool,
 }
 
-/// What a joiner knows of its own node and of the seeds when it starts.
+/// A joiner's initial information about its own node and the seeds.
 #[derive(Clone)]
 pub struct Introduction {
     /// This incarnation.
@@ -131,12 +130,12 @@ pub struct Joiner {
     /// The leader that opened the last session.
     linked_by: Option<String>,
     busy: bool,
-    /// The cluster that this node tries to bootstrap, kept over attempts because some seeds may have accepted already;
-    /// or the new cluster that it has accepted, kept until a leader calls.
+    /// The new cluster that this node is bootstrapping or has accepted. It is kept across attempts, because some seeds
+    /// may have accepted it already. An accepted cluster is kept until a leader connects.
     bootstrap: Option<(ClusterId, Configuration)>,
     started: Instant,
     patience: Patience,
-    /// The leader that called for an earlier incarnation of this node, and when it last did.
+    /// The leader that tried to reach an earlier incarnation of this node, and the time of its last attempt.
     missed_by: Option<(String, Instant)>,
     /// Attempts to join so far. Each asks another seed.
     attempts: usize,
@@ -146,11 +145,11 @@ pub struct Joiner {
     complaint: String,
     /// The archive, if there is one.
     restoring: Option<Restoring>,
-    /// The node's address among its pods.
+    /// The node's own address in its pod network.
     gateway: watch::Receiver<Option<Gateway>>,
 }
 
-/// What to do after a round of questions.
+/// What to do after a round of requests to the seeds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Next {
     /// Ask for admission at this address.
@@ -160,8 +159,8 @@ enum Next {
     /// Bootstrap a cluster of all seeds, or continue the attempt.
     Bootstrap,
     /// Start another attempt to bootstrap: no seed belongs to the last one, and some of its seeds were replaced.
-    BootstrapAnew,
-    /// Give up such an attempt, because another node is about to bootstrap a cluster.
+    RestartBootstrap,
+    /// Abandon such an attempt, because another node is about to bootstrap a cluster.
     Yield,
     /// Log this error instead of bootstrapping a cluster: two seeds have the same name, or are one process.
     Refuse(String),
@@ -169,7 +168,7 @@ enum Next {
     Wait,
 }
 
-/// A round of questions ended.
+/// A round of requests to the seeds has ended.
 #[derive(Message)]
 #[rtype(result = "()")]
 struct Asked {
@@ -209,7 +208,7 @@ impl Joiner {
         }
     }
 
-    /// Also asks for the range of addresses that the node's pods have.
+    /// Makes the node request the address range that its pods already use.
     #[must_use]
     pub fn with_pods(self, gateway: watch::Receiver<Option<Gateway>>) -> Self {
         Self { gateway, ..self }
@@ -220,8 +219,8 @@ impl Joiner {
         self.cluster.subscribe()
     }
 
-    /// Receives the reason if this process must end: some states can only be left by starting a new incarnation. Like
-    /// every Kagero process, it may end at any time.
+    /// Returns a channel that receives the reason if this process must exit. Some states can only be left by starting a
+    /// new incarnation. Exiting is safe, because any Kagero process may end at any time.
     pub fn ends(&self) -> watch::Receiver<Option<String>> {
         self.ended.subscribe()
     }
@@ -235,23 +234,23 @@ impl Joiner {
         *self.cluster.borrow()
     }
 
-    /// The leader that called for an earlier incarnation of this node, while its cluster may still be alive.
+    /// The leader that tried to reach an earlier incarnation of this node, as long as its cluster may still be alive.
     fn called_by(&self) -> Option<&str> {
         let lasts = Duration::from_millis(CALL_LASTS_MS);
         let (leader, at) = self.missed_by.as_ref()?;
         (at.elapsed() < lasts).then_some(leader)
     }
 
-    /// Whether a complaint differs from the last one. A node may ask for days, four times a second, and must not log
-    /// each time.
-    fn is_news(&mut self, complaint: &str) -> bool {
+    /// Whether a log message differs from the previous one. A node may retry four times per second for days, and must
+    /// not log every attempt.
+    fn is_new_message(&mut self, complaint: &str) -> bool {
         let news = self.complaint != complaint;
         complaint.clone_into(&mut self.complaint);
         news
     }
 
     /// Other seeds that are about to bootstrap a cluster.
-    fn other_founders<'a>(
+    fn other_bootstrappers<'a>(
         &self,
         identities: &'a BTreeMap<String, Identity>,
     ) -> impl Iterator<Item = &'a str> {
@@ -262,11 +261,13 @@ impl Joiner {
     }
 
     /// Logs which seeds this node waits for before a cluster can be bootstrapped.
-    fn name_the_awaited(&mut self, identities: &BTreeMap<String, Identity>) {
-        let founders: Vec<_> = self.other_founders(identities).collect();
+    fn log_missing_seeds(&mut self, identities: &BTreeMap<String, Identity>) {
+        let founders: Vec<_> = self.other_bootstrappers(identities).collect();
         let silent: Vec<_> = silent(&self.introduction.seeds, identities).collect();
         let (founders, silent) = (founders.join(", "), silent.join(", "));
-        if founders.len() + silent.len() > 0 && self.is_news(&format!("{founders}; {silent}")) {
+        if founders.len() + silent.len() > 0
+            && self.is_new_message(&format!("{founders}; {silent}"))
+        {
             tracing::info!(silent, founders, "waiting for other seeds");
         }
     }
@@ -310,26 +311,26 @@ impl Joiner {
         let own = self.introduction.id;
         let cluster_of = |who: &Identity| who.cluster.map(|cluster| cluster.id);
         if let Some(cluster) = self.cluster() {
-            // Ask the leader of the own cluster, which may be this node itself; never join another cluster.
+            // Ask the leader of this node's cluster, which may be this node itself. Never join another cluster.
             let ours = |who: &Identity| who.id != own && cluster_of(who) == Some(cluster.id);
             return Next::Join(
-                self.guide(identities, ours)
+                self.seed_to_join(identities, ours)
                     .unwrap_or_else(|| self.last_resort()),
             );
         }
         let attempt = self.bootstrap.as_ref().map(|(cluster, _)| cluster.id);
         let alien = |who: &Identity| cluster_of(who).is_some() && cluster_of(who) != attempt;
-        if let Some(address) = self.guide(identities, alien) {
+        if let Some(address) = self.seed_to_join(identities, alien) {
             return Next::Join(address);
         }
-        // If a leader calls one of these nodes, its cluster lives on at nodes that are not seeds.
+        // If a leader tries to reach one of these nodes, its cluster is still alive on nodes that are not seeds.
         if self.called_by().is_some() || identities.values().any(|who| who.called) {
             return Next::Wait;
         }
         let all_answered = have_answered(&self.introduction.seeds, identities);
         let all_empty = identities.values().all(|who| who.cluster.is_none());
-        // Another node may begin a claimed epoch long after others saw the claim, because its store was slow to answer.
-        let others = self.other_founders(identities).next().is_some();
+        // A node may start its claimed epoch long after others saw the claim, if the object store responded slowly.
+        let others = self.other_bootstrappers(identities).next().is_some();
         let patience = Duration::from_millis(INIT_YIELDS_MS);
         let yields = !self.introduction.init || self.started.elapsed() < patience;
         if others && yields && self.bootstrap.is_none() {
@@ -359,7 +360,7 @@ impl Joiner {
             }
             (Some(_), _) if others => Next::Yield,
             (_, Some(refused)) => Next::Refuse(refused),
-            (Some(_), None) => Next::BootstrapAnew,
+            (Some(_), None) => Next::RestartBootstrap,
             (None, None) if bootstraps && all_answered && all_empty => Next::Bootstrap,
             (None, None) => Next::Wait,
         }
@@ -367,7 +368,7 @@ impl Joiner {
 
     /// The seed to ask for admission: one of the latest epoch, preferably one that knows a leader. Each attempt asks
     /// the next one.
-    fn guide(
+    fn seed_to_join(
         &self,
         identities: &BTreeMap<String, Identity>,
         wanted: impl Fn(&Identity) -> bool,
@@ -383,8 +384,8 @@ impl Joiner {
         Some(asked[turn].0.clone())
     }
 
-    /// Whom to ask if no node of this node's own cluster answers. A node that cannot vote does not lead, so it asks its
-    /// seeds. If it is a worker that was revoked, they answer only with the reason.
+    /// The address to ask if no node of this node's cluster responds. A node that cannot vote never leads, so it asks
+    /// its seeds. If it is a revoked worker, they respond only with the reason for the rejection.
     fn last_resort(&self) -> String {
         let own = &self.introduction.contact;
         let others = self.introduction.seeds.iter();
@@ -412,11 +413,11 @@ impl Joiner {
             "an incarnation belongs to one cluster for ever"
         );
         self.cluster.send_replace(Some(cluster));
-        self.drop_what_was_loaded();
-        self.tell_peer(StartRaft { cluster, bootstrap });
+        self.drop_loaded_state();
+        self.start_raft(StartRaft { cluster, bootstrap });
     }
 
-    fn tell_peer(&self, part: StartRaft) {
+    fn start_raft(&self, part: StartRaft) {
         let (taken, ended) = (self.peer.send(part), self.ended.clone());
         tokio::task::spawn_local(async move {
             // No answer means that the node is stopping.
@@ -428,7 +429,7 @@ impl Joiner {
     }
 }
 
-/// Makes this process end; its supervisor starts the next.
+/// Makes this process exit. Its supervisor then starts a new one.
 fn end(ended: &watch::Sender<Option<String>>, reason: String) {
     let news = |ended: &mut Option<String>| {
         let first = ended.is_none();
@@ -468,7 +469,7 @@ impl Handler<Asked> for Joiner {
                 let to = identities.get(&address).and_then(|who| who.cluster);
                 self.join(address, to, ctx);
             }
-            Next::BootstrapAnew => {
+            Next::RestartBootstrap => {
                 self.bootstrap = None;
                 self.begin(Some(&identities), ctx);
             }
@@ -480,13 +481,13 @@ impl Handler<Asked> for Joiner {
             Next::BootstrapAlone => self.begin(None, ctx),
             Next::Refuse(refused) => {
                 self.busy = false;
-                if self.is_news(&refused) {
+                if self.is_new_message(&refused) {
                     tracing::error!(reason = refused, "no cluster is formed");
                 }
             }
             Next::Wait => {
                 self.busy = false;
-                self.name_the_awaited(&identities);
+                self.log_missing_seeds(&identities);
             }
         }
     }
@@ -547,7 +548,7 @@ impl Handler<Adopt> for Joiner {
                 self.take_part(cluster, None);
             }
             // A recovery may have failed after this node had promised to leave this epoch, so it must take part again.
-            Some(own) if own == cluster => self.tell_peer(StartRaft {
+            Some(own) if own == cluster => self.start_raft(StartRaft {
                 cluster,
                 bootstrap: None,
             }),

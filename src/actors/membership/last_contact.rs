@@ -1,10 +1,10 @@
-//! [`LastContact`] keeps the time when each node last answered this leader in its session. A node may become a member
-//! only if it was heard recently.
+//! [`LastContact`] records when each node last responded in its session with this leader. A node may become a member
+//! only if it responded recently.
 //!
-//! The Node's Ready condition is not enough: it stays true for ten seconds after the process died, and for as long
-//! again under the next leader, and a dead standby keeps a living one out. When a member is removed, its last contact
-//! is forgotten, because it may have been removed for its silence. It must answer again, which takes a living node at
-//! most one poll.
+//! The Node's Ready condition is not enough. It stays true for ten seconds after the process dies, and for ten more
+//! under a new leader, and a dead standby would take the place of a living one. When a member is removed, its last
+//! contact is deleted, because it may have been removed for being silent. It must respond again, which takes a living
+//! node at most one poll interval.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -19,7 +19,7 @@ use crate::raft::PeerId;
 #[rtype(result = "()")]
 pub struct NodeContact(pub PeerId);
 
-/// When the leader last heard each node.
+/// The time of each node's last response to the leader.
 #[derive(Debug, Default)]
 pub(super) struct LastContact {
     heard_at: BTreeMap<PeerId, Instant>,
@@ -28,7 +28,7 @@ pub(super) struct LastContact {
 
 impl LastContact {
     /// Records an answer of a node.
-    pub(super) fn on_word(&mut self, id: PeerId, now: Instant) {
+    pub(super) fn on_response(&mut self, id: PeerId, now: Instant) {
         self.heard_at.insert(id, now);
     }
 
@@ -40,7 +40,7 @@ impl LastContact {
         }
     }
 
-    /// Forgets all other nodes.
+    /// Removes the nodes for which `is_known` returns false.
     pub(super) fn retain(&mut self, is_known: impl Fn(PeerId) -> bool) {
         self.heard_at.retain(|id, _| is_known(*id));
     }
@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn removed_peer_counts_as_silent_until_it_speaks() {
+    fn removed_peer_counts_as_silent_until_it_responds() {
         let (mut last_contact, began) = (LastContact::default(), Instant::now());
         let at = |ms| began + Duration::from_millis(ms);
         let (stays, goes) = (PeerId(1), PeerId(2));
@@ -68,7 +68,7 @@ mod tests {
         );
         last_contact.on_members([stays, goes].into_iter());
         for id in [stays, goes] {
-            last_contact.on_word(id, at(0));
+            last_contact.on_response(id, at(0));
             assert_eq!(
                 last_contact.silence(id, at(700)),
                 Duration::from_millis(700)
@@ -80,7 +80,7 @@ mod tests {
             Duration::from_millis(700)
         );
         assert_eq!(last_contact.silence(goes, at(700)), Duration::MAX);
-        last_contact.on_word(goes, at(900));
+        last_contact.on_response(goes, at(900));
         last_contact.on_members([stays].into_iter());
         assert_eq!(
             last_contact.silence(goes, at(1_000)),

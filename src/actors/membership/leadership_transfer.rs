@@ -1,4 +1,4 @@
-//! To which voter a leader transfers leadership when its node goes away, and how often it tries.
+//! Chooses the voter to which a leader transfers leadership when its node shuts down, and limits how often it tries.
 //!
 //! `membership/voters.rs` asks for the transfer; the Raft core performs it (`raft/transfer.rs`).
 
@@ -11,8 +11,8 @@ use tokio::time::Instant;
 
 use crate::raft::{Candidate, PeerId, Status};
 
-/// A voter that was silent for longer is not chosen: it could hardly take over before the core gives up, after an
-/// election timeout.
+/// A voter that was silent for longer is not chosen. It is unlikely to take over within an election timeout, after
+/// which the core aborts the transfer.
 const SILENT_MS_MAX: u64 = 500;
 /// Pause between two attempts. During an attempt nothing can be written, so attempts take a quarter of the time at
 /// most.
@@ -21,13 +21,13 @@ const AGAIN_MS: u64 = 2_000;
 /// Whether this node is about to go away.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Leaving {
-    /// No end is known.
+    /// No shutdown is expected.
     #[default]
     No,
-    /// Its machine may stand still or end soon, or not at all. Leadership is transferred once, not again: if all machines
-    /// are at risk, it must come to rest somewhere.
+    /// Its machine may be paused or terminated soon. Leadership is transferred only once, so that it does not keep
+    /// moving if all machines are at risk.
     AtRisk,
-    /// The end of its machine was announced.
+    /// Its machine has received a termination notice.
     Announced,
     /// Its process is about to end.
     Now,
@@ -61,13 +61,13 @@ impl ShutdownTransfer {
         self.tried = self.tried.filter(|_| leaving != Leaving::Now);
     }
 
-    /// This node became leader again, so the last attempt had succeeded and causes no pause.
+    /// Called when this node becomes leader again. The last transfer succeeded, so the next one need not wait.
     pub(super) fn on_leadership(&mut self) {
         self.tried = None;
     }
 
     /// Whether the last attempt was so recent that the next must wait.
-    pub(super) fn rests(&self) -> bool {
+    pub(super) fn must_wait(&self) -> bool {
         let again = Duration::from_millis(AGAIN_MS);
         self.tried.is_some_and(|at| at.elapsed() < again)
     }
@@ -81,9 +81,9 @@ impl ShutdownTransfer {
     }
 }
 
-/// The voter to which a leader transfers leadership: one that was heard recently, whose process has not gone since, and
-/// that is not about to go away itself; of these, the one with most of the log. A process that is about to end also
-/// accepts a voter with a termination notice, because that is better than an election.
+/// Chooses the voter to which a leader transfers leadership. Candidates have responded recently, are not known to have
+/// exited, and are not about to shut down. Among them, the one with the longest log wins. A process that is about to
+/// exit also accepts a voter with a termination notice, because that is better than an election.
 pub(super) fn successor(
     status: &Status,
     candidates: &BTreeMap<PeerId, Candidate>,
@@ -147,25 +147,25 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_process_that_ends_does_not_wait_for_an_attempt_that_was_in_vain() {
+    async fn an_exiting_process_does_not_wait_after_a_failed_attempt() {
         tokio::time::pause();
         let mut shutdown = ShutdownTransfer::default();
         shutdown.on_leave(Leaving::Announced);
-        assert!(!shutdown.rests());
+        assert!(!shutdown.must_wait());
         shutdown.on_attempt();
         shutdown.on_leave(Leaving::Announced);
-        assert!(shutdown.rests(), "nothing new was said");
+        assert!(shutdown.must_wait(), "nothing new was said");
         shutdown.on_leave(Leaving::Now);
-        assert!(!shutdown.rests());
+        assert!(!shutdown.must_wait());
         shutdown.on_attempt();
         shutdown.on_leave(Leaving::Now);
         shutdown.on_leave(Leaving::No);
-        assert!(shutdown.rests() && shutdown.leaving() == Leaving::Now);
+        assert!(shutdown.must_wait() && shutdown.leaving() == Leaving::Now);
         tokio::time::advance(Duration::from_millis(AGAIN_MS)).await;
-        assert!(!shutdown.rests());
+        assert!(!shutdown.must_wait());
         shutdown.on_attempt();
         shutdown.on_leadership();
-        assert!(!shutdown.rests());
+        assert!(!shutdown.must_wait());
     }
 
     #[test]
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn leadership_goes_to_who_is_heard_is_up_to_date_and_stays() {
+    fn the_successor_is_responsive_up_to_date_and_not_leaving() {
         use Leaving::{Announced, Now};
         for (voters, leaving, expected) in [
             (vec![(2, 8, 0, false), (3, 9, 0, false)], Announced, Some(3)),

@@ -1,8 +1,8 @@
-//! What the leader does when a node wants a certificate for a pod: it creates the PodCertificateRequest, and tells what
-//! the signer has answered.
+//! Handles a node's request for a pod certificate on the leader: creates the PodCertificateRequest, and returns the
+//! signer's result.
 //!
-//! An attacker may control the node. So it chooses only the key. Who the pod is and what it asks for comes from the store,
-//! as Kubernetes' `NodeRestriction` demands.
+//! An attacker may control the node, so the node chooses only the key. The pod's identity and the requested certificate
+//! come from the store, as Kubernetes' `NodeRestriction` requires.
 
 use actix::Recipient;
 use k8s_openapi::ByteString;
@@ -23,11 +23,11 @@ const WRITER: Writer = Writer {
 };
 const GROUP: &str = "certificates.k8s.io";
 const PLURAL: &str = "podcertificaterequests";
-/// The largest stub. That of a key on P-384 has about 250 bytes.
+/// The size limit of a stub PKCS #10 request. One for a P-384 key has about 250 bytes.
 const STUB_BYTES_MAX: usize = 1_024;
 
 impl WorkerDesk {
-    /// Says what became of the request for this key, and creates it if there is none.
+    /// Returns the state of the request for this key, and creates the request if it does not exist.
     pub async fn pod_certificate(
         &self,
         speaker: &Speaker,
@@ -40,7 +40,7 @@ impl WorkerDesk {
         };
         let replies = submit.send(Submit(vec![write])).await;
         match replies.map_err(|_| errors::stopping())?.pop() {
-            // Asking again would not help, so somebody must be told.
+            // A retry would fail again, so report the error.
             Some(Err(status)) if matches!(status.code, 400 | 403 | 422 | 507) => {
                 Ok(Verdict::Refused(status.message))
             }
@@ -54,7 +54,7 @@ fn read(view: &View, key: &str) -> Option<Value> {
     serde_json::from_slice(&view.get(key)?.value).ok()
 }
 
-/// The stored pod and its source, if the pod is on the node that asks and has not ended.
+/// Returns the stored pod and its certificate source, if the pod is on the requesting node and has not ended.
 fn own_source(
     view: &View,
     speaker: &Speaker,
@@ -79,7 +79,7 @@ fn own_source(
     Some((pod, source?))
 }
 
-/// The answer, and what must be written.
+/// Returns the response for the node, and the write that is needed, if any.
 fn decide(
     view: &View,
     speaker: &Speaker,
@@ -110,7 +110,7 @@ fn decide(
         return Err(Status::bad_request(why));
     }
     if let Some(stored) = stored {
-        // It is for the key before. The node's next question creates the new one.
+        // The stored request is for the previous key. The node's next call creates the new one.
         let precondition = Precondition {
             uid: stored["metadata"]["uid"].as_str().map(str::to_owned),
             resource_version: None,

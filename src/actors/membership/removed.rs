@@ -1,9 +1,9 @@
-//! How a node detects that it is no longer a member. Nobody tells it, because a leader calls members only.
+//! Detects that this node is no longer a member. It gets no notification, because a leader only contacts members.
 //!
-//! A member that was cut off for long enough is replaced. Then its state is outdated, and its Raft peer would wait for
-//! a leader for ever. Only a leader whose members do not include this node is proof. The members that this node knew
-//! may all be gone, or not vote any more; but they, and this node itself, may have a session with the leader and so
-//! know its address.
+//! A member that is partitioned for long enough is replaced. Its state is then outdated, and its Raft peer would wait
+//! for a leader forever. The only proof of removal is a leader whose member list does not include this node. The
+//! members that this node knew may all be gone or no longer vote. But they, or this node itself, may have a session
+//! with the leader and so know its address.
 
 use std::collections::BTreeSet;
 
@@ -14,8 +14,8 @@ use crate::actors::protocol::client::RpcClient;
 use crate::actors::protocol::wire::Identity;
 use crate::actors::raft::cluster_view::ClusterView;
 
-/// Rounds of questions: to the known members, to the leader that they name, and to the next leader if that one has just
-/// lost leadership.
+/// The maximum number of request rounds: to the known members, to the leader that they name, and to its successor if
+/// that leader has just lost leadership.
 const ROUNDS_MAX: usize = 3;
 
 /// Whether the cluster has removed this node. Asks the members that this node last knew, itself included, and the leaders

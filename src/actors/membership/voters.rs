@@ -1,7 +1,7 @@
 //! [`Membership`] runs on the leader. It admits new incarnations, keeps enough living voters, and transfers leadership
 //! when this node goes away.
 //!
-//! The raft room decides about voters (`plan_membership`); this file provides the inputs: the Node objects and the
+//! `plan_membership` in `crate::raft` chooses the voters. This file provides its inputs: the Node objects and the
 //! peers' progress. `admission.rs` decides which process may have a node's name.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,7 +18,7 @@ use super::cloud::InstanceStatuses;
 use super::formation::ask_who;
 use super::last_contact::{LastContact, NodeContact};
 use super::leadership_transfer::{Leave, Leaving, ShutdownTransfer, successor};
-use super::workers::{is_no_members_name, may_have_id, may_have_key, may_have_name};
+use super::workers::{may_have_id, may_have_key, may_have_name, reject_member_name};
 use crate::actors::protocol::client::RpcClient;
 use crate::actors::protocol::errors::{not_leader, stopping};
 use crate::actors::protocol::messages::{Applied, BecameLeader, LostLeadership, Submit};
@@ -55,7 +55,7 @@ struct Changed {
 /// The cloud answered which members are gone.
 #[derive(Message)]
 #[rtype(result = "()")]
-struct Gone(BTreeSet<PeerId>);
+struct InstancesGone(BTreeSet<PeerId>);
 
 /// The status of the Raft core was read.
 #[derive(Message)]
@@ -64,7 +64,7 @@ struct StatusRead {
     status: Option<raft::Status>,
 }
 
-/// The actor.
+/// The actor that manages the cluster's members.
 pub struct Membership {
     id: PeerId,
     peer: Addr<RaftPeer>,
@@ -78,7 +78,7 @@ pub struct Membership {
     busy: bool,
     /// Whether to check again as soon as it ends.
     urgent: bool,
-    /// Whether this process itself announced its end. Announcements by others are in its Node object.
+    /// Tracks a shutdown that this process announced itself. Announcements from elsewhere are in its Node object.
     shutdown: ShutdownTransfer,
     cloud: InstanceStatuses,
     last_contact: LastContact,
@@ -110,9 +110,9 @@ impl Membership {
         }
     }
 
-    /// All nodes that could be members, by incarnation. A node is proven dead if a later process has its name on its
-    /// machine, or if the cloud says that it is gone. The machine alone proves nothing: it may run several nodes, and
-    /// cloned machines share their ids. A worker's word about its machine proves nothing.
+    /// Returns all nodes that could be members, by incarnation. A node is proven dead if a later process has its name
+    /// on its machine, or if the cloud reports it as gone. The same machine id alone is no proof: a machine may run
+    /// several nodes, and cloned machines share their ids. The machine id that a worker reports is not trusted.
     fn candidates(&self, status: &raft::Status) -> BTreeMap<PeerId, Candidate> {
         let mut candidates = BTreeMap::new();
         for (id, bytes) in &status.configuration.contacts {
@@ -136,7 +136,7 @@ impl Membership {
         }
         for node in self.nodes.iter() {
             candidates.entry(node.id).or_insert_with(|| Candidate {
-                // Its Node stays ready for some seconds, and must not make it a member again.
+                // Its Node stays ready for a few seconds, which must not make it a member again.
                 proven_dead: self.cloud.is_gone(node.id),
                 silent: self.silence(node),
                 ..node.candidate.clone()
@@ -155,13 +155,13 @@ impl Membership {
     }
 
     /// Checks the membership as soon as possible.
-    fn hasten(&mut self, ctx: &mut Context<Self>) {
+    fn check_soon(&mut self, ctx: &mut Context<Self>) {
         self.urgent = self.busy;
         self.look(ctx);
     }
 
-    /// The check or change has ended.
-    fn rest(&mut self, ctx: &mut Context<Self>) {
+    /// Called when a check or change has ended. Starts the next check if one is urgent.
+    fn finish_check(&mut self, ctx: &mut Context<Self>) {
         self.busy = false;
         if std::mem::take(&mut self.urgent) {
             self.look(ctx);
@@ -190,7 +190,7 @@ impl Membership {
         if leaving == Leaving::No && !announced {
             return false;
         }
-        let next = successor(status, candidates, leaving).filter(|_| !self.shutdown.rests());
+        let next = successor(status, candidates, leaving).filter(|_| !self.shutdown.must_wait());
         let Some(next) = next else {
             return false;
         };
@@ -204,8 +204,8 @@ impl Membership {
     fn ask_cloud(&mut self, status: &raft::Status, ctx: &mut Context<Self>) {
         let me = ctx.address();
         if let Some(question) = self.cloud.question(status) {
-            let asking = async move { me.do_send(Gone(question.await)) };
-            ctx.spawn(asking.into_actor(self));
+            let request = async move { me.do_send(InstancesGone(question.await)) };
+            ctx.spawn(request.into_actor(self));
         }
     }
 
@@ -256,7 +256,7 @@ impl Handler<BecameLeader> for Membership {
         self.busy = false;
         self.shutdown.on_leadership();
         if self.shutdown.leaving() != Leaving::No {
-            self.hasten(ctx);
+            self.check_soon(ctx);
         }
     }
 }
@@ -267,7 +267,7 @@ impl Handler<Applied> for Membership {
     fn handle(&mut self, Applied { view, events }: Applied, ctx: &mut Self::Context) {
         self.view = Some(view);
         if self.announces_own_end(&events) {
-            self.hasten(ctx);
+            self.check_soon(ctx);
         }
     }
 }
@@ -284,7 +284,7 @@ impl Handler<NodeContact> for Membership {
     type Result = ();
 
     fn handle(&mut self, NodeContact(id): NodeContact, _: &mut Self::Context) {
-        self.last_contact.on_word(id, Instant::now());
+        self.last_contact.on_response(id, Instant::now());
     }
 }
 
@@ -294,7 +294,7 @@ impl Handler<Leave> for Membership {
     fn handle(&mut self, Leave(leaving): Leave, ctx: &mut Self::Context) {
         self.shutdown.on_leave(leaving);
         if leaving != Leaving::No {
-            self.hasten(ctx);
+            self.check_soon(ctx);
         }
     }
 }
@@ -304,11 +304,11 @@ impl Handler<StatusRead> for Membership {
 
     fn handle(&mut self, StatusRead { status }: StatusRead, ctx: &mut Self::Context) {
         let (Some(view), Some(status)) = (&self.view, status) else {
-            return self.rest(ctx);
+            return self.finish_check(ctx);
         };
         if !self.nodes.refresh(view) {
             self.urgent = true;
-            return self.rest(ctx);
+            return self.finish_check(ctx);
         }
         self.last_contact.on_members(status.configuration.members());
         let candidates = self.candidates(&status);
@@ -316,12 +316,12 @@ impl Handler<StatusRead> for Membership {
         self.last_contact.retain(|id| candidates.contains_key(&id));
         self.ask_cloud(&status, ctx);
         if self.transfer_leadership(&status, &candidates) {
-            return self.rest(ctx);
+            return self.finish_check(ctx);
         }
         let wanted = self.voters_wanted;
         let plan = plan_membership(&status, &candidates, wanted, &Limits::default());
         let Some(change) = plan else {
-            return self.rest(ctx);
+            return self.finish_check(ctx);
         };
         let (peer, me) = (self.peer.clone(), ctx.address());
         let reconfigure = async move {
@@ -333,13 +333,13 @@ impl Handler<StatusRead> for Membership {
     }
 }
 
-impl Handler<Gone> for Membership {
+impl Handler<InstancesGone> for Membership {
     type Result = ();
 
-    fn handle(&mut self, Gone(members): Gone, ctx: &mut Self::Context) {
+    fn handle(&mut self, InstancesGone(members): InstancesGone, ctx: &mut Self::Context) {
         if !members.is_empty() {
-            self.cloud.hear(members);
-            self.hasten(ctx);
+            self.cloud.record_gone(members);
+            self.check_soon(ctx);
         }
     }
 }
@@ -348,7 +348,7 @@ impl Handler<Changed> for Membership {
     type Result = ();
 
     fn handle(&mut self, Changed { change, result }: Changed, ctx: &mut Self::Context) {
-        self.rest(ctx);
+        self.finish_check(ctx);
         match result {
             Ok(()) => tracing::info!(?change, "changing the membership"),
             Err(rejected) => {
@@ -361,7 +361,7 @@ impl Handler<Changed> for Membership {
 impl Handler<Admit> for Membership {
     type Result = LocalBoxFuture<'static, Result<ClusterId, Status>>;
 
-    fn handle(&mut self, asking: Admit, _: &mut Self::Context) -> Self::Result {
+    fn handle(&mut self, request: Admit, _: &mut Self::Context) -> Self::Result {
         let Some(view) = self.view.clone() else {
             return Box::pin(async { Err(not_leader()) });
         };
@@ -377,24 +377,24 @@ impl Handler<Admit> for Membership {
                 .await
                 .map_err(stopping)?
                 .ok_or_else(not_leader)?;
-            // A process that is told that it is superseded ends, so only a leader that a quorum follows may say so.
-            let view = if asking.again {
+            // A superseded process exits, so only a leader that a quorum has confirmed may report that.
+            let view = if request.again {
                 let newest = peer.send(ReadIndex).await.map_err(stopping)?;
                 newest.map_err(|_| not_leader())?
             } else {
                 view
             };
-            if asking.contact.token.is_some() {
-                may_have_name(&view, &asking.contact.name)?;
-                is_no_members_name(&status.configuration, &asking.contact.name)?;
-                may_have_id(&view, &asking.contact.name, asking.id)?;
-                may_have_key(&view, &asking.contact)?;
+            if request.contact.token.is_some() {
+                may_have_name(&view, &request.contact.name)?;
+                reject_member_name(&status.configuration, &request.contact.name)?;
+                may_have_id(&view, &request.contact.name, request.id)?;
+                may_have_key(&view, &request.contact)?;
             }
-            let existing = existing(&view, &asking.contact.name);
+            let existing = existing(&view, &request.contact.name);
             if let Some((node, _)) = &existing
                 && let Some((id, contact)) = registered(node)
             {
-                if id == asking.id {
+                if id == request.id {
                     return Ok(cluster);
                 }
                 let holder = Holder {
@@ -403,12 +403,12 @@ impl Handler<Admit> for Membership {
                     recent_contact: is_alive(&status, id, node),
                     leads: id == status.id,
                 };
-                let asked = holder.needs_probe(&asking);
+                let asked = holder.needs_probe(&request);
                 let asked = asked.then(|| ask_who(&rpc_client, &holder.contact.address));
                 let occupant = OptionFuture::from(asked).await.flatten();
-                holder.check_takeover(&asking, occupant.map(|who| who.id))?;
+                holder.check_takeover(&request, occupant.map(|who| who.id))?;
             }
-            let Admit { id, contact, .. } = asking;
+            let Admit { id, contact, .. } = request;
             let registration = register(existing.as_ref(), id, &contact);
             let replies = submit
                 .send(Submit(vec![registration]))
@@ -430,7 +430,7 @@ fn existing(view: &View, name: &str) -> Option<(Node, Revision)> {
     Some((node, record.mod_revision))
 }
 
-/// Whether a node was heard recently: a member by Raft, another node by its session, which writes the Node's condition.
+/// Whether a node responded recently. Raft tracks that for members, and the Ready condition for other nodes.
 fn is_alive(status: &raft::Status, id: PeerId, node: &Node) -> bool {
     let held = Duration::from_millis(NAME_HELD_MS);
     match status.progress.get(&id) {

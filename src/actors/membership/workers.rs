@@ -1,8 +1,8 @@
-//! [`WorkerDesk`]: what a member does for nodes that have no cluster secret. It gives them certificates for their tokens, lets
-//! them join as what their certificates say, and makes the tokens of their pods.
+//! [`WorkerDesk`] serves workers, the nodes that do not have the cluster's secret. It issues certificates for their join
+//! tokens, admits them with the identity in their certificates, and creates the tokens of their pods.
 //!
-//! An attacker may control such a node. So nothing that it says of itself counts, except its addresses and the states
-//! of its own pods.
+//! An attacker may control a worker. So nothing that a worker reports about itself is trusted, except its addresses and
+//! the states of its own pods.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -31,12 +31,12 @@ use crate::resource::rbac::{REVOKED, Revoked};
 use crate::resource::request::names;
 use crate::store::{Revision, View};
 
-/// When a worker asks for the next certificate, long before its own ends. So while the secret is being replaced, all workers know
-/// the new one after ten minutes.
+/// The time after which a worker renews its certificate, long before it expires. During a rotation of the secret, all
+/// workers therefore trust the new secret after ten minutes.
 const RENEW_AFTER_SECONDS: u64 = 600;
-/// How long a stranger may stay connected. It can only ask for a certificate.
+/// How long an unauthenticated client may stay connected. It can only request a certificate.
 const STRANGER_TIMEOUT: Duration = Duration::from_secs(5);
-/// The most bytes of a worker's contact. Every node has a copy, and Nodes are written also when the state is full.
+/// The size limit of a worker's contact. Every node has a copy, and Nodes are exempt from the state's quota.
 const CONTACT_BYTES_MAX: usize = 16 << 10;
 /// How often it is checked whether the other end of an open connection was revoked.
 const LOOK: Duration = Duration::from_secs(1);
@@ -44,24 +44,24 @@ const LOOK: Duration = Duration::from_secs(1);
 /// Serves workers.
 #[derive(Clone)]
 pub struct WorkerDesk {
-    /// Has the cluster's secret.
+    /// Provides the cluster's secret.
     pub network: Rc<dyn Network>,
     /// Signs pods' tokens.
     pub signer: Signer,
-    /// Judges certificates and tokens.
+    /// The clock against which certificates and tokens are validated.
     pub clock: Rc<dyn Clock>,
     /// For serial numbers.
     pub entropy: Entropy,
-    /// Names what was revoked.
+    /// The state, which contains the list of revocations.
     pub known: watch::Receiver<Option<ClusterView>>,
-    /// What [`Self::known`] named last. Thousands of connections ask every second.
+    /// A cache of the revocations in [`Self::known`]. Thousands of connections check them every second.
     pub revoked: LastRevoked,
-    /// Keeps their calls from stopping this node.
+    /// Keeps workers' calls from overloading this node.
     pub queue: CallQueue,
 }
 
-/// Lets calls begin one after the other. All other tasks have a turn between two, because a signature takes a millisecond of
-/// the thread that Raft uses. Clones are the same queue.
+/// Starts calls one at a time, and yields to other tasks between them, because a signature takes a millisecond on the
+/// thread that Raft uses. Clones share the same queue.
 #[derive(Clone)]
 pub struct CallQueue(Rc<Semaphore>);
 
@@ -79,15 +79,15 @@ impl CallQueue {
     }
 }
 
-/// The list of what was revoked, and the revision of its last change.
+/// The list of revocations, and the revision of its last change.
 pub type LastRevoked = Rc<RefCell<(Revision, Rc<Revoked>)>>;
 
 fn forbidden(why: impl Into<String>) -> Status {
     Status::new(403, "Forbidden", why)
 }
 
-/// Refuses a worker the name of a node with the cluster's secret, whatever its token allows. It would get that node's pods with
-/// their tokens, and could make its vote count as dead.
+/// Rejects a worker that wants the name of a node with the cluster's secret, whatever its token allows. The worker
+/// would get that node's pods and their tokens, and could make a voter count as dead.
 pub(super) fn may_have_name(view: &View, name: &str) -> Result<(), Status> {
     let holder = view.get(&format!("nodes//{name}"));
     let holder = holder.and_then(|record| registration::node(&record.value));
@@ -100,9 +100,9 @@ pub(super) fn may_have_name(view: &View, name: &str) -> Result<(), Status> {
     Ok(())
 }
 
-/// Like [`may_have_name`], for members that have no Node: it was deleted, or the cluster has just formed. Such a member would
-/// take itself for superseded, and end.
-pub(super) fn is_no_members_name(members: &Configuration, name: &str) -> Result<(), Status> {
+/// Like [`may_have_name`], for members that have no Node because it was deleted or the cluster has just formed. Such a
+/// member would consider itself superseded and exit.
+pub(super) fn reject_member_name(members: &Configuration, name: &str) -> Result<(), Status> {
     let contacts = members.contacts.values();
     let mut contacts = contacts.filter_map(|bytes| Contact::decode(bytes).ok());
     if contacts.any(|contact| contact.name == name && contact.may_vote) {
@@ -113,7 +113,7 @@ pub(super) fn is_no_members_name(members: &Configuration, name: &str) -> Result<
     Ok(())
 }
 
-/// Refuses a worker the incarnation of another node. The leader would take its silence, or its words, for that node's.
+/// Rejects a worker that uses another node's incarnation id. The leader would confuse the two nodes' heartbeats.
 pub(super) fn may_have_id(view: &View, name: &str, id: PeerId) -> Result<(), Status> {
     let text = id.to_string();
     let finder = memmem::Finder::new(&text);
@@ -126,7 +126,7 @@ pub(super) fn may_have_id(view: &View, name: &str, id: PeerId) -> Result<(), Sta
     Ok(())
 }
 
-/// Refuses invalid values of labels. A second registration is not validated, and no client could cordon such a Node.
+/// Rejects invalid label values. A repeated registration is not validated, and no client could cordon such a Node.
 fn may_have_labels(labels: &BTreeMap<String, String>) -> Result<(), Status> {
     let complaint = labels.values().find_map(|value| names::label_value(value));
     complaint.map_or(Ok(()), |why| {
@@ -134,12 +134,13 @@ fn may_have_labels(labels: &BTreeMap<String, String>) -> Result<(), Status> {
     })
 }
 
-/// Refuses a worker the WireGuard key of another worker: that one's pods would be cut off. A member keeps its key anyway.
+/// Rejects a worker that uses another worker's WireGuard key, which would cut off the other worker's pods. A member's
+/// key needs no check, because the member keeps it anyway.
 pub(super) fn may_have_key(view: &View, contact: &Contact) -> Result<(), Status> {
     let Some(key) = &contact.pod_network.public_key else {
         return Ok(());
     };
-    // Thousands of Nodes are searched much faster than decoded.
+    // Searching the bytes of thousands of Nodes is much faster than decoding them.
     let finder = memmem::Finder::new(key);
     let nodes = view.range("nodes/").map(|(_, record)| &record.value);
     let candidates = nodes.filter(|node| finder.find(node).is_some());
@@ -157,21 +158,22 @@ pub(super) fn may_have_key(view: &View, contact: &Contact) -> Result<(), Status>
     }
 }
 
-/// Whether it is the process that has joined with its name. A stolen token gives others certificates for that name, too.
+/// Whether this certificate belongs to the process that joined under its name. With a stolen token, other processes can
+/// get certificates for that name too.
 pub(super) fn holds_its_name(view: &View, worker: &WorkerCertificate) -> bool {
     let holder = view.get(&format!("nodes//{}", worker.node));
     let holder = holder.and_then(|record| registration::node(&record.value));
     holder.is_some_and(|(_, _, contact)| {
-        // Earlier versions wrote none down.
+        // Earlier versions did not record the process.
         contact
             .process
             .is_none_or(|process| process == worker.process)
     })
 }
 
-/// The keys that answer a token. One of the old secret gets a certificate of the old secret, which ends with it unless the node
-/// joins and renews it.
-fn makers(secret: &ClusterSecret, token: &str) -> JoinTokens {
+/// Returns the keys that issue certificates for a token. A token of the old secret gets a certificate of the old secret,
+/// which becomes invalid with that secret unless the node joins and renews it.
+fn issuers(secret: &ClusterSecret, token: &str) -> JoinTokens {
     let old = secret.each().get(1).map(JoinTokens::new);
     let old = old.filter(|old| old.read(token).is_some());
     old.unwrap_or_else(|| JoinTokens::new(secret))
@@ -200,7 +202,7 @@ impl WorkerDesk {
         view.ok_or_else(|| Status::unavailable("this node has no state yet: ask another member"))
     }
 
-    /// What was revoked, as a state says.
+    /// Returns the revocations in a state.
     fn revoked(&self, view: &View) -> Rc<Revoked> {
         let changed = view.get(REVOKED).map_or(0, |record| record.mod_revision);
         let mut last = self.revoked.borrow_mut();
@@ -210,8 +212,8 @@ impl WorkerDesk {
         last.1.clone()
     }
 
-    /// The present role of a connection's other end. A revoked worker is a stranger. So is every worker until this node
-    /// knows which ones were revoked.
+    /// The current role of a connection's remote end. A revoked worker counts as unauthenticated (`Stranger`), and so
+    /// does every worker until this node has the list of revocations.
     pub fn role(&self, speaker: &Speaker) -> Role {
         let Speaker::Worker(worker) = speaker else {
             return speaker.into();
@@ -227,7 +229,7 @@ impl WorkerDesk {
         }
     }
 
-    /// Waits until the role of a connection's other end changes, or until a stranger has been connected for too long.
+    /// Waits until the role of a connection's remote end changes, or an unauthenticated client has timed out.
     pub async fn until_gone(&self, speaker: &Speaker, role: Role) {
         match role {
             Role::Member => std::future::pending().await,
@@ -240,7 +242,7 @@ impl WorkerDesk {
         }
     }
 
-    /// Waits until a call of this node may begin. Those of members never wait.
+    /// Waits until a call from `speaker` may start. Calls from members never wait.
     pub async fn until_turn(&self, speaker: &Speaker) {
         if *speaker != Speaker::Member {
             self.queue.wait().await;
@@ -268,12 +270,12 @@ impl WorkerDesk {
         let (tokens, allowed) = if let Some(own) = joined {
             (JoinTokens::new(&secret), Allowed::from(own))
         } else {
-            let tokens = makers(&secret, &request.token);
+            let tokens = issuers(&secret, &request.token);
             let allowed = unexpired(tokens.read(&request.token), now)?;
             (tokens, allowed)
         };
         let process = own.map(|own| own.process.as_str());
-        // Earlier versions gave none.
+        // Earlier versions did not send a process id.
         let process = process.filter(|process| !process.is_empty());
         let token = &allowed.token;
         let view = self.view()?;
@@ -306,8 +308,9 @@ impl WorkerDesk {
         }))
     }
 
-    /// The contact with which a node joins. A worker gets the labels that its certificate allows, and no vote. Its pods get addresses from the
-    /// range of this member (`own`): otherwise the other nodes would send it all packets to any range that it names.
+    /// Returns the contact with which a node joins. A worker gets the labels that its certificate allows, and no vote.
+    /// Its pod addresses come from this member's range (`own`). Otherwise the worker could name any range, and the
+    /// other nodes would route all packets for that range to it.
     pub fn introduce(
         speaker: &Speaker,
         contact: Contact,
@@ -351,7 +354,7 @@ impl WorkerDesk {
             return Err(missing());
         }
         if self.signer.keys().is_none() {
-            // Without a secret there are none, and nothing to wait for.
+            // Without a cluster secret there are no tokens, so the node need not wait for them.
             return Ok(Answer::Tokens(BTreeMap::new()));
         }
         let tokens = PodTokens::of(&pod).ok_or_else(missing)?;
@@ -433,7 +436,7 @@ mod tests {
         let both = ClusterSecret::parse(&format!("{new}\n{old}")).unwrap();
         for text in [old, new] {
             let token = JoinTokens::new(&ClusterSecret::parse(&text).unwrap()).sign(&allowed);
-            assert_eq!(makers(&both, &token).sign(&allowed), token);
+            assert_eq!(issuers(&both, &token).sign(&allowed), token);
         }
     }
 
@@ -461,8 +464,8 @@ mod tests {
             contacts: BTreeMap::from([(PeerId(1), member.encode())]),
             ..Configuration::default()
         };
-        assert!(is_no_members_name(&members, "n4").is_ok());
-        assert!(is_no_members_name(&members, "n1").is_err());
+        assert!(reject_member_name(&members, "n4").is_ok());
+        assert!(reject_member_name(&members, "n1").is_err());
     }
 
     #[test]

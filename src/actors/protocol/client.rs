@@ -3,8 +3,9 @@
 //!
 //! The error says whether a call was certainly not sent (safe to retry on another node) or may have been executed.
 //!
-//! A connection ends with the secret that opened it (`env/tls/recheck.rs`), and its open calls would be lost. So while the
-//! secret is replaced, new calls go to a new connection every second, and the old one stays until its calls are answered.
+//! A connection is closed when the secret that opened it is removed (`env/tls/recheck.rs`), and its open calls would be
+//! lost. So during a rotation of the secret, new calls use a new connection every second. The old connection stays open
+//! until its calls are answered.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -22,9 +23,9 @@ use crate::env::frames::{Inbox, Outbox, SendError};
 use crate::env::network::{Network, Speaker};
 use crate::resource::Status;
 
-/// Calls that may wait for one node. Further ones fail at once, because the node is overloaded.
+/// The maximum number of calls waiting for one node. Further calls fail at once, because the node is overloaded.
 const CALLS_WAITING_MAX: usize = 4_096;
-/// Calls of callers that gave up are removed only once there are this many calls.
+/// The minimum number of calls before abandoned ones are removed.
 const SWEEP_MIN: usize = 64;
 /// While the secret is replaced, no call is sent on a connection that is older than this.
 pub const RENEWED_AFTER: Duration = Duration::from_secs(1);
@@ -37,7 +38,7 @@ pub struct RpcRequest {
     pub address: String,
     /// The request.
     pub call: Call,
-    /// After this time the answer is of no use.
+    /// The time after which the caller no longer needs the answer.
     pub deadline: Instant,
 }
 
@@ -80,17 +81,17 @@ struct Queued {
 }
 
 /// The connection to one address, open or being opened.
-struct Line {
+struct Channel {
     outbox: Option<Outbox<FromDialler>>,
-    /// Who is at its other end, once it is open.
+    /// The identity of the remote node, once the connection is open.
     speaker: Speaker,
     /// Calls made while connecting.
     queued: Vec<Queued>,
     /// Calls that were sent and have no answer yet, by id.
-    asked: BTreeMap<u64, Waiting>,
-    /// `sweep` does its work when there are this many `asked` calls.
+    in_flight: BTreeMap<u64, Waiting>,
+    /// `sweep` runs when `in_flight` has this many calls.
     sweep_at: usize,
-    /// Tells messages of this connection from late ones of an earlier connection to the same address.
+    /// Distinguishes messages of this connection from late ones of an earlier connection to the same address.
     attempt: u64,
     /// The secrets that this node had when it began to connect.
     secrets: Secrets,
@@ -98,7 +99,7 @@ struct Line {
     compared: Instant,
 }
 
-/// The fingerprints of a node's secrets: none on a worker, two while one replaces the other.
+/// The fingerprints of a node's secrets. A worker has none, and there are two during a rotation.
 type Secrets = Vec<String>;
 
 fn secrets(network: &dyn Network) -> Secrets {
@@ -109,7 +110,7 @@ fn secrets(network: &dyn Network) -> Secrets {
         .collect()
 }
 
-impl Line {
+impl Channel {
     fn new(attempt: u64, secrets: Secrets) -> Self {
         Self {
             secrets,
@@ -117,13 +118,13 @@ impl Line {
             outbox: None,
             speaker: Speaker::Stranger,
             queued: Vec::new(),
-            asked: BTreeMap::new(),
+            in_flight: BTreeMap::new(),
             sweep_at: SWEEP_MIN,
             attempt,
         }
     }
 
-    /// Whether the connection may rest on a secret that will soon be removed. Asks for `own` once a second at most.
+    /// Whether the connection may depend on a secret that will soon be removed. Calls `own` at most once per second.
     fn is_outdated(&mut self, own: impl FnOnce() -> Secrets) -> bool {
         if self.compared.elapsed() < RENEWED_AFTER {
             return false;
@@ -134,25 +135,25 @@ impl Line {
 
     /// Whether a caller still waits for an answer.
     fn is_awaited(&self) -> bool {
-        self.asked.values().any(|waiting| !waiting.is_closed())
+        self.in_flight.values().any(|waiting| !waiting.is_closed())
     }
 
     /// Removes the calls whose callers have given up, each time that the number of calls has doubled.
     fn sweep(&mut self) {
-        if self.asked.len() >= self.sweep_at {
-            self.asked.retain(|_, waiting| !waiting.is_closed());
-            self.sweep_at = SWEEP_MIN.max(2 * self.asked.len());
+        if self.in_flight.len() >= self.sweep_at {
+            self.in_flight.retain(|_, waiting| !waiting.is_closed());
+            self.sweep_at = SWEEP_MIN.max(2 * self.in_flight.len());
         }
     }
 }
 
-/// The client as an actor. Invariants: a line in `lines` has a connection or is about to have one; `attempts` only
-/// grows, over all lines, so that a late message of a removed line is never taken for one of a later line.
+/// The client actor. Invariants: each entry of `channels` has a connection or is connecting. `attempts` only grows, and
+/// is shared by all channels, so a late message of a removed channel is never mistaken for one of a later channel.
 pub struct RpcClient {
     network: Rc<dyn Network>,
-    lines: BTreeMap<String, Line>,
-    /// Outdated lines that take no more calls but still have some, by their attempts.
-    retired: BTreeMap<u64, Line>,
+    channels: BTreeMap<String, Channel>,
+    /// Outdated channels that accept no new calls but still have open ones, by their attempt number.
+    retired: BTreeMap<u64, Channel>,
     next_id: u64,
     attempts: u64,
 }
@@ -181,7 +182,7 @@ impl RpcClient {
     pub fn new(network: Rc<dyn Network>) -> Self {
         Self {
             network,
-            lines: BTreeMap::new(),
+            channels: BTreeMap::new(),
             retired: BTreeMap::new(),
             next_id: 0,
             attempts: 0,
@@ -205,17 +206,17 @@ impl RpcClient {
         ctx.spawn(connected);
     }
 
-    /// Sends a call, or queues it until the line is open.
-    fn ask(line: &mut Line, id: u64, queued: Queued) {
-        let Some(outbox) = &line.outbox else {
-            line.queued.push(queued);
+    /// Sends a call, or queues it until the connection is open.
+    fn ask(channel: &mut Channel, id: u64, queued: Queued) {
+        let Some(outbox) = &channel.outbox else {
+            channel.queued.push(queued);
             return;
         };
         // The caller's deadline may have passed while the call was queued; then the answer is of no use.
         if queued.waiting.is_closed() || queued.deadline <= Instant::now() {
             return;
         }
-        if !queued.call.is_for(&line.speaker) {
+        if !queued.call.is_for(&channel.speaker) {
             let why = "the node there has no cluster secret, and must not be asked this";
             let refused = Err(RpcError::NotSent(why.to_owned()));
             drop(queued.waiting.send(refused));
@@ -226,7 +227,7 @@ impl RpcClient {
             call: queued.call,
         }) {
             Ok(()) => {
-                line.asked.insert(id, queued.waiting);
+                channel.in_flight.insert(id, queued.waiting);
             }
             Err(error) => drop(queued.waiting.send(Err(error.into()))),
         }
@@ -240,23 +241,23 @@ impl RpcClient {
         ctx: &mut Context<Self>,
     ) {
         let first_id = self.next_id + 1;
-        let Some(line) = self.line(&address, attempt) else {
+        let Some(channel) = self.channel(&address, attempt) else {
             return;
         };
-        let queued = std::mem::take(&mut line.queued);
+        let queued = std::mem::take(&mut channel.queued);
         match result {
             Err(reason) => {
-                self.lines.remove(&address);
+                self.channels.remove(&address);
                 for queued in queued {
                     // The caller may have given up.
                     let _ = queued.waiting.send(Err(RpcError::NotSent(reason.clone())));
                 }
             }
             Ok(((outbox, inbox), speaker)) => {
-                (line.outbox, line.speaker) = (Some(outbox), speaker);
+                (channel.outbox, channel.speaker) = (Some(outbox), speaker);
                 let count = queued.len() as u64;
                 for (id, queued) in (first_id..).zip(queued) {
-                    Self::ask(line, id, queued);
+                    Self::ask(channel, id, queued);
                 }
                 self.next_id += count;
                 ctx.spawn(listen(inbox, address, attempt, ctx.address()).into_actor(self));
@@ -264,23 +265,24 @@ impl RpcClient {
         }
     }
 
-    fn line(&mut self, address: &str, attempt: u64) -> Option<&mut Line> {
-        let current = self.lines.get_mut(address);
-        let current = current.filter(|line| line.attempt == attempt);
+    fn channel(&mut self, address: &str, attempt: u64) -> Option<&mut Channel> {
+        let current = self.channels.get_mut(address);
+        let current = current.filter(|channel| channel.attempt == attempt);
         current.or_else(|| self.retired.get_mut(&attempt))
     }
 
-    /// Retires the open line to an address if it is outdated, and closes retired ones for which nobody waits.
+    /// Retires the open channel to an address if it is outdated, and closes retired channels that no caller waits for.
     fn retire(&mut self, address: &str) {
         let open = self
-            .lines
+            .channels
             .get_mut(address)
-            .filter(|line| line.outbox.is_some());
-        if open.is_some_and(|line| line.is_outdated(|| secrets(&*self.network))) {
-            let line = self.lines.remove(address);
-            self.retired.extend(line.map(|line| (line.attempt, line)));
+            .filter(|channel| channel.outbox.is_some());
+        if open.is_some_and(|channel| channel.is_outdated(|| secrets(&*self.network))) {
+            let channel = self.channels.remove(address);
+            self.retired
+                .extend(channel.map(|channel| (channel.attempt, channel)));
         }
-        self.retired.retain(|_, line| line.is_awaited());
+        self.retired.retain(|_, channel| channel.is_awaited());
     }
 }
 
@@ -302,22 +304,22 @@ impl Handler<RpcRequest> for RpcClient {
     ) -> Self::Result {
         let (waiting, answer) = oneshot::channel();
         self.retire(&address);
-        let fresh = !self.lines.contains_key(&address);
+        let fresh = !self.channels.contains_key(&address);
         if fresh {
             self.attempts += 1;
             self.connect(&address, self.attempts, ctx);
         }
         let attempt = self.attempts;
-        let line = self.lines.entry(address.clone());
-        let line = line.or_insert_with(|| Line::new(attempt, secrets(&*self.network)));
-        line.sweep();
-        if line.asked.len() + line.queued.len() >= CALLS_WAITING_MAX {
+        let channel = self.channels.entry(address.clone());
+        let channel = channel.or_insert_with(|| Channel::new(attempt, secrets(&*self.network)));
+        channel.sweep();
+        if channel.in_flight.len() + channel.queued.len() >= CALLS_WAITING_MAX {
             let reason = format!("{CALLS_WAITING_MAX} calls wait for {address} already");
             return Box::pin(async { Err(RpcError::NotSent(reason)) });
         }
         self.next_id += 1;
         Self::ask(
-            line,
+            channel,
             self.next_id,
             Queued {
                 call,
@@ -377,18 +379,18 @@ impl Handler<Answered> for RpcClient {
         }: Answered,
         ctx: &mut Self::Context,
     ) {
-        let Some(line) = self.line(&address, attempt) else {
+        let Some(channel) = self.channel(&address, attempt) else {
             return;
         };
-        if let Some(waiting) = line.asked.remove(&id) {
+        if let Some(waiting) = channel.in_flight.remove(&id) {
             let answer = answer.map_err(RpcError::Refused);
             let believed = answer.and_then(|answer| {
-                let believed = answer.believed(&line.speaker);
+                let believed = answer.believed(&channel.speaker);
                 believed.ok_or_else(|| RpcError::Lost(format!("{address} tells lies")))
             });
             // The caller's deadline may have passed.
             let _ = waiting.send(believed);
-        } else if line.speaker != Speaker::Member {
+        } else if channel.speaker != Speaker::Member {
             // Otherwise a worker could keep this thread busy with decoding.
             let reason = "it answers what nobody has asked".to_owned();
             ctx.notify(Disconnected {
@@ -412,16 +414,16 @@ impl Handler<Disconnected> for RpcClient {
         }: Disconnected,
         _: &mut Self::Context,
     ) {
-        let Some(line) = self.line(&address, attempt) else {
+        let Some(channel) = self.channel(&address, attempt) else {
             return;
         };
-        for (_, waiting) in std::mem::take(&mut line.asked) {
+        for (_, waiting) in std::mem::take(&mut channel.in_flight) {
             // The caller's deadline may have passed.
             let _ = waiting.send(Err(RpcError::Lost(reason.clone())));
         }
-        // Lines to machines that no longer exist must not accumulate.
+        // Channels to machines that no longer exist must not accumulate.
         if self.retired.remove(&attempt).is_none() {
-            self.lines.remove(&address);
+            self.channels.remove(&address);
         }
     }
 }
@@ -431,7 +433,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_line_is_renewed_while_and_after_the_secret_is_replaced() {
+    async fn a_connection_is_renewed_during_and_after_a_secret_rotation() {
         let secrets = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
         let cases: [(&[&str], &[&str], bool); 6] = [
             (&[], &[], false),
@@ -442,11 +444,11 @@ mod tests {
             (&["old"], &["new"], true),
         ];
         for (opened, now, expected) in cases {
-            let mut line = Line::new(1, secrets(opened));
-            assert!(!line.is_outdated(|| secrets(now)), "it is new");
+            let mut channel = Channel::new(1, secrets(opened));
+            assert!(!channel.is_outdated(|| secrets(now)), "it is new");
             tokio::time::advance(RENEWED_AFTER).await;
             assert_eq!(
-                line.is_outdated(|| secrets(now)),
+                channel.is_outdated(|| secrets(now)),
                 expected,
                 "{opened:?} {now:?}"
             );

@@ -1,4 +1,4 @@
-//! [`Commit`]: the transactions that a node has planned and the leader is to commit, and why one may have no outcome.
+//! [`Commit`] carries planned transactions to the leader. [`ProposeError`] says why a transaction has no outcome.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,8 +6,8 @@ use crate::raft::{Rejected, Term};
 use crate::resource::Status;
 use crate::store::{ProposalId, Revision, Transaction};
 
-/// Most Events that the state may have; further ones are refused. `control::EventTtl` keeps 10,000 and removes
-/// thousands a second, so only a client that is faster has to wait.
+/// The maximum number of Events in the state; further ones are rejected. `control::EventTtl` keeps 10,000 and removes
+/// thousands per second, so only a client that writes faster than that has to wait.
 pub(crate) const EVENTS_MAX: usize = 20_000;
 /// Seconds after which a client may try a refused Event again.
 const EVENTS_AGAIN_SECONDS: u32 = 5;
@@ -19,8 +19,8 @@ pub struct Commit {
     pub term: Term,
     /// The planning node's wall clock, milliseconds since the Unix epoch.
     pub time_ms: i64,
-    /// Set if an earlier leader was asked as well and may have committed them: the revision of the state on which they
-    /// were planned.
+    /// Set if the transactions were also sent to an earlier leader, which may have committed them. The value is the
+    /// revision of the state on which they were planned.
     pub asked_before: Option<Revision>,
     /// The transactions, each independent of the others.
     pub transactions: Vec<(ProposalId, Transaction)>,
@@ -41,7 +41,7 @@ pub enum ProposeError {
     /// An earlier leader may have executed it, but the outcome is not remembered any more.
     #[error("the proposal's outcome is not remembered any more")]
     Forgotten,
-    /// There is no room for it, so it was not executed.
+    /// It exceeds a quota or a memory limit, so it was not executed.
     #[error(transparent)]
     Refused(#[from] Refused),
     /// This node holds no replica.
@@ -86,8 +86,8 @@ pub enum Refused {
 }
 
 impl Refused {
-    /// The error that a client receives. kube-apiserver answers 500 when etcd has no space; 507 says the same more
-    /// exactly, and without `Retry-After` no client repeats the write by itself.
+    /// The error that a client receives. kube-apiserver returns 500 when etcd has no space. 507 is more precise, and
+    /// without `Retry-After` no client retries the write automatically.
     pub(crate) fn status(&self) -> Status {
         match self {
             Self::NoSpace { .. } | Self::NoMemory { .. } => {

@@ -14,13 +14,13 @@ use crate::raft::PeerId;
 
 /// Time limit to connect to a node. On one continent it takes 50 ms.
 const DIAL_MS_MAX: u64 = 1_000;
-/// The most values in a worker's message. The description of a node with 1,000 pods of three containers has 25,000.
+/// The maximum number of values in a worker's message. A node with 1,000 pods of three containers needs 25,000.
 const WORKERS_VALUES_MAX: usize = 1 << 16;
 
 /// The first message on a connection.
 #[derive(Debug, Serialize, Deserialize)]
 struct Hello {
-    /// Changes when a frame changes its meaning; added fields and frames do not change it.
+    /// The protocol version. It changes when the meaning of a frame changes, but not when fields or frames are added.
     protocol: u32,
     /// The dialling Raft peer, so that a peer that has no configuration yet can answer it.
     from: Option<PeerIntroduction>,
@@ -63,9 +63,9 @@ pub(crate) async fn dial(
     }
 }
 
-/// Like [`dial`], but only to the node that has registered with this name and token; a member has no token. So another
-/// worker that has taken over the address does not receive data that is not for it, and a worker that names a member's
-/// address does not have its pods sent there.
+/// Like [`dial`], but only succeeds if the remote node has this name and token (a member has no token). So a worker
+/// that has taken over the address does not receive another node's data, and a worker that registers a member's address
+/// cannot have its pods sent to that member.
 pub(crate) async fn dial_node(
     network: &dyn Network,
     address: &str,
@@ -117,9 +117,9 @@ pub(crate) async fn dial_any(
 
 /// A connection from another node, and the Raft peer that dialled, if one did.
 pub struct Greeted {
-    /// To the dialler.
+    /// Sends to the dialling node.
     pub outbox: Outbox<FromListener>,
-    /// From the dialler.
+    /// Receives from the dialling node.
     pub inbox: Inbox<FromDialler>,
     /// The Raft peer that dialled; `None` if the connection is for something else.
     pub from: Option<PeerIntroduction>,
@@ -148,7 +148,7 @@ pub async fn greet_within(
 }
 
 impl DialError {
-    /// Whether the machine answered that no such process runs there.
+    /// Whether the remote machine reported that no process listens at the address.
     pub(crate) fn is_gone(&self) -> bool {
         matches!(self, Self::Connection(error) if error.is_gone())
     }

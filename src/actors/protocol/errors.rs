@@ -35,7 +35,7 @@ pub(crate) fn no_leader() -> Status {
     Status::unavailable("the cluster has no leader at the moment; try again")
 }
 
-/// A unique pod's node may still run it for the time `left`. Used only between the leader's own actors.
+/// A unique pod cannot be deleted yet, because its node may still run it for the time `left`. Internal to the leader.
 pub(crate) fn too_early(node: &str, left: Duration) -> Status {
     let seconds = u32::try_from(left.as_secs()).unwrap_or(u32::MAX);
     let message = format!("{node} may still run this pod, of which there must be only one");
@@ -47,7 +47,7 @@ pub(crate) fn stopping() -> Status {
     Status::unavailable("the node is stopping")
 }
 
-/// The write was sent and may or may not have been committed, as etcd's "request timed out, possibly due to …".
+/// The write was sent and may or may not have been committed. Like etcd's "request timed out, possibly due to …".
 pub(crate) fn outcome_unknown() -> Status {
     Status::timeout(
         "the write was sent, but whether it was committed is not known; look before you repeat it",

@@ -1,22 +1,22 @@
-//! What nodes ask each other about images that were pushed to the cluster (`actors/registry`).
+//! Requests between nodes about images that were pushed to the cluster (`actors/registry`).
 
 use bytes::Bytes;
 use kagero_images::Digest;
 use serde::{Deserialize, Serialize};
 
-/// The most bytes of a blob in one answer.
+/// The maximum number of bytes of a blob in one answer.
 pub const PIECE_BYTES: u64 = 256 << 10;
 
-/// A request to a node with the cluster's secret. All but `Read` need its replica.
+/// A request to a node with the cluster's secret. Except for `Read`, the node must have a replica.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum ImageCall {
-    /// Let a name stand for an image from now on.
+    /// Points a name at an image.
     Name(PushedImage),
-    /// Tell which manifest a name such as `app:1` stands for.
+    /// Returns the manifest that a name such as `app:1` points at.
     Resolve(String),
-    /// Tell which nodes may have this blob.
+    /// Returns the nodes that may have this blob.
     Locate(Digest),
-    /// Send a piece of this blob from your own disk, from this offset on.
+    /// Returns a chunk of this blob from the receiving node's disk, starting at this offset.
     Read(Digest, u64),
 }
 
@@ -31,14 +31,14 @@ pub enum ImageAnswer {
     Piece(u64, Bytes),
 }
 
-/// An image that was pushed. It is the `data` of a ConfigMap, so all of it is text.
+/// An image that was pushed. It is stored as the `data` of a ConfigMap, so all fields are strings.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct PushedImage {
     /// Repository and tag: `app:1`.
     pub image: String,
     /// Its manifest or index.
     pub digest: Digest,
-    /// The digests of all that it is made of, one a line.
+    /// The digests of all its blobs, one per line.
     pub blobs: String,
     /// The node that it was pushed to.
     pub node: String,

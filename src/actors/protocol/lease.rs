@@ -1,11 +1,11 @@
 //! The time limits of leases for unique pods: how long a node may run such a pod without its leader, and how long the
 //! leader waits before it deletes the pod without asking the node.
 //!
-//! A node's lease counts from the moment at which the node *sent* the newest reply that the leader has acknowledged.
-//! The leader's wait counts from the acknowledgement, which is later. Before the leader acknowledges a reply, it asks a
-//! quorum whether it still leads. So the next leader is elected after that reply was sent, and counts from the
-//! beginning of its own leadership. No message that is late, lost or one-way can make the lease longer or the wait
-//! shorter. `worker/session.rs` and `leader/dispatcher/leases.rs` apply the limits.
+//! A node's lease starts when the node *sent* the newest reply that the leader has acknowledged. The leader's wait
+//! starts at the acknowledgement, which is later. Before the leader acknowledges a reply, it asks a quorum whether it
+//! still leads. So any new leader is elected after that reply was sent, and its wait starts when it is elected. No late
+//! or lost message, and no one-way partition, can make the lease longer or the wait shorter. `worker/session.rs` and
+//! `leader/dispatcher/leases.rs` apply the limits.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ pub(crate) const LOOK_MS: u64 = 250;
 /// From the end of a lease until no unique pod runs on the node any more: the check above, SIGKILL, and a busy engine,
 /// which takes most of the time.
 const STOP_MS_MAX: u64 = 3_000;
-/// How long, in addition, a node may be unable to do this: its process is not scheduled, or dies and is restarted.
+/// Extra time for a node that cannot stop its pods, because its process is not scheduled or is being restarted.
 const STALL_MS_MAX: u64 = 8_000;
 /// Slowest and fastest clock, in percent of true time. Real clocks deviate by a thousandth of this; the simulation's
 /// deviate by more.
@@ -28,7 +28,7 @@ const RATE_PERCENT_MAX: u64 = 125;
 pub(super) const WAIT_MS: u64 = 30_000;
 
 const _: () = {
-    // In true milliseconds, with each clock at its worst: 24,000 against 12,500 + 3,000 + 8,000.
+    // In real milliseconds, with both clocks at their worst: a wait of 24,000 against 12,500 + 3,000 + 8,000.
     let waited = WAIT_MS * 100 / RATE_PERCENT_MAX;
     let held = LEASE_MS * 100 / RATE_PERCENT_MIN;
     assert!(held + STOP_MS_MAX + STALL_MS_MAX < waited);

@@ -21,13 +21,13 @@ use crate::store::{Event, Revision, View};
 #[rtype(result = "Vec<Result<Reply, Status>>")]
 pub struct Submit(pub Vec<Request>);
 
-/// Find out what must be asked outside before this write can be planned. The view tells where the servers are. An error is
-/// the answer to the write.
+/// Returns the webhook calls that are needed before this write can be planned, and a view in which to look up the
+/// webhooks' servers. An error is the final result of the write.
 #[derive(Message, Debug)]
 #[rtype(result = "Result<(Vec<Question>, View), Status>")]
 pub struct Consult(pub Arc<Request>, pub Consistency);
 
-/// Most requests in one [`Submit`]; the caller must split longer lists.
+/// The maximum number of requests in one [`Submit`]. The caller must split longer lists.
 pub const SUBMIT_REQUESTS_MAX: usize = 1_024;
 
 /// Get a view of the state to read from.
@@ -66,7 +66,7 @@ pub struct Subscription {
     pub events: mpsc::Receiver<Arc<Vec<Event>>>,
 }
 
-/// Batches that may wait for a slow watcher before it is dropped.
+/// The maximum number of batches queued for a slow watcher before it is dropped.
 pub const WATCH_BATCHES_MAX: usize = 1_024;
 
 /// A watcher is dropped when it is this many bytes of changes behind, whether the changes concern it or not. Watchers
@@ -102,7 +102,7 @@ pub struct LogOptions {
     pub timestamps: bool,
     /// Only this many lines from the end of the log.
     pub tail_lines: Option<u64>,
-    /// Only what is not older than this many seconds.
+    /// Only lines that are at most this many seconds old.
     pub since_seconds: Option<u64>,
     /// End after this many bytes.
     pub limit_bytes: Option<u64>,
@@ -116,7 +116,7 @@ pub type LogStream = mpsc::Receiver<Result<Bytes, Status>>;
 #[rtype(result = "Result<ClusterStatus, Status>")]
 pub struct DescribeCluster;
 
-/// Tell what all nodes and pods use now (`kubectl top`). Followers ask the leader.
+/// Returns the current resource usage of all nodes and pods (`kubectl top`). Followers ask the leader.
 #[derive(Message, Debug)]
 #[rtype(result = "Result<ClusterUsage, Status>")]
 pub struct MeasureCluster;
@@ -168,7 +168,7 @@ pub struct StateQuotaStatus {
 }
 
 impl StateQuotaStatus {
-    /// Whether writes are refused or soon will be. The alarm begins here.
+    /// Whether writes are being rejected or soon will be. This also starts the alarm.
     pub fn is_full(&self) -> bool {
         self.used_bytes * 100 >= self.quota_bytes * STATE_FULL_PERCENT
     }
@@ -187,7 +187,7 @@ pub struct SnapshotStatus {
     pub time: String,
     /// The revision of the backup at that time.
     pub revision: u64,
-    /// Why nothing has been saved since; "" if all is well.
+    /// Why nothing has been saved since then; "" if there is no problem.
     pub problem: String,
 }
 
@@ -196,13 +196,13 @@ pub struct SnapshotStatus {
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[rtype(result = "Result<Recovery, Status>")]
 pub struct Recover {
-    /// Names of members that, as the operator confirms, are gone for good.
+    /// The names of the members that the operator confirms to be permanently gone.
     #[serde(default)]
     pub dead: BTreeSet<String>,
     /// The token of the plan that the operator agreed to.
     #[serde(default)]
     pub confirm: Option<String>,
-    /// Set if no operator asks. Then stronger evidence is needed (`recovery/automatic.rs`).
+    /// Set if the recovery is automatic, without an operator. That needs stronger evidence (`recovery/automatic.rs`).
     #[serde(skip)]
     pub unattended: bool,
 }
@@ -307,10 +307,10 @@ pub struct Evict {
     pub in_ms: u64,
 }
 
-/// The longest time ahead that can be announced: a day.
+/// The maximum time between an announcement and the termination: one day.
 pub const EVICT_MS_MAX: u64 = 24 * 60 * 60 * 1_000;
 
-/// What was announced.
+/// The recorded announcement of a termination.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Evicted {
@@ -338,7 +338,7 @@ pub struct MemberStatus {
     pub api: String,
     /// `leader`, `voter`, `learner`.
     pub role: String,
-    /// Highest log index known to be on it.
+    /// The highest log index that is known to be replicated to it.
     pub matched: u64,
     /// Entries it lags behind the leader's last index.
     pub lag: u64,
@@ -351,7 +351,7 @@ pub struct MemberStatus {
 #[derive(Message, Clone, Debug)]
 #[rtype(result = "()")]
 pub struct BecameLeader {
-    /// The term won.
+    /// The term in which this node leads.
     pub term: u64,
     /// The state at that point; [`Applied`] continues from it without a gap.
     pub view: View,

@@ -32,8 +32,8 @@ pub struct AssignPods {
     pub remove: Vec<String>,
 }
 
-/// A ConfigMap, a Secret or a claim's volume that pods of a node read. It is sent once, however many pods read it, and again when it has
-/// changed.
+/// A ConfigMap, a Secret or a claim's volume that pods of a node read. It is sent once, however many pods read it, and
+/// again when it changes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WireMap {
     /// Its kind and key.
@@ -46,7 +46,7 @@ pub struct WireMap {
 const MAP_BYTES_MIN: usize = 64;
 
 impl WireMap {
-    /// Bytes that it takes in a frame. A map that is gone is only a name, but there may be tens of thousands of them.
+    /// Its size in a frame, in bytes. A deleted object is only a name, but there may be tens of thousands of them.
     pub fn bytes(&self) -> usize {
         let key = self.read.key();
         let object = self.object.as_ref().map_or(0, Bytes::len);
@@ -61,7 +61,7 @@ pub struct WireAssignment {
     pub uid: String,
     /// The pod, with UID and status.
     pub pod: Bytes,
-    /// No other node can ever have run it.
+    /// True if no other node can ever have run this pod.
     #[serde(default)]
     pub fresh: bool,
     /// Proves to later leaders that a worker was sent this pod; empty for members.
@@ -79,11 +79,11 @@ pub struct LeasePods {
     pub term: u64,
     /// When the lease ends, as time since the machine's boot.
     pub until: Duration,
-    /// True if no other node can run the unique pods that are wanted here.
+    /// True if no other node can still be running the unique pods assigned to this node.
     pub start: bool,
 }
 
-/// Why an assignment was not taken.
+/// Why an assignment was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum AssignRefused {
     /// The agent has already seen a leader with a higher (epoch, term).
@@ -122,7 +122,7 @@ pub struct PodReport {
     pub gone: bool,
 }
 
-/// Sent to the node's session with the leader: people should know this about these pods.
+/// Sent to the node's session with the leader: write Events about these pods.
 #[derive(Message, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[rtype(result = "()")]
 pub struct PodNotes(pub Vec<PodNote>);
@@ -136,7 +136,7 @@ pub struct PodNote {
     pub name: String,
     /// UID.
     pub uid: String,
-    /// Whether somebody may have to act.
+    /// Whether the Event is a warning.
     pub is_warning: bool,
     /// The Event's reason.
     pub reason: String,
@@ -158,11 +158,11 @@ pub struct HeldPod {
     pub seal: Bytes,
 }
 
-/// Describe this node for its Node object and for metrics, after its pods can have addresses.
+/// Sets up the pods' address range, and then describes this node for its Node object and for metrics.
 #[derive(Message, Clone, Debug, Default, Serialize, Deserialize)]
 #[rtype(result = "NodeDescription")]
 pub struct DescribeNode {
-    /// The ranges of the pods' addresses, from the Node object, with a comma between two; `None` if it has none.
+    /// The pods' address ranges from the Node object, separated by commas; `None` if it has none.
     pub pod_range: Option<String>,
 }
 
@@ -179,7 +179,7 @@ pub struct NodeDescription {
     pub cpu_millis: u64,
     /// Memory that pods may use, bytes.
     pub memory_bytes: u64,
-    /// Most pods that it accepts.
+    /// The maximum number of pods that it accepts.
     pub pods_max: u64,
     /// Its addresses, the preferred one first.
     pub addresses: Vec<std::net::IpAddr>,
@@ -187,29 +187,29 @@ pub struct NodeDescription {
     pub problem: Option<String>,
     /// Pods that are wanted and have not ended.
     pub active_pods: usize,
-    /// Those of them that have a running container.
+    /// The active pods that have a running container.
     pub running_pods: usize,
     /// Pods that were found running and that no leader has claimed.
     pub unclaimed_pods: usize,
-    /// What each pod uses.
+    /// The resource usage of each pod.
     pub usage: Vec<PodUsage>,
     /// The engine did not report in time what the pods use, so `usage` is meaningless. This is a separate flag because
     /// leaders of earlier versions expect a list.
     #[serde(default)]
     pub usage_missing: bool,
-    /// What the whole machine uses; `None` from versions that do not tell, and in the simulation.
+    /// The usage of the whole machine; `None` from versions that do not report it, and in the simulation.
     #[serde(default)]
     pub machine: Option<Usage>,
-    /// What it is short of.
+    /// The resources that the node is running out of.
     #[serde(default)]
     pub shortages: BTreeSet<Resource>,
     /// The number of this description, counted from 1; 0 from a version without leases.
     #[serde(default)]
     pub number: u64,
-    /// Size of the disk on which containers write, bytes; 0 from versions that do not tell, and until it was measured.
+    /// The size of the containers' disk, in bytes; 0 from versions that do not report it, and until it is measured.
     #[serde(default)]
     pub disk_bytes: u64,
-    /// What its clock shows, in milliseconds since 1970; `None` from versions that do not tell.
+    /// The node's wall clock, in milliseconds since 1970; `None` from versions that do not report it.
     #[serde(default)]
     pub wall_ms: Option<i64>,
 }

@@ -1,5 +1,5 @@
-//! Messages of a recovery from a lost majority: the promise of an epoch, and its beginning. `crate::raft::recovery` says
-//! why they are safe.
+//! The messages of a recovery from a lost majority: promising a new epoch, and starting it. `crate::raft::recovery`
+//! explains why they are safe.
 
 use std::collections::BTreeMap;
 
@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 use crate::raft::{ClusterId, PeerId, Position, Term};
 use crate::store::{Operation, Revision};
 
-/// Promise to take no further part in the current epoch, because a later one begins with a winner's log. The answer is
-/// how far this peer's own log reaches, which does not change any more.
+/// Asks a peer to stop taking part in the current epoch, because a later epoch will start with the winner's log. The
+/// answer is the end of this peer's own log, which no longer changes afterwards.
 #[derive(Message, Clone, Debug, Serialize, Deserialize)]
 #[rtype(result = "Result<Position, PromiseRefused>")]
 pub struct MakePromise {
@@ -53,9 +53,9 @@ pub enum PromiseRefused {
 pub struct BeginEpoch {
     /// The cluster and the epoch that begins.
     pub cluster: ClusterId,
-    /// A term that no survivor has passed.
+    /// A term that is at least as high as every survivor's term.
     pub term: Term,
-    /// The survivors' contacts, its own among them.
+    /// The contacts of the survivors, including the receiving peer.
     pub survivors: BTreeMap<PeerId, Bytes>,
     /// The record of the recovery.
     pub record: Vec<Operation>,
@@ -64,7 +64,7 @@ pub struct BeginEpoch {
 /// Why a peer does not begin an epoch. Nothing was changed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BeginRefused {
-    /// It has not promised itself that epoch, or a later one since.
+    /// Its latest promise is not for this epoch with itself as the winner.
     #[error("that epoch is not promised to it (any more)")]
     NotPromised,
     /// It has no state to begin with.

@@ -1,7 +1,8 @@
-//! The writes that register a process as a Node object and report on a node and its pods. Also reads a Node back.
+//! Builds the writes that register a process as a Node object, and that report the status of a node and its pods. Also
+//! reads the registration from a Node.
 //!
-//! Pure. The Node has the incarnation and the [`Contact`] as annotations, so a new leader can reach every node with the
-//! store alone.
+//! This module does no I/O. The Node has the incarnation and the [`Contact`] as annotations, so a new leader needs only
+//! the store to reach every node.
 
 use k8s_openapi::api::core::v1::Node;
 use memchr::memmem;
@@ -15,10 +16,10 @@ use crate::resource::cache::nodes::{
 use crate::resource::{Deletion, ObjectKey, Options, PatchType, Request, ResourceName, Verb};
 use crate::store::{Revision, View};
 
-/// Conditions of a pod that its node reports only as long as they hold.
-const PASSING: [&str; 2] = ["PodResizePending", "PodResizeInProgress"];
-/// How [`CONTACT`] appears in the stored JSON of a Node. Nothing else looks like this: no label can have such a value,
-/// quotes inside a text are escaped, and clients cannot write this annotation.
+/// Pod conditions that a node reports only while they are true.
+const TRANSIENT_CONDITIONS: [&str; 2] = ["PodResizePending", "PodResizeInProgress"];
+/// The form of [`CONTACT`] in the stored JSON of a Node. Nothing else can match it: no label can have such a value,
+/// quotes inside a string are escaped, and clients cannot write this annotation.
 const CONTACT_FIELD: &str = "\"kagero.dev/contact\":\"{";
 
 /// The Nodes that a Kagero process registered, with incarnation and contact. Others are not decoded, because there may
@@ -47,9 +48,8 @@ pub fn registered(node: &Node) -> Option<(PeerId, Contact)> {
 /// The write that registers an incarnation: it creates the Node, or takes over the one that exists at this revision. So
 /// if two processes want the same name at once, one is refused.
 ///
-/// If the termination of the earlier process's machine was announced, the announcement stays only if the machine is the
-/// same and has not rebooted. Without it, pods would move back to this node until the new process has announced the
-/// termination itself.
+/// A termination notice of the earlier process is kept only if the machine is the same and has not rebooted. Without
+/// the notice, pods would move back to this node until the new process has announced the termination itself.
 pub fn register(existing: Option<&(Node, Revision)>, id: PeerId, contact: &Contact) -> Request {
     let annotations = json!({
         INCARNATION: id.to_string(),
@@ -57,7 +57,7 @@ pub fn register(existing: Option<&(Node, Revision)>, id: PeerId, contact: &Conta
     });
     let mut metadata =
         json!({ "name": contact.name, "labels": labels(contact), "annotations": annotations });
-    // Programs that ask the cloud find the machine by it.
+    // Cloud integrations use the provider id to find the machine.
     let mut spec = json!({});
     if contact.machine_id.contains("://") {
         spec["providerID"] = json!(contact.machine_id);
@@ -71,7 +71,7 @@ pub fn register(existing: Option<&(Node, Revision)>, id: PeerId, contact: &Conta
                 incarnation: id.to_string(),
                 ..announced
             });
-            // Otherwise a worker would have the labels of another token, by taking the name of a node that is gone.
+            // Otherwise a worker could inherit the labels of another token by taking the name of a node that is gone.
             let earlier = registered(before).filter(|_| contact.token.is_some());
             for key in earlier
                 .into_iter()
@@ -133,7 +133,7 @@ pub fn remove_pod(key: &ObjectKey, uid: &str) -> Request {
 /// that others have set (readiness gates) stay; everything else is as the node reports it. `status` must be an object.
 pub fn report_pod(key: &ObjectKey, uid: &str, mut status: Value) -> Request {
     if let Some(conditions) = status["conditions"].as_array_mut() {
-        for name in PASSING {
+        for name in TRANSIENT_CONDITIONS {
             if conditions.iter().all(|condition| condition["type"] != name) {
                 conditions.push(json!({"type": name, "$patch": "delete"}));
             }
@@ -193,7 +193,7 @@ mod tests {
     use crate::actors::testing::host::contact;
 
     #[test]
-    fn an_announced_end_is_the_machines_until_it_restarts() {
+    fn a_termination_notice_stays_until_the_machine_reboots() {
         let announced = TerminationNotice {
             incarnation: PeerId(1).to_string(),
             since: "2026-01-01T00:00:00Z".parse().unwrap(),

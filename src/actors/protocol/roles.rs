@@ -1,18 +1,18 @@
-//! Who may send what to a node. `server.rs` asks for each frame before it does anything else, and nothing is allowed that is not
-//! named here.
+//! Defines which role a sender needs for each frame. `server.rs` checks every frame first, and rejects everything that
+//! is not allowed here.
 //!
-//! Pure. What a worker may say of itself, and which pods' data it gets, is decided in `membership/workers.rs` and
-//! `membership/pod_certificates.rs`.
+//! This module does no I/O. `membership/workers.rs` and `membership/pod_certificates.rs` decide what a worker may report
+//! about itself, and which pods' data it receives.
 
 use super::images::ImageCall;
 use super::wire::{Answer, Call, Contact, FromDialler, Identity};
 use crate::env::network::Speaker;
 use crate::raft::{Configuration, Position, RaftSummary};
 
-/// The role of a node in a cluster. Each role may also do what the roles before it may.
+/// The role of a node in a cluster. Each role also has the permissions of the roles listed before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Role {
-    /// Anybody who reaches the port.
+    /// Any unauthenticated client that can reach the port.
     Stranger,
     /// A node that joined with a token. An attacker may control it.
     Worker,
@@ -31,7 +31,7 @@ impl From<&Speaker> for Role {
 }
 
 impl FromDialler {
-    /// Who may send it.
+    /// The role that is required to send this frame.
     pub fn needs(&self) -> Role {
         match self {
             Self::Call { call, .. } => call.needs(),
@@ -46,7 +46,7 @@ impl FromDialler {
 }
 
 impl Call {
-    /// Who may send it.
+    /// The role that is required to send this call.
     pub fn needs(&self) -> Role {
         match self {
             Self::GetCertificate(_) => Role::Stranger,
@@ -68,8 +68,8 @@ impl Call {
         }
     }
 
-    /// Whether this node may send this frame to the other one. A worker gets only questions, because all other frames
-    /// contain the cluster's data.
+    /// Whether this frame may be sent to `node`. A worker only receives queries, because all other frames contain the
+    /// cluster's data.
     pub fn is_for(&self, node: &Speaker) -> bool {
         match node {
             Speaker::Member => true,
@@ -80,8 +80,8 @@ impl Call {
 }
 
 impl Answer {
-    /// The part of a node's answer that can be trusted. A worker is trusted only to say which node it is, and whether
-    /// it hears a leader; `None` if it says neither. A lie about the leader can only delay a recovery.
+    /// Returns the part of a node's answer that can be trusted. From a worker, that is only its identity and whether it
+    /// has a leader; `None` if the answer has neither. A lie about the leader can only delay a recovery.
     pub fn believed(self, of: &Speaker) -> Option<Self> {
         let node = match of {
             Speaker::Member => return Some(self),

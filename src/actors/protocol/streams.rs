@@ -1,8 +1,8 @@
-//! What nodes say to each other when a client is connected to something in a pod: a command, a container's own input and
-//! output, or a port.
+//! The frames between two nodes that connect a client to a pod: to a command, to a container's own input and output, or
+//! to a port.
 //!
-//! Each client has its own connection between the two nodes, so that it survives a change of leader. Both sides send at
-//! most [`STREAM_PIECES_MAX`] pieces that the other has not taken.
+//! Each client has its own connection between the two nodes, so that it survives a change of leader. Each side has at
+//! most [`STREAM_PIECES_MAX`] unacknowledged chunks in flight.
 
 use actix::prelude::*;
 use bytes::Bytes;
@@ -11,10 +11,10 @@ use serde::{Deserialize, Serialize};
 use crate::env::exec::{Exec, ExecOutput, TerminalSize};
 use crate::resource::Status;
 
-/// Pieces that may be on their way in each direction. Beyond that, the sender waits.
+/// The maximum number of chunks in flight in each direction. At this limit, the sender waits.
 pub const STREAM_PIECES_MAX: usize = 16;
 
-/// Connect a client to something in a pod, on whatever node that is.
+/// Connects a client to a command, container or port in a pod, on any node.
 #[derive(Message, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[rtype(result = "Result<Exec, Status>")]
 pub struct OpenStream {
@@ -38,7 +38,7 @@ pub struct ConnectStream(pub OpenStream);
 /// What a client is connected to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StreamTarget {
-    /// A further command in a container.
+    /// A new command in a container.
     Exec {
         /// The container's name.
         container: String,
@@ -46,7 +46,7 @@ pub enum StreamTarget {
         command: Vec<String>,
         /// The client sends its input.
         stdin: bool,
-        /// It has a terminal.
+        /// Whether the command has a terminal.
         terminal: bool,
     },
     /// The container's own input and output.
@@ -63,7 +63,7 @@ pub enum StreamTarget {
 /// Frames from the client's side.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum ToPod {
-    /// Comes first.
+    /// Opens the stream. This is the first frame.
     Open(OpenStream),
     /// A piece of input.
     Input(Bytes),
@@ -71,24 +71,24 @@ pub enum ToPod {
     InputEnded,
     /// The terminal's size has changed.
     Size(TerminalSize),
-    /// The client has taken this many outputs, so as many more may be sent.
+    /// The client has read this many output chunks, so the same number may be sent again.
     Taken(usize),
 }
 
 /// Frames from the pod's side.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum FromPod {
-    /// Comes first: it is connected.
+    /// The stream is open. This is the first frame, unless that is `Refused`.
     Opened {
-        /// It takes input.
+        /// Whether the target accepts input.
         stdin: bool,
-        /// It has a terminal.
+        /// Whether the target has a terminal.
         terminal: bool,
     },
-    /// Or this: it is not.
+    /// The stream could not be opened.
     Refused(Status),
     /// Output, or the end.
     Output(ExecOutput),
-    /// This many pieces of input were taken, so as many more may be sent.
+    /// The pod has read this many input chunks, so the same number may be sent again.
     Taken(usize),
 }

@@ -44,22 +44,23 @@ pub struct Contact {
     /// The node understands [`Call::Commit`]. Earlier versions do not send this field.
     #[serde(default)]
     pub takes_commits: bool,
-    /// Bytes of the cluster's state that the node has room for; 0 from versions that do not send it.
+    /// The largest cluster state that the node can hold, in bytes; 0 from versions that do not send it.
     #[serde(default)]
     pub state_quota: u64,
-    /// The ranges out of which the node's pods get theirs (`--pod-cidr`). The plan of the Node's registration reads it.
+    /// The ranges from which the node's pod range is allocated (`--pod-cidr`). Read when its registration is planned.
     #[serde(default)]
     pub pod_cidr: Option<String>,
-    /// The node's own address among the pods that it has from earlier. It gets that range again, unless another node has it.
+    /// The node's gateway address in the pod range that it used before. It gets that range again if it is still free.
     #[serde(default)]
     pub pod_gateway: Option<IpAddr>,
-    /// The name of the token with which it joined; none if it has the cluster's secret. Members write it, not the node.
+    /// The name of the token with which it joined; `None` if it has the cluster's secret. Set by the admitting member.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub token: Option<String>,
-    /// Which of the processes that were given this name by their tokens it is, as its certificate says.
+    /// The process id from its certificate. It distinguishes processes that got the same name with their tokens.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub process: Option<String>,
-    /// `api` is on loopback, or not of the pods' first family, and pods reach the same port at their gateway.
+    /// True if pods reach the API at their gateway, on the same port. That is the case if `api` is a loopback address
+    /// or is not in the pods' first address family.
     #[serde(default)]
     pub api_at_gateway: bool,
     /// How its pods are reached from other machines.
@@ -95,7 +96,7 @@ pub enum FromDialler {
     Link(ToNode),
     /// Stream a log, on a connection of its own.
     ReadLog(OpenLog),
-    /// The reader has taken this many pieces of the log, so as many more may be sent.
+    /// The reader has read this many chunks of the log, so the same number may be sent again.
     LogTaken(usize),
     /// Connect to something in a pod, on a connection of its own.
     Stream(ToPod),
@@ -115,14 +116,14 @@ pub enum FromListener {
     },
     /// A node's message in its session with the leader.
     Link(ToLeader),
-    /// A piece of a log. An empty one says that the log is open. After the last one come [`FromListener::LogEnded`] and
-    /// the end of the connection.
+    /// A chunk of a log. An empty chunk signals that the log is open. The last chunk is followed by
+    /// [`FromListener::LogEnded`], and then the connection is closed.
     Log(Bytes),
     /// The log has ended; with the error, if there was one.
     LogEnded(Option<Status>),
     /// From the command, container or port in the pod.
     Stream(FromPod),
-    /// To [`FromDialler::Follow`].
+    /// The response to [`FromDialler::Follow`].
     News(NewsPart),
 }
 
@@ -155,21 +156,21 @@ pub enum Call {
     Commit(Box<Commit>),
     /// Describe the cluster (leader only).
     Describe,
-    /// Tell what all nodes and pods use now (leader only).
+    /// Get the current resource usage of all nodes and pods (leader only).
     Measure,
-    /// Report your identity and your state in Raft, because a recovery is being considered.
+    /// Get the node's identity and Raft state, to plan a recovery.
     GetRecoveryReport,
     /// Promise to take no further part in the current epoch.
     Promise(MakePromise),
-    /// Begin the epoch that was promised to you.
+    /// Begin the epoch that was promised to the receiving node.
     Begin(BeginEpoch),
     /// Give a worker a certificate for its token.
     GetCertificate(Box<CertificateRequest>),
-    /// Make the tokens of this pod of mine.
+    /// Create the tokens for one of the sender's pods.
     GetTokens(PodName),
-    /// Something about pushed images.
+    /// A request about pushed images.
     Image(ImageCall),
-    /// Have this key of a pod of mine signed, or tell what became of that.
+    /// Request a certificate for one of the sender's pods, or get the result of that request.
     GetPodCertificate(Box<PodCertificateWish>),
 }
 
@@ -219,11 +220,11 @@ pub struct Identity {
     /// because it may lag behind.
     #[serde(default)]
     pub members: Vec<PeerId>,
-    /// The node is in no cluster, but a leader called it for an earlier process of the same node. So the cluster of
+    /// The node is in no cluster, but a leader tried to reach an earlier process of the same node. So the cluster of
     /// that process is alive.
     #[serde(default)]
     pub called: bool,
-    /// The node is in no cluster and is about to begin one: it may begin what it has claimed or proposed at any moment.
+    /// The node is in no cluster, but may at any moment start the cluster that it has claimed or proposed.
     #[serde(default)]
     pub bootstraps: bool,
     /// API addresses of the cluster's members, for nodes that hold no replica.
@@ -244,7 +245,7 @@ pub enum ToNode {
         term: u64,
         /// The incarnation that the leader wants to reach.
         to: PeerId,
-        /// The leader's peer address, for another incarnation that does not know its cluster; "" if it is not sent.
+        /// The leader's peer address, in case another incarnation answers and needs to find the cluster; "" if not sent.
         #[serde(default)]
         leader: String,
         /// The range of the node's pods, from its Node.
@@ -271,7 +272,7 @@ pub enum ToNode {
     Lease {
         /// The description's number.
         number: u64,
-        /// True if no other node can run the unique pods that are wanted on this node.
+        /// True if no other node can still be running the unique pods assigned to this node.
         start: bool,
     },
 }
@@ -292,6 +293,6 @@ pub enum ToLeader {
     Alive(NodeDescription),
     /// The node's machine will be taken away in this many milliseconds; `None` withdraws the announcement.
     Evicting(Option<u64>),
-    /// People should know this about the node's pods.
+    /// Events to write about the node's pods.
     Notes(Vec<PodNote>),
 }

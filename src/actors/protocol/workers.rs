@@ -1,32 +1,32 @@
-//! What nodes without a replica ask members for: certificates, tokens for their pods, and news of other nodes.
+//! The requests from nodes without a replica to members: for certificates, pod tokens, and updates of the state.
 
 use bytes::Bytes;
 use kagero_trust::WorkersWish;
 use serde::{Deserialize, Serialize};
 
-/// A worker asks for a certificate, or for the next one.
+/// A worker's request for a new or renewed certificate.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CertificateRequest {
     /// Its join token.
     pub token: String,
-    /// What it wants to be.
+    /// The identity that the worker requests.
     pub wish: WorkersWish,
-    /// The public half of its key (SEC 1). Only who has the other half can use the certificate.
+    /// Its public key (SEC 1). The certificate can only be used with the matching private key.
     pub public_key: Bytes,
 }
 
 /// A worker's certificate.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IssuedCertificate {
-    /// The certificate in DER, and what leads from it to an older authority.
+    /// The certificate in DER, and the certificates that link it to an older authority.
     pub chain: Vec<Bytes>,
     /// The certificates of the members' authorities, in DER.
     pub authorities: Vec<Bytes>,
-    /// Ask for the next one after this many seconds.
+    /// The worker should renew the certificate after this many seconds.
     pub renew_after_seconds: u64,
 }
 
-/// A pod.
+/// Identifies a pod.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PodName {
     /// Its namespace.
@@ -44,14 +44,14 @@ pub struct PodCertificateWish {
     pub pod: PodName,
     /// The id of one of its `podCertificate` sources.
     pub source: u64,
-    /// A PKCS #10 request in DER with the public half of the key.
+    /// A PKCS #10 request in DER with the public key.
     pub stub: Bytes,
 }
 
 /// A part of a message with changes of Nodes, Services and other objects that a node without a replica needs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewsPart {
-    /// This is the first part of a message with the whole state. What is in none of its parts no longer exists.
+    /// This is the first part of a message with the whole state. Objects that are in none of its parts were deleted.
     pub begins: bool,
     /// Keys of the store with their values; `None` if they are gone.
     pub changes: Vec<(String, Option<Bytes>)>,

@@ -1,4 +1,4 @@
-//! [`ClusterView`]: what a node knows of its cluster.
+//! [`ClusterView`] is a node's view of its cluster: the newest state, and its Raft peer's [`SoftState`].
 
 use std::sync::Arc;
 
@@ -6,7 +6,7 @@ use crate::actors::protocol::wire::Contact;
 use crate::raft::{ClusterId, Configuration, PeerId, Role, Term};
 use crate::store::View;
 
-/// A peer's role in its cluster, and what it knows of the others.
+/// A peer's role, term and leader, and the members of its cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SoftState {
     /// The cluster and epoch.
@@ -19,13 +19,13 @@ pub struct SoftState {
     pub term: Term,
     /// The leader that it knows.
     pub leader: Option<PeerId>,
-    /// The voters, the learners, and how each is reached, as the peer's log has it.
+    /// The voters, the learners and their contacts, according to the peer's log.
     pub configuration: Arc<Configuration>,
     /// Whether this peer leads and has committed and applied an entry of its own term, so that its state is complete.
     pub leads: bool,
 }
 
-/// What this node's Raft peer last published.
+/// The state that this node's Raft peer last published.
 #[derive(Clone, Debug)]
 pub struct ClusterView {
     /// The newest state.

@@ -455,10 +455,10 @@ impl RaftPeer {
                 self.metrics.observe(epoch, &member.raft.status(now), &view);
                 self.metrics.count(member.raft.counters());
                 self.metrics
-                    .hold(&member.store.usage(), member.raft.log().bytes());
+                    .set_memory_sizes(&member.store.usage(), member.raft.log().bytes());
                 self.quota.follow(&member.contacts);
                 let quota = self.quota.smallest().map_or(0, |smallest| smallest.quota);
-                self.metrics.fill(&member.store.view(), quota);
+                self.metrics.set_state_size(&member.store.view(), quota);
             }
             self.publish(events, restored);
         }

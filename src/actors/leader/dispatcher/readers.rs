@@ -1,7 +1,7 @@
-//! Which ConfigMaps, Secrets and claims the pods of each node read, and which of them the node has. Each is sent to a node
-//! once, however many pods read it, and again only when it has changed.
+//! Tracks which ConfigMaps, Secrets and claims the pods of each node read, and which of them the node has received.
+//! Each object is sent to a node once, however many pods read it, and again only when it changes.
 //!
-//! Pure.
+//! This module does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,7 +19,7 @@ use crate::resource::{Cache, ObjectKey};
 pub(super) struct Readers(BTreeMap<Read, BTreeMap<String, usize>>);
 
 impl Readers {
-    /// Adds a pod that is on a node from now on.
+    /// Adds a pod to a node.
     pub(super) fn join(&mut self, node: &str, reads: &BTreeSet<Read>) {
         for read in reads {
             let nodes = self.0.entry(read.clone()).or_default();
@@ -67,7 +67,7 @@ impl SentObjects {
         self.0.clear();
     }
 
-    /// Returns those of these objects that the node does not have yet, and records them as sent.
+    /// Returns the given objects that the node does not have yet, and records them as sent.
     pub(super) fn updates(
         &mut self,
         node: &str,
@@ -114,8 +114,8 @@ fn object(cache: &Cache, read: &Read) -> Option<(String, Bytes)> {
     }
 }
 
-/// Adds the login in a volume's Secret to the volume's attributes. A node must not read other Secrets than those of its pods, so it
-/// cannot ask for this one.
+/// Copies the credentials from a volume's Secret into the volume's attributes. A node may only read the Secrets of its
+/// own pods, so it cannot fetch this one itself.
 fn add_login(volume: &mut PersistentVolume, secret: &Bytes) {
     let Ok(secret) = serde_json::from_slice::<Secret>(secret) else {
         return;
@@ -130,7 +130,7 @@ fn add_login(volume: &mut PersistentVolume, secret: &Bytes) {
             continue;
         }
         if let Ok(value) = String::from_utf8(value.0) {
-            // The driver does the same: many people's Secrets end with a newline.
+            // Trim as the driver does, because Secrets often end with a newline.
             attributes.insert(format!("{LOGIN}{name}"), value.trim().to_owned());
         }
     }
@@ -165,7 +165,7 @@ mod tests {
     use crate::control::world::World;
 
     #[test]
-    fn a_node_is_told_an_object_once_and_again_when_it_has_changed() {
+    fn an_object_is_sent_once_and_again_when_it_has_changed() {
         let key = ObjectKey::new("default", "m");
         let read = Read::ConfigMap(key.clone());
         let reads = BTreeSet::from([read.clone()]);
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn a_claim_is_told_as_its_volume_once_both_are_bound() {
+    fn a_claim_is_sent_as_its_volume_once_both_are_bound() {
         let mut world = World::new();
         let read = Read::Claim(ObjectKey::new("default", "data"));
         let modes = json!(["ReadWriteOnce"]);
@@ -223,7 +223,7 @@ mod tests {
         };
         let (before, found) = attributes(&world);
         assert_eq!(found, json!({"source": "//s/a"}));
-        // A node gets the volume's Secret with it, also if it was made later.
+        // The node receives the volume's Secret with the volume, even if the Secret was created later.
         world.create("namespaces", json!({"metadata": {"name": "admins"}}));
         let meta = json!({"name": "login", "namespace": "admins"});
         world.create(

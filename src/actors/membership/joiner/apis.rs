@@ -1,8 +1,8 @@
-//! Finds out where the replicas are, for a node without one: where they serve the API, and where other nodes reach them.
+//! Finds the API addresses and peer addresses of the replicas, for a node that has no replica.
 //!
 //! The leader knows all replicas. So this node asks the leader of its last session and all seeds, and then the leaders
-//! that they name. The seeds alone are not enough: each may be a worker by now, or gone for good. The answer is not
-//! cached.
+//! that they name. Asking only the seeds is not enough, because each may be a worker by now or may be gone. The result
+//! is not cached.
 
 use std::collections::BTreeSet;
 
@@ -14,12 +14,12 @@ use super::super::formation::ask_who;
 use super::Joiner;
 use crate::actors::protocol::wire::Identity;
 
-/// Where is the API served? Answered with the first list that a node sends, without this node's own API.
+/// Returns the replicas' API addresses: the first list that a node sends, without this node's own address.
 #[derive(Message)]
 #[rtype(result = "Vec<String>")]
 pub struct FindApis;
 
-/// Where do other nodes reach the replicas?
+/// Returns the replicas' peer addresses.
 #[derive(Message)]
 #[rtype(result = "Vec<String>")]
 pub struct FindReplicas;

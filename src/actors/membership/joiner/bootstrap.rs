@@ -1,4 +1,4 @@
-//! How a joiner bootstraps a cluster: of itself alone, or of all seeds, if a majority of the new voters accepts.
+//! Bootstraps a cluster, either of this node alone or of all seeds. The latter needs a majority of the new voters.
 //!
 //! `joiner.rs` decides when to do it.
 
@@ -42,18 +42,18 @@ impl Joiner {
         if let (Some(identities), Some(_)) = (seeds, &self.bootstrap) {
             return self.form_cluster(identities, None, ctx);
         }
-        if self.begin_of_archive(ctx) {
+        if self.begin_from_archive(ctx) {
             return;
         }
         if let Some(identities) = seeds {
             return self.form_cluster(identities, None, ctx);
         }
-        self.found_alone(None);
+        self.bootstrap_alone(None);
         self.busy = false;
     }
 
     /// Bootstraps a cluster of this node alone.
-    pub(super) fn found_alone(&mut self, cluster: Option<ClusterId>) {
+    pub(super) fn bootstrap_alone(&mut self, cluster: Option<ClusterId>) {
         let alone = (self.introduction.id, self.introduction.contact.clone());
         let configuration = first_configuration([alone].into_iter().collect(), 1);
         let cluster = cluster.unwrap_or_else(|| self.fresh_cluster());
@@ -74,7 +74,7 @@ impl Joiner {
     ) {
         let attempt = self.bootstrap.clone();
         let (cluster, configuration) = attempt.unwrap_or_else(|| {
-            // A worker at a seed's address may claim a voter's id. Of two with one id, the later one stays.
+            // A worker at a seed's address may claim a voter's id. If two seeds have the same id, the later entry wins.
             let mut seeds: Vec<_> = identities.values().collect();
             seeds.sort_by_key(|who| who.contact.may_vote);
             let seeds = seeds.into_iter().map(|who| (who.id, who.contact.clone()));
@@ -120,9 +120,9 @@ impl Joiner {
         ask_to_form(rpc_client, others, cluster, configuration.clone())
     }
 
-    /// Passes the request for a new cluster on to the other seeds until a leader calls, because the seed that sent it
-    /// may die before it has asked them all. Every node passes on the same configuration, and an incarnation starts
-    /// with it at most once, so no second cluster can result.
+    /// Forwards the request for a new cluster to the other seeds until a leader connects, because the bootstrapping
+    /// seed may die before it has reached them all. Every node forwards the same configuration, and an incarnation
+    /// starts with it at most once, so no second cluster can result.
     pub(super) fn spread(
         &mut self,
         identities: &BTreeMap<String, Identity>,
@@ -138,12 +138,12 @@ impl Joiner {
         let missing = missing.map(|(address, who)| (address.clone(), who.clone()));
         let asked = self.form(&missing.collect(), cluster, &configuration);
         ctx.spawn(asked.into_actor(self).map(|_, _, _| ()));
-        self.end_if_stillborn(identities, &configuration);
+        self.exit_if_no_leader_is_possible(identities, &configuration);
     }
 
-    /// Ends this process if a majority of the first voters was replaced before a leader called: without them no leader
-    /// can ever be elected. Ending is safe, because what this process promised matters only to that cluster.
-    pub(super) fn end_if_stillborn(
+    /// Exits if a majority of the first voters was replaced before a leader connected, because then no leader can ever
+    /// be elected. Exiting is safe, because this process's promises matter only to that cluster.
+    pub(super) fn exit_if_no_leader_is_possible(
         &self,
         identities: &BTreeMap<String, Identity>,
         configuration: &Configuration,
@@ -178,7 +178,7 @@ impl Handler<BootstrapEnded> for Joiner {
     ) {
         self.busy = false;
         if vetoed && self.cluster().is_none() {
-            // Treat it as a leader's call to this node, so that a seed that has accepted cannot win this node over.
+            // Treat the veto like contact from a leader, so that a seed that has accepted cannot make this node join.
             tracing::warn!("a seed knows of a living cluster: no new one is bootstrapped");
             self.bootstrap = None;
             self.missed_by = Some((String::new(), Instant::now()));

@@ -1,7 +1,7 @@
-//! How a joiner asks for admission, and what it does with the answer.
+//! The joiner's request for admission, and its handling of the response.
 //!
-//! If a later process has taken over this node's name, this process ends, because it was taken for dead
-//! (`admission.rs`). Any other refusal may be temporary, so it asks again.
+//! If a later process has taken over this node's name, this process exits, because the cluster considers it dead
+//! (`admission.rs`). Any other rejection may be temporary, so the joiner retries.
 
 use std::time::Duration;
 
@@ -41,8 +41,8 @@ impl Joiner {
             pod_gateway: self.gateway.borrow().map(|gateway| gateway.address),
             ..self.introduction.contact.clone()
         };
-        // Another epoch may have begun with a state from before this process was admitted. Then the process that has
-        // the name there is not necessarily a later one.
+        // Another epoch may have started from a state older than this process's admission. In that epoch, the process
+        // that has the name may be an earlier one.
         let again = self.registered && to == self.cluster();
         let (rpc_client, me) = (self.rpc_client.clone(), ctx.address());
         let joining = async move {
@@ -95,7 +95,7 @@ impl Handler<JoinTried> for Joiner {
                 tracing::error!(?other, own = ?self.cluster(), "the seeds belong to another cluster");
             }
             Err(NotAdmitted::Superseded(reason)) => end(&self.ended, reason),
-            Err(NotAdmitted::ForNow(reason)) if !self.is_news(&reason) => {}
+            Err(NotAdmitted::ForNow(reason)) if !self.is_new_message(&reason) => {}
             Err(reason) if self.registered => tracing::warn!(%reason, "registering again failed"),
             Err(reason) => tracing::warn!(%reason, "joining the cluster failed"),
         }

@@ -1,13 +1,15 @@
-//! How a joiner bootstraps a cluster if there is an archive: it loads the newest snapshot, asks all nodes again, claims
-//! the next epoch, and begins that epoch with the snapshot.
+//! Bootstraps a cluster from the archive: the joiner loads the newest snapshot, asks all nodes again, claims the next
+//! epoch, and starts that epoch with the snapshot. `restore_plan.rs` decides which nodes are asked.
 //!
-//! The claim makes this safe: only one process can make it, so one of two bootstraps wins even if they do not know each
-//! other (other seeds, a partitioned network). A process begins the epoch at the moment when it learns that it has the
-//! claim. If a leader has called in the meantime, it does not begin the epoch; other nodes can see that the claim is
-//! void by asking this node once it belongs to that leader's cluster (`archive/claim.rs`). If the store is slow to
-//! answer, others may see the claim some tens of seconds before this process does. Until then this node reports that it
-//! is bootstrapping, and a node that would claim the next epoch waits. `restore_plan.rs` decides which nodes are asked
-//! what.
+//! The claim makes this safe. Only one process can create it, so only one of two bootstraps wins, even if they cannot
+//! see each other (different seeds, or a partitioned network).
+//!
+//! A process starts the epoch as soon as it learns that it has the claim, unless a leader has connected in the
+//! meantime. In that case the claim is void. Other nodes can verify that by asking this node once it has joined that
+//! leader's cluster (`archive/claim.rs`).
+//!
+//! If the object store responds slowly, other nodes may see the claim tens of seconds before this process does. Until
+//! then this node reports that it is bootstrapping, and any node that wants to claim the next epoch waits.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -24,8 +26,8 @@ use crate::actors::raft::start_epoch::StartEpoch;
 use crate::env::clock::Clock;
 use crate::raft::ClusterId;
 
-/// Pause before the archive is asked again after a failure. It is more than a second, because two claims of one process
-/// are told apart by their time in seconds (`restore_plan.rs`).
+/// The delay before retrying the archive after a failure. It is more than a second, because two claims of one process
+/// are distinguished by their time in seconds (`restore_plan.rs`).
 const AGAIN_MS: u64 = 2_000;
 /// A loaded state that could not be used for this long, because a seed stopped answering or another cluster is alive,
 /// is dropped to free its memory. Until then it is not loaded again.
@@ -39,14 +41,14 @@ pub struct Restoring {
     /// The loaded state, and when it was loaded. `None` while it is being checked, and once this node belongs to a
     /// cluster.
     loaded: Option<(Loaded, Instant)>,
-    /// Whether a claim is under way. Other nodes must know this, or they could take the claim for void.
+    /// Whether a claim is in progress. Other nodes must know this, or they could consider the claim void.
     claims: bool,
     /// The archive is not asked again before this time.
-    again: Option<Instant>,
+    retry_at: Option<Instant>,
     /// Whether this process must not bootstrap a cluster any more.
     barred: bool,
     /// The last logged error, so that it is not logged every time.
-    told: String,
+    last_error: String,
 }
 
 /// The archive was read.
@@ -80,9 +82,9 @@ impl Restoring {
             clock,
             loaded: None,
             claims: false,
-            again: None,
+            retry_at: None,
             barred: false,
-            told: String::new(),
+            last_error: String::new(),
         }
     }
 
@@ -92,17 +94,20 @@ impl Restoring {
     }
 
     fn may_ask(&self) -> bool {
-        !self.barred && self.again.is_none_or(|again| Instant::now() >= again)
+        !self.barred
+            && self
+                .retry_at
+                .is_none_or(|retry_at| Instant::now() >= retry_at)
     }
 
     fn on_failure(&mut self, error: &RestorePlanError, init: bool) {
         // A node with `--init` does not check whether the other cluster is alive, so it must not continue.
         self.barred = init && matches!(error, RestorePlanError::Lost { .. });
-        self.again = Some(Instant::now() + Duration::from_millis(AGAIN_MS));
+        self.retry_at = Some(Instant::now() + Duration::from_millis(AGAIN_MS));
         let what = error.to_string();
-        if self.told != what {
+        if self.last_error != what {
             tracing::error!("{what}");
-            self.told = what;
+            self.last_error = what;
         }
     }
 }
@@ -116,7 +121,7 @@ impl Joiner {
     }
 
     /// Reads the state with which the new cluster begins, and then begins it. Returns false if there is no archive.
-    pub(super) fn begin_of_archive(&mut self, ctx: &mut Context<Self>) -> bool {
+    pub(super) fn begin_from_archive(&mut self, ctx: &mut Context<Self>) -> bool {
         let Some(restoring) = &mut self.restoring else {
             return false;
         };
@@ -134,7 +139,7 @@ impl Joiner {
     }
 
     /// Frees the loaded state, because this node belongs to a cluster now.
-    pub(super) fn drop_what_was_loaded(&mut self) {
+    pub(super) fn drop_loaded_state(&mut self) {
         if let Some(restoring) = &mut self.restoring {
             restoring.loaded = None;
         }
@@ -208,14 +213,14 @@ impl Joiner {
     }
 
     /// Begins the first epoch of a cluster, with these seeds or, after `--init`, alone.
-    fn found_first(
+    fn bootstrap_first_epoch(
         &mut self,
         cluster: ClusterId,
         seeds: &BTreeMap<String, Identity>,
         ctx: &mut Context<Self>,
     ) {
         if self.introduction.init {
-            return self.found_alone(Some(cluster));
+            return self.bootstrap_alone(Some(cluster));
         }
         self.busy = true;
         self.form_cluster(seeds, Some(cluster), ctx);
@@ -296,7 +301,7 @@ impl Handler<Claimed> for Joiner {
         }
         match begin {
             Begin::Later(start_epoch) => self.start_epoch(*start_epoch),
-            Begin::First(cluster) => self.found_first(cluster, &seeds, ctx),
+            Begin::First(cluster) => self.bootstrap_first_epoch(cluster, &seeds, ctx),
         }
     }
 }

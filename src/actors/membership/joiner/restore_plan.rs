@@ -1,5 +1,5 @@
-//! [`RestorePlanner`] reads and claims the archive for a joiner that would bootstrap a cluster, outside the joiner's
-//! actor. It loads the newest snapshot, asks the nodes that the archive names, and claims an epoch.
+//! [`RestorePlanner`] does the slow steps of a restore outside of the joiner's actor. It loads the newest snapshot,
+//! asks the nodes that the archive lists, and claims an epoch.
 //!
 //! Loading may take minutes, so it comes first. Then the planner asks the nodes that may hold a newer state, the seeds
 //! last. The claim is the last step, so that few claims become void. If the archive does not answer or cannot be read,
@@ -156,7 +156,7 @@ impl RestorePlanner {
         let claim = self.next_claim(&loaded, seeds);
         let holder = self.archive.claim(&claim).await?;
         if holder.claimant == claim.claimant && holder != claim {
-            // This is the claim of an earlier attempt, which was given up before the store created it. Other nodes may
+            // This claim is from an earlier attempt, which was abandoned before the store created it. Other nodes may
             // have seen the claim, found this node idle, and claimed the next epoch.
             return Err(RestorePlanError::Changed);
         }

@@ -1,9 +1,9 @@
-//! Checks that no node still has the cluster, before the cluster begins again from the archive. It asks the nodes that
-//! the snapshot and the newest node list name.
+//! Checks that no node still has the cluster's state, before the cluster is restored from the archive. It asks the
+//! nodes listed in the snapshot and in the newest node list.
 //!
-//! A node that still holds the cluster's log, or hears a leader of it, may know writes that are not in the snapshot.
-//! Then `kagero recover` must continue from there, because it counts such survivors. A live node with neither is no
-//! survivor. A node that does not answer counts as dead, because machines that are gone cannot answer.
+//! A node that still has the cluster's log, or is in contact with its leader, is a *survivor*. It may know writes that
+//! are not in the snapshot, so `kagero recover` must be used instead, which takes survivors into account. A node that
+//! does not respond counts as dead, because machines that are gone cannot respond.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,10 +20,10 @@ use crate::raft::PeerId;
 
 /// Timeout for one node's answer. A connection to a machine that is gone takes as long.
 const ANSWER_MS_MAX: u64 = 2_000;
-/// Nodes asked at the same time. 5,000 nodes that are gone take 40 s.
+/// The number of nodes asked concurrently. Asking 5,000 nodes that are gone takes 40 s.
 const ASKED_AT_A_TIME: usize = 250;
 
-/// The name of one of these nodes that still holds the cluster's log or hears its leader.
+/// Returns the name of a node that still has the cluster's log or is in contact with its leader, if there is one.
 pub(super) async fn survivor(
     rpc_client: &Addr<RpcClient>,
     own: PeerId,

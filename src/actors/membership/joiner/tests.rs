@@ -121,7 +121,13 @@ async fn a_seed_that_belongs_nowhere() {
             &one_silent,
             Next::Bootstrap,
         ),
-        ("a seed restarted", 1, true, &replaced, Next::BootstrapAnew),
+        (
+            "a seed restarted",
+            1,
+            true,
+            &replaced,
+            Next::RestartBootstrap,
+        ),
         ("another had accepted", 1, true, &accepted, Next::Bootstrap),
     ];
     for (what, me, bootstrap, said, expected) in cases {
@@ -294,7 +300,7 @@ fn seeds_named_twice_and_those_who_may_not_vote() {
 }
 
 #[actix::test]
-async fn a_founder_accepts_no_other_founders_cluster_meanwhile() {
+async fn a_founder_accepts_no_other_bootstrappers_cluster_meanwhile() {
     let mut founder = joiner(1);
     founder.bootstrap = Some(attempt());
     let founder = founder.start();
@@ -352,7 +358,7 @@ async fn no_node_bootstraps_beside_another_that_is_about_to() {
     assert_eq!(joiner.next(&said), Next::Yield, "which is of no use");
     said.get_mut(&contact(3).address).unwrap().bootstraps = false;
     said.get_mut(&contact(1).address).unwrap().bootstraps = true;
-    assert_eq!(joiner.next(&said), Next::BootstrapAnew, "that is itself");
+    assert_eq!(joiner.next(&said), Next::RestartBootstrap, "that is itself");
     let part = joiner.start().send(GetPart).await.unwrap();
     assert!(part.bootstraps, "and says so");
 }
@@ -420,7 +426,7 @@ async fn member_of_a_stillborn_cluster_ends() {
         let ended = joiner.ends();
         joiner.cluster.send_replace(Some(cluster(OURS)));
         joiner.bootstrap = Some(attempt());
-        joiner.end_if_stillborn(&answers(said), &attempt().1);
+        joiner.exit_if_no_leader_is_possible(&answers(said), &attempt().1);
         ended.borrow().is_some()
     };
     let own = (1, 1, Some(OURS), false);

@@ -1,7 +1,7 @@
 //! [`KnownNodes`] caches the registered nodes for the membership check: a Node object is decoded once per change, not
 //! at every check.
 //!
-//! Pure.
+//! This module does no I/O.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use crate::resource::cache::nodes::{eviction, is_ready};
 use crate::store::{Record, Revision, View};
 
 const PREFIX: &str = "nodes/";
-/// Nodes decoded in one call, which takes some milliseconds. A new leader with thousands of nodes needs several calls.
+/// The maximum number of Nodes decoded per call, which takes a few milliseconds. A new leader may need several calls.
 const DECODED_MAX: usize = 200;
 
 /// A Node that a Kagero process registered.
@@ -30,7 +30,7 @@ pub(super) struct KnownNode {
 pub(super) struct KnownNodes(BTreeMap<String, (Revision, Option<KnownNode>)>);
 
 impl KnownNodes {
-    /// Decodes the Nodes that have changed. Returns whether these were all; if not, the rest needs further calls.
+    /// Decodes the Nodes that have changed. Returns false if some are left for further calls.
     pub(super) fn refresh(&mut self, view: &View) -> bool {
         let mut before = std::mem::take(&mut self.0);
         let (mut decoded, mut whole) = (0, true);
