@@ -1,10 +1,9 @@
-//! [`Replica`]: the cluster's state as a node's own actors see it, on every node, whoever leads.
+//! [`Replica`] lets a node's own actors read and follow the cluster's state, on any node.
 //!
-//! A member holds the whole state in memory, so nobody has to send it Services or Nodes: an actor looks at what the
-//! node's Raft peer has published, and keeps decoded only the objects that it needs ([`Objects`]). A node that is not a member sees
-//! what `follow.rs` gets for it, which has only the kinds that its network needs. If several changes come
-//! while it works, it sees their sum. Deliberately absent: kinds that an actor did not ask for, and a queue of changes that
-//! could overflow.
+//! A member holds the whole state in memory, so Services and Nodes need not be sent to it separately. An actor reads
+//! the state that the node's Raft peer has published, and decodes only the objects that it needs ([`Objects`]). A node
+//! that is not a member reads the state that `follow.rs` receives, which has only the kinds needed for networking.
+//! Changes that arrive while the actor is busy are merged into one update, so there is no queue that could overflow.
 //!
 //! ```ignore
 //! let mut services = Objects::<Service>::new("services");
@@ -32,7 +31,7 @@ use crate::store::{Record, Revision, View};
 /// Time between two looks at a state that changes all the time. So thousands of writes a second cost a reader hardly more
 /// than a hundred.
 const PAUSE: Duration = Duration::from_millis(10);
-/// Objects that are decoded without a pause, and how many bytes they may have. This takes some milliseconds.
+/// The maximum number and total size of the objects decoded between two yields. That takes a few milliseconds.
 const PIECE: usize = 100;
 const PIECE_BYTES: usize = 128 << 10;
 
@@ -42,7 +41,7 @@ impl News {
         self.changes.as_ref()
     }
 
-    /// The same state for a reader to whom all of it is new.
+    /// Returns the same state as an update in which every object is new.
     #[must_use]
     pub fn whole(&self) -> Self {
         Self {
@@ -54,23 +53,23 @@ impl News {
 
 /// Reads the state of this node's replica.
 ///
-/// While the node has no state there is nothing to read, and a reader keeps what it had.
+/// While the node has no state there are no updates, and a reader keeps its previous data.
 pub struct Replica {
     known: watch::Receiver<Option<ClusterView>>,
     /// The state that `follow.rs` receives, for a node that is not a member.
     followed: Option<watch::Receiver<Option<View>>>,
-    /// Whether `seen` was that.
+    /// Whether `seen` came from `followed`.
     was_followed: bool,
     /// The state of the last [`News`], to find what changed since. `None` before the first one, and after the node was
     /// not a member.
     seen: Option<View>,
     /// The key of this process's Node and its incarnation, if states without them are skipped.
     registration: Option<(String, PeerId)>,
-    /// Whether a state from the same source as `seen` had them.
+    /// Whether a state from the same source as `seen` has contained that registration.
     is_registered: bool,
 }
 
-/// The state, and what is new in it.
+/// An update for a reader: the newest state, and its changes since the previous update.
 pub struct News {
     /// The newest state.
     pub view: View,
@@ -91,7 +90,7 @@ impl Replica {
         }
     }
 
-    /// Reads this while the node is not a member.
+    /// Sets the state to read while the node is not a member.
     #[must_use]
     pub fn or(self, followed: watch::Receiver<Option<View>>) -> Self {
         Self {
@@ -100,8 +99,8 @@ impl Replica {
         }
     }
 
-    /// Skips the states from before this process registered its Node. A new process passes through them while it catches up,
-    /// and they may lack Services and policies that are in force on its machine.
+    /// Skips the states from before this process registered its Node. A new process sees such states while it catches
+    /// up, and they may lack Services and policies that are in effect on its machine.
     #[must_use]
     pub fn after_registration(self, node: &str, id: PeerId) -> Self {
         Self {
@@ -110,7 +109,7 @@ impl Replica {
         }
     }
 
-    /// Whether a state is older than the registration that this waits for.
+    /// Whether a state is older than this process's registration.
     fn is_too_old(&mut self, view: &View) -> bool {
         let Some((key, id)) = self.registration.as_ref().filter(|_| !self.is_registered) else {
             return false;
@@ -122,7 +121,7 @@ impl Replica {
         !self.is_registered
     }
 
-    /// The newest state, and whether it is that of `followed`.
+    /// Returns the newest state, and whether it comes from `followed`.
     fn newest(&mut self) -> (Option<View>, bool) {
         let known = self.known.borrow_and_update();
         let own = known.as_ref().map(|known| known.view.clone());
@@ -143,12 +142,12 @@ impl Replica {
         }
     }
 
-    /// Waits until the state differs from what this last returned. `None` if the node stops.
+    /// Waits until the state differs from the previous update. Returns `None` if the node stops.
     pub async fn next(&mut self) -> Option<News> {
         loop {
             let (view, is_followed) = self.newest();
             if std::mem::replace(&mut self.was_followed, is_followed) != is_followed {
-                // The revisions of the two have nothing in common.
+                // The revisions of the two sources are not comparable.
                 (self.seen, self.is_registered) = (None, false);
             }
             let view = view.filter(|view| !self.is_too_old(view));
@@ -179,8 +178,8 @@ impl Replica {
 
 /// The objects of one kind, decoded. `T` may have only the fields that its reader needs.
 ///
-/// Invariant: equal to what the last [`News`] has below `prefix`, except that an object that cannot be decoded keeps its last
-/// readable value.
+/// Invariant: it matches the objects under `prefix` in the last [`News`], except that an object that cannot be decoded
+/// keeps its last readable value.
 #[derive(Debug)]
 pub struct Objects<T> {
     prefix: &'static str,
@@ -188,7 +187,7 @@ pub struct Objects<T> {
 }
 
 impl<T: DeserializeOwned> Objects<T> {
-    /// No object yet. `prefix` is the kind's in the store, `<plural>[.<group>]`, e.g. `ingresses.networking.k8s.io`.
+    /// Creates an empty set. `prefix` is the kind's key prefix, `<plural>[.<group>]`, e.g. `ingresses.networking.k8s.io`.
     pub fn new(prefix: &'static str) -> Self {
         Self {
             prefix,
@@ -196,7 +195,7 @@ impl<T: DeserializeOwned> Objects<T> {
         }
     }
 
-    /// Takes what is new. Returns the keys of objects that are new, have changed or are gone.
+    /// Applies an update. Returns the keys of the objects that were added, changed or deleted.
     pub fn update(&mut self, news: &News) -> BTreeSet<ObjectKey> {
         let prefix = format!("{}/", self.prefix);
         let found = self.find(news, &prefix).into_iter();
@@ -205,8 +204,8 @@ impl<T: DeserializeOwned> Objects<T> {
             .collect()
     }
 
-    /// Like [`Self::update`], for kinds that users may write: there may be thousands of objects, or large ones. Other
-    /// tasks of the node's thread get their turn in between.
+    /// Like [`Self::update`], but yields to other tasks regularly. Use it for kinds that users can write, which may have
+    /// thousands of objects, or large ones.
     pub async fn update_in_turns(&mut self, news: &News) -> BTreeSet<ObjectKey> {
         let mut changed = BTreeSet::new();
         let prefix = format!("{}/", self.prefix);
@@ -243,7 +242,7 @@ impl<T: DeserializeOwned> Objects<T> {
         let Some(record) = record else {
             return self.objects.remove(&key).map(|_| key);
         };
-        // A revision is never given twice, so this is the same object.
+        // Revisions are unique, so the object has not changed.
         if self.objects.get(&key).map(|(revision, _)| *revision) == Some(record.mod_revision) {
             return None;
         }
@@ -386,7 +385,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_node_that_was_no_member_sees_what_it_missed() {
+    async fn a_node_that_rejoins_sees_the_changes_it_missed() {
         let mut node = Node::new();
         node.write("things.example/a/one", Some(r#"{"colour": "red"}"#));
         node.write("things.example/a/two", Some(r#"{"colour": "blue"}"#));

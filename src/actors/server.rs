@@ -1,7 +1,7 @@
-//! Answers other nodes: one task per connection passes each frame to the actor that handles it, if the other end may send it
-//! (`protocol/roles.rs`).
+//! The server for connections from other nodes. One task per connection checks that the sender may send a frame
+//! (`protocol/roles.rs`), and passes the frame to the actor that handles it.
 //!
-//! [`PeerRouter`] holds these actors, and no state of its own.
+//! [`PeerRouter`] holds the addresses of these actors, and has no state of its own.
 
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -49,22 +49,24 @@ use crate::resource::Status;
 
 /// Timeout of a join request that this node forwards to the leader.
 const FORWARD_JOIN_MS_MAX: u64 = 4_000;
-/// Timeout for the outcome of a commit. No planner waits longer.
+/// The timeout for the outcome of a commit. The node that sent it does not wait longer than this.
 const COMMIT_MS_MAX: u64 = 10_000;
 /// Pause after a failed accept, so that the loop does not spin. File descriptors may be used up.
 const ACCEPT_PAUSE_MS: u64 = 100;
 
-/// Connections served at once: three from each of 5,000 nodes to a seed, and some to spare. Others wait to be accepted.
+/// The maximum number of open connections: three from each of 5,000 nodes, plus a reserve. Others wait to be accepted.
 const CONNECTIONS_MAX: usize = 16_384;
-/// Connections of strangers among them. Each may hold 150 KB; an honest one ends after one question.
+/// The maximum number of unauthenticated connections. Each may use 150 KB; an honest one ends after one request.
 const STRANGERS_MAX: usize = 512;
-/// How many of them only members get, so that workers cannot keep them out.
-const CONNECTIONS_KEPT: usize = 512;
-/// Connections of workers. Beyond that, the address with the most loses one, so that one worker cannot keep the others out.
+/// The number of connections reserved for members, so that workers cannot lock them out.
+const CONNECTIONS_RESERVED: usize = 512;
+/// The maximum number of connections from workers. Beyond it, the address with the most connections loses one, so that
+/// one worker cannot lock the others out.
 const WORKERS_MAX: usize = CONNECTIONS_MAX / 2;
-/// Calls of one connection that are handled at once. Others stay unread, which slows down a peer that sends too many.
+/// The maximum number of concurrent calls per connection. Further calls stay unread, which slows down the sender.
 const CALLS_MAX: usize = 1_024;
-/// The most bytes of a stranger's or a worker's question: twice the longest join token. To decode the largest frame takes a quarter of a second.
+/// The size limit of a request from a worker or an unauthenticated client: twice the longest join token. Without it, a
+/// frame could take a quarter of a second to decode.
 const STRANGERS_FRAME_BYTES_MAX: usize = 32 << 10;
 
 /// The actors that handle frames.
@@ -78,9 +80,9 @@ pub struct PeerRouter {
     pub peer: Addr<RaftPeer>,
     /// Reads and writes.
     pub store_service: Addr<StoreService>,
-    /// Admission.
+    /// Admits new nodes.
     pub membership: Addr<Membership>,
-    /// Bootstrap.
+    /// Bootstraps or joins the cluster.
     pub joiner: Addr<Joiner>,
     /// Recovery from a lost majority.
     pub recoverer: Addr<RecoveryCoordinator>,
@@ -88,11 +90,11 @@ pub struct PeerRouter {
     pub rpc_client: Addr<RpcClient>,
     /// This node's session with its leader.
     pub leader_session: Addr<LeaderSession>,
-    /// Containers.
+    /// Runs the containers.
     pub agent: Addr<NodeAgent>,
-    /// Nodes without the cluster's secret.
+    /// Serves nodes without the cluster's secret.
     pub desk: WorkerDesk,
-    /// Pushed images.
+    /// Serves pushed images.
     pub images: ImageDesk,
 }
 
@@ -110,7 +112,7 @@ pub async fn serve(mut listener: Box<dyn Listener>, peer_router: PeerRouter) {
                     address, speaker, ..
                 },
             )) => {
-                if !has_place(&speaker, places.available_permits()) {
+                if !has_slot(&speaker, places.available_permits()) {
                     tracing::debug!(%address, "closed a connection to the peer port: the rest is kept for members");
                     continue;
                 }
@@ -139,18 +141,18 @@ pub async fn serve(mut listener: Box<dyn Listener>, peer_router: PeerRouter) {
                                         .await;
                                 }
                                 let who = (address, &speaker, role);
-                                converse(outbox, inbox, peer_router, who).await;
+                                serve_connection(outbox, inbox, peer_router, who).await;
                             };
                             tokio::select! {
                                 () = conversation => {}
                                 () = desk.until_gone(&speaker, role) => {}
                             }
                         }
-                        // Otherwise anybody could fill the log, and journald would drop the lines that matter.
+                        // Otherwise any client could flood the log, and journald would drop the lines that matter.
                         Err(error) if is_stranger => {
                             tracing::debug!(%address, %error, "a stranger's connection to the peer port ended");
                         }
-                        Err(error) => tell_end(&error, address),
+                        Err(error) => log_disconnect(&error, address),
                     }
                 };
                 if is_member {
@@ -168,13 +170,13 @@ pub async fn serve(mut listener: Box<dyn Listener>, peer_router: PeerRouter) {
     }
 }
 
-/// Whether a new connection is served while so many places are free.
-fn has_place(speaker: &Speaker, free: usize) -> bool {
-    *speaker == Speaker::Member || free >= CONNECTIONS_KEPT
+/// Whether a new connection is accepted while `free` connection slots are left.
+fn has_slot(speaker: &Speaker, free: usize) -> bool {
+    *speaker == Speaker::Member || free >= CONNECTIONS_RESERVED
 }
 
-/// Logs why a connection ended. Peers come and go; but invalid data comes from another version, or not from a peer.
-fn tell_end(error: &ConnectionError, address: SocketAddr) {
+/// Logs why a connection ended. Disconnects are normal, but invalid data indicates another version or a foreign client.
+fn log_disconnect(error: &ConnectionError, address: SocketAddr) {
     if error.is_protocol_error() {
         tracing::warn!(%address, %error, "closed a connection to the peer port: it sent data that no node of this version sends");
     } else {
@@ -182,7 +184,7 @@ fn tell_end(error: &ConnectionError, address: SocketAddr) {
     }
 }
 
-/// Answers the only question that a stranger may ask.
+/// Answers the single request that an unauthenticated client may send.
 async fn answer_once(
     outbox: &Outbox<FromListener>,
     mut inbox: Inbox<FromDialler>,
@@ -199,7 +201,7 @@ async fn answer_once(
 }
 
 /// Serves one connection until it ends.
-async fn converse(
+async fn serve_connection(
     outbox: Outbox<FromListener>,
     mut inbox: Inbox<FromDialler>,
     peer_router: PeerRouter,
@@ -222,7 +224,7 @@ async fn converse(
                 };
                 reply(&outbox, id, Err(not_allowed(speaker))).await;
             }
-            // Wait until the peer has taken them, which slows down a sender that is faster than the peer.
+            // Wait until the Raft peer has accepted the envelopes. This slows down a sender that is too fast.
             Some(Ok(FromDialler::Raft(envelopes))) => {
                 let taken = peer_router.peer.send(EnvelopesReceived(envelopes));
                 if taken.await.is_err() {
@@ -240,7 +242,7 @@ async fn converse(
             }
             Some(Ok(FromDialler::Link(open @ ToNode::Open { .. }))) if session_id.is_none() => {
                 let (answers, said) = mpsc::channel(ANSWERS_MAX);
-                tokio::task::spawn_local(pass_on(said, outbox.clone(), given_up.clone()));
+                tokio::task::spawn_local(send_to_leader(said, outbox.clone(), given_up.clone()));
                 if let Some(opened) = opened(open, answers) {
                     session_id = leader_session.send(opened).await.ok();
                 }
@@ -260,7 +262,7 @@ async fn converse(
                 return tell_follower(peer_router.desk, &outbox, &mut inbox).await;
             }
             Some(Ok(FromDialler::LogTaken(_) | FromDialler::Stream(_))) | None => break,
-            Some(Err(error)) => break tell_end(&error, address),
+            Some(Err(error)) => break log_disconnect(&error, address),
         }
     }
     if let Some(session_id) = session_id {
@@ -268,7 +270,8 @@ async fn converse(
     }
 }
 
-/// The id of a refused frame, if it is a call. Only the first refusal of a connection is logged, so that no worker fills the log.
+/// Returns the id of a rejected frame, if it is a call. Only the first rejection on a connection is logged, so that a
+/// worker cannot flood the log.
 fn refused_call(frame: &FromDialler, address: SocketAddr, has_warned: &mut bool) -> Option<u64> {
     if !std::mem::replace(has_warned, true) {
         tracing::warn!(%address, "refused a worker what only members may send");
@@ -279,8 +282,8 @@ fn refused_call(frame: &FromDialler, address: SocketAddr, has_warned: &mut bool)
     }
 }
 
-/// For how many of [`CALLS_MAX`] a call counts. The answers about images are large, so only eight may wait in memory.
-/// The same holds for all calls of a worker, so that those of other workers do not wait behind a thousand.
+/// The number of [`CALLS_MAX`] permits that a call takes. Image responses are large, so only eight may be in memory at
+/// once. A worker is also limited to eight calls, so that other workers do not wait behind a thousand of them.
 fn weight(call: &Call, role: Role) -> u32 {
     if role == Role::Member && !matches!(call, Call::Image(_)) {
         1
@@ -289,7 +292,7 @@ fn weight(call: &Call, role: Role) -> u32 {
     }
 }
 
-/// The leader's first message; `None` if it is another one.
+/// Converts the leader's first message into [`SessionOpened`]. Returns `None` for any other message.
 fn opened(down: ToNode, answers: mpsc::Sender<ToLeader>) -> Option<SessionOpened> {
     let ToNode::Open {
         cluster,
@@ -311,7 +314,7 @@ fn opened(down: ToNode, answers: mpsc::Sender<ToLeader>) -> Option<SessionOpened
     })
 }
 
-/// Answers a call. If the caller is gone, it notices by its own deadline or by the broken connection.
+/// Sends the response to a call. If sending fails, the caller notices the broken connection or reaches its deadline.
 async fn reply(outbox: &Outbox<FromListener>, id: u64, answer: Result<Answer, Status>) {
     let answer = FromListener::Answer { id, answer };
     if let Err(SendError::TooLarge { bytes }) = outbox.send_when_ready(&answer).await {
@@ -321,9 +324,9 @@ async fn reply(outbox: &Outbox<FromListener>, id: u64, answer: Result<Answer, St
     }
 }
 
-/// Sends this node's messages to its leader over the connection. Closes the connection when the node ends the session:
-/// it follows another leader, or its messages pile up.
-async fn pass_on(
+/// Sends this node's messages to its leader over the connection. Closes the connection when the node ends the session,
+/// because it follows another leader or too many messages are queued.
+async fn send_to_leader(
     mut said: mpsc::Receiver<ToLeader>,
     outbox: Rc<Outbox<FromListener>>,
     given_up: Rc<Notify>,
@@ -432,7 +435,7 @@ impl PeerRouter {
     }
 
     async fn commit(&self, commit: Commit) -> Result<Answer, Status> {
-        // A leader that was deposed may learn the outcomes much later than the next leader, which can be asked meanwhile.
+        // A former leader may learn the outcomes much later than its successor. Time out, so the caller can ask that.
         let patience = Duration::from_millis(COMMIT_MS_MAX);
         let outcomes = timeout(patience, self.peer.send(Propose::from(commit))).await;
         let outcomes = outcomes.ok().and_then(Result::ok);
@@ -460,7 +463,7 @@ impl PeerRouter {
             .map(|contact| (contact.api, contact.address))
             .unzip();
         let leader = leader.map(|contact| contact.address);
-        // A leader calls nodes without a vote, and removed members, only in its session with them.
+        // Nodes without a vote and removed members know the leader only from their session.
         let speaker = self
             .leader_session
             .send(GetCurrentLeader)
@@ -535,9 +538,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_places_are_for_members() {
-        assert!(has_place(&Speaker::Member, 0));
-        assert!(has_place(&Speaker::Stranger, CONNECTIONS_KEPT));
-        assert!(!has_place(&Speaker::Stranger, CONNECTIONS_KEPT - 1));
+    fn the_last_slots_are_reserved_for_members() {
+        assert!(has_slot(&Speaker::Member, 0));
+        assert!(has_slot(&Speaker::Stranger, CONNECTIONS_RESERVED));
+        assert!(!has_slot(&Speaker::Stranger, CONNECTIONS_RESERVED - 1));
     }
 }

@@ -1,5 +1,5 @@
-//! [`Member`]: what a Raft peer has only inside a cluster, which is the core, the store, and the requests that wait for
-//! them.
+//! [`Member`] is the state that a Raft peer has only while it is in a cluster: the core, the store, and the requests
+//! that wait for them.
 //!
 //! `peer.rs` handles the messages and performs the effects.
 
@@ -23,7 +23,7 @@ use crate::raft::{
 };
 use crate::store::{Command, Event, HistoryBounds, Operation, Outcome, ProposalId, Store, View};
 
-/// What a peer has only inside a cluster.
+/// The state of a peer that is in a cluster.
 pub(super) struct Member {
     pub(super) cluster: ClusterId,
     pub(super) raft: Raft,
@@ -37,7 +37,7 @@ pub(super) struct Member {
     /// The term in which this peer leads with a complete state, if it does.
     pub(super) leading: Option<Term>,
     /// The soft state that was last published.
-    pub(super) told: Option<SoftState>,
+    pub(super) last_published: Option<SoftState>,
     /// Reads that wait for an index to be applied.
     pub(super) reads: VecDeque<(Index, oneshot::Sender<Result<View, ProposeError>>)>,
     pub(super) applied: Index,
@@ -51,7 +51,7 @@ pub(super) struct Member {
     history: HistoryBounds,
 }
 
-/// What a new epoch begins with, beside the log that was chosen.
+/// The inputs for a new epoch, in addition to the log that the recovery chose.
 pub(super) struct EpochStart {
     pub(super) cluster: ClusterId,
     /// The epoch's terms are higher than this one.
@@ -59,7 +59,7 @@ pub(super) struct EpochStart {
     pub(super) configuration: Configuration,
     /// The record of the recovery.
     pub(super) record: Vec<Operation>,
-    /// Further writes, which depend on the state that the log led to.
+    /// Computes further writes from the state at the end of the log.
     pub(super) more: fn(&EndedEpoch<'_>) -> Vec<Operation>,
 }
 
@@ -90,12 +90,12 @@ impl Member {
         Self {
             applied,
             applied_term,
-            ..Self::around(cluster, raft, configuration)
+            ..Self::empty(cluster, raft, configuration)
         }
     }
 
     /// A member with an empty store, which has applied nothing.
-    fn around(cluster: ClusterId, raft: Raft, configuration: Configuration) -> Self {
+    fn empty(cluster: ClusterId, raft: Raft, configuration: Configuration) -> Self {
         Self {
             cluster,
             contacts: Arc::new(configuration.contacts.clone()),
@@ -107,7 +107,7 @@ impl Member {
             next_tag: 0,
             next_sequence: 0,
             leading: None,
-            told: None,
+            last_published: None,
             reads: VecDeque::new(),
             applied: 0,
             applied_term: 0,
@@ -125,9 +125,9 @@ impl Member {
         self
     }
 
-    /// Begins an epoch with this member's log, which the recovery has chosen. All of the log, including what was not
-    /// committed, becomes the initial state. Callers that still wait for those entries receive their outcomes: they are
-    /// in force now.
+    /// Begins an epoch with this member's log, which the recovery has chosen. The whole log, including uncommitted
+    /// entries, becomes the initial state. Those entries now take effect, so callers that still wait for them receive
+    /// their outcomes.
     pub(super) fn begin(
         mut self,
         id: PeerId,
@@ -172,10 +172,10 @@ impl Member {
             tags: BTreeMap::new(),
             reads: VecDeque::new(),
             leading: None,
-            told: None,
+            last_published: None,
             begun: true,
             encoding: None,
-            // Proposals keep counting up, because the store remembers those of the last epoch.
+            // Keep the proposal counter, because the store still remembers the proposal ids of the previous epoch.
             ..self
         }
     }
@@ -214,7 +214,7 @@ impl Member {
             applied: index,
             applied_term: term,
             begun: true,
-            ..Self::around(cluster, raft, configuration)
+            ..Self::empty(cluster, raft, configuration)
         }
     }
 
@@ -239,12 +239,12 @@ impl Member {
         self.next_tag
     }
 
-    /// Replaces the state by a snapshot's. If the snapshot cannot be decoded, the process stops: the sender's state and
-    /// this program's understanding of it differ, so the replicas would diverge.
+    /// Replaces the state with a snapshot. If the snapshot cannot be decoded, the process stops, because the replicas
+    /// would otherwise diverge.
     ///
-    /// Decoding runs without a pause, unlike encoding, because the next entries must be applied to the result. It
-    /// delays a learner, or a voter that was away for long. If the leader needs that voter meanwhile, one election may
-    /// pass.
+    /// Unlike encoding, decoding does not yield, because the next entries must be applied to the result. This only
+    /// delays a learner, or a voter that was away for a long time. If the leader needs that voter meanwhile, it may
+    /// cause one election.
     pub(super) fn restore(&mut self, snapshot: &Snapshot) {
         self.store = match Store::restore(&snapshot.data) {
             Ok(store) => store.with_history(self.history),

@@ -44,8 +44,8 @@ pub mod transfer;
 
 /// Interval of the timer while the core does not tick, because this node is in no cluster.
 const IDLE_MS: u64 = 50;
-/// Most contacts that are kept of peers outside of the configuration; more than any cluster has members. They are
-/// forgotten when the configuration changes.
+/// The maximum number of contacts kept for peers outside of the configuration. It is more than any cluster has members.
+/// These contacts are dropped when the configuration changes.
 const INTRODUCED_MAX: usize = 64;
 
 /// Take part in a cluster: bootstrap it or join it. The answer is whether this peer takes part.
@@ -143,7 +143,7 @@ pub struct LeaderMember {
 }
 
 impl LeaderMember {
-    /// From an actor that handles all three.
+    /// Creates the recipients from an actor that handles all three messages.
     pub fn of<A>(address: &Addr<A>) -> Self
     where
         A: Actor<Context = Context<A>>
@@ -159,10 +159,14 @@ impl LeaderMember {
     }
 }
 
-/// The actor. Invariants: while something waits in `inputs` or `proposals`, a `Flush` is on its way; what is in
-/// `proposals` came after all of `inputs`; `leading` is set only between `BecameLeader` and `LostLeadership`;
-/// `contacts` are those of the newest configuration in the log; `previous` is never stepped again, and its epoch is
-/// earlier than that of `member`; `promise` is never below the epoch of either, once there is one.
+/// The actor that drives the Raft core. Invariants:
+///
+/// - While `inputs` or `proposals` is not empty, a `Flush` is queued.
+/// - Everything in `proposals` arrived after everything in `inputs`.
+/// - A member's `leading` is set only between `BecameLeader` and `LostLeadership`.
+/// - A member's `contacts` are those of the newest configuration in its log.
+/// - `previous` is never stepped again, and its epoch is earlier than the epoch of `member`.
+/// - If `promise` is set, its epoch is at least that of `previous` and of `member`.
 pub struct RaftPeer {
     id: PeerId,
     config: Config,
@@ -176,13 +180,13 @@ pub struct RaftPeer {
     member: Option<Member>,
     inputs: Vec<Input>,
     proposals: Proposals,
-    /// This peer's member in an earlier epoch, in which it takes no further part. Reads use its state until the state
-    /// of this epoch has arrived, and a recovery may begin from it.
+    /// This peer's state from an earlier epoch, in which it no longer takes part. It serves reads until the state of
+    /// the current epoch has arrived, and a recovery may start from it.
     previous: Option<Member>,
     /// The latest promise that this peer made in a recovery.
     promise: Option<Promise>,
     /// This peer was removed from the cluster, and its core does not tick.
-    resting: bool,
+    elections_stopped: bool,
     /// Fires at the core's next deadline.
     timer: Option<SpawnHandle>,
     /// Contacts of peers that this node's configuration does not name. Some of them dialled this node: a learner
@@ -215,7 +219,7 @@ impl RaftPeer {
             proposals: Proposals::default(),
             previous: None,
             promise: None,
-            resting: false,
+            elections_stopped: false,
             timer: None,
             introduced: BTreeMap::new(),
         }
@@ -236,9 +240,9 @@ impl RaftPeer {
     }
 
     /// Sets the timer for the core's next deadline.
-    fn arm(&mut self, ctx: &mut Context<Self>) {
+    fn set_timer(&mut self, ctx: &mut Context<Self>) {
         let idle = Duration::from_millis(IDLE_MS);
-        let ticking = self.member.as_ref().filter(|_| !self.resting);
+        let ticking = self.member.as_ref().filter(|_| !self.elections_stopped);
         let wait = ticking.map_or(idle, |member| {
             member.raft.deadline().saturating_sub(self.clock.now())
         });
@@ -248,10 +252,10 @@ impl RaftPeer {
         // At least a millisecond, so that the actor does not spin when the clock stands still.
         let wait = wait.max(Duration::from_millis(1));
         self.timer = Some(ctx.run_later(wait, |peer, ctx| {
-            if !peer.resting {
+            if !peer.elections_stopped {
                 peer.step(Input::Tick, ctx);
             }
-            peer.arm(ctx);
+            peer.set_timer(ctx);
         }));
     }
 }
@@ -261,7 +265,7 @@ impl Actor for RaftPeer {
 
     fn started(&mut self, ctx: &mut Self::Context) {
         ctx.set_mailbox_capacity(1_024);
-        self.arm(ctx);
+        self.set_timer(ctx);
     }
 }
 
@@ -276,8 +280,8 @@ impl Handler<StartRaft> for RaftPeer {
         if self.has_promised_more(cluster) {
             return false;
         }
-        // The peer that began this epoch is asked as well; it takes part already.
-        if !self.may_go_on_to(cluster) {
+        // The peer that began this epoch receives this message too, and already takes part.
+        if !self.may_advance_to(cluster) {
             return true;
         }
         self.freeze();
@@ -318,7 +322,7 @@ impl Handler<PeerGone> for RaftPeer {
     fn handle(&mut self, PeerGone(peer): PeerGone, ctx: &mut Self::Context) {
         self.step(Input::Unreachable(peer), ctx);
         // The core may now want to stand for election much sooner.
-        self.arm(ctx);
+        self.set_timer(ctx);
     }
 }
 
@@ -398,15 +402,15 @@ impl Handler<GetHistory> for RaftPeer {
         _: &mut Self::Context,
     ) -> Self::Result {
         let history = self
-            .standing_part()
+            .member_with_state()
             .map(|member| member.store.history(after, &prefix));
         MessageResult(history.unwrap_or(Ok(Vec::new())))
     }
 }
 
 impl RaftPeer {
-    /// Performs the core's output, in the order that its documentation demands. The metrics are updated with every tick
-    /// and change of role, which is more often than anybody reads them.
+    /// Performs the core's output, in the order that its documentation requires. The metrics are only updated at ticks
+    /// and role changes, which is still more often than they are read.
     fn perform(&mut self, ready: Ready, ticked: bool, ctx: &mut Context<Self>) {
         let now = self.clock.now();
         let Some(member) = &mut self.member else {
@@ -416,7 +420,7 @@ impl RaftPeer {
         if let Some(snapshot) = ready.restore {
             member.restore(&snapshot);
         }
-        // Before applying, because a lone voter commits a proposal in the same step.
+        // Register the callers before applying, because a single voter commits a proposal in the same step.
         for (tag, accepted) in ready.proposed {
             member.await_proposed(tag, accepted);
         }
@@ -435,7 +439,7 @@ impl RaftPeer {
             if *member.contacts != configuration.contacts {
                 let before = std::mem::take(&mut member.contacts);
                 member.contacts = Arc::new(configuration.contacts.clone());
-                // Members that were removed must still receive the message that tells them so.
+                // Removed members must still receive the message about their removal.
                 self.introduced = Arc::unwrap_or_clone(before);
                 (self.introduced).retain(|id, _| !member.contacts.contains_key(id));
             }
@@ -489,8 +493,8 @@ impl RaftPeer {
         };
         let events = Arc::new(events);
         let view = member.store.view();
-        if restored || !events.is_empty() || member.told.as_ref() != Some(&soft_state) {
-            member.told = Some(soft_state.clone());
+        if restored || !events.is_empty() || member.last_published.as_ref() != Some(&soft_state) {
+            member.last_published = Some(soft_state.clone());
             self.neighbours.published.do_send(Published {
                 view: view.clone(),
                 events: events.clone(),

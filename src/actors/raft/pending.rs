@@ -1,5 +1,5 @@
-//! The callers that wait for log entries, and what they are answered when another leader's entry takes the place of
-//! theirs.
+//! Tracks the callers that wait for their log entries to be applied. A caller gets an error if another leader's entry
+//! replaces its entry.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,8 @@
 //! [`StateQuota`] decides whether a write still fits. Every member holds the whole state in memory, so the smallest
 //! quota of a member applies.
 //!
-//! The leader checks a write before it is replicated. Writes that wait for replication at that moment are not counted:
-//! they have 16 MiB at most (`raft::Config::uncommitted_bytes_max`), and the default quota leaves room for them.
+//! The leader checks a write before it is replicated. Writes that are waiting for replication at that moment are not
+//! counted. They total at most 16 MiB (`raft::Config::uncommitted_bytes_max`), which the default quota allows for.
 //! `leader/state_alarm.rs` writes the log lines and Events.
 
 use std::collections::BTreeMap;
@@ -28,20 +28,20 @@ mod pressure;
 /// times the bytes that are counted: it holds each pod a second time, decoded, and one encoded copy of the state while
 /// it sends a snapshot. That is two thirds of the memory. `tests/cache_memory.rs` prints the factors.
 const MEMORY_SHARE: u64 = 12;
-/// Largest default quota, in bytes: etcd's own default. More was not tried.
+/// The largest default quota, in bytes. It is etcd's default. Larger states have not been tested.
 const DEFAULT_BYTES_MAX: u64 = 2 << 30;
-/// Smallest quota, in bytes. At a busy moment, less than this is in flight.
+/// The smallest quota, in bytes. Even under load, less than this is in flight.
 pub const QUOTA_BYTES_MIN: u64 = 16 << 20;
 
-/// Writes that a cluster needs to live may exceed the quota by this part of it (1/16).
+/// Writes that keep the cluster running may exceed the quota by 1/16.
 const RESERVE_SHARE: u64 = 16;
-/// By how much one such write may make the state larger, in bytes. The status of a pod with ten containers has 4 KiB.
+/// The maximum growth of the state from one such write, in bytes. The status of a pod with ten containers has 4 KiB.
 const UPKEEP_BYTES_MAX: i64 = 8 << 10;
-/// Nodes and their leases: if these cannot be written, the cluster takes its machines for lost.
+/// The key prefixes of Nodes and their leases. If these cannot be written, the cluster considers its machines lost.
 const VITAL: [&str; 2] = ["nodes/", "leases.coordination.k8s.io/"];
 
 const EVENTS: &str = "events/";
-/// The namespace that Events about a full state refer to. Their names begin with it.
+/// The namespace that Events about a full state refer to. The names of these Events start with it.
 pub(crate) const ABOUT: &str = "kube-system";
 /// The quota of a node that was started without one, from the bytes of memory that its process may use.
 pub fn default_quota(memory_bytes: u64) -> u64 {
@@ -68,8 +68,8 @@ impl Smallest {
     }
 }
 
-/// The error that a node logs when it begins to receive a snapshot of so many bytes and its quota is smaller. It logs
-/// it at once, because the kernel may soon end the process.
+/// Returns the error to log when a node starts to receive a snapshot of `bytes` that exceeds its quota. It is logged at
+/// once, because the kernel may soon kill the process.
 pub(super) fn complaint(id: PeerId, configuration: &Configuration, bytes: u64) -> Option<String> {
     let own = Contact::decode(configuration.contacts.get(&id)?).ok()?;
     let quota = own.state_quota;
@@ -85,8 +85,7 @@ pub(super) fn complaint(id: PeerId, configuration: &Configuration, bytes: u64) -
 
 /// Decides which writes fit.
 ///
-/// Invariants: `smallest` is that of `contacts`; `events` is the number of Events in the newest state that this
-/// received.
+/// Invariants: `smallest` is computed from `contacts`. `events` is the number of Events in the newest state seen.
 #[derive(Default)]
 pub(super) struct StateQuota {
     contacts: Arc<BTreeMap<PeerId, Bytes>>,
@@ -102,7 +101,7 @@ impl StateQuota {
         Self { pressure, ..self }
     }
 
-    /// Takes over the members' contacts. Costs nothing while they stay the same.
+    /// Updates the smallest quota from the members' contacts. Does nothing if they have not changed.
     pub(super) fn follow(&mut self, contacts: &Arc<BTreeMap<PeerId, Bytes>>) {
         if !Arc::ptr_eq(&self.contacts, contacts) {
             self.contacts = contacts.clone();
@@ -126,13 +125,12 @@ impl StateQuota {
         }
     }
 
-    /// Counts the Events in another state.
+    /// Counts the Events in a state that replaces the previous one.
     pub(super) fn begin(&mut self, view: &View) {
         self.events = view.range(EVENTS).count();
     }
 
-    /// Whether a transaction may be added to a state. One that makes the state smaller always may, and so may a
-    /// deletion.
+    /// Checks whether a transaction fits into the state. Deletions and transactions that shrink the state always fit.
     pub(super) fn admit(&mut self, view: &View, transaction: &Transaction) -> Result<(), Refused> {
         let operations = &transaction.operations;
         if self.events >= EVENTS_MAX && operations.iter().any(|put| adds_event(view, put)) {
@@ -144,7 +142,7 @@ impl StateQuota {
         let used = view.memory_bytes();
         let size = operations.iter().map(size).sum();
         let memory = self.pressure.write(size);
-        // This is nearly always so, and then nothing has to be looked up.
+        // The fast path, which nearly all writes take. It needs no lookups.
         if memory.is_ok() && used + size <= *quota {
             return Ok(());
         }
@@ -173,7 +171,7 @@ impl StateQuota {
     }
 }
 
-/// How much a cluster with a full state needs a write, in ascending order.
+/// The priority of a write when the state is full, in ascending order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Need {
     /// The cluster can do without it.
@@ -182,7 +180,7 @@ enum Need {
     Upkeep,
     /// Nodes need it to count as alive. It may use all of the reserve.
     Vital,
-    /// It makes room, or will.
+    /// It frees space, now or later.
     Removal,
 }
 
@@ -193,13 +191,13 @@ fn need(view: &View, operation: &Operation) -> Need {
     let before = view.get(key);
     let growth = view.growth(operation);
     // An object is marked for deletion only once, and the mark has a bounded size, so such writes add a bounded amount.
-    let marks = |before: &Bytes| !is_going(before) && is_going(value);
+    let marks = |before: &Bytes| !is_terminating(before) && is_terminating(value);
     if growth <= 0 {
         Need::Removal
     } else if growth > UPKEEP_BYTES_MAX {
         Need::Optional
     } else if key == REVOKED || before.is_some_and(|before| marks(&before.value)) {
-        // A worker that has filled the state must not keep its operator from revoking it.
+        // A worker that has filled the state must not prevent the operator from revoking it.
         Need::Removal
     } else if VITAL.iter().any(|prefix| key.starts_with(prefix)) {
         Need::Vital
@@ -210,7 +208,7 @@ fn need(view: &View, operation: &Operation) -> Need {
     }
 }
 
-/// Most bytes that an operation can add.
+/// The maximum number of bytes that an operation can add.
 fn size(operation: &Operation) -> u64 {
     match operation {
         Operation::Put { value, .. } => value.len() as u64 + RECORD_BYTES,
@@ -226,7 +224,7 @@ fn adds_event(view: &View, operation: &Operation) -> bool {
 }
 
 /// Whether an object is marked for deletion.
-fn is_going(value: &[u8]) -> bool {
+fn is_terminating(value: &[u8]) -> bool {
     #[derive(Deserialize)]
     struct Object {
         metadata: Meta,

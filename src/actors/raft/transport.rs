@@ -2,7 +2,7 @@
 //! something to send.
 //!
 //! Envelopes may be lost, so nothing is queued beyond the connection's own bounded buffer. If a connection is refused
-//! or reset, the Raft peer is informed that the process is gone; silence does not mean that.
+//! or reset, the Raft peer is informed that the remote process is gone. A timeout does not prove that.
 
 mod commit_notices;
 
@@ -26,9 +26,9 @@ use commit_notices::{NOTICE_MS, Notices};
 const REST_MS_MAX: u64 = 400;
 
 /// A connection to one peer.
-struct Line {
+struct Link {
     address: String,
-    /// Tells messages of this line from late ones of an earlier line to the same peer.
+    /// Distinguishes messages of this link from late ones of an earlier link to the same peer.
     attempt: u64,
     state: State,
     backoff: Backoff,
@@ -41,21 +41,21 @@ enum State {
     },
     Open(Outbox<FromDialler>),
     /// Pausing before the next attempt to dial.
-    Resting,
+    BackingOff,
     /// Not connected; the next envelope dials.
     Idle,
 }
 
-/// The actor.
+/// The actor that owns the connections to other peers.
 pub struct Peers {
     own: PeerIntroduction,
     network: Rc<dyn Network>,
     entropy: Entropy,
     gone: Recipient<PeerGone>,
-    lines: BTreeMap<PeerId, Line>,
+    links: BTreeMap<PeerId, Link>,
     attempts: u64,
-    /// Commit notices that are held back. While there are any, a timer is set that sends them. There is one timer at
-    /// most, and it stays set when its notices are no longer needed; otherwise every write would set one.
+    /// Delayed commit notices. While there are any, a timer is set to send them. There is at most one timer, and it is
+    /// not cancelled when its notices become unnecessary, because otherwise every write would set a new one.
     notices: Notices,
     notices_due: bool,
 }
@@ -82,7 +82,7 @@ impl Peers {
             network,
             entropy,
             gone,
-            lines: BTreeMap::new(),
+            links: BTreeMap::new(),
             attempts: 0,
             notices: Notices::default(),
             notices_due: false,
@@ -107,14 +107,14 @@ impl Peers {
         result: Result<Connection, DialError>,
         ctx: &mut Context<Self>,
     ) {
-        let Some(line) = self.line(peer, attempt) else {
+        let Some(link) = self.link(peer, attempt) else {
             return;
         };
         match result {
             Ok((outbox, inbox)) => {
-                line.backoff = Backoff::default();
-                let previous = std::mem::replace(&mut line.state, State::Open(outbox));
-                if let (State::Connecting { latest }, State::Open(outbox)) = (previous, &line.state)
+                link.backoff = Backoff::default();
+                let previous = std::mem::replace(&mut link.state, State::Open(outbox));
+                if let (State::Connecting { latest }, State::Open(outbox)) = (previous, &link.state)
                 {
                     transmit(peer, outbox, latest);
                 }
@@ -130,25 +130,25 @@ impl Peers {
         }
     }
 
-    fn line(&mut self, peer: PeerId, attempt: u64) -> Option<&mut Line> {
-        let line = self.lines.get_mut(&peer);
-        line.filter(|line| line.attempt == attempt)
+    fn link(&mut self, peer: PeerId, attempt: u64) -> Option<&mut Link> {
+        let link = self.links.get_mut(&peer);
+        link.filter(|link| link.attempt == attempt)
     }
 
     /// Pauses before the next attempt, a little longer each time.
     fn rest(&mut self, peer: PeerId, attempt: u64, ctx: &mut Context<Self>) {
         let mut entropy = self.entropy.clone();
-        let Some(line) = self.line(peer, attempt) else {
+        let Some(link) = self.link(peer, attempt) else {
             return;
         };
-        line.state = State::Resting;
-        let rest = line
+        link.state = State::BackingOff;
+        let rest = link
             .backoff
             .wait(&mut entropy)
             .min(Duration::from_millis(REST_MS_MAX));
         ctx.run_later(rest, move |peers, _| {
-            if let Some(line) = peers.line(peer, attempt) {
-                line.state = State::Idle;
+            if let Some(link) = peers.link(peer, attempt) {
+                link.state = State::Idle;
             }
         });
     }
@@ -157,20 +157,20 @@ impl Peers {
     fn send_notices(&mut self) {
         self.notices_due = false;
         for (peer, notice) in self.notices.take() {
-            if let Some(State::Open(outbox)) = self.lines.get(&peer).map(|line| &line.state) {
+            if let Some(State::Open(outbox)) = self.links.get(&peer).map(|link| &link.state) {
                 transmit(peer, outbox, vec![notice]);
             }
         }
     }
 
-    /// The line to a peer. The contact is decoded only once, because it never changes for an incarnation.
-    fn line_to(&mut self, peer: PeerId, contact: &[u8]) -> Result<&mut Line, serde_json::Error> {
-        match self.lines.entry(peer) {
-            Entry::Occupied(line) => Ok(line.into_mut()),
+    /// Returns the link to a peer. The contact is decoded only once, because it never changes for an incarnation.
+    fn link_to(&mut self, peer: PeerId, contact: &[u8]) -> Result<&mut Link, serde_json::Error> {
+        match self.links.entry(peer) {
+            Entry::Occupied(link) => Ok(link.into_mut()),
             Entry::Vacant(vacant) => {
                 let address = Contact::decode(contact)?.address;
                 self.attempts += 1;
-                Ok(vacant.insert(Line {
+                Ok(vacant.insert(Link {
                     address,
                     attempt: self.attempts,
                     state: State::Idle,
@@ -187,17 +187,17 @@ impl Peers {
         envelopes: Vec<Envelope>,
         ctx: &mut Context<Self>,
     ) {
-        let line = match self.line_to(peer, contact) {
-            Ok(line) => line,
+        let link = match self.link_to(peer, contact) {
+            Ok(link) => link,
             Err(error) => return tracing::warn!(%peer, %error, "a member's contact cannot be read"),
         };
-        match &mut line.state {
+        match &mut link.state {
             State::Open(outbox) => transmit(peer, outbox, envelopes),
             State::Connecting { latest } => *latest = envelopes,
-            State::Resting => {}
+            State::BackingOff => {}
             State::Idle => {
-                line.state = State::Connecting { latest: envelopes };
-                let (attempt, address) = (line.attempt, line.address.clone());
+                link.state = State::Connecting { latest: envelopes };
+                let (attempt, address) = (link.attempt, link.address.clone());
                 self.dial(peer, attempt, address, ctx);
             }
         }
@@ -223,15 +223,15 @@ impl Handler<SendEnvelopes> for Peers {
         }: SendEnvelopes,
         ctx: &mut Self::Context,
     ) {
-        // A line to a peer that left the configuration is of no use: its process is dead, or has joined again as
-        // another peer.
-        self.lines.retain(|peer, _| contacts.contains_key(peer));
+        // Drop the links to peers that left the configuration. Their processes are dead, or have joined again with
+        // another peer id.
+        self.links.retain(|peer, _| contacts.contains_key(peer));
         let mut by_peer: BTreeMap<PeerId, Vec<Envelope>> = BTreeMap::new();
         for envelope in envelopes {
             by_peer.entry(envelope.to).or_default().push(envelope);
         }
         for (peer, envelopes) in by_peer {
-            let envelopes = self.notices.sift(peer, envelopes);
+            let envelopes = self.notices.delay_notices(peer, envelopes);
             if envelopes.is_empty() {
                 continue;
             }
@@ -249,8 +249,8 @@ impl Handler<SendEnvelopes> for Peers {
     }
 }
 
-/// Sends envelopes in one frame, or each by itself if they do not fit together. Otherwise envelopes that are lost
-/// because of their size would be sent, and lost, again and again.
+/// Sends envelopes in one frame, or in separate frames if they do not fit into one. Otherwise an oversized batch would
+/// be dropped at every retry.
 fn transmit(peer: PeerId, outbox: &Outbox<FromDialler>, envelopes: Vec<Envelope>) {
     let frame = FromDialler::Raft(envelopes);
     match (outbox.send(&frame), frame) {
@@ -267,7 +267,7 @@ fn transmit(peer: PeerId, outbox: &Outbox<FromDialler>, envelopes: Vec<Envelope>
     }
 }
 
-/// Reads a connection on which peers never answer, to learn when it ends, and how.
+/// Reads a connection only to detect when and how it ends. Peers never send anything on it.
 async fn watch(mut inbox: Inbox<FromListener>, peer: PeerId, attempt: u64, peers: Addr<Peers>) {
     let gone = loop {
         match inbox.next().await {
@@ -358,13 +358,13 @@ mod tests {
         assert!(received == sent);
     }
 
-    struct Nobody;
+    struct NoPeerIsGone;
 
-    impl Actor for Nobody {
+    impl Actor for NoPeerIsGone {
         type Context = Context<Self>;
     }
 
-    impl Handler<PeerGone> for Nobody {
+    impl Handler<PeerGone> for NoPeerIsGone {
         type Result = ();
 
         fn handle(&mut self, gone: PeerGone, _: &mut Self::Context) {
@@ -381,7 +381,7 @@ mod tests {
             id: PeerId(1),
             contact: contact(1).encode(),
         };
-        let gone = Nobody.start().recipient();
+        let gone = NoPeerIsGone.start().recipient();
         let peers = Peers::new(own, network, Entropy::from_seed(1), gone).start();
         let contacts = Arc::new(BTreeMap::from([(PeerId(2), to.encode())]));
         let send = |envelope| {

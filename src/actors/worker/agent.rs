@@ -40,16 +40,16 @@ const RELIST_EVERY: Duration = Duration::from_secs(10);
 const LEASES_LOOK: Duration = Duration::from_millis(LOOK_MS);
 /// Shortest time between two listings. Listing 100 containers costs an engine 10 ms.
 const RELIST_GAP: Duration = Duration::from_millis(50);
-/// Starts and removals that run at the same time. An engine gains nothing from more (8 was measured best).
+/// The maximum number of concurrent starts and removals. In measurements, an engine was fastest with 8.
 const OPERATIONS_MAX: usize = 8;
-/// Stops and pulls that run at the same time. They mostly wait. This is more than the pods of a node.
+/// The maximum number of concurrent stops and pulls. They mostly wait. This is more than a node has pods.
 const SLOW_OPERATIONS_MAX: usize = 512;
-/// After this time an operation leaves its place to another, because a container that makes the engine wait must not
-/// keep all others from starting. A busy engine needs a few seconds for each operation.
+/// After this time an operation gives up its slot, so that one container that blocks the engine does not keep all
+/// others from starting. A busy engine needs a few seconds for each operation.
 const OVERDUE: Duration = Duration::from_secs(15);
 /// Time limit for the engine to report its version.
 const DESCRIBE_DEADLINE: Duration = Duration::from_secs(5);
-/// Time limit for the engine to report what its pods use. Metrics are not worth a late answer to the leader.
+/// The timeout for the engine to report its pods' usage. Metrics are not worth a late reply to the leader.
 const USAGE_DEADLINE: Duration = Duration::from_secs(1);
 /// Time limit for a listing. An engine under load takes seconds. No other listing begins before this one has ended.
 const LIST_DEADLINE: Duration = Duration::from_secs(30);
@@ -81,12 +81,12 @@ struct Performed {
     outcome: Outcome,
 }
 
-/// The group of operations to which one belongs.
+/// The group of operations that shares a concurrency limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum OperationLane {
     Ordinary,
     Slow,
-    /// It was an ordinary one for [`OVERDUE`], and is now among the slow ones.
+    /// An ordinary operation that has run for [`OVERDUE`], and now counts as a slow one.
     Overdue,
 }
 
@@ -119,13 +119,13 @@ pub struct NodeAgent {
     runtime: Rc<dyn ContainerRuntime>,
     prober: Rc<dyn Prober>,
     cloud: Rc<dyn Cloud>,
-    /// Turns for the commands of probes.
+    /// Limits the number of concurrent probe commands.
     commands: Rc<Semaphore>,
     clock: Rc<dyn Clock>,
     entropy: Entropy,
     reports: Recipient<PodReports>,
     notes: Option<Recipient<PodNotes>>,
-    /// What it runs on; `None` in tests.
+    /// The machine that the agent runs on; `None` in tests.
     machine: Option<Rc<dyn Machine>>,
     queue: Turns,
     slow_queue: VecDeque<Queued>,
@@ -181,7 +181,7 @@ impl NodeAgent {
         }
     }
 
-    /// Lets it make tokens for its pods.
+    /// Enables the agent to create tokens for its pods.
     #[must_use]
     pub fn with_tokens(self, maker: TokenMaker) -> Self {
         let tokens = Tokens::new(maker);
@@ -294,7 +294,7 @@ impl NodeAgent {
         match self.agent.check(leader_term, full) {
             Ok(()) => Ok(()),
             Err(Refusal::Superseded { seen }) => {
-                // The last messages of a leader that no longer leads.
+                // These are late messages from a former leader.
                 debug!(
                     ?leader_term,
                     ?seen,
@@ -403,7 +403,7 @@ impl Handler<DescribeNode> for NodeAgent {
         Box::pin(async move {
             let addressed = runtime.use_pod_range(asked.pod_range.as_deref()).await;
             if let Err(error) = addressed {
-                // This error is more exact than that of the listing, which has the same cause.
+                // This error is more precise than the listing's error, which has the same cause.
                 description.problem = Some(error.to_string());
             }
             let version = tokio::time::timeout(DESCRIBE_DEADLINE, runtime.version());
@@ -433,7 +433,7 @@ impl Handler<DescribeNode> for NodeAgent {
 impl NodeAgent {
     /// Gives the agent an input, and performs its actions.
     fn step(&mut self, input: Input, ctx: &mut Context<Self>) {
-        // This clock includes the machine's sleep, because leases go on meanwhile.
+        // This clock keeps counting while the machine is suspended, because leases expire meanwhile.
         let now = self.clock.since_boot();
         let actions = self.agent.step(input, now, self.clock.wall());
         self.keep_leases();

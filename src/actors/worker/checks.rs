@@ -1,4 +1,4 @@
-//! Performs probes and lifecycle hooks: commands by the container runtime, the rest by the network.
+//! Runs probes and lifecycle hooks. Commands use the container runtime, and all other checks use the network.
 
 use std::time::Duration;
 
@@ -7,10 +7,10 @@ use crate::env::exec::{Exec, ExecError, ExecOutput, ExecSpec};
 use crate::env::probe::Prober;
 use crate::env::runtime::ContainerRuntime;
 
-/// The most of a command's output that is reported, in bytes (the kubelet's `maxReadLength`).
+/// The maximum number of bytes of a command's output that are reported (the kubelet's `maxReadLength`).
 const OUTPUT_BYTES_MAX: usize = 10 << 10;
 
-/// Asks the container with this runtime's id. It takes no longer than `timeout`.
+/// Runs a check against the container with this runtime id. It takes no longer than `timeout`.
 pub(super) async fn check(
     runtime: &dyn ContainerRuntime,
     prober: &dyn Prober,

@@ -4,12 +4,12 @@ use actix::Message;
 
 use crate::raft::ClusterId;
 
-/// Get the leader that this node hears; `None` if it has heard none for a while.
+/// Get the leader of this node's session; `None` if no leader has sent a message recently.
 #[derive(Message)]
 #[rtype(result = "Option<CurrentLeader>")]
 pub struct GetCurrentLeader;
 
-/// A leader that this node has heard in its session.
+/// The leader of this node's session.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CurrentLeader {
     /// Its cluster and epoch.

@@ -1,8 +1,9 @@
-//! [`Folders`] makes and removes the folders of this node's PersistentVolumes, as a provisioner beside Kubernetes does.
+//! [`Folders`] creates and removes the folders of this node's PersistentVolumes, like an external provisioner in
+//! Kubernetes.
 //!
-//! It reads this node's own copy of the state. What shall be made or removed is decided in `control/volumes`; pods mount
-//! the folders through the agent. The folder of a volume exists before its object, and is gone before the object goes,
-//! so none is forgotten when this process ends in between.
+//! It reads this node's own copy of the state. `control/volumes` decides what to create or remove, and the agent mounts
+//! the folders into pods. A volume's folder is created before its object and removed before its object, so no folder is
+//! forgotten if this process exits in between.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -21,7 +22,7 @@ use crate::control::volumes::local_path::{self, FolderAction, folder_action, is_
 use crate::resource::cache::storage::{RESTORE, class_name, mark};
 use crate::store::Record;
 
-/// The start of the keys of volumes and of claims.
+/// The common key prefix of volumes and claims.
 const PREFIX: &str = "persistentvolume";
 /// Pause before what failed is tried again.
 const AGAIN: Duration = Duration::from_secs(5);
@@ -36,29 +37,29 @@ impl Actor for Folders {
 
     fn started(&mut self, ctx: &mut Self::Context) {
         let keeper = Keeper {
-            around: self.0.clone(),
+            deps: self.0.clone(),
             moves: Moves::new(self.0.clone()),
             failed: BTreeMap::new(),
             found: BTreeSet::new(),
         };
-        ctx.spawn(keeper.keep().into_actor(self));
+        ctx.spawn(keeper.run().into_actor(self));
     }
 }
 
 /// The state of the task.
 struct Keeper {
-    around: Dependencies,
+    deps: Dependencies,
     moves: Moves,
-    /// What could not be done, by the object's key, with the error that was told.
+    /// The last reported error for each object that failed, by its key.
     failed: BTreeMap<String, String>,
-    /// The volumes of this node whose folders were looked for since its process began.
+    /// The volumes of this node whose folders have been checked since this process started.
     found: BTreeSet<String>,
 }
 
 impl Keeper {
-    async fn keep(mut self) {
+    async fn run(mut self) {
         loop {
-            let read = self.around.read.send(Read(Consistency::AtLeast(0)));
+            let read = self.deps.read.send(Read(Consistency::AtLeast(0)));
             let Ok(answer) = read.await else {
                 // The node is stopping.
                 return;
@@ -68,15 +69,15 @@ impl Keeper {
                 continue;
             };
             for (key, record) in view.range(PREFIX) {
-                self.look(key, record).await;
+                self.reconcile(key, record).await;
             }
             let watch = Watch {
                 prefix: PREFIX.to_owned(),
                 after: view.revision(),
             };
-            // While it is held, nothing that has changed since can be freed.
+            // A view keeps the old values of everything that has changed since in memory.
             drop(view);
-            let Ok(Ok(mut changes)) = self.around.watch.send(watch).await else {
+            let Ok(Ok(mut changes)) = self.deps.watch.send(watch).await else {
                 tokio::time::sleep(AGAIN).await;
                 continue;
             };
@@ -84,7 +85,7 @@ impl Keeper {
             loop {
                 for event in &batch {
                     if let Some(record) = &event.current {
-                        self.look(&event.key, record).await;
+                        self.reconcile(&event.key, record).await;
                     } else {
                         self.failed.remove(&*event.key);
                         self.found.remove(&*event.key);
@@ -99,7 +100,7 @@ impl Keeper {
                 } else {
                     match tokio::time::timeout(AGAIN, next).await {
                         Ok(Some(events)) => events.to_vec(),
-                        // The state is read again, and with it what failed.
+                        // Read the whole state again, which also retries the failed objects.
                         Ok(None) | Err(_) => break,
                     }
                 };
@@ -108,8 +109,8 @@ impl Keeper {
         }
     }
 
-    /// Does what one object asks of this node.
-    async fn look(&mut self, key: &str, record: &Record) {
+    /// Creates or removes the folder for one claim or volume, if this node is responsible for it.
+    async fn reconcile(&mut self, key: &str, record: &Record) {
         let json = &record.value;
         if !self.names_node(json) {
             return;
@@ -130,32 +131,32 @@ impl Keeper {
                     message,
                     "cannot make or remove the folder of a PersistentVolume"
                 );
-                let told = self.failed.insert(key.to_owned(), message.clone());
-                if told.as_ref() != Some(&message) {
-                    self.complain(json, &message);
+                let previous_error = self.failed.insert(key.to_owned(), message.clone());
+                if previous_error.as_ref() != Some(&message) {
+                    self.report_failure(json, &message);
                 }
             }
         }
     }
 
-    /// Checks, once since the node's process began, whether the folder of a volume still exists: it may be gone with
-    /// the machine's disk. Reports a missing one, and makes an empty one if the volume's class says so.
+    /// Checks, once per process, whether the folder of a volume still exists. It may have been lost with the machine's
+    /// disk. Reports a missing folder, and creates an empty one if the volume's class requests that.
     async fn find_folder(&mut self, record: &Record) {
         let Ok(volume) = serde_json::from_slice::<PersistentVolume>(&record.value) else {
             return;
         };
-        let (Some(anew), Some(folder)) = (
-            local_path::has_folder_here(&volume, &self.around.node),
+        let (Some(recreate), Some(folder)) = (
+            local_path::has_folder_here(&volume, &self.deps.node),
             folder_of(&volume),
         ) else {
             return;
         };
-        if self.around.runtime.has_folder(folder) {
+        if self.deps.runtime.has_folder(folder) {
             return;
         }
-        let (reason, message) = if anew {
+        let (reason, message) = if recreate {
             let size = local_path::enforced_size(&volume);
-            if let Err(error) = self.around.runtime.make_folder(folder, size).await {
+            if let Err(error) = self.deps.runtime.make_folder(folder, size).await {
                 tracing::warn!(folder, %error, "cannot make the folder of a PersistentVolume anew");
                 return;
             }
@@ -170,22 +171,22 @@ impl Keeper {
             )
         };
         let meta = &volume.metadata;
-        self.around
-            .tell("PersistentVolume", meta, Level::Warning, reason, message);
+        self.deps
+            .write_event("PersistentVolume", meta, Level::Warning, reason, message);
     }
 
     /// Whether an object may be for this node. Most are for others, and need not be decoded.
     fn names_node(&self, json: &Bytes) -> bool {
-        let named = format!("\"{}\"", self.around.node);
+        let named = format!("\"{}\"", self.deps.node);
         memmem::find(json, named.as_bytes()).is_some()
     }
 
-    /// Makes the folder that a claim was promised, and then its volume.
+    /// Creates the folder for a claim that was assigned to this node, and then its volume.
     async fn make(&self, json: &Bytes) -> Result<(), String> {
         let Ok(claim) = serde_json::from_slice::<PersistentVolumeClaim>(json) else {
             return Ok(());
         };
-        if !is_ordered_here(&claim, &self.around.node) {
+        if !is_ordered_here(&claim, &self.deps.node) {
             return Ok(());
         }
         let volume = local_path::volume_name(&claim.metadata);
@@ -194,37 +195,37 @@ impl Keeper {
             return Ok(());
         }
         let class = class_name(&claim).unwrap_or_default();
-        let class = self.around.class(class).await?;
+        let class = self.deps.class(class).await?;
         let folder = local_path::folder_name(&volume, &claim.metadata);
         let size = local_path::claimed_size(&claim, &class);
-        let made = self.around.runtime.make_folder(&folder, size).await;
+        let made = self.deps.runtime.make_folder(&folder, size).await;
         let path = made.map_err(|error| error.to_string())?;
-        let volume = local_path::volume(&claim, &class, &self.around.node, &path);
-        self.around.submit(volume).await.map(drop)
+        let volume = local_path::volume(&claim, &class, &self.deps.node, &path);
+        self.deps.submit(volume).await.map(drop)
     }
 
-    /// Removes the folder of a volume that is being deleted, if its policy says so, and lets the volume go.
+    /// Removes the folder of a volume that is being deleted, if its policy says so, and then releases the volume.
     async fn remove(&self, record: &Record) -> Result<(), String> {
         let Ok(mut volume) = serde_json::from_slice::<PersistentVolume>(&record.value) else {
             return Ok(());
         };
         volume.metadata.resource_version = Some(record.mod_revision.to_string());
-        self.moves.look(&volume);
-        let Some(folder_action) = folder_action(&volume, &self.around.node) else {
+        self.moves.reconcile(&volume);
+        let Some(folder_action) = folder_action(&volume, &self.deps.node) else {
             return Ok(());
         };
         if let (FolderAction::Remove, Some(folder)) = (folder_action, folder_of(&volume)) {
-            let removed = self.around.runtime.remove_folder(folder).await;
+            let removed = self.deps.runtime.remove_folder(folder).await;
             removed.map_err(|error| error.to_string())?;
         }
-        self.around
+        self.deps
             .submit(local_path::let_go(&volume))
             .await
             .map(drop)
     }
 
     /// Writes an Event about a volume or a claim.
-    fn complain(&self, json: &Bytes, message: &str) {
+    fn report_failure(&self, json: &Bytes, message: &str) {
         let Ok(object) = serde_json::from_slice::<serde_json::Value>(json) else {
             return;
         };
@@ -237,7 +238,7 @@ impl Keeper {
         } else {
             ("PersistentVolume", "VolumeFailedDelete")
         };
-        self.around
-            .tell(kind, &meta, Level::Warning, reason, message);
+        self.deps
+            .write_event(kind, &meta, Level::Warning, reason, message);
     }
 }

@@ -1,8 +1,8 @@
-//! [`Moves`] copies volumes between this node's disk and the object store: out before this machine is taken away, in when a
-//! volume comes to this node.
+//! [`Moves`] copies volumes between this node's disk and the object store. It uploads a volume before this machine is
+//! terminated, and downloads a volume that moves to this node.
 //!
-//! `control/volumes/follow.rs` decides what moves. `folders.rs` sees that in the state and calls this. Each copy is a task of its
-//! own, because it can take minutes. It is tried again until it succeeds or is not needed any more.
+//! `control/volumes/follow.rs` decides which volumes move. `folders.rs` sees the decision in the state and calls this
+//! module. Each copy is a separate task, because it can take minutes. It is retried until it succeeds or is cancelled.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -32,25 +32,25 @@ use crate::store::View;
 
 /// Pause before what failed is tried again.
 const AGAIN: Duration = Duration::from_secs(2);
-/// After so many failures another node is asked for.
+/// The number of failed downloads after which the claim is returned, so that another node is chosen.
 const FAILURES_MAX: u32 = 10;
 /// Pause between two looks at what must happen first.
 const LOOK: Duration = Duration::from_millis(100);
 
-/// Starts moves, each once.
+/// Starts the moves, and ensures that each runs only once at a time.
 #[derive(Clone)]
 pub(super) struct Moves {
-    around: Dependencies,
+    deps: Dependencies,
     /// The moves that are under way.
     busy: Rc<RefCell<BTreeSet<String>>>,
 }
 
-/// An object as a node's own copy of the state has it; `None` if it is absent or unreadable.
+/// Reads an object from this node's copy of the state; `None` if it is absent or unreadable.
 fn read<T: DeserializeOwned>(view: &View, key: &str) -> Option<T> {
     serde_json::from_slice(&view.get(key)?.value).ok()
 }
 
-/// A volume, with the version that a write to it may name.
+/// Reads a volume, with its `resourceVersion` set for a conditional write.
 fn read_volume(view: &View, name: &str) -> Option<PersistentVolume> {
     let key = format!("persistentvolumes//{name}");
     let mut volume: PersistentVolume = read(view, &key)?;
@@ -84,9 +84,9 @@ fn does_follow(view: &View, volume: &PersistentVolume) -> Option<bool> {
 }
 
 impl Moves {
-    pub(super) fn new(around: Dependencies) -> Self {
+    pub(super) fn new(deps: Dependencies) -> Self {
         Self {
-            around,
+            deps,
             busy: Rc::default(),
         }
     }
@@ -103,21 +103,21 @@ impl Moves {
         });
     }
 
-    /// Does what a volume's move asks of this node.
-    pub(super) fn look(&self, volume: &PersistentVolume) {
+    /// Starts this node's part of a volume's move, if it has one.
+    pub(super) fn reconcile(&self, volume: &PersistentVolume) {
         let name = volume.metadata.name.clone().unwrap_or_default();
-        if let Some(mark) = is_leaving(volume, &self.around.node) {
+        if let Some(mark) = is_leaving(volume, &self.deps.node) {
             let moves = self.clone();
             let job = format!("save {name} {mark}");
             self.begin(job, async move { moves.save(&name, mark).await });
-        } else if annotation(&volume.metadata, FORMER_NODE) == Some(self.around.node.as_str()) {
+        } else if annotation(&volume.metadata, FORMER_NODE) == Some(self.deps.node.as_str()) {
             let (moves, volume) = (self.clone(), volume.clone());
             let job = format!("clean {name}");
             self.begin(job, async move { moves.clean(&name, &volume).await });
         }
     }
 
-    /// Makes the volume of a claim that was ordered here from what another node has saved.
+    /// Creates the volume for a claim that was assigned to this node, from the data that another node has saved.
     pub(super) fn fetch(&self, claim: &ObjectMeta, mark: u64) {
         let text = |text: &Option<String>| text.clone().unwrap_or_default();
         let key = ObjectKey::new(text(&claim.namespace), text(&claim.name));
@@ -127,18 +127,18 @@ impl Moves {
     }
 
     fn stores(&self) -> Result<(&dyn Objects, &VolumeStore), String> {
-        let objects = self.around.objects.as_deref();
+        let objects = self.deps.objects.as_deref();
         let objects = objects.ok_or("this node has no object store; start it with --snapshots")?;
-        let volumes = self.around.runtime.volume_store();
+        let volumes = self.deps.runtime.volume_store();
         Ok((
             objects,
             volumes.ok_or("its container runtime keeps no volumes")?,
         ))
     }
 
-    /// Saves a volume as long as that is wanted.
+    /// Uploads a volume. Retries until that succeeds or the move is cancelled.
     async fn save(&self, name: &str, mark: u64) {
-        let mut told = String::new();
+        let mut last_error = String::new();
         while let Some((view, volume)) = self.leaving(name, mark).await {
             let Some(claim) = claim_of(&volume) else {
                 return;
@@ -163,17 +163,17 @@ impl Moves {
                         "Saved volume {name} to the object store: {megabytes} MB, packed, in {seconds:.1} s"
                     );
                     if self.note_saved(name, mark).await {
-                        self.tell(&claim, Level::Normal, "VolumeSaved", &message);
+                        self.write_event(&claim, Level::Normal, "VolumeSaved", &message);
                     }
                     return;
                 }
                 Err(error) => {
                     tracing::warn!(volume = name, error, "cannot save a volume");
-                    if told != error {
+                    if last_error != error {
                         let message =
                             format!("Cannot save volume {name}, so it stays here: {error}");
-                        self.tell(&claim, Level::Warning, "VolumeNotSaved", &message);
-                        told = error;
+                        self.write_event(&claim, Level::Warning, "VolumeNotSaved", &message);
+                        last_error = error;
                     }
                     sleep(AGAIN).await;
                 }
@@ -181,14 +181,14 @@ impl Moves {
         }
     }
 
-    /// The volume, if this node still shall save it for this move.
+    /// Returns the volume, if this node must still save it for this move.
     async fn leaving(&self, name: &str, mark: u64) -> Option<(View, PersistentVolume)> {
-        let view = self.around.view().await?;
+        let view = self.deps.view().await?;
         let volume = read_volume(&view, name)?;
-        (is_leaving(&volume, &self.around.node) == Some(mark)).then_some((view, volume))
+        (is_leaving(&volume, &self.deps.node) == Some(mark)).then_some((view, volume))
     }
 
-    /// Whether no pod uses the claim any more. Otherwise waits a moment.
+    /// Whether the claim is no longer used by any pod. If it is still used, waits briefly before it returns.
     async fn is_free(&self, view: &View, claim: &ObjectMeta) -> bool {
         let pause = match self.is_used(view, claim).await {
             Ok(false) => return true,
@@ -206,10 +206,10 @@ impl Moves {
         false
     }
 
-    /// Whether a pod of this node uses the claim, or may do so. The view already has the order to save the volume, so no
-    /// further pod can begin to use it.
+    /// Whether a pod of this node uses the claim, or might. `view` already contains the request to save the volume, so
+    /// no further pod can start to use it.
     async fn is_used(&self, view: &View, claim: &ObjectMeta) -> Result<bool, String> {
-        let own = Some(self.around.node.as_str());
+        let own = Some(self.deps.node.as_str());
         let name = claim.name.as_deref().unwrap_or_default();
         let folder = format!("pods/{}/", claim.namespace.as_deref().unwrap_or_default());
         let mut pods = view.range(&folder);
@@ -225,9 +225,9 @@ impl Moves {
         if users {
             return Ok(true);
         }
-        // A pod that was deleted by force has containers for a moment longer, and may start one again. Nobody knows any more
-        // what it uses.
-        let inventory = self.around.runtime.list().await;
+        // A force-deleted pod keeps its containers for a moment, and may restart one. Its object is gone, so its volumes
+        // are unknown.
+        let inventory = self.deps.runtime.list().await;
         let inventory = inventory.map_err(|error| error.to_string())?;
         let containers = inventory.containers.iter();
         Ok(containers.map(|container| &container.pod).any(|pod| {
@@ -250,10 +250,10 @@ impl Moves {
         sent.await.map_err(|error| error.to_string())
     }
 
-    /// Tells the leader that the volume is saved. Returns whether that was still wanted.
+    /// Records in the store that the volume is saved. Returns false if the move was cancelled meanwhile.
     async fn note_saved(&self, name: &str, mark: u64) -> bool {
         while let Some((_, volume)) = self.leaving(name, mark).await {
-            match self.around.submit(local_path::saved(&volume, mark)).await {
+            match self.deps.submit(local_path::saved(&volume, mark)).await {
                 Ok(true) => return true,
                 Ok(false) => {}
                 Err(error) => {
@@ -271,11 +271,11 @@ impl Moves {
 
     /// Removes the outdated copies of a volume that has followed its pods from this node.
     async fn clean(&self, name: &str, volume: &PersistentVolume) {
-        let runtime = &self.around.runtime;
+        let runtime = &self.deps.runtime;
         let Some(store) = runtime.volume_store() else {
             return;
         };
-        // The folders of later moves have greater marks, those of earlier moves smaller ones, and the first has none.
+        // A folder's mark grows with each move. The volume's original folder has no mark.
         let own = mark(&volume.metadata, RESTORE);
         let mark_of = |folder: &str| {
             let end = folder.rsplit('_').next()?;
@@ -292,12 +292,12 @@ impl Moves {
         }
     }
 
-    /// Fetches a claim's data as long as that is wanted.
+    /// Downloads a claim's data. Retries until that succeeds or the move is cancelled.
     async fn fetch_until_done(&self, key: &ObjectKey, mark: u64) {
-        let (mut told, mut failures) = (String::new(), 0);
+        let (mut last_error, mut failures) = (String::new(), 0);
         while let Some((view, claim)) = self.ordered(key, mark).await {
             let name = local_path::volume_name(&claim.metadata);
-            // The former volume is about to go, or the new one is about to be bound.
+            // The old volume is about to be deleted, or the new one is about to be bound.
             let waits = read_volume(&view, &name).is_some();
             let made = if waits {
                 Ok(())
@@ -309,21 +309,21 @@ impl Moves {
                 continue;
             };
             tracing::warn!(%key, error, "cannot fetch a volume");
-            if told != error {
+            if last_error != error {
                 let message = format!("Cannot fetch its saved volume: {error}");
-                self.tell(
+                self.write_event(
                     &claim.metadata,
                     Level::Warning,
                     "VolumeNotFetched",
                     &message,
                 );
-                told = error;
+                last_error = error;
             }
             failures += 1;
             if failures == FAILURES_MAX {
                 failures = 0;
-                // This node may lack the room, or the object store. Another one may have both.
-                let given_back = self.around.submit(local_path::give_back(&claim)).await;
+                // This node may lack disk space or an object store. Another node may have both.
+                let given_back = self.deps.submit(local_path::give_back(&claim)).await;
                 if let Err(error) = given_back {
                     tracing::warn!(%key, error, "cannot ask for another node for a volume");
                 }
@@ -332,13 +332,13 @@ impl Moves {
         }
     }
 
-    /// The claim, if this node still shall make its volume from what was saved in this move.
+    /// Returns the claim, if this node must still create its volume from the data saved in this move.
     async fn ordered(&self, key: &ObjectKey, wanted: u64) -> Option<(View, PersistentVolumeClaim)> {
-        let view = self.around.view().await?;
+        let view = self.deps.view().await?;
         let path = format!("persistentvolumeclaims/{}/{}", key.namespace, key.name);
         let mut claim: PersistentVolumeClaim = read(&view, &path)?;
         claim.metadata.resource_version = Some(view.get(&path)?.mod_revision.to_string());
-        let is_wanted = is_ordered_here(&claim, &self.around.node)
+        let is_wanted = is_ordered_here(&claim, &self.deps.node)
             && mark(&claim.metadata, RESTORE) == Some(wanted);
         is_wanted.then_some((view, claim))
     }
@@ -354,12 +354,12 @@ impl Moves {
         let volume = local_path::volume_name(meta);
         let folder = local_path::folder_name(&volume, meta);
         let class = self
-            .around
+            .deps
             .class(class_name(claim).unwrap_or_default())
             .await?;
         let size = local_path::claimed_size(claim, &class);
         let path = if volumes.has_folder(&folder) {
-            // It is complete; only its object is missing.
+            // The folder is complete. Only the PersistentVolume is missing.
             volumes.make_folder(&folder, size).await
         } else {
             let began = Instant::now();
@@ -376,13 +376,13 @@ impl Moves {
             path
         };
         let path = path.map_err(|error| error.to_string())?;
-        let made = local_path::volume(claim, &class, &self.around.node, &path);
-        self.around.submit(made).await.map(drop)
+        let made = local_path::volume(claim, &class, &self.deps.node, &path);
+        self.deps.submit(made).await.map(drop)
     }
 
-    fn tell(&self, claim: &ObjectMeta, level: Level, reason: &str, message: &str) {
-        self.around
-            .tell("PersistentVolumeClaim", claim, level, reason, message);
+    fn write_event(&self, claim: &ObjectMeta, level: Level, reason: &str, message: &str) {
+        self.deps
+            .write_event("PersistentVolumeClaim", claim, level, reason, message);
     }
 }
 

@@ -13,11 +13,11 @@ use crate::env::runtime::{ContainerRuntime, ListError, PullError, StartError};
 
 /// Time limit of a start or a removal. A busy engine needs seconds, never minutes.
 const DEADLINE: Duration = Duration::from_secs(120);
-/// Time limit of a pull, for large images over slow lines.
+/// Time limit of a pull, long enough for large images over slow connections.
 const PULL_DEADLINE: Duration = Duration::from_secs(15 * 60);
 /// Time limit of a postStart hook. Kubernetes has none: the container is simply not ready until then.
 const HOOK_DEADLINE: Duration = Duration::from_secs(24 * 60 * 60);
-/// What a preStop hook leaves of the grace period at least (the kubelet's `minimumGracePeriodInSeconds`).
+/// The minimum grace period that is left after a preStop hook (the kubelet's `minimumGracePeriodInSeconds`).
 const GRACE_MIN: Duration = Duration::from_secs(2);
 /// How much longer than its grace period a stop may take.
 const STOP_SLACK: Duration = Duration::from_secs(30);
@@ -25,7 +25,7 @@ const STOP_SLACK: Duration = Duration::from_secs(30);
 /// Whether an operation mostly waits (for a grace period, for a registry), so that others need not wait behind it.
 pub(super) fn is_slow(operation: &Operation) -> bool {
     match operation {
-        // A kill is quick, and must not wait behind others' grace periods: a unique pod has to end before its lease.
+        // A kill is quick, and must not wait behind other stops: a unique pod must end when its lease expires.
         Operation::StopContainer { grace, .. } => !grace.is_zero(),
         Operation::EnsureImage { .. } | Operation::RunHook { .. } => true,
         _ => false,
@@ -123,8 +123,8 @@ async fn attempt(
     }
 }
 
-/// Runs a preStop hook. Returns what it leaves of the grace period; like the kubelet always something, so that the
-/// container can react to SIGTERM.
+/// Runs a preStop hook, and returns the remaining grace period. As in the kubelet, some time always remains, so that
+/// the container can react to SIGTERM.
 async fn pre_stop(
     runtime: &dyn ContainerRuntime,
     prober: &dyn Prober,

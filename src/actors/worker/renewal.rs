@@ -1,6 +1,7 @@
-//! [`Renewal`]: the life of one `podCertificate` source on its node, from the first key to each next certificate.
+//! [`Renewal`] tracks one `podCertificate` source on its node: it creates the keys, and decides when to request the next
+//! certificate.
 //!
-//! It sends nothing: `agent/certificates.rs` asks the leader. Keys are only in memory, so a new process asks again.
+//! `agent/certificates.rs` sends the requests to the leader. Keys are only in memory, so a new process requests new ones.
 
 use jiff::Timestamp;
 use k8s_openapi::ByteString;
@@ -10,23 +11,23 @@ use crate::env::entropy::Entropy;
 use crate::env::pod_key::pod_key;
 use crate::resource::pod_certificate::{Part, Source, Verdict, leaf};
 
-/// The longest pause between two questions about one request. The pause grows by a second with each question.
+/// The longest pause between two polls for one request. The pause grows by a second with each poll.
 const PAUSE_SECONDS_MAX: i64 = 10;
 /// The shortest time that a certificate is kept, even if a signer or a wrong clock says that it is due at once.
 const KEPT_SECONDS_MIN: i64 = 60;
 
-/// One source of one pod. Times are in seconds since the machine's boot, so that setting its clock stops nothing.
+/// One source of one pod. Times are in seconds since the machine's boot, so they are not affected by clock changes.
 ///
-/// Invariants: the pod's key and chain belong together, and stay until both are replaced. One question is open at most.
+/// Invariants: the pod's key and chain match, and are replaced together. At most one call is in flight.
 pub struct Renewal {
     source: Source,
     /// The key and the chain that the pod has, in PEM.
     issued: Option<(String, String)>,
     /// The key that waits for its certificate.
     next: Option<PodKey>,
-    /// Why that key got none.
+    /// Why no certificate was issued for that key.
     refusal: Option<String>,
-    /// When to ask again; `None` while a question is open.
+    /// When to call the leader again; `None` while a call is in flight.
     due: Option<i64>,
     pause_seconds: i64,
 }
@@ -44,17 +45,17 @@ impl Renewal {
         }
     }
 
-    /// What the pod has asked for.
+    /// The source in the pod's spec.
     pub fn source(&self) -> &Source {
         &self.source
     }
 
-    /// When the next question is due; `None` while one is open.
+    /// When the next call is due; `None` while one is in flight.
     pub fn due(&self) -> Option<i64> {
         self.due
     }
 
-    /// Opens a question if one is due, and returns its PKCS #10 request. [`Self::on_answered`] must follow.
+    /// Starts a call if one is due, and returns its PKCS #10 request. The caller must then call [`Self::on_answered`].
     pub fn ask(&mut self, now: i64, entropy: &Entropy) -> Option<Vec<u8>> {
         self.due.filter(|due| *due <= now)?;
         if self.next.is_none() {
@@ -65,9 +66,9 @@ impl Renewal {
         stub
     }
 
-    /// Takes the answer; `None` if there was none. Returns whether [`Self::data`] or [`Self::refusal`] have changed.
+    /// Handles the response; `None` if the call failed. Returns whether [`Self::data`] or [`Self::refusal`] changed.
     ///
-    /// After a refusal the same request is looked at again and again. So whoever deletes it gets a new one.
+    /// After a rejection the same request is still polled. So deleting the request object causes a new request.
     pub fn on_answered(&mut self, verdict: Option<Verdict>, now: i64, wall: Timestamp) -> bool {
         let Some(key) = &self.next else {
             return false;
@@ -101,7 +102,7 @@ impl Renewal {
         self.issued.as_ref().and(self.refusal.as_deref())
     }
 
-    /// What the pod's files are rendered from.
+    /// The data from which the pod's files are rendered.
     pub fn data(&self) -> Vec<(String, ByteString)> {
         let pair = |part, text: &str| (self.source.key(part), ByteString(text.into()));
         match (&self.issued, &self.refusal) {
@@ -131,7 +132,7 @@ mod tests {
         renewal.on_answered(Some(verdict), now, Timestamp::from_second(now).unwrap())
     }
 
-    /// A stub names its key, as a certificate does.
+    /// The stub serves as the certificate, because both contain the public key.
     fn issued(stub: &[u8], refresh_at: i64) -> Verdict {
         let chain = certificate_pem(stub);
         Verdict::Issued { chain, refresh_at }

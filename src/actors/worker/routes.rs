@@ -1,9 +1,9 @@
-//! Tells a node's data plane where pods of other machines are, from the Node objects in the node's own replica.
+//! Configures a node's data plane with routes to the pods of other machines, from the Node objects in its replica.
 //!
 //! A node's pods are in its `spec.podCIDRs`, and it is reached at an `InternalIP`. Nodes with the same address share a
-//! machine, where each pod has a route of its own. A node that is silent keeps its place: its pods may live.
+//! machine, where each pod has its own route. A silent node keeps its routes, because its pods may still run.
 //!
-//! `env/data_plane/mode.rs` chooses the way there, from what both nodes have registered.
+//! `env/data_plane/mode.rs` chooses the kind of route, from what both nodes have registered.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -17,7 +17,7 @@ use crate::actors::replica::{Objects, Replica};
 use crate::env::data_plane::mode::{PodNetworkInfo, PodNetworkMode, way};
 use crate::env::data_plane::{DataPlane, Machines};
 
-/// What is read of a Node.
+/// The fields of a Node that routing needs.
 #[derive(Clone, Debug, Deserialize)]
 struct RoutedNode {
     #[serde(default)]
@@ -35,7 +35,7 @@ struct Metadata {
     annotations: Registration,
 }
 
-/// What is read of a node's [`Contact`], once for each change of the Node.
+/// The fields of a node's [`Contact`] that routing needs. Decoded once for each change of the Node.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(from = "Annotations")]
 struct Registration {
@@ -93,7 +93,7 @@ impl RoutedNode {
         all.filter_map(|range| range.parse().ok())
     }
 
-    /// The first is the one by which nodes talk to it.
+    /// The node's addresses. Other nodes connect to the first one.
     fn addresses(&self) -> impl Iterator<Item = IpAddr> {
         let addresses = self.status.addresses.iter();
         let internal = addresses.filter(|address| address.r#type == "InternalIP");
@@ -109,7 +109,7 @@ impl RoutedNode {
         families.find_map(|family| self.address_in(family, other))
     }
 
-    /// Its address of a family, if the other node has one too.
+    /// This node's address in a family, if the other node also has one in that family.
     fn address_in(&self, family: IpFamily, other: &Self) -> Option<IpAddr> {
         let of = |node: &Self| node.addresses().find(|address| family.has(*address));
         of(other).and(of(self))
@@ -151,13 +151,14 @@ pub async fn keep_routes(mut replica: Replica, own: String, data_plane: Rc<dyn D
     }
 }
 
-/// The ranges of all machines but that of this node. `mode` is from its flag: its Node may still have that of an earlier process.
+/// Returns the ranges of all other machines. `mode` comes from this node's flag, because its Node may still have the
+/// mode of an earlier process.
 fn others<'a>(
     here: &RoutedNode,
     mode: PodNetworkMode,
     places: impl Iterator<Item = &'a RoutedNode>,
 ) -> Machines {
-    // A key belongs to the machine that names it first, so that a worker cannot draw another machine's packets to itself.
+    // A key belongs to the first machine that registers it, so that a worker cannot attract another machine's packets.
     let mut places: Vec<_> = places.collect();
     places.sort_by_key(|place| {
         (
@@ -181,7 +182,7 @@ fn others<'a>(
         for range in place.ranges() {
             let peer = match (way, place.address_in(range.family(), here)) {
                 (Way::Direct, Some(address)) => (address, way),
-                // A plain route needs a next machine of its own family.
+                // A direct route needs a next hop in the same address family.
                 (Way::Direct, None) => (address, Way::Overlay),
                 _ => (address, way),
             };

@@ -1,5 +1,5 @@
-//! [`LeaderSession`] is the node's side of the session with the leader. It obeys only the newest leader, and tells it
-//! what an older one assigned.
+//! [`LeaderSession`] is the node's side of the session with the leader. It accepts only the newest leader, and reports
+//! to it the pods that leaders of earlier epochs assigned.
 //!
 //! It passes assignments to the node agent, and the agent's reports to the leader.
 
@@ -42,25 +42,25 @@ pub struct SessionOpened {
     pub leader: String,
     /// The range of this node's pods.
     pub pod_range: Option<String>,
-    /// Takes the answers; closed when the connection ends.
+    /// Sends the node's messages to the leader. Closed when the connection ends.
     pub answers: mpsc::Sender<ToLeader>,
 }
 
-/// Answers that may wait for a slow connection. If there are more, the leader reads nothing, and the session is closed.
+/// The maximum number of messages queued for the leader. If the leader stops reading, the session is closed.
 pub const ANSWERS_MAX: usize = 256;
 
-/// Reports in one frame. Each has some KB, so this is far below a frame's limit.
+/// The maximum number of reports in one frame. Each has a few KB, so this is far below the frame limit.
 const REPORTS_MAX: usize = 256;
 
-/// Most pods in one assignment: many times what a node runs. A leader that sends more is faulty.
+/// The maximum number of pods in one assignment. Far more than any node runs, so a leader that sends more is faulty.
 const PODS_MAX: usize = 10_000;
 
-/// Most bytes in one assignment: as many as the largest state that a cluster accepts by default, if one node reads all
-/// of it.
+/// The maximum size of one assignment, in bytes. It equals the largest default quota, in case one node reads the whole
+/// state.
 const ASSIGNED_BYTES_MAX: usize = 2 << 30;
 
-/// Bytes of pods after which a frame of them is full. With the largest pod and its status it is still below a frame's
-/// limit.
+/// The size in bytes at which a frame of held pods is full. Adding the largest pod and its status still stays below the
+/// frame limit.
 const HELD_BYTES: usize = 1 << 20;
 
 /// The leader has sent a message.
@@ -89,7 +89,7 @@ const SPEAKER_SILENT: Duration = Duration::from_millis(2 * POLL_MS);
 #[rtype(result = "()")]
 pub struct Announced(pub Option<Instant>);
 
-/// Descriptions that may wait for an acknowledgement. A leader that acknowledges none of so many gives no leases.
+/// The maximum number of unacknowledged descriptions to remember. A leader that is this far behind grants no leases.
 const UNACKNOWLEDGED_MAX: usize = 64;
 
 /// The parts of the next assignment that have arrived.
@@ -101,8 +101,8 @@ struct Parts {
 }
 
 impl Parts {
-    /// Whether this is more than any leader of this program sends.
-    fn are_too_much(&self) -> bool {
+    /// Whether the parts exceed the limits that a correct leader keeps.
+    fn exceed_limits(&self) -> bool {
         self.upsert.len() > PODS_MAX || self.bytes > ASSIGNED_BYTES_MAX
     }
 }
@@ -117,17 +117,16 @@ struct Current {
     /// The range of this node's pods, as the leader knows it.
     pod_range: Option<String>,
     /// When its last message arrived.
-    heard: Instant,
+    last_received: Instant,
     /// Dropping it ends the connection.
     answers: mpsc::Sender<ToLeader>,
     parts: Parts,
-    /// The leader has received what it must know first, so the next description opens the session.
+    /// The held pods and the termination notice were sent, so the next description opens the session.
     greeted: bool,
     opened: bool,
     /// The leader has sent its full set, so it can use reports.
     assigned: bool,
-    /// The numbers of the descriptions that were sent, each with a time that is not later than when it was sent, since
-    /// the machine's boot.
+    /// The number of each description that was sent, with the time since boot just before it was sent.
     sent: VecDeque<(u64, Duration)>,
 }
 
@@ -149,9 +148,9 @@ pub struct LeaderSession {
     described: u64,
     /// The agent is reading an assignment, which may take many seconds. Polls are answered meanwhile.
     assigning: bool,
-    /// Messages of leaders that wait for that.
+    /// Messages from leaders that wait until the agent has finished reading.
     waiting: VecDeque<ReceivedFromLeader>,
-    /// Reports of the agent that wait for that, by UID.
+    /// Reports from the agent that wait until it has finished reading, by UID.
     waiting_reports: BTreeMap<String, PodReport>,
     /// The pods that this node must run, by UID, as they were last assigned.
     wanted: BTreeMap<String, WireAssignment>,
@@ -164,7 +163,7 @@ pub struct LeaderSession {
 }
 
 impl LeaderSession {
-    /// No leader has opened a session yet.
+    /// Creates the actor, without a session.
     pub fn new(
         id: PeerId,
         clock: Rc<dyn Clock>,
@@ -197,8 +196,8 @@ impl LeaderSession {
         if full {
             self.wanted.clear();
         }
-        let told = |assignment: &WireAssignment| (assignment.uid.clone(), assignment.clone());
-        self.wanted.extend(upsert.iter().map(told));
+        let by_uid = |assignment: &WireAssignment| (assignment.uid.clone(), assignment.clone());
+        self.wanted.extend(upsert.iter().map(by_uid));
         for uid in remove {
             self.wanted.remove(uid);
         }
@@ -208,9 +207,9 @@ impl LeaderSession {
 
     /// Sends a message to the leader. A full buffer means that the leader does not read: the session is closed, and the
     /// next one begins with everything again.
-    fn send(&mut self, up: ToLeader) {
+    fn send(&mut self, message: ToLeader) {
         let Some(current) = &self.current else { return };
-        if let Err(error) = current.answers.try_send(up) {
+        if let Err(error) = current.answers.try_send(message) {
             self.give_up(&error);
         }
     }
@@ -243,8 +242,8 @@ impl LeaderSession {
         }
     }
 
-    /// The leader has acknowledged a description. A lease means nothing before this node knows which pods the leader
-    /// wants.
+    /// Handles the leader's acknowledgement of a description. The lease is ignored until this node has received the
+    /// leader's full set of pods.
     fn on_lease(&mut self, number: u64, start: bool) {
         let Some(current) = self.current.as_mut().filter(|current| current.assigned) else {
             return;
@@ -273,7 +272,7 @@ impl LeaderSession {
 
     fn bound_parts(&mut self) {
         let current = self.current.as_ref();
-        if current.is_some_and(|current| current.parts.are_too_much()) {
+        if current.is_some_and(|current| current.parts.exceed_limits()) {
             self.give_up(&"the leader assigns more than any node runs");
         }
     }
@@ -287,8 +286,8 @@ impl LeaderSession {
         }
     }
 
-    /// Sends the pods that leaders of earlier epochs assigned to this node and that it has: pods that it has reported
-    /// on, and that are not gone.
+    /// Sends the pods that leaders of earlier epochs assigned and that this node still has. These are the pods that
+    /// have a report and are not gone.
     fn send_held(&mut self) {
         let held = self.wanted.iter().filter_map(|(uid, pod)| {
             let report = self.reports.get(uid).filter(|report| !report.gone)?;
@@ -313,7 +312,7 @@ impl LeaderSession {
         }
     }
 
-    /// Sends when the machine will be terminated.
+    /// Sends the time at which the machine will be terminated.
     fn send_announced(&mut self) {
         let Some(Announced(deadline)) = self.announced else {
             return;
@@ -336,7 +335,7 @@ impl LeaderSession {
         }
     }
 
-    /// Sends what a leader must know before it assigns pods, and then opens the session.
+    /// Sends the information that a leader needs before it assigns pods, and then opens the session.
     fn greet(&mut self, ctx: &mut Context<Self>) {
         let Some(current) = self.current.as_mut().filter(|current| !current.greeted) else {
             return;
@@ -427,7 +426,7 @@ impl Handler<SessionOpened> for LeaderSession {
             term,
             leader: leader.clone(),
             pod_range: pod_range.clone(),
-            heard: Instant::now(),
+            last_received: Instant::now(),
             answers,
             parts: Parts::default(),
             greeted: false,
@@ -435,12 +434,12 @@ impl Handler<SessionOpened> for LeaderSession {
             assigned: false,
             sent: VecDeque::new(),
         });
-        // The leader's epoch has begun. If this node still belongs to an earlier one, it follows.
+        // The leader's epoch has begun. If this node is still in an earlier epoch, it must move to this one.
         self.joiner.do_send(Adopt(cluster));
         self.joiner.do_send(SessionChanged(Some(leader.clone())));
         let session_id = self.next_session_id;
         if self.assigning {
-            // Which pods this node holds is known only when the agent has taken the earlier leader's assignment.
+            // The held pods are only known once the agent has accepted the earlier leader's assignment.
             let down = ToNode::Open {
                 cluster,
                 term,
@@ -471,11 +470,11 @@ impl Handler<ReceivedFromLeader> for LeaderSession {
         else {
             return;
         };
-        if current.heard.elapsed() >= SPEAKER_SILENT {
-            // Meanwhile this node may have promised in a recovery, because it heard no leader.
+        if current.last_received.elapsed() >= SPEAKER_SILENT {
+            // While it had no leader, this node may have made a promise in a recovery.
             self.joiner.do_send(Adopt(current.cluster));
         }
-        current.heard = Instant::now();
+        current.last_received = Instant::now();
         match down {
             // If its polls are not answered, a leader closes the session, and begins the next one with the same
             // assignment.
@@ -483,14 +482,14 @@ impl Handler<ReceivedFromLeader> for LeaderSession {
             down if self.assigning => {
                 self.keep_waiting(ReceivedFromLeader { session_id, down });
             }
-            down => self.obey(session_id, down, ctx),
+            down => self.handle_message(session_id, down, ctx),
         }
     }
 }
 
 impl LeaderSession {
     /// Handles a leader's message, unless another session was opened since.
-    fn obey(&mut self, session_id: SessionId, down: ToNode, ctx: &mut Context<Self>) {
+    fn handle_message(&mut self, session_id: SessionId, down: ToNode, ctx: &mut Context<Self>) {
         let Some(current) = self
             .current
             .as_mut()
@@ -541,7 +540,7 @@ impl Handler<GetCurrentLeader> for LeaderSession {
 
     fn handle(&mut self, _: GetCurrentLeader, _: &mut Self::Context) -> Self::Result {
         let current = self.current.as_ref();
-        let speaking = current.filter(|current| current.heard.elapsed() < SPEAKER_SILENT);
+        let speaking = current.filter(|current| current.last_received.elapsed() < SPEAKER_SILENT);
         MessageResult(speaking.map(|current| CurrentLeader {
             cluster: current.cluster,
             address: current.leader.clone(),

@@ -1,8 +1,8 @@
 //! [`TerminationWatcher`] asks the cloud every second whether this machine will be terminated. It informs the session with
 //! the leader, which tells the leader, and this node's membership keeper, which gives up leadership.
 //!
-//! What follows is decided by controllers, which read the announcement in the Node object. An operator's announcement
-//! (`kagero evict`) is written there without this actor.
+//! Controllers read the announcement from the Node object and decide what to do. An operator's announcement
+//! (`kagero evict`) is written to the Node object without this actor.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -17,8 +17,8 @@ use crate::env::cloud::{Cloud, CloudError, Notice};
 
 /// How often the cloud is asked. Azure, AWS and GCP all answer locally and ask for no less.
 const POLL_MS: u64 = 1_000;
-/// A deadline that moved by less than this counts as the same, because the cloud gives the remaining time, and answers
-/// never come at the same moment.
+/// A deadline that moved by less than this counts as unchanged. The cloud reports the remaining time, so the computed
+/// deadline varies with the latency of each response.
 const MOVED_MS_MIN: u64 = 2_000;
 
 /// The cloud answered.
@@ -26,24 +26,24 @@ const MOVED_MS_MIN: u64 = 2_000;
 #[rtype(result = "()")]
 struct Polled(Result<Option<Notice>, CloudError>);
 
-/// The session answered whether pods are left, and the cloud was told if none are.
+/// The check for remaining pods has finished. True if the cloud was informed that the node is drained.
 #[derive(Message)]
 #[rtype(result = "()")]
 struct Acknowledged(bool);
 
-/// What was announced about this machine.
+/// The termination status of this machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Told {
+enum Termination {
     Nothing,
     AtRisk,
     Ends(Instant),
 }
 
-/// Whom the watcher informs, and from whom it learns that this node is drained.
+/// The actors that the watcher informs, and those that report whether this node is drained.
 pub struct Neighbours {
-    /// Tells the leader of the machine's end.
+    /// Forwards the termination notice to the leader.
     pub leader_session: Recipient<Announced>,
-    /// Knows whether pods are left.
+    /// Reports whether pods are left.
     pub drained: Recipient<IsDrained>,
     /// Gives up leadership.
     pub membership: Recipient<Leave>,
@@ -51,25 +51,25 @@ pub struct Neighbours {
     pub is_needed: Box<dyn Fn() -> bool>,
 }
 
-/// The actor. Invariant: `told` is what the session and the membership keeper last received.
+/// The actor. Invariant: `announced` is the status that the session and the membership keeper last received.
 pub struct TerminationWatcher {
     cloud: Rc<dyn Cloud>,
-    around: Neighbours,
-    told: Told,
+    neighbours: Neighbours,
+    announced: Termination,
     asking: bool,
     /// The last request to the cloud failed.
     failing: bool,
-    /// The cloud was told that this node is drained, or is being told.
+    /// The cloud has been informed that this node is drained, or that request is in flight.
     acknowledged: bool,
 }
 
 impl TerminationWatcher {
     /// A watcher that begins when it is started.
-    pub fn new(cloud: Rc<dyn Cloud>, around: Neighbours) -> Self {
+    pub fn new(cloud: Rc<dyn Cloud>, neighbours: Neighbours) -> Self {
         Self {
             cloud,
-            around,
-            told: Told::Nothing,
+            neighbours,
+            announced: Termination::Nothing,
             asking: false,
             failing: false,
             acknowledged: false,
@@ -86,43 +86,43 @@ impl TerminationWatcher {
         ctx.spawn(asking.into_actor(self));
     }
 
-    fn tell(&mut self, now: Told) {
-        let before = std::mem::replace(&mut self.told, now);
+    fn announce(&mut self, now: Termination) {
+        let before = std::mem::replace(&mut self.announced, now);
         let leaving = match now {
-            Told::Nothing => Leaving::No,
-            Told::AtRisk => Leaving::AtRisk,
-            Told::Ends(_) => Leaving::Announced,
+            Termination::Nothing => Leaving::No,
+            Termination::AtRisk => Leaving::AtRisk,
+            Termination::Ends(_) => Leaving::Announced,
         };
-        self.around.membership.do_send(Leave(leaving));
+        self.neighbours.membership.do_send(Leave(leaving));
         match (before, now) {
-            (_, Told::Ends(deadline)) => {
-                self.around
+            (_, Termination::Ends(deadline)) => {
+                self.neighbours
                     .leader_session
                     .do_send(Announced(Some(deadline)));
             }
-            (Told::Ends(_), _) => self.around.leader_session.do_send(Announced(None)),
+            (Termination::Ends(_), _) => self.neighbours.leader_session.do_send(Announced(None)),
             _ => {}
         }
     }
 
-    /// Tells the cloud that this machine may go, once it has neither pods nor a vote nor a volume to save: then it is best
-    /// if the machine is taken, and started again, soon. A voter without a substitute serves until the end.
+    /// Informs the cloud that it may terminate this machine, once the node has no pods, no vote and no unsaved volume.
+    /// The machine can then be restarted sooner. A voter without a replacement keeps running until the deadline.
     fn acknowledge(&mut self, ctx: &mut Context<Self>) {
-        if self.acknowledged || (self.around.is_needed)() {
+        if self.acknowledged || (self.neighbours.is_needed)() {
             return;
         }
         self.acknowledged = true;
-        let (cloud, drained) = (self.cloud.clone(), self.around.drained.clone());
+        let (cloud, drained) = (self.cloud.clone(), self.neighbours.drained.clone());
         let asking = async move {
             if !drained.send(IsDrained).await.unwrap_or(false) {
                 return false;
             }
-            let told = cloud.acknowledge().await;
-            match &told {
+            let result = cloud.acknowledge().await;
+            match &result {
                 Ok(()) => tracing::info!("no pod is left here: the cloud may take this machine"),
                 Err(error) => tracing::info!(%error, "cannot tell the cloud that no pod is left"),
             }
-            told.is_ok()
+            result.is_ok()
         };
         let me = ctx.address();
         ctx.spawn(async move { me.do_send(Acknowledged(asking.await)) }.into_actor(self));
@@ -141,8 +141,8 @@ impl Actor for TerminationWatcher {
 impl Handler<Acknowledged> for TerminationWatcher {
     type Result = ();
 
-    fn handle(&mut self, Acknowledged(told): Acknowledged, _: &mut Self::Context) {
-        self.acknowledged = told;
+    fn handle(&mut self, Acknowledged(done): Acknowledged, _: &mut Self::Context) {
+        self.acknowledged = done;
     }
 }
 
@@ -162,24 +162,25 @@ impl Handler<Polled> for TerminationWatcher {
             }
         };
         self.failing = false;
-        match (self.told, notice) {
-            (Told::Nothing, None) | (Told::AtRisk, Some(Notice::AtRisk)) => {}
+        match (self.announced, notice) {
+            (Termination::Nothing, None) | (Termination::AtRisk, Some(Notice::AtRisk)) => {}
             (_, None) => {
                 tracing::warn!("this machine is not going to be evicted any more");
                 self.acknowledged = false;
-                self.tell(Told::Nothing);
+                self.announce(Termination::Nothing);
             }
             (_, Some(Notice::AtRisk)) => {
                 tracing::warn!("this machine may soon stand still or be evicted");
-                self.tell(Told::AtRisk);
+                self.announce(Termination::AtRisk);
             }
-            (told, Some(Notice::Ends { within })) => {
+            (announced, Some(Notice::Ends { within })) => {
                 let deadline = Instant::now() + within;
-                if matches!(told, Told::Ends(before) if distance(before, deadline) < MOVED_MS_MIN) {
+                if matches!(announced, Termination::Ends(before) if distance(before, deadline) < MOVED_MS_MIN)
+                {
                     return self.acknowledge(ctx);
                 }
                 tracing::warn!(?within, "this machine is going to be evicted");
-                self.tell(Told::Ends(deadline));
+                self.announce(Termination::Ends(deadline));
             }
         }
     }
@@ -201,21 +202,21 @@ mod tests {
     use super::*;
     use crate::env::cloud::InstanceStatus;
 
-    /// What the cloud says: the time of the machine's end, or that it is at risk.
-    type Word = Result<Option<Told>, CloudError>;
+    /// The cloud's response: the time of the termination, or that the machine is at risk.
+    type CloudResponse = Result<Option<Termination>, CloudError>;
 
-    /// Gives the answer that the test wants, and counts acknowledgements.
-    struct Said(Rc<RefCell<(Word, u32)>>);
+    /// A cloud that returns the response that the test sets, and counts acknowledgements.
+    struct FakeCloud(Rc<RefCell<(CloudResponse, u32)>>);
 
     #[async_trait(?Send)]
-    impl Cloud for Said {
+    impl Cloud for FakeCloud {
         async fn notice(&self) -> Result<Option<Notice>, CloudError> {
             Ok(match self.0.borrow().0.clone()? {
-                Some(Told::Ends(deadline)) => Some(Notice::Ends {
+                Some(Termination::Ends(deadline)) => Some(Notice::Ends {
                     within: deadline.saturating_duration_since(Instant::now()),
                 }),
-                Some(Told::AtRisk) => Some(Notice::AtRisk),
-                Some(Told::Nothing) | None => None,
+                Some(Termination::AtRisk) => Some(Notice::AtRisk),
+                Some(Termination::Nothing) | None => None,
             })
         }
 
@@ -229,18 +230,18 @@ mod tests {
         }
     }
 
-    /// Collects what the watcher announces, and says whether pods are left.
-    struct Ears {
+    /// Records the watcher's announcements, and reports whether pods are left.
+    struct Recorder {
         heard: mpsc::UnboundedSender<Option<Instant>>,
         leaving: mpsc::UnboundedSender<Leaving>,
         drained: Rc<RefCell<bool>>,
     }
 
-    impl Actor for Ears {
+    impl Actor for Recorder {
         type Context = Context<Self>;
     }
 
-    impl Handler<Announced> for Ears {
+    impl Handler<Announced> for Recorder {
         type Result = ();
 
         fn handle(&mut self, Announced(deadline): Announced, _: &mut Self::Context) {
@@ -248,7 +249,7 @@ mod tests {
         }
     }
 
-    impl Handler<IsDrained> for Ears {
+    impl Handler<IsDrained> for Recorder {
         type Result = bool;
 
         fn handle(&mut self, _: IsDrained, _: &mut Self::Context) -> bool {
@@ -256,7 +257,7 @@ mod tests {
         }
     }
 
-    impl Handler<Leave> for Ears {
+    impl Handler<Leave> for Recorder {
         type Result = ();
 
         fn handle(&mut self, Leave(leaving): Leave, _: &mut Self::Context) {
@@ -265,52 +266,52 @@ mod tests {
     }
 
     #[actix::test]
-    async fn tells_once_what_is_announced_and_once_that_it_is_not_any_more() {
+    async fn reports_a_notice_once_and_its_withdrawal_once() {
         tokio::time::pause();
         let (sender, mut heard) = mpsc::unbounded_channel();
         let (leaving, mut left) = mpsc::unbounded_channel();
         let drained = Rc::new(RefCell::new(false));
-        let ears = Ears {
+        let recorder = Recorder {
             heard: sender,
             leaving,
             drained: drained.clone(),
         };
-        let ears = ears.start();
-        let said = Rc::new(RefCell::new((Ok(None), 0)));
+        let recorder = recorder.start();
+        let response = Rc::new(RefCell::new((Ok(None), 0)));
         let votes = Rc::new(RefCell::new(false));
         let vote = votes.clone();
-        let around = Neighbours {
-            leader_session: ears.clone().recipient(),
-            drained: ears.clone().recipient(),
-            membership: ears.recipient(),
+        let neighbours = Neighbours {
+            leader_session: recorder.clone().recipient(),
+            drained: recorder.clone().recipient(),
+            membership: recorder.recipient(),
             is_needed: Box::new(move || *vote.borrow()),
         };
-        TerminationWatcher::new(Rc::new(Said(said.clone())), around).start();
+        TerminationWatcher::new(Rc::new(FakeCloud(response.clone())), neighbours).start();
         let sleep = || tokio::time::sleep(Duration::from_secs(5));
         sleep().await;
         assert!(heard.try_recv().is_err(), "nothing is announced");
-        said.borrow_mut().0 = Ok(Some(Told::AtRisk));
+        response.borrow_mut().0 = Ok(Some(Termination::AtRisk));
         sleep().await;
         assert_eq!(left.try_recv(), Ok(Leaving::AtRisk));
         assert!(left.try_recv().is_err() && heard.try_recv().is_err());
         let deadline = Instant::now() + Duration::from_secs(30);
-        said.borrow_mut().0 = Ok(Some(Told::Ends(deadline)));
+        response.borrow_mut().0 = Ok(Some(Termination::Ends(deadline)));
         let before = Instant::now();
         assert_eq!(heard.recv().await, Some(Some(deadline)));
         assert!(before.elapsed() <= Duration::from_millis(POLL_MS));
         sleep().await;
-        assert_eq!(said.borrow().1, 0, "pods are left");
+        assert_eq!(response.borrow().1, 0, "pods are left");
         *votes.borrow_mut() = true;
         *drained.borrow_mut() = true;
         sleep().await;
-        assert_eq!(said.borrow().1, 0, "it votes");
+        assert_eq!(response.borrow().1, 0, "it votes");
         *votes.borrow_mut() = false;
         sleep().await;
-        assert_eq!(said.borrow().1, 1, "acknowledged once");
-        said.borrow_mut().0 = Err(CloudError("busy".into()));
+        assert_eq!(response.borrow().1, 1, "acknowledged once");
+        response.borrow_mut().0 = Err(CloudError("busy".into()));
         sleep().await;
         assert!(heard.try_recv().is_err(), "it was told");
-        said.borrow_mut().0 = Ok(None);
+        response.borrow_mut().0 = Ok(None);
         assert_eq!(heard.recv().await, Some(None));
         sleep().await;
         assert!(heard.try_recv().is_err(), "so was that");

@@ -19,18 +19,18 @@ use crate::store::View;
 /// The delay between attempts to read the state while this node has not joined a cluster yet.
 const JOIN_WAIT: Duration = Duration::from_millis(500);
 
-/// What the actor needs.
+/// The dependencies of the tasks that manage this node's volumes.
 #[derive(Clone)]
 pub struct Dependencies {
     /// This node's name.
     pub node: String,
     /// Makes and removes the folders.
     pub runtime: Rc<dyn ContainerRuntime>,
-    /// Has volumes while they are between two nodes.
+    /// Stores volumes while they move between nodes.
     pub objects: Option<Rc<dyn Objects>>,
     /// Returns the state.
     pub read: Recipient<Read>,
-    /// Tells of changes.
+    /// Reports changes of the state.
     pub watch: Recipient<Watch>,
     /// Receives the writes.
     pub submit: Recipient<Submit>,
@@ -61,7 +61,7 @@ impl Dependencies {
         serde_json::from_slice(&record.value).map_err(|error| error.to_string())
     }
 
-    /// Submits a write. Returns whether it was made: it is no error if the object is gone or somebody else was faster.
+    /// Submits a write, and returns whether it was made. A missing object or a conflict is not an error.
     pub(super) async fn submit(&self, request: crate::resource::Request) -> Result<bool, String> {
         let replies = self.submit.send(Submit(vec![request])).await;
         match replies.ok().and_then(|replies| replies.into_iter().next()) {
@@ -72,7 +72,7 @@ impl Dependencies {
     }
 
     /// Writes an Event.
-    pub(super) fn tell(
+    pub(super) fn write_event(
         &self,
         kind: &'static str,
         meta: &ObjectMeta,

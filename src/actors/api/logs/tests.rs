@@ -1,4 +1,4 @@
-//! A log that is streamed between two nodes, and readers that pause or leave.
+//! Tests of streaming a log between two nodes, with readers that pause or disconnect.
 
 use super::*;
 use crate::actors::protocol::messages::LogOptions;
@@ -8,7 +8,7 @@ use crate::env::frames;
 type Reader = (Outbox<FromDialler>, Inbox<FromListener>);
 type Writer = (Outbox<FromListener>, Inbox<FromDialler>);
 
-/// Both ends of a connection on which a log was asked for.
+/// Both ends of a connection on which a log was requested.
 async fn ends() -> (Reader, Writer) {
     let network = Wires::default().network();
     let mut listener = network.listen("[::1]:1").await.unwrap();

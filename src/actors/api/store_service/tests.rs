@@ -1,4 +1,4 @@
-//! What a [`StoreService`] takes for a replica, and writes that no leader accepts.
+//! Tests of [`StoreService`]: when a node counts as a replica, and what happens to writes that no leader accepts.
 
 use std::cell::Cell;
 use std::future::poll_fn;
@@ -36,7 +36,7 @@ fn service_of(
     (service.start(), known)
 }
 
-/// What peer 1 publishes if these are the members and that one leads.
+/// The message that peer 1 publishes with these members and this leader.
 fn published(members: &[u16], leader: Option<u64>) -> Published {
     let contacts = members
         .iter()
@@ -156,9 +156,9 @@ async fn a_write_ends_at_its_deadline_though_the_leader_is_known_but_out_of_reac
     assert!(start.elapsed() < Duration::from_secs(12));
 }
 
-/// A node that was deposed without noticing has a state in which much may be missing.
+/// A node that lost leadership without noticing may have a stale state.
 #[actix::test]
-async fn a_leader_that_nobody_confirms_answers_nothing_from_its_own_state() {
+async fn an_unconfirmed_leader_does_not_answer_from_its_own_state() {
     tokio::time::pause();
     let (service, _) = service(&Wires::default());
     let mut leading = published(&[1, 2], Some(1));
@@ -187,7 +187,7 @@ async fn called(leader: &mut Box<dyn Listener>) -> (Greeted, u64, Call) {
 }
 
 #[actix::test]
-async fn a_write_whose_answer_is_lost_is_not_asked_for_again_while_that_leader_may_lead() {
+async fn a_write_with_a_lost_response_is_not_retried_with_the_same_leader() {
     tokio::time::pause();
     let wires = Wires::default();
     let mut leader = wires.network().listen(&contact(2).address).await.unwrap();
@@ -235,7 +235,7 @@ async fn a_later_leader_is_asked_for_the_same_transaction() {
     assert_eq!(made["metadata"]["resourceVersion"], "7");
 }
 
-/// The leader receives transactions and never the request, so only this node reads what could crash its process.
+/// The leader receives only transactions, so a request that could crash a process is parsed on this node alone.
 #[actix::test]
 async fn invalid_request_never_reaches_the_leader() {
     tokio::time::pause();
@@ -269,7 +269,7 @@ impl Clock for JumpingClock {
     }
 }
 
-/// How often other tasks had a turn while the service did this.
+/// Counts how often other tasks ran while `work` was in progress.
 async fn turns_during(work: impl Future<Output = ()>) -> usize {
     let turns = Rc::new(Cell::new(0));
     let counted = turns.clone();
@@ -283,7 +283,7 @@ async fn turns_during(work: impl Future<Output = ()>) -> usize {
     turns.get()
 }
 
-/// Earlier, all requests that came at once were handled before any other task had a turn, Raft included.
+/// Regression test: a burst of requests used to be handled before any other task could run, including Raft.
 #[actix::test]
 async fn other_actors_run_between_the_requests_of_many_clients() {
     const CLIENTS: usize = 90;
@@ -326,10 +326,10 @@ async fn other_actors_run_between_the_requests_of_many_clients() {
     );
 }
 
-/// An object that a selector does not find is not compared: a copy that lags behind would leave acknowledged objects
-/// alive.
+/// No precondition covers an object that the selector did not find. So a stale copy of the state would fail to delete
+/// objects whose creation was acknowledged.
 #[actix::test]
-async fn a_collection_is_deleted_only_by_a_state_that_lacks_nothing() {
+async fn deleting_a_collection_needs_an_up_to_date_state() {
     tokio::time::pause();
     let wires = Wires::default();
     let mut leader = wires.network().listen(&contact(2).address).await.unwrap();
@@ -369,7 +369,7 @@ async fn a_collection_is_deleted_only_by_a_state_that_lacks_nothing() {
 }
 
 #[actix::test]
-async fn a_leader_of_an_older_version_is_named() {
+async fn the_error_names_a_leader_of_an_older_version() {
     tokio::time::pause();
     let (service, _) = service(&Wires::default());
     let mut news = published(&[1, 2], Some(2));
@@ -424,7 +424,7 @@ fn identity(number: u16, leader: u16, members: &[u16]) -> Identity {
     }
 }
 
-/// None of the node's former members is still one, and all API addresses are equal.
+/// All members that the node knew have been replaced, and all API addresses are equal.
 #[actix::test]
 async fn a_removed_node_learns_it_from_the_leader_that_others_name() {
     tokio::time::pause();
@@ -443,7 +443,7 @@ async fn a_removed_node_learns_it_from_the_leader_that_others_name() {
     }
 }
 
-/// Otherwise the node would ask every peer that it ever knew, for ever.
+/// Otherwise the node would keep requesting votes from every peer that it ever knew.
 #[actix::test]
 async fn a_removed_node_asks_for_no_votes() {
     tokio::time::pause();
@@ -474,7 +474,7 @@ async fn a_removed_node_asks_for_no_votes() {
 
 /// A node that does not lead may lag behind.
 #[actix::test]
-async fn a_follower_proves_nothing() {
+async fn a_followers_answer_does_not_prove_a_removal() {
     tokio::time::pause();
     let wires = Wires::default();
     answer_who(&wires, identity(2, 3, &[]));
@@ -484,9 +484,9 @@ async fn a_follower_proves_nothing() {
     assert!(known.borrow().is_some());
 }
 
-/// A verdict about the last epoch says nothing about this one.
+/// A removal from the previous epoch does not apply to this one.
 #[actix::test]
-async fn a_late_verdict_does_not_hit_the_next_epoch() {
+async fn a_late_removal_does_not_affect_the_next_epoch() {
     let (service, known) = service(&Wires::default());
     let mut now = published(&[1, 2], None);
     now.soft_state.cluster.epoch = 1;
@@ -508,7 +508,7 @@ async fn a_late_verdict_does_not_hit_the_next_epoch() {
 }
 
 #[test]
-fn every_turn_of_leadership_is_told_once() {
+fn every_change_of_leadership_is_logged_once() {
     let soft_state = |leader, role, leads| SoftState {
         role,
         leads,

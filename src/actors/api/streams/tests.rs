@@ -1,4 +1,4 @@
-//! A command that is connected to a client over two nodes: slow sides, sides that leave, ends of input.
+//! Tests of a command that is connected to a client across two nodes: slow sides, disconnects and the end of input.
 
 use super::*;
 use crate::actors::testing::network::Wires;
@@ -68,7 +68,7 @@ async fn everything_arrives_in_order_however_slow_a_side_is() {
         for number in 0..PIECES {
             assert_eq!(command.stdin.recv().await, Some(piece(number)));
         }
-        // The client has closed its input, and still hears the answer.
+        // The client has closed its input, and still receives the output.
         assert_eq!(command.stdin.recv().await, None);
         for number in 0..PIECES {
             let output = ExecOutput::Stderr(piece(number));

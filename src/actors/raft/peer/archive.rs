@@ -1,7 +1,7 @@
 //! Connects a Raft peer to the archive: the peer provides its state for a backup, and begins an epoch with the state of
 //! a backup.
 //!
-//! Taking the state is O(1); the receiver encodes it. Other actors decide when to do either.
+//! Taking a snapshot is O(1), because the receiver encodes it. Other actors decide when to back up and to restore.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -72,6 +72,6 @@ impl Handler<StartEpoch> for RaftPeer {
         );
         // It is the only voter, so it elects itself at once.
         self.step(Input::Tick, ctx);
-        self.arm(ctx);
+        self.set_timer(ctx);
     }
 }

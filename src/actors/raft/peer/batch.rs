@@ -12,11 +12,11 @@ use super::{ProposeError, RaftPeer};
 use crate::raft::{Input, Ready};
 use crate::store::Outcome;
 
-/// Bytes of proposals that are proposed together; as many as one append message carries.
+/// The maximum size of a batch of proposals, in bytes. It is what one append message can carry.
 const PROPOSED_BYTES_MAX: usize = 256 << 10;
 
-/// Step all waiting inputs. It is sent once each time the mailbox was empty, so inputs that came together are stepped
-/// together: their entries travel in one message, and their effects are published once.
+/// Steps all waiting inputs. It is queued with the first waiting input, so inputs that arrive together are stepped
+/// together: their entries are sent in one message, and their effects are published once.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(super) struct Flush;
@@ -89,7 +89,7 @@ impl RaftPeer {
             };
             let ready = member.raft.step(input, now);
             if let Some(mut first) = all.append(ready) {
-                // The snapshot must contain the state after all of these.
+                // The snapshot must contain the state after all inputs of this batch.
                 all.snapshot_wanted |= std::mem::take(&mut first.snapshot_wanted);
                 self.perform(first, false, ctx);
             }

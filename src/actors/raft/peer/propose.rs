@@ -1,6 +1,6 @@
-//! Proposes transactions, and gives the outcome of those that an earlier leader was asked for.
+//! Proposes transactions. For transactions that were already sent to an earlier leader, looks up their outcome first.
 //!
-//! Nothing is retried here. The caller decides that, and gives an id to each transaction that it may ask for again.
+//! Nothing is retried here. The caller decides about retries, and gives an id to each transaction that it may retry.
 
 use actix::prelude::*;
 use tokio::sync::oneshot;
@@ -20,12 +20,11 @@ pub struct Propose {
     pub time_ms: i64,
     /// Propose them in this term or not at all; `None`: in any term in which this peer leads.
     pub term: Option<Term>,
-    /// Set if an earlier leader was asked for the same transactions and may have committed them: the revision of the
-    /// state on which they were planned. Those with an outcome are answered with it, and only those that were not
-    /// executed are proposed.
+    /// Set if the same transactions were sent to an earlier leader, which may have committed them. The value is the
+    /// revision of the state on which they were planned. Known outcomes are returned, and only the transactions that
+    /// were not executed are proposed.
     pub asked_before: Option<Revision>,
-    /// The transactions, each independent of the others. One with an id is executed once, however often it is asked
-    /// for.
+    /// The transactions, each independent of the others. One with an id is executed at most once, even if it is retried.
     pub transactions: Vec<(Option<ProposalId>, Transaction)>,
 }
 
@@ -89,7 +88,7 @@ impl Handler<Propose> for RaftPeer {
     }
 }
 
-/// The answer to a proposal that an earlier leader was asked for; `None` if it must still be proposed.
+/// The result for a proposal that was already sent to an earlier leader; `None` if it must still be proposed.
 fn outcome_of(recalled: Recalled) -> Option<Result<Outcome, ProposeError>> {
     match recalled {
         Recalled::Applied(outcome) => Some(Ok(outcome)),

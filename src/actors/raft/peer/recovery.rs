@@ -26,24 +26,24 @@ use crate::store::Revision;
 pub struct GetRaftSummary;
 
 impl RaftPeer {
-    /// This peer's member in the newest epoch of which it has a state. If it has no state at all, its newest member.
-    pub(super) fn standing_part(&self) -> Option<&Member> {
+    /// This peer's member in the newest epoch for which it has a state. If it has no state at all, its newest member.
+    pub(super) fn member_with_state(&self) -> Option<&Member> {
         let has_state = |member: &&Member| member.has_state();
         let current = self.member.as_ref().filter(has_state);
         current.or(self.previous.as_ref()).or(self.member.as_ref())
     }
 
     /// This peer's member in the newest epoch.
-    fn newest_part(&self) -> Option<&Member> {
+    fn newest_member(&self) -> Option<&Member> {
         self.member.as_ref().or(self.previous.as_ref())
     }
 
     /// Whether this peer has promised a later epoch than this one, and so must not take part in it.
     pub(super) fn has_promised_more(&self, cluster: ClusterId) -> bool {
         let promised = self.promise.map_or(0, |promise| promise.epoch);
-        // A peer that has gone on to a later epoch merely receives a late message.
+        // For a peer that is already in a later epoch, this is only a late message.
         let behind = |own: &Member| own.cluster.epoch <= cluster.epoch;
-        let more = self.newest_part().is_some_and(behind) && cluster.epoch < promised;
+        let more = self.newest_member().is_some_and(behind) && cluster.epoch < promised;
         if more {
             tracing::error!(
                 cluster.epoch,
@@ -54,14 +54,14 @@ impl RaftPeer {
         more
     }
 
-    /// Whether this peer may take part in this epoch. A process belongs to one cluster for ever, and only goes on to
-    /// its later epochs.
-    pub(super) fn may_go_on_to(&self, cluster: ClusterId) -> bool {
-        let own = self.newest_part().map(|member| member.cluster);
+    /// Whether this peer may take part in this epoch. A process stays in one cluster for its whole life, and only moves
+    /// to later epochs of that cluster.
+    pub(super) fn may_advance_to(&self, cluster: ClusterId) -> bool {
+        let own = self.newest_member().map(|member| member.cluster);
         own.is_none_or(|own| own.precedes(cluster))
     }
 
-    /// Gives a new member what remains of the last epoch's.
+    /// Carries the proposal counter and the contacts of the previous epoch over to a new member.
     pub(super) fn inherit(&mut self, member: &mut Member) {
         if let Some(previous) = &self.previous {
             // The store that it will receive remembers the last epoch's proposals by number.
@@ -72,19 +72,19 @@ impl RaftPeer {
                 introduced.or_insert_with(|| contact.clone());
             }
         }
-        // A member without a state has nothing to read, and would hide this epoch's member for ever if this peer never
-        // receives a state.
+        // Drop a previous member without a state. It cannot serve reads, and would hide the new member forever if this
+        // peer never receives a state.
         self.previous = self.previous.take().filter(Member::has_state);
     }
 
     /// Ends this peer's part in the current epoch, if it has one: its core receives no more messages.
     pub(super) fn freeze(&mut self) {
-        self.resting = false;
+        self.elections_stopped = false;
         let Some(mut member) = self.member.take() else {
             return;
         };
-        // Callers that wait for reads or reconfigurations look for another leader. Proposals wait for what the recovery
-        // makes of the log. Inputs that were not stepped count as lost on the way.
+        // Callers that wait for reads or reconfigurations fail and look for another leader. Proposals wait for the
+        // result of the recovery. Inputs that were not stepped count as lost in the network.
         self.drop_waiting();
         member.tags.clear();
         member.reads.clear();
@@ -92,7 +92,7 @@ impl RaftPeer {
         if member.has_state() || self.previous.is_none() {
             self.previous = Some(member);
         }
-        self.publish_relic();
+        self.publish_frozen_state();
         if led {
             for neighbour in &self.neighbours.leader_team {
                 neighbour.lost.do_send(LostLeadership);
@@ -101,7 +101,7 @@ impl RaftPeer {
     }
 
     /// Publishes that there is no leader, and the state, which can still be read.
-    fn publish_relic(&self) {
+    fn publish_frozen_state(&self) {
         let Some(previous) = &self.previous else {
             return;
         };
@@ -124,7 +124,7 @@ impl RaftPeer {
 
     fn summary(&self) -> Option<RaftSummary> {
         let now = self.clock.now();
-        let (newest, part) = (self.newest_part()?, self.standing_part()?);
+        let (newest, part) = (self.newest_member()?, self.member_with_state()?);
         let (status, shown) = (newest.raft.status(now), part.raft.status(now));
         let (term, index) = part.raft.log_end();
         let epoch = newest.cluster.epoch;
@@ -145,8 +145,8 @@ impl RaftPeer {
     }
 
     /// Why this peer refuses the promise, if it does.
-    fn objection(&self, asked: &MakePromise) -> Option<PromiseRefused> {
-        let own = self.newest_part().map(|member| member.cluster);
+    fn reason_to_refuse(&self, asked: &MakePromise) -> Option<PromiseRefused> {
+        let own = self.newest_member().map(|member| member.cluster);
         let Some(own) = own.filter(|own| own.id == asked.cluster) else {
             return Some(PromiseRefused::NotMember);
         };
@@ -179,8 +179,8 @@ impl Handler<MakePromise> for RaftPeer {
     type Result = Result<Position, PromiseRefused>;
 
     fn handle(&mut self, asked: MakePromise, _: &mut Self::Context) -> Self::Result {
-        if let Some(objection) = self.objection(&asked) {
-            return Err(objection);
+        if let Some(reason_to_refuse) = self.reason_to_refuse(&asked) {
+            return Err(reason_to_refuse);
         }
         let Promise { epoch, winner } = asked.promise;
         tracing::warn!(epoch, %winner, "promised a later epoch; takes no further part in the current one");
@@ -221,7 +221,7 @@ impl Handler<BeginEpoch> for RaftPeer {
         tracing::warn!(begin.cluster.epoch, revision, "began an epoch");
         // It is the only voter, so it elects itself at once.
         self.step(Input::Tick, ctx);
-        self.arm(ctx);
+        self.set_timer(ctx);
         Ok(revision)
     }
 }

@@ -17,7 +17,7 @@ impl Handler<StopElections> for RaftPeer {
 
     fn handle(&mut self, StopElections(cluster): StopElections, _: &mut Self::Context) {
         let member = self.member.as_ref();
-        self.resting = member
+        self.elections_stopped = member
             .is_some_and(|member| member.cluster == cluster && member.raft.leader().is_none());
     }
 }
@@ -26,7 +26,7 @@ impl RaftPeer {
     /// Lets the core tick again once there is a leader, or once this peer is in another epoch.
     pub(super) fn wake_for_a_leader(&mut self) {
         let member = self.member.as_ref();
-        self.resting &= member.is_some_and(|member| member.raft.leader().is_none());
+        self.elections_stopped &= member.is_some_and(|member| member.raft.leader().is_none());
     }
 }
 

@@ -1,9 +1,9 @@
-//! Makes snapshots for members whose next entry is no longer in the log. Taking the state is O(1); it is encoded piece
-//! by piece.
+//! Creates snapshots for members whose next entry is no longer in the log. Taking the state is O(1), and it is encoded
+//! in chunks.
 //!
-//! To encode 100 MB without a pause takes 0.1 s on a fast core, and several times as long on a shared one. Meanwhile
-//! the followers would elect another leader, and the new member would ask that one for the same. Only one snapshot is
-//! encoded at a time. Nothing checks whether it is still wanted, because the core drops a snapshot that it cannot use.
+//! Encoding 100 MB without yielding takes 0.1 s on a fast core, and several times as long on a shared one. Meanwhile
+//! the followers would elect another leader, and the new member would request the same snapshot from that leader. Only
+//! one snapshot is encoded at a time. It is never cancelled, because the core drops a snapshot that it cannot use.
 
 use actix::prelude::*;
 use bytes::Bytes;
@@ -13,10 +13,10 @@ use super::RaftPeer;
 use crate::raft::{ClusterId, Index, Input};
 use crate::store::Snapshot;
 
-/// Bytes that are encoded without a pause; some milliseconds at about 100 MB/s.
+/// The number of bytes encoded between two yields. That takes a few milliseconds at about 100 MB/s.
 const PIECE_BYTES: usize = 256 << 10;
 
-/// Encodes a state. After each piece, everything else on this thread has its turn.
+/// Encodes a state, and yields to other tasks after each chunk.
 pub async fn encode(snapshot: Snapshot) -> Bytes {
     let mut encoder = snapshot.encoder();
     while encoder.advance(PIECE_BYTES) {
@@ -133,7 +133,7 @@ mod tests {
         peer.send(GetStatus).await.unwrap().unwrap().1
     }
 
-    /// The new member says that it has nothing at all.
+    /// Adds a new member, which reports that its log is empty.
     async fn ask(peer: &Addr<RaftPeer>) {
         let Status { last, term, .. } = status(peer).await;
         let change = Change::AddLearner(NEWCOMER, Bytes::new());
@@ -153,7 +153,7 @@ mod tests {
         peer.send(EnvelopesReceived(vec![refusal])).await.unwrap();
     }
 
-    /// How often the peer answers before it has made a snapshot for the new member.
+    /// Counts the requests that the peer answers before the snapshot for the new member is ready.
     async fn turns_until_made(peer: &Addr<RaftPeer>) -> usize {
         let mut turns = 0;
         while status(peer).await.progress[&NEWCOMER].snapshot.is_none() {
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[actix::test]
-    async fn a_leader_goes_on_while_it_encodes_a_large_state() {
+    async fn a_leader_stays_responsive_while_it_encodes_a_large_state() {
         tokio::time::pause();
         let peer = leader().await;
         ask(&peer).await;
@@ -204,7 +204,7 @@ mod tests {
         );
     }
 
-    /// Its index means nothing in this epoch, and the core would not survive it.
+    /// The snapshot's index is meaningless in this epoch, and would crash the core.
     #[actix::test]
     async fn another_epochs_snapshot_is_dropped() {
         tokio::time::pause();

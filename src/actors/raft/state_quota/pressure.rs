@@ -1,21 +1,21 @@
-//! Whether the leader's own process is about to run out of memory, whatever the quota says.
+//! Detects that the leader's own process is about to run out of memory, even if the state is within its quota.
 //!
-//! The quota counts stored bytes. Decoded, they take more, by no fixed factor: `{"name":"a"}` among a pod's volumes is
-//! 12 bytes stored and some thousand decoded. Only this process is checked, and that is enough: the others keep decoded
-//! only what runs on them, and the next leader will have all of it decoded as well.
+//! The quota counts stored bytes. Decoded objects are larger, by a factor that varies: `{"name":"a"}` in a pod's volumes
+//! takes 12 bytes stored and a few thousand decoded. Checking the leader is enough. Other nodes decode only the objects
+//! of their own pods, and the next leader will decode everything, like this one.
 
 use std::rc::Rc;
 
 use crate::env::machine::Machine;
 
-/// Percentage of its memory that the process may use before it refuses to grow. The rest is for work in progress, for
-/// one encoded snapshot of a state within its quota, and for the pods of another node, if that one leads next.
+/// The percentage of its memory limit at which the process rejects growth. The rest is for work in progress, for one
+/// encoded snapshot of a state within its quota, and for the pods on another node, if that node becomes the leader.
 const MEMORY_PERCENT_MAX: u64 = 50;
-/// After this many bytes of writes, the process's memory is read again. At worst they take some hundred times as much
-/// decoded.
+/// The process's memory usage is read again after this many bytes of writes. Decoded, they may be a few hundred times
+/// larger.
 const LOOK_BYTES: u64 = 64 << 10;
 
-/// The process's memory. If the machine does not report it, there is always enough.
+/// Tracks the process's memory usage. If the machine does not report it, all writes are allowed.
 #[derive(Default)]
 pub(super) struct Pressure {
     machine: Option<Rc<dyn Machine>>,

@@ -1,7 +1,7 @@
 //! Delays commit-index messages by [`NOTICE_MS`], because the next append to the same peer usually carries the same
 //! index.
 //!
-//! While writes follow each other, the commit index then needs no message of its own, and wakes no peer. Writes are not
+//! During a stream of writes, the commit index then needs no separate message, and wakes no peer. Writes are not
 //! delayed, because the leader answers them. Linearizable reads are not delayed either, because they ask the leader for
 //! its commit index. Other messages are not delayed.
 
@@ -20,7 +20,11 @@ pub(super) struct Notices {
 
 impl Notices {
     /// Returns what must be sent to this peer now. Holds back the newest commit notice.
-    pub(super) fn sift(&mut self, peer: PeerId, envelopes: Vec<Envelope>) -> Vec<Envelope> {
+    pub(super) fn delay_notices(
+        &mut self,
+        peer: PeerId,
+        envelopes: Vec<Envelope>,
+    ) -> Vec<Envelope> {
         let is_notice = |envelope: &Envelope| matches!(envelope.message, Message::Committed { .. });
         let (commits, at_once): (Vec<_>, Vec<_>) = envelopes.into_iter().partition(is_notice);
         if let Some(newest) = commits.into_iter().next_back() {
@@ -94,13 +98,16 @@ mod tests {
     #[test]
     fn the_newest_notice_waits_until_an_append_covers_it() {
         let mut notices = Notices::default();
-        assert_eq!(notices.sift(PEER, vec![notice(4)]), []);
-        assert_eq!(notices.sift(PEER, vec![notice(5)]), []);
+        assert_eq!(notices.delay_notices(PEER, vec![notice(4)]), []);
+        assert_eq!(notices.delay_notices(PEER, vec![notice(5)]), []);
         let earlier = append(4);
-        assert_eq!(notices.sift(PEER, vec![earlier.clone()]), [earlier]);
+        assert_eq!(
+            notices.delay_notices(PEER, vec![earlier.clone()]),
+            [earlier]
+        );
         assert!(!notices.is_empty(), "that append did not cover it");
         let later = append(5);
-        assert_eq!(notices.sift(PEER, vec![later.clone()]), [later]);
+        assert_eq!(notices.delay_notices(PEER, vec![later.clone()]), [later]);
         assert!(notices.is_empty());
     }
 
@@ -108,7 +115,7 @@ mod tests {
     fn a_notice_that_came_with_an_earlier_append_still_waits() {
         let mut notices = Notices::default();
         let together = vec![append(4), notice(5)];
-        assert_eq!(notices.sift(PEER, together), [append(4)]);
+        assert_eq!(notices.delay_notices(PEER, together), [append(4)]);
         assert_eq!(notices.take(), BTreeMap::from([(PEER, notice(5))]));
         assert!(notices.is_empty());
     }
@@ -116,12 +123,12 @@ mod tests {
     #[test]
     fn other_messages_and_peers_do_not_cover_it() {
         let mut notices = Notices::default();
-        notices.sift(PEER, vec![notice(4)]);
-        notices.sift(PeerId(3), vec![append(4)]);
+        notices.delay_notices(PEER, vec![notice(4)]);
+        notices.delay_notices(PeerId(3), vec![append(4)]);
         let other = envelope(9, Message::TimeoutNow);
-        assert_eq!(notices.sift(PEER, vec![other.clone()]), [other]);
+        assert_eq!(notices.delay_notices(PEER, vec![other.clone()]), [other]);
         let before = envelope(2, append(9).message);
-        notices.sift(PEER, vec![before]);
+        notices.delay_notices(PEER, vec![before]);
         assert_eq!(notices.take(), BTreeMap::from([(PEER, notice(4))]));
     }
 }

@@ -1,5 +1,5 @@
-//! Asks the leader for the certificates of this node's pods (`podCertificate`), and gives them to the agent with the pods'
-//! tokens. Members ask too, so there is one way for all nodes. `worker/renewal.rs` says when.
+//! Requests the certificates of this node's pods (`podCertificate`) from the leader, and passes them to the agent with
+//! the pods' tokens. Members do the same, so all nodes use one code path. `worker/renewal.rs` decides when.
 
 use actix::prelude::*;
 
@@ -11,10 +11,10 @@ use crate::actors::protocol::workers::{PodCertificateWish, PodName};
 use crate::agent::{Desired, Input, Uid};
 use crate::resource::pod_certificate::Verdict;
 
-/// Most questions at one look. Each may need a new key, which takes a millisecond of the thread that Raft uses.
-const QUESTIONS_MAX: usize = 16;
+/// The maximum number of requests per check. Each may need a new key, which takes a millisecond on Raft's thread.
+const REQUESTS_MAX: usize = 16;
 
-/// The leader has said what became of a request, or has not.
+/// A certificate request to the leader has returned a result, or has failed.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(super) struct CertificateAnswered {
@@ -38,7 +38,7 @@ impl NodeAgent {
             due.extend(renewals.map(|renewal| (uid, key, renewal)));
         }
         due.sort_by_key(|(.., renewal)| renewal.due());
-        for (uid, key, renewal) in due.into_iter().take(QUESTIONS_MAX) {
+        for (uid, key, renewal) in due.into_iter().take(REQUESTS_MAX) {
             let Some(stub) = renewal.ask(now, &maker.entropy) else {
                 continue;
             };
@@ -91,8 +91,8 @@ impl Handler<CertificateAnswered> for NodeAgent {
                 message: format!("the certificate of signer {signer:?} is not renewed: {why}"),
             }]));
         }
-        // A pod that still waits for its first tokens gets all at once, or it would start without them.
-        if pod.made.is_some() && pod.put_together() {
+        // If the pod still waits for its first tokens, wait for them too. Otherwise it would start without tokens.
+        if pod.made.is_some() && pod.merge_data() {
             let desired = Desired {
                 leader_term: self.tokens.leader_term,
                 maps: vec![(pod.read.clone(), pod.made.clone())],

@@ -21,7 +21,7 @@ pub(super) struct Decoded {
 }
 
 impl Decoded {
-    /// An assignment of which nothing can be decoded.
+    /// Creates the result for an assignment that cannot be decoded at all.
     pub(super) fn unreadable(uids: Vec<Uid>) -> Self {
         Self {
             unreadable: uids,

@@ -1,8 +1,8 @@
 //! The agent's leases for unique pods. The session with the leader provides them, and the agent checks them more often
 //! than anything else. They are saved for the next process, so that a restart in place stops no pod.
 //!
-//! Saved leases are worth nothing after a reboot of the machine: its containers do not run any more, and its clock has
-//! started again. If leases cannot be saved, the next process stops the unique pods that it finds.
+//! Saved leases are invalid after a reboot, because the containers no longer run and the clock has restarted. If leases
+//! cannot be saved, the next process stops the unique pods that it finds.
 
 use std::rc::Rc;
 
@@ -15,7 +15,7 @@ use crate::actors::protocol::node_messages::LeasePods;
 use crate::agent::{Input, LeaderTerm, Leased, Leases};
 use crate::env::checkpoint::{Checkpoint, NoCheckpoint};
 
-/// Where leases are saved, and which were saved last.
+/// Saves the leases to a checkpoint, and remembers the last saved value.
 pub struct LeaseBook {
     checkpoint: Rc<dyn Checkpoint>,
     boot: String,
@@ -23,15 +23,15 @@ pub struct LeaseBook {
     failed: bool,
 }
 
-/// What is saved in the checkpoint.
+/// The content of the checkpoint.
 #[derive(Serialize, Deserialize)]
-struct Page {
+struct SavedLeases {
     boot: String,
     leases: Leases,
 }
 
 impl LeaseBook {
-    /// The book for this boot of the machine.
+    /// Creates the lease store for this boot of the machine.
     pub fn new(checkpoint: Rc<dyn Checkpoint>, boot: String) -> Self {
         Self {
             checkpoint,
@@ -41,7 +41,7 @@ impl LeaseBook {
         }
     }
 
-    /// A book that saves nothing.
+    /// Creates a lease store that saves nothing.
     pub(super) fn unread() -> Self {
         Self::new(Rc::new(NoCheckpoint), String::new())
     }
@@ -49,7 +49,7 @@ impl LeaseBook {
     /// The leases that an earlier process saved during this boot.
     pub(super) fn read(&self) -> Leases {
         let page = self.checkpoint.get();
-        let page = page.and_then(|bytes| serde_json::from_slice::<Page>(&bytes).ok());
+        let page = page.and_then(|bytes| serde_json::from_slice::<SavedLeases>(&bytes).ok());
         let page = page.filter(|page| page.boot == self.boot);
         page.map(|page| page.leases).unwrap_or_default()
     }
@@ -60,7 +60,7 @@ impl LeaseBook {
             return;
         }
         let boot = self.boot.clone();
-        let page = Page { boot, leases };
+        let page = SavedLeases { boot, leases };
         let bytes = serde_json::to_vec(&page).expect("text and times serialise into memory");
         let put = self.checkpoint.put(&bytes);
         if let (Err(error), false) = (&put, self.failed) {

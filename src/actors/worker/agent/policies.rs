@@ -1,7 +1,7 @@
 //! Holds back the start of pods' networks until the NetworkPolicies are in force on this machine.
 //!
-//! A machine that has just started may get its pods from the leader before it has a copy of the state. They wait outside of the
-//! queue, so that no other operation waits behind them.
+//! A machine that has just started may get its pods from the leader before it has a copy of the state. These pods wait
+//! outside of the operation queue, so that they do not block other operations.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -31,7 +31,7 @@ struct PoliciesLoaded;
 struct HeldTooLong;
 
 impl NodeAgent {
-    /// Starts no pod with an address of its own before this data plane has its policies.
+    /// Delays the start of pods that have their own address until this data plane has loaded its policies.
     #[must_use]
     pub fn after_policies(self, data_plane: Rc<dyn DataPlane>) -> Self {
         let starts = Vec::new();

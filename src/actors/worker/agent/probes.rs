@@ -1,4 +1,4 @@
-//! Performs the probes that the agent plans, and passes on what people should know about pods.
+//! Runs the probes that the agent plans, and forwards the agent's Events about pods.
 
 use std::rc::Rc;
 
@@ -9,8 +9,8 @@ use crate::actors::protocol::node_messages::PodNote;
 use crate::actors::worker::checks::check;
 use crate::agent::{Check, Input, Note, Probing, Verdict};
 
-/// Commands that probes run at the same time. Each takes some milliseconds of CPU; were those of a hundred containers
-/// started together, they would all be late, and healthy containers would be restarted.
+/// The maximum number of concurrent probe commands. Each takes a few milliseconds of CPU. If a hundred started
+/// together, they would all time out, and healthy containers would be restarted.
 pub(super) const COMMANDS_MAX: usize = 8;
 
 #[derive(Message)]
@@ -21,14 +21,14 @@ pub(super) struct Probed {
 }
 
 impl NodeAgent {
-    /// Begins a probe at its time. There is at most one of each kind for a container.
+    /// Starts a probe when it is due. A container has at most one probe of each kind.
     pub(super) fn probe(&self, probing: Box<Probing>, ctx: &Context<Self>) {
         let wait = probing.at.saturating_sub(self.clock.since_boot());
         let (runtime, prober) = (Rc::clone(&self.runtime), Rc::clone(&self.prober));
         let (commands, me) = (Rc::clone(&self.commands), ctx.address());
         tokio::task::spawn_local(async move {
             tokio::time::sleep(wait).await;
-            // The time limit begins when the command can: a busy node is not the container's fault.
+            // The timeout starts only when the command may run, because a busy node is not the container's fault.
             let turn = match probing.check {
                 Check::Exec(_) => commands.acquire().await.ok(),
                 _ => None,

@@ -1,4 +1,4 @@
-//! Tells the agent of Services, which containers find in their environment.
+//! Passes the list of Services to the agent, which puts them into the containers' environment variables.
 
 use actix::prelude::*;
 

@@ -116,7 +116,7 @@ impl Handler<ConnectStream> for NodeAgent {
 fn refused(error: ExecError) -> Status {
     match error {
         ExecError::NotRunning(_) | ExecError::Unsupported(_) => bad_request(error.to_string()),
-        // In the kubelet's words.
+        // The same wording as in the kubelet.
         ExecError::Command(_) => {
             Status::internal(format!("error executing command in container: {error}"))
         }
@@ -133,7 +133,7 @@ fn forward_log(mut pieces: LogPieces, options: &LogOptions) -> LogStream {
     let (sender, receiver) = tokio::sync::mpsc::channel(LOG_PIECES_MAX);
     let mut left = options.limit_bytes.unwrap_or(u64::MAX);
     actix_rt::spawn(async move {
-        // A client that has left ends the stream, even while nothing is logged.
+        // End the stream when the client disconnects, even while nothing is logged.
         while left > 0 {
             let piece = tokio::select! {
                 biased;

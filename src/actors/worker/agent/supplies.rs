@@ -1,4 +1,4 @@
-//! Measures what the machine has left, for the agent to act on.
+//! Measures the machine's free resources, so that the agent can evict pods when they run low.
 
 use std::rc::Rc;
 
@@ -27,7 +27,7 @@ impl NodeAgent {
             let memory = supplies.left.get(&Resource::Memory);
             let is_short = memory.is_some_and(|memory| Resource::Memory.is_short(*memory));
             let usage = async {
-                // The usage of each container is needed only then, and a node may have hundreds of containers.
+                // Per-container usage is only needed during a shortage, and a node may have hundreds of containers.
                 if !is_short {
                     return Vec::new();
                 }

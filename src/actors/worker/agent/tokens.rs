@@ -1,8 +1,8 @@
-//! [`Tokens`]: makes the tokens of this node's pods, finds the cluster-scoped objects that they read, and gives both to
-//! the agent as if the leader had sent them.
+//! [`Tokens`] creates the service account tokens of this node's pods, and looks up the cluster-scoped objects that the
+//! pods read. It passes both to the agent as if the leader had sent them.
 //!
-//! Each member holds the cluster's secret, so it can sign for itself: no leader has to make thousands at once after an
-//! election. A node without a replica asks its leader for them. They are kept until new ones are due.
+//! Each member has the cluster's secret and signs its own tokens, so a new leader does not have to sign thousands at
+//! once. A node without a replica requests them from its leader. Tokens are cached until they must be renewed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -37,7 +37,7 @@ use crate::store::View;
 /// account yet.
 pub(super) const LOOK: Duration = Duration::from_millis(500);
 
-/// When the leader is asked again that signs with an older secret than this node knows.
+/// The delay before requesting tokens again, if the leader signed with an older secret than this node knows.
 const AGAIN_SECONDS: i64 = 60;
 
 /// How long the leader may take to answer.
@@ -45,21 +45,21 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What is needed to make tokens.
 pub struct TokenMaker {
-    /// Signs them.
+    /// Signs the tokens.
     pub signer: Signer,
     /// The state, with the accounts.
     pub known: watch::Receiver<Option<ClusterView>>,
-    /// What this node knows of the cluster if it has no replica.
+    /// The partial state that this node has if it has no replica.
     pub followed: watch::Receiver<Option<View>>,
-    /// Gives each its id.
+    /// Generates token ids.
     pub entropy: Entropy,
     /// Asks the leader, if this node has no replica.
     pub rpc_client: Addr<RpcClient>,
-    /// Knows it.
+    /// Provides the leader's address.
     pub leader: Recipient<GetCurrentLeader>,
 }
 
-/// The leader has made a pod's tokens, or has not.
+/// A request to the leader for a pod's tokens has succeeded or failed.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(super) struct TokensMade {
@@ -67,31 +67,31 @@ pub(super) struct TokensMade {
     tokens: Option<BTreeMap<String, String>>,
 }
 
-/// What this node makes and finds for one pod.
-pub(super) struct OfPod {
+/// The tokens, certificates and cluster-scoped objects of one pod.
+pub(super) struct PodData {
     pub(super) read: Read,
     tokens: Option<PodTokens>,
     signed: BTreeMap<String, ByteString>,
     /// When new tokens must be made, in seconds since 1970.
     due: i64,
-    /// The cluster's secret when they were made. With another one they are due at once, because they end with the old one.
+    /// The cluster secret that signed the tokens. If it changes, they are renewed at once, as they expire with it.
     secret: Option<String>,
-    /// The leader is making them.
+    /// A request for the tokens is in flight to the leader.
     asked: bool,
     reads: Option<NodeReads>,
     found: Option<BTreeMap<String, ByteString>>,
-    /// By the ids of their sources. `certificates.rs` asks for them.
+    /// The pod's certificates, by the ids of their sources. `certificates.rs` requests them.
     pub(super) certificates: BTreeMap<u64, Renewal>,
     pub(super) made: Option<Arc<Data>>,
 }
 
-/// What this node makes and finds for all of its pods: tokens, and the cluster-scoped objects that they read.
+/// The tokens and cluster-scoped objects of all pods on this node.
 #[derive(Default)]
 pub(super) struct Tokens {
     pub(super) maker: Option<TokenMaker>,
-    pub(super) pods: BTreeMap<Uid, OfPod>,
+    pub(super) pods: BTreeMap<Uid, PodData>,
     objects: NodeObjects,
-    /// The leader whose pods these are.
+    /// The term of the leader that assigned these pods.
     pub(super) leader_term: LeaderTerm,
 }
 
@@ -103,7 +103,7 @@ impl Tokens {
         }
     }
 
-    /// Adds what the wanted pods get.
+    /// Adds the tokens and objects of the wanted pods to `desired`.
     pub(super) fn add_to(&mut self, desired: &mut Desired, now: Timestamp) {
         self.leader_term = desired.leader_term;
         self.look();
@@ -131,7 +131,7 @@ impl Tokens {
             let known = known.filter(|known| known.tokens == tokens && known.reads == reads);
             let name = |name: &Option<String>| name.clone().unwrap_or_default();
             let has_ended = is_terminated(pod);
-            let mut pod = known.unwrap_or_else(|| OfPod {
+            let mut pod = known.unwrap_or_else(|| PodData {
                 read: Read::Tokens(ObjectKey::new(name(&meta.namespace), name(&meta.name))),
                 tokens,
                 signed: BTreeMap::new(),
@@ -146,7 +146,7 @@ impl Tokens {
                 made: None,
             });
             if has_ended {
-                // The leader would refuse them.
+                // The leader would reject these certificate requests.
                 pod.certificates.clear();
             }
             pod.make(self.maker.as_mut(), &self.objects, now);
@@ -155,7 +155,7 @@ impl Tokens {
         }
     }
 
-    /// Reads what has changed in this node's copy of the state. All pods that read it are looked at again then.
+    /// Reads the changes in this node's copy of the state. After a change, all pods that read it are checked again.
     fn look(&mut self) {
         let Some(maker) = &self.maker else {
             return;
@@ -169,7 +169,7 @@ impl Tokens {
         }
     }
 
-    /// Makes what is due. `None` if nothing is.
+    /// Renews everything that is due. Returns `None` if nothing has changed.
     fn renew(&mut self, now: Timestamp) -> Option<Desired> {
         if self.pods.values().any(|pod| pod.reads.is_some()) {
             self.look();
@@ -188,8 +188,8 @@ impl Tokens {
     }
 }
 
-impl OfPod {
-    /// Makes what is due for the pod; false if nothing has changed.
+impl PodData {
+    /// Renews the pod's data if it is due. Returns false if nothing has changed.
     fn make(
         &mut self,
         maker: Option<&mut TokenMaker>,
@@ -203,22 +203,22 @@ impl OfPod {
         }
         let secret = maker.as_ref().and_then(|maker| maker.signer.fingerprint());
         if self.is_due(now, secret.as_ref()) {
-            // This node's copy of the state may not have the account yet. The next look is soon.
+            // This node's copy of the state may not have the account yet. The next check retries.
             let Some((signed, due)) = self.sign(maker, now) else {
                 return false;
             };
             (self.signed, self.due, self.secret) = (signed, due, secret);
             is_new = true;
         }
-        is_new && self.put_together()
+        is_new && self.merge_data()
     }
 
     fn is_due(&self, now: Timestamp, secret: Option<&String>) -> bool {
         now.as_second() >= self.due || self.secret.as_ref() != secret
     }
 
-    /// Makes one map of all; false if it is the same as before.
-    pub(super) fn put_together(&mut self) -> bool {
+    /// Merges all of the pod's data into one map. Returns false if the map has not changed.
+    pub(super) fn merge_data(&mut self) -> bool {
         let found = self.found.iter().flatten();
         let found = found.map(|(key, value)| (key.clone(), value.clone()));
         let found = found.chain(self.certificates.values().flat_map(Renewal::data));
@@ -243,11 +243,11 @@ impl OfPod {
             return nothing();
         };
         if maker.signer.is_worker() {
-            // The leader makes them.
+            // Without a replica, this node requests the tokens from the leader.
             return None;
         }
         if maker.signer.keys().is_none() {
-            // The cluster has no secret, so there are none, and nothing to wait for.
+            // The cluster has no secret, so there are no tokens to wait for.
             return nothing();
         }
         let claims = {
@@ -260,7 +260,7 @@ impl OfPod {
     }
 }
 
-/// Tokens in the form that files have.
+/// Converts tokens into file contents.
 fn data(tokens: BTreeMap<String, String>) -> BTreeMap<String, ByteString> {
     let tokens = tokens.into_iter();
     tokens
@@ -291,7 +291,7 @@ pub(super) async fn ask_leader(
 }
 
 impl NodeAgent {
-    /// Gives pods new tokens and certificates before theirs end.
+    /// Renews the pods' tokens and certificates before they expire.
     pub(super) fn renew_tokens(&mut self, ctx: &mut Context<Self>) {
         if let Some(desired) = self.tokens.renew(self.clock.wall()) {
             self.step(Input::Desired(desired), ctx);
@@ -367,7 +367,7 @@ impl Handler<TokensMade> for NodeAgent {
             pod.due = now.as_second() + seconds;
             pod.secret = secret;
             pod.signed = data(signed);
-            pod.put_together();
+            pod.merge_data();
             let desired = Desired {
                 leader_term: self.tokens.leader_term,
                 maps: vec![(pod.read.clone(), pod.made.clone())],
@@ -382,10 +382,10 @@ impl Handler<TokensMade> for NodeAgent {
 mod tests {
     use super::*;
 
-    /// Those of the old secret end with it, and a pod's own may be valid for a year.
+    /// Tokens of the old secret become invalid with it, although a pod's token may have a lifetime of a year.
     #[test]
     fn tokens_are_due_when_the_secret_is_replaced() {
-        let pod = OfPod {
+        let pod = PodData {
             read: Read::Tokens(ObjectKey::new("a".to_owned(), "b".to_owned())),
             tokens: None,
             signed: BTreeMap::new(),

@@ -1,5 +1,5 @@
-//! [`Turns`], the operations that wait for the container engine. Pods take turns, so a pod that makes the engine wait
-//! costs the others one turn at most, however many containers it has.
+//! [`Turns`] queues the operations that wait for the container engine. Pods are served round-robin, so a pod that blocks
+//! the engine delays the others by at most one operation, however many containers it has.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -25,7 +25,7 @@ impl Turns {
         of_pod.push_back((ticket, operation));
     }
 
-    /// The next operation. A pod with an overdue operation has no turn until that has ended.
+    /// Returns the next operation. A pod with an overdue operation is skipped until that operation has ended.
     pub(super) fn pop(&mut self) -> Option<Queued> {
         let mut pods = self.order.iter();
         let next = pods.position(|uid| !self.overdue.contains_key(uid))?;
@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pods_take_turns_and_one_that_hangs_has_none() {
+    fn pods_take_turns_and_a_hanging_pod_is_skipped() {
         let mut turns = Turns::default();
         for (ticket, uid) in ["a", "a", "a", "b", "b", "c"].into_iter().enumerate() {
             let uid = uid.to_owned();

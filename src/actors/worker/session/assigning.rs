@@ -1,5 +1,5 @@
-//! Passes an assignment to the agent. To read a large one takes many seconds. Meanwhile polls are answered, and what
-//! must not overtake the assignment waits.
+//! Passes an assignment to the agent. Reading a large one takes many seconds. Meanwhile polls are answered, and all
+//! messages that must not overtake the assignment are queued.
 
 use actix::prelude::*;
 
@@ -9,20 +9,20 @@ use crate::actors::protocol::node_messages::{
 };
 use crate::actors::protocol::wire::ToLeader;
 
-/// Notes in one message. More come only from many pods that fail at the same moment.
+/// The maximum number of notes in one message. It is only reached if many pods fail at the same moment.
 const NOTES_MAX: usize = 256;
-/// Messages of a leader that may wait until the agent has taken an assignment: twice as many as the largest one has
-/// frames.
+/// The maximum number of leader messages queued while the agent reads an assignment. It is twice the number of frames
+/// of the largest assignment.
 const WAITING_MAX: usize = 4_096;
 
-/// Whether nothing is left here of the pods that the leader assigned; not before a leader has said which those are.
+/// Asks whether none of the pods that the leader assigned is left on this node. False before the first assignment.
 #[derive(Message)]
 #[rtype(result = "bool")]
 pub struct IsDrained;
 
 impl LeaderSession {
-    /// Passes an assignment to the agent. Until the agent has it, nothing else is handled: neither the next assignment,
-    /// nor what the agent reports about this one.
+    /// Passes an assignment to the agent. Until the agent has accepted it, the next assignment and the agent's reports
+    /// are queued.
     pub(super) fn assign(
         &mut self,
         session_id: SessionId,
@@ -62,11 +62,11 @@ impl LeaderSession {
         while !self.assigning
             && let Some(ReceivedFromLeader { session_id, down }) = self.waiting.pop_front()
         {
-            self.obey(session_id, down, ctx);
+            self.handle_message(session_id, down, ctx);
         }
     }
 
-    /// Sends what people should know about pods; without a leader it is lost.
+    /// Sends Events about pods to the leader. Without a leader they are dropped.
     fn on_notes(&mut self, mut notes: Vec<PodNote>) {
         let current = self.current.as_ref();
         if current.is_some_and(|current| current.assigned) {
