@@ -1,6 +1,6 @@
 //! [`TestLeader`] commits submitted requests to a real store through the real write path, and notifies its followers.
 //!
-//! It has no consensus. Tests order the faults: requests are refused or held, replies held, changes withheld.
+//! It has no consensus. Tests can inject faults: reject or delay requests, delay replies, or withhold changes.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -27,7 +27,7 @@ use crate::resource::{
 use crate::store::{Command, Event, Outcome, ProposalId, Store};
 
 /// How long a test waits for an expected result.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 /// Pause between two checks.
 const PAUSE: Duration = Duration::from_millis(5);
 
@@ -228,7 +228,7 @@ impl Handle {
             subresource: None,
             verb: Verb::Create(object),
             options: Options::default(),
-            // This user may also write which process a Node belongs to.
+            // Only this user may write a Node's registration.
             user: REGISTRAR.into(),
             groups: Vec::new(),
         };
@@ -296,7 +296,7 @@ impl Handle {
             subresource: Some("status".into()),
             verb: Verb::Patch(PatchType::Merge, status),
             options: Options::default(),
-            // This user may also write which process a Node belongs to.
+            // Only this user may write a Node's registration.
             user: REGISTRAR.into(),
             groups: Vec::new(),
         };
@@ -397,7 +397,7 @@ impl Handle {
             .await
     }
 
-    /// Waits until so many objects under a prefix pass the test.
+    /// Waits until the number of objects under a prefix that pass the test satisfies a condition.
     pub(crate) async fn wait_until(
         &self,
         prefix: &'static str,
@@ -410,7 +410,7 @@ impl Handle {
             if enough(objects.iter().filter(|o| test(o)).count()) {
                 return objects;
             }
-            assert!(waited < PATIENCE, "never so many of {prefix}: {objects:#?}");
+            assert!(waited < TIMEOUT, "never so many of {prefix}: {objects:#?}");
             tokio::time::sleep(PAUSE).await;
             waited += PAUSE;
         }

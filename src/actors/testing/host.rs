@@ -26,7 +26,7 @@ use crate::env::workers::Workers;
 use crate::node::{self, Node, Options};
 
 /// How long a test waits for an expected result, in simulated time.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// Pause between two checks.
 const PAUSE: Duration = Duration::from_millis(50);
 
@@ -100,7 +100,7 @@ pub(crate) fn options(number: u16) -> Options {
     }
 }
 
-/// A machine's edges.
+/// The environment of a test machine.
 pub(crate) fn env(wires: &Wires, seed: u64) -> Env {
     Env {
         network: wires.network(),
@@ -123,7 +123,7 @@ impl Host {
         Self::start_in(env(wires, seed), options).await
     }
 
-    /// The same, with these edges.
+    /// Like [`Self::start`], with this environment.
     pub(crate) async fn start_in(env: Env, options: Options) -> Self {
         let api = options.api.clone();
         let (started, starting) = oneshot::channel();
@@ -161,7 +161,7 @@ impl Drop for Host {
 pub(crate) async fn eventually(what: &str, condition: impl Fn() -> bool) {
     let mut waited = Duration::ZERO;
     while !condition() {
-        assert!(waited < PATIENCE, "never: {what}");
+        assert!(waited < TIMEOUT, "never: {what}");
         sleep(PAUSE).await;
         waited += PAUSE;
     }
@@ -176,7 +176,7 @@ pub(crate) async fn obtain<T, E: std::fmt::Debug>(
     loop {
         match attempt().await {
             Ok(value) => return value,
-            Err(error) => assert!(waited < PATIENCE, "never: {what}: {error:?}"),
+            Err(error) => assert!(waited < TIMEOUT, "never: {what}: {error:?}"),
         }
         sleep(PAUSE).await;
         waited += PAUSE;

@@ -1,6 +1,6 @@
-//! What actor tests run on: networks in memory, hosts that can be stopped, and a runtime that runs nothing.
+//! Test doubles for actor tests: in-memory networks, hosts that can be stopped, and a runtime that runs nothing.
 //!
-//! Faults inside a stream are left to the simulation. Here a host answers, is silent or is gone.
+//! Faults inside a stream are left to the simulation. Here a host either responds, is silent or is gone.
 
 pub(crate) mod host;
 pub(crate) mod network;

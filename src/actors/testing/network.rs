@@ -1,7 +1,7 @@
-//! Streams between addresses in one process.
+//! An in-memory network: streams between addresses in one process.
 //!
-//! A connection is refused if nobody listens at its address, or if one of its ends is cut off. Data is never lost; the
-//! simulation tests that. Nodes may have a secret or a token ([`Wires::network_as`]): then other nodes trust their
+//! A connection is refused if nothing listens at its address, or if one of its ends is cut off. Data is never lost; the
+//! simulation tests that case. Nodes may have a secret or a token ([`Wires::network_as`]). Other nodes then trust their
 //! role, without TLS.
 
 use std::cell::RefCell;
@@ -32,7 +32,7 @@ pub(crate) struct Wires {
 type Listeners = BTreeMap<String, (mpsc::UnboundedSender<(DuplexStream, Speaker)>, Speaker)>;
 
 impl Wires {
-    /// This network, as an edge of a node.
+    /// This network, for a node's environment.
     pub(crate) fn network(&self) -> Rc<dyn Network> {
         Rc::new(self.clone())
     }
@@ -45,14 +45,14 @@ impl Wires {
 
     /// The same network, as seen by a node of a cluster with this secret, which a worker does not have.
     pub(crate) fn network_as(&self, speaker: Speaker, secret: &ClusterSecret) -> Rc<dyn Network> {
-        Rc::new(Known {
+        Rc::new(Authenticated {
             wires: self.clone(),
             secret: (speaker == Speaker::Member).then(|| secret.clone()),
             speaker,
         })
     }
 
-    fn reach(&self, address: &str, speaker: Speaker) -> io::Result<(BoxStream, Speaker)> {
+    fn open_stream(&self, address: &str, speaker: Speaker) -> io::Result<(BoxStream, Speaker)> {
         let refused = || io::Error::from(io::ErrorKind::ConnectionRefused);
         let listener = self.listeners.borrow().get(address).cloned();
         let (near, far) = duplex(STREAM_BYTES);
@@ -62,7 +62,7 @@ impl Wires {
         Ok((Box::new(near), who))
     }
 
-    fn hear(&self, address: &str, speaker: Speaker) -> io::Result<Box<dyn Listener>> {
+    fn bind(&self, address: &str, speaker: Speaker) -> io::Result<Box<dyn Listener>> {
         let (arrive, arriving) = mpsc::unbounded_channel();
         let local = address.parse().map_err(io::Error::other)?;
         let taken = self
@@ -72,21 +72,21 @@ impl Wires {
         if taken.is_some_and(|(earlier, _)| !earlier.is_closed()) {
             return Err(io::ErrorKind::AddrInUse.into());
         }
-        Ok(Box::new(Plug { local, arriving }))
+        Ok(Box::new(MemoryListener { local, arriving }))
     }
 }
 
-/// The network of a node that is known.
-struct Known {
+/// The network of an authenticated node.
+struct Authenticated {
     wires: Wires,
     speaker: Speaker,
     secret: Option<ClusterSecret>,
 }
 
 #[async_trait(?Send)]
-impl Network for Known {
+impl Network for Authenticated {
     async fn listen(&self, address: &str) -> io::Result<Box<dyn Listener>> {
-        self.wires.hear(address, self.speaker.clone())
+        self.wires.bind(address, self.speaker.clone())
     }
 
     async fn connect(&self, address: &str) -> io::Result<BoxStream> {
@@ -97,7 +97,7 @@ impl Network for Known {
     }
 
     async fn connect_to_any(&self, address: &str) -> io::Result<(BoxStream, Speaker)> {
-        self.wires.reach(address, self.speaker.clone())
+        self.wires.open_stream(address, self.speaker.clone())
     }
 
     fn secret(&self) -> Option<ClusterSecret> {
@@ -153,7 +153,7 @@ impl Network for OneEnd {
 
     async fn connect(&self, address: &str) -> io::Result<BoxStream> {
         if self.own == address {
-            return Ok(self.wires.reach(address, Speaker::Member)?.0);
+            return Ok(self.wires.open_stream(address, Speaker::Member)?.0);
         }
         if self.wires.cut_off.borrow().contains(&self.own) {
             return Err(io::ErrorKind::ConnectionRefused.into());
@@ -165,24 +165,24 @@ impl Network for OneEnd {
 #[async_trait(?Send)]
 impl Network for Wires {
     async fn listen(&self, address: &str) -> io::Result<Box<dyn Listener>> {
-        self.hear(address, Speaker::Member)
+        self.bind(address, Speaker::Member)
     }
 
     async fn connect(&self, address: &str) -> io::Result<BoxStream> {
         if self.cut_off.borrow().contains(address) {
             return Err(io::ErrorKind::ConnectionRefused.into());
         }
-        Ok(self.reach(address, Speaker::Member)?.0)
+        Ok(self.open_stream(address, Speaker::Member)?.0)
     }
 }
 
-struct Plug {
+struct MemoryListener {
     local: SocketAddr,
     arriving: mpsc::UnboundedReceiver<(DuplexStream, Speaker)>,
 }
 
 #[async_trait(?Send)]
-impl Listener for Plug {
+impl Listener for MemoryListener {
     fn local_addr(&self) -> io::Result<SocketAddr> {
         Ok(self.local)
     }

@@ -30,7 +30,7 @@ pub(crate) struct MemoryObjectStore {
 }
 
 impl MemoryObjectStore {
-    /// As an edge of a node.
+    /// This store, for a node's environment.
     pub(crate) fn edge(&self) -> Rc<dyn Objects> {
         Rc::new(self.clone())
     }

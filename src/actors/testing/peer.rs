@@ -14,7 +14,7 @@ use crate::raft::{ClusterId, Config, PeerId};
 
 /// What a peer has sent.
 #[derive(Debug, Default)]
-pub(crate) struct Said {
+pub(crate) struct Sent {
     /// Number of envelopes sent.
     pub(crate) envelopes: Cell<usize>,
     /// The peers that it could reach when it sent the last envelopes.
@@ -24,7 +24,7 @@ pub(crate) struct Said {
 }
 
 /// Receives what a peer sends, and counts it.
-struct Sink(Rc<Said>);
+struct Sink(Rc<Sent>);
 
 impl Actor for Sink {
     type Context = Context<Self>;
@@ -34,7 +34,7 @@ impl Handler<SendEnvelopes> for Sink {
     type Result = ();
 
     fn handle(&mut self, sent: SendEnvelopes, _: &mut Self::Context) {
-        let Said {
+        let Sent {
             envelopes,
             reachable,
             ..
@@ -47,8 +47,8 @@ impl Handler<SendEnvelopes> for Sink {
 impl Handler<Published> for Sink {
     type Result = ();
 
-    fn handle(&mut self, told: Published, _: &mut Self::Context) {
-        self.0.published.replace(Some(told.soft_state.cluster));
+    fn handle(&mut self, published: Published, _: &mut Self::Context) {
+        self.0.published.replace(Some(published.soft_state.cluster));
     }
 }
 
@@ -57,8 +57,8 @@ pub(crate) fn silent_peer() -> Addr<RaftPeer> {
     counted_peer().0
 }
 
-/// The same; also returns what the peer sends.
-pub(crate) fn counted_peer() -> (Addr<RaftPeer>, Rc<Said>) {
+/// Like [`silent_peer`], and also returns a record of what the peer sends.
+pub(crate) fn counted_peer() -> (Addr<RaftPeer>, Rc<Sent>) {
     let said = Rc::default();
     let sink = Sink(Rc::clone(&said)).start();
     let neighbours = ProgressListeners {

@@ -1,4 +1,4 @@
-//! What tests of tasks that sign something need: a network with a secret, and who takes the writes.
+//! Test doubles for tasks that sign something: a network with a secret, and an actor that receives the writes.
 
 use std::io;
 
@@ -29,7 +29,7 @@ impl Network for Secured {
     }
 }
 
-/// Tells a test what is written.
+/// Forwards the submitted writes to a test.
 pub(crate) struct Writes(pub(crate) mpsc::UnboundedSender<Request>);
 
 impl Actor for Writes {

@@ -1,4 +1,4 @@
-//! A node that tells its identity, and does nothing else.
+//! A fake node that only responds with its identity.
 
 use crate::actors::protocol::dial::greet;
 use crate::actors::protocol::wire::{Answer, Call, FromDialler, FromListener, Identity};

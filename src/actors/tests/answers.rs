@@ -1,4 +1,5 @@
-//! Writes whose leader fails between commit and answer, or before the commit: the client must receive the true outcome.
+//! Tests of writes whose leader fails before the commit, or between commit and response. The client must receive the
+//! true outcome.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -20,65 +21,65 @@ use crate::env::network::{BoxStream, Listener, Network};
 
 const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
 
-/// Longer than a node tries.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// Longer than a node retries a write.
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Faults of the connections that a machine opened. The connections never break.
 #[derive(Default)]
-struct Ailments {
+struct Faults {
     /// It receives nothing from these addresses.
     deaf_to: RefCell<BTreeSet<String>>,
-    /// Nobody receives anything from it.
+    /// Nothing that it sends arrives.
     mute: Cell<bool>,
 }
 
 /// The network of a machine with faults.
-struct Ailing {
+struct FaultyNetwork {
     wires: Wires,
-    ailments: Rc<Ailments>,
+    faults: Rc<Faults>,
 }
 
-struct AilingStream {
+struct FaultyStream {
     inner: BoxStream,
     address: String,
-    ailments: Rc<Ailments>,
+    faults: Rc<Faults>,
 }
 
 #[async_trait(?Send)]
-impl Network for Ailing {
+impl Network for FaultyNetwork {
     async fn listen(&self, address: &str) -> io::Result<Box<dyn Listener>> {
         self.wires.listen(address).await
     }
 
     async fn connect(&self, address: &str) -> io::Result<BoxStream> {
-        Ok(Box::new(AilingStream {
+        Ok(Box::new(FaultyStream {
             inner: self.wires.connect(address).await?,
             address: address.to_owned(),
-            ailments: self.ailments.clone(),
+            faults: self.faults.clone(),
         }))
     }
 }
 
-impl AsyncRead for AilingStream {
+impl AsyncRead for FaultyStream {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if self.ailments.deaf_to.borrow().contains(&self.address) {
+        if self.faults.deaf_to.borrow().contains(&self.address) {
             return Poll::Pending;
         }
         Pin::new(&mut self.inner).poll_read(cx, buffer)
     }
 }
 
-impl AsyncWrite for AilingStream {
+impl AsyncWrite for FaultyStream {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        if self.ailments.mute.get() {
+        if self.faults.mute.get() {
             return Poll::Pending;
         }
         Pin::new(&mut self.inner).poll_write(cx, bytes)
@@ -94,41 +95,41 @@ impl AsyncWrite for AilingStream {
 }
 
 /// A cluster of three: its leader, the entry node that a client asks, and a witness.
-struct Three {
+struct TestCluster {
     wires: Wires,
     leader: Host,
     /// The leader's faults.
-    ailments: Rc<Ailments>,
+    faults: Rc<Faults>,
     entry: Host,
     /// From now on the entry node receives nothing from the leader.
     deafen: Box<dyn Fn()>,
     witness: Host,
 }
 
-impl Three {
+impl TestCluster {
     async fn start(seed: u64) -> Self {
         let wires = Wires::default();
         let mut hosts = Vec::new();
         for number in 1..=3 {
-            let ailments = Rc::<Ailments>::default();
+            let faults = Rc::<Faults>::default();
             let mut edges = env(&wires, seed + u64::from(number));
-            edges.network = Rc::new(Ailing {
+            edges.network = Rc::new(FaultyNetwork {
                 wires: wires.clone(),
-                ailments: ailments.clone(),
+                faults: faults.clone(),
             });
             let host = Host::start_in(edges, options(number)).await;
-            hosts.push((host, ailments, number));
+            hosts.push((host, faults, number));
         }
         let leads = |(host, ..): &(Host, _, _)| host.leads();
         eventually("a leader", || hosts.iter().any(leads)).await;
         let at = hosts.iter().position(leads).unwrap();
-        let (leader, ailments, number) = hosts.remove(at);
+        let (leader, faults, number) = hosts.remove(at);
         let (entry, ears, _) = hosts.remove(0);
         let (witness, ..) = hosts.remove(0);
         let three = Self {
             wires,
             leader,
-            ailments,
+            faults,
             entry,
             deafen: Box::new(move || {
                 ears.deaf_to.borrow_mut().insert(peer_address(number));
@@ -144,7 +145,7 @@ impl Three {
 
     /// A client of the entry node.
     fn client(&self) -> Client {
-        self.entry.client(&self.wires).with_deadline(PATIENCE)
+        self.entry.client(&self.wires).with_deadline(TIMEOUT)
     }
 
     fn create(&self) -> JoinHandle<Result<Value, ClientError>> {
@@ -177,7 +178,7 @@ impl Three {
     }
 
     /// Checks that exactly one object was created, and that the client received this one.
-    async fn is_told(&self, creating: JoinHandle<Result<Value, ClientError>>) {
+    async fn assert_created_once(&self, creating: JoinHandle<Result<Value, ClientError>>) {
         let told = creating.await.unwrap().unwrap();
         let made = self.created().await;
         assert_eq!(made.len(), 1, "{made:?}");
@@ -195,22 +196,22 @@ impl Three {
 const SEEDS: [u64; 2] = [10, 20];
 
 #[actix::test]
-async fn a_create_is_answered_though_its_leader_dies_before_it_could() {
+async fn a_create_is_answered_if_its_leader_dies_before_responding() {
     tokio::time::pause();
     for seed in SEEDS {
-        let mut three = Three::start(seed).await;
+        let mut three = TestCluster::start(seed).await;
         let creating = three.create_unanswered().await;
         let other = Host::start(&three.wires, options(4), 4).await;
         drop(std::mem::replace(&mut three.leader, other));
-        three.is_told(creating).await;
+        three.assert_created_once(creating).await;
     }
 }
 
 #[actix::test]
-async fn a_create_is_answered_though_its_leader_hands_over_before_it_could() {
+async fn a_create_is_answered_if_leadership_is_transferred_before_the_response() {
     tokio::time::pause();
     for seed in SEEDS {
-        let mut three = Three::start(seed).await;
+        let mut three = TestCluster::start(seed).await;
         let creating = three.create_unanswered().await;
         assert!(
             three
@@ -219,7 +220,7 @@ async fn a_create_is_answered_though_its_leader_hands_over_before_it_could() {
                 .transfer_leadership(Duration::from_secs(1))
                 .await
         );
-        three.is_told(creating).await;
+        three.assert_created_once(creating).await;
     }
 }
 
@@ -227,11 +228,11 @@ async fn a_create_is_answered_though_its_leader_hands_over_before_it_could() {
 async fn a_create_that_its_leader_could_not_commit_is_made_by_the_next() {
     tokio::time::pause();
     for seed in SEEDS {
-        let three = Three::start(seed).await;
+        let three = TestCluster::start(seed).await;
         (three.deafen)();
-        three.ailments.mute.set(true);
+        three.faults.mute.set(true);
         let creating = three.create();
-        three.is_told(creating).await;
+        three.assert_created_once(creating).await;
         assert!(!three.leader.leads());
     }
 }
@@ -239,7 +240,7 @@ async fn a_create_that_its_leader_could_not_commit_is_made_by_the_next() {
 #[actix::test]
 async fn a_delete_is_answered_though_its_object_is_gone_already() {
     tokio::time::pause();
-    let mut three = Three::start(30).await;
+    let mut three = TestCluster::start(30).await;
     (three.deafen)();
     let (client, path) = (three.client(), format!("{CONFIG_MAPS}/first"));
     let deleting = spawn_local({
@@ -284,10 +285,10 @@ async fn post(wires: &Wires, api: &str, object: &Value) -> String {
 const LARGE_BYTES: usize = 200_000;
 
 #[actix::test]
-async fn writes_beyond_what_a_cut_off_leader_can_hold_are_refused_for_now() {
+async fn a_partitioned_leader_rejects_writes_beyond_its_uncommitted_limit() {
     tokio::time::pause();
-    let three = Three::start(40).await;
-    three.ailments.mute.set(true);
+    let three = TestCluster::start(40).await;
+    three.faults.mute.set(true);
     let large = "x".repeat(LARGE_BYTES);
     let mut writing = Vec::new();
     for number in 0..100 {

@@ -1,5 +1,5 @@
-//! Which cluster owns the archive, and how a claim whose epoch never began affects living clusters, new ones and
-//! recoveries.
+//! Tests of which cluster owns the archive, and of how a claim whose epoch never began affects running clusters, new
+//! clusters and recoveries.
 
 use serde_json::{Value, json};
 use tokio::time::{Duration, sleep};
@@ -13,7 +13,7 @@ use crate::actors::testing::objects::MemoryObjectStore;
 use crate::cli::client::Client;
 use crate::node::{LastState, Options};
 
-/// So long that only a new leader's first snapshot is taken.
+/// A snapshot interval so long that only a new leader's first snapshot is taken.
 const SELDOM: Duration = Duration::from_secs(3_600);
 
 fn claim(bucket: &MemoryObjectStore, epoch: u64) -> Option<Value> {
@@ -38,10 +38,13 @@ async fn seed(wires: &Wires, bucket: &MemoryObjectStore, number: u64) -> Host {
     Host::start_in(env, of_one_seed(1)).await
 }
 
-/// Starts a cluster of one seed and two others. The seed dies and starts again, cut off from the others, which live on.
-/// So it finds no cluster, and claims the next epoch. Returns all hosts once the claim is written, before the store
-/// answers.
-async fn claimed_beside_the_living(wires: &Wires, bucket: &MemoryObjectStore) -> (Vec<Host>, Host) {
+/// Starts a cluster of one seed and two other nodes. The seed restarts while it is cut off from the others, which keep
+/// running. So it finds no cluster, and claims the next epoch. Returns all hosts once the claim is written, but before
+/// the store responds.
+async fn claim_while_the_cluster_runs(
+    wires: &Wires,
+    bucket: &MemoryObjectStore,
+) -> (Vec<Host>, Host) {
     let first = seed(wires, bucket, 1).await;
     eventually("it leads", || first.leads()).await;
     let mut others = Vec::new();
@@ -66,7 +69,7 @@ async fn claimed_beside_the_living(wires: &Wires, bucket: &MemoryObjectStore) ->
 }
 
 /// Checks that the cluster continues as if nothing had been claimed: it saves its state, and it can be recovered.
-async fn nothing_came_of_it(
+async fn assert_claim_had_no_effect(
     wires: &Wires,
     bucket: &MemoryObjectStore,
     others: Vec<Host>,
@@ -96,21 +99,21 @@ async fn nothing_came_of_it(
     assert!(exists(&client, "after").await);
 }
 
-/// The leader calls while the claim is being made.
+/// The leader connects while the claim is being written.
 #[actix::test]
-async fn a_formation_that_a_leader_interrupts_is_in_nobodys_way() {
+async fn a_bootstrap_that_a_leader_interrupts_blocks_nothing() {
     tokio::time::pause();
     let (wires, bucket) = (Wires::default(), MemoryObjectStore::default());
-    let (others, seed) = claimed_beside_the_living(&wires, &bucket).await;
-    nothing_came_of_it(&wires, &bucket, others, seed).await;
+    let (others, seed) = claim_while_the_cluster_runs(&wires, &bucket).await;
+    assert_claim_had_no_effect(&wires, &bucket, others, seed).await;
 }
 
 /// The node that claims the epoch dies at once.
 #[actix::test]
-async fn a_formation_whose_founder_dies_is_in_nobodys_way() {
+async fn a_bootstrap_whose_claimant_dies_blocks_nothing() {
     tokio::time::pause();
     let (wires, bucket) = (Wires::default(), MemoryObjectStore::default());
-    let (others, dies) = claimed_beside_the_living(&wires, &bucket).await;
+    let (others, dies) = claim_while_the_cluster_runs(&wires, &bucket).await;
     drop(dies);
     // Until its death is proven, the node that made the claim may be alive elsewhere.
     bucket.delay.set(Duration::ZERO);
@@ -123,13 +126,13 @@ async fn a_formation_whose_founder_dies_is_in_nobodys_way() {
     let problem = problem.as_str().unwrap().to_owned();
     assert!(problem.contains("start Kagero on n1 again"), "{problem}");
     let back = seed(&wires, &bucket, 21).await;
-    nothing_came_of_it(&wires, &bucket, others, back).await;
+    assert_claim_had_no_effect(&wires, &bucket, others, back).await;
 }
 
-/// The store has the claim, but answers slowly. Another node with more seeds sees the claim, and the claimant without a
-/// cluster.
+/// The store has the claim, but responds slowly. Another node with more seeds sees the claim, and sees that the
+/// claimant has no cluster yet.
 #[actix::test]
-async fn no_node_passes_over_a_claim_that_may_still_begin() {
+async fn no_node_skips_a_claim_whose_epoch_may_still_begin() {
     tokio::time::pause();
     let (wires, bucket) = (Wires::default(), MemoryObjectStore::default());
     let seeds = |of: &[u16]| of.iter().map(|number| peer_address(*number)).collect();
@@ -153,9 +156,9 @@ async fn no_node_passes_over_a_claim_that_may_still_begin() {
     assert_eq!(claim(&bucket, 1), None);
 }
 
-/// A leader calls while the state is being loaded, before anything is claimed.
+/// A leader connects while the state is being loaded, before anything is claimed.
 #[actix::test]
-async fn a_formation_that_loads_claims_nothing() {
+async fn a_bootstrap_interrupted_while_loading_claims_nothing() {
     tokio::time::pause();
     let (wires, bucket) = (Wires::default(), MemoryObjectStore::default());
     let first = seed(&wires, &bucket, 1).await;
@@ -181,8 +184,12 @@ async fn a_formation_that_loads_claims_nothing() {
     assert_eq!(bucket.names("generations/").len(), 1, "nothing was claimed");
 }
 
-/// A cluster of nodes of which the first has no archive, and dies.
-async fn told_later(wires: &Wires, bucket: &MemoryObjectStore, numbers: [u16; 3]) -> Vec<Host> {
+/// Starts a cluster whose first node has no archive, and then kills that node.
+async fn cluster_with_late_archive(
+    wires: &Wires,
+    bucket: &MemoryObjectStore,
+    numbers: [u16; 3],
+) -> Vec<Host> {
     let own = |number| Options {
         seeds: vec![peer_address(numbers[0])],
         ..options(number)
@@ -213,14 +220,14 @@ async fn event(client: &Client, reason: &str) -> String {
 }
 
 #[actix::test]
-async fn a_cluster_claims_what_it_keeps_and_another_keeps_nothing_there() {
+async fn a_cluster_claims_its_archive_and_another_cluster_cannot_save_there() {
     tokio::time::pause();
     let (wires, far, bucket) = (
         Wires::default(),
         Wires::default(),
         MemoryObjectStore::default(),
     );
-    let hosts = told_later(&wires, &bucket, [1, 2, 3]).await;
+    let hosts = cluster_with_late_archive(&wires, &bucket, [1, 2, 3]).await;
     let client = hosts[0].client(&wires);
     let written = write(&client, "kept").await;
     kept_since(&bucket, written).await;
@@ -229,7 +236,7 @@ async fn a_cluster_claims_what_it_keeps_and_another_keeps_nothing_there() {
     let cluster = snapshots(&bucket).pop().unwrap().1.cluster;
     assert_eq!(of_first["cluster"], cluster);
 
-    let others = told_later(&far, &bucket, [7, 8, 9]).await;
+    let others = cluster_with_late_archive(&far, &bucket, [7, 8, 9]).await;
     let client = others[0].client(&far);
     write(&client, "other").await;
     let refused = event(&client, "SnapshotFailed").await;
@@ -255,7 +262,7 @@ async fn a_cluster_claims_what_it_keeps_and_another_keeps_nothing_there() {
     assert_eq!(bucket.names("rosters/").len(), bucket.names(&id).len());
     assert_eq!(bucket.names("generations/").len(), 1);
 
-    // The operator gives the other cluster up.
+    // The operator shuts the other cluster down.
     drop(hosts);
     bucket.objects.borrow_mut().clear();
     let written = write(&client, "own").await;
@@ -305,9 +312,9 @@ async fn a_survivor_that_registered_late_is_asked_too() {
     assert!(!exists(&hosts[0].client(&wires), "late").await);
 }
 
-/// A node that would claim the next epoch asks the claimant too, although the claimant is none of its seeds.
+/// A node that wants to claim the next epoch also asks the claimant, although the claimant is not one of its seeds.
 #[actix::test]
-async fn a_claim_names_its_founder() {
+async fn a_claim_names_its_claimant() {
     tokio::time::pause();
     let (wires, far, bucket) = (
         Wires::default(),
@@ -329,7 +336,7 @@ async fn a_claim_names_its_founder() {
 }
 
 #[actix::test]
-async fn a_lone_voter_keeps_its_state_before_it_ends() {
+async fn a_lone_voter_saves_its_state_before_it_exits() {
     tokio::time::pause();
     let (wires, bucket) = (Wires::default(), MemoryObjectStore::default());
     let alone = Options {

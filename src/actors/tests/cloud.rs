@@ -1,4 +1,4 @@
-//! The cloud tells which machines are gone: recovery without an operator, and when it waits.
+//! Tests with a cloud that reports which machines are gone: automatic recovery, and the cases in which it must wait.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -19,16 +19,16 @@ const PATIENCE: Duration = Duration::from_secs(60);
 
 /// A cloud that knows which machines are gone, or that fails.
 #[derive(Clone)]
-struct Registry(Rc<RefCell<Result<BTreeSet<String>, CloudError>>>);
+struct FakeCloud(Rc<RefCell<Result<BTreeSet<String>, CloudError>>>);
 
-impl Default for Registry {
+impl Default for FakeCloud {
     fn default() -> Self {
         Self(Rc::new(RefCell::new(Ok(machine_ids(&[])))))
     }
 }
 
 #[async_trait(?Send)]
-impl Cloud for Registry {
+impl Cloud for FakeCloud {
     async fn notice(&self) -> Result<Option<Notice>, CloudError> {
         Ok(None)
     }
@@ -78,7 +78,7 @@ impl Cloud for Registry {
 /// A node with this cloud, `--auto-recover`, and an object store for its claims.
 async fn node(
     wires: &Wires,
-    cloud: &Registry,
+    cloud: &FakeCloud,
     bucket: &MemoryObjectStore,
     options: Options,
 ) -> Host {
@@ -91,7 +91,7 @@ async fn node(
 /// Three nodes that may vote, with or without `--auto-recover`.
 async fn three(
     wires: &Wires,
-    cloud: &Registry,
+    cloud: &FakeCloud,
     bucket: &MemoryObjectStore,
     auto_recover: bool,
 ) -> Vec<Host> {
@@ -102,7 +102,7 @@ async fn three(
 /// Three nodes that may vote, with these changes to their options.
 async fn three_with(
     wires: &Wires,
-    cloud: &Registry,
+    cloud: &FakeCloud,
     bucket: &MemoryObjectStore,
     change: impl Fn(&mut Options),
 ) -> Vec<Host> {
@@ -140,7 +140,7 @@ async fn last_node_recovers_once_the_cloud_says_that_all_others_are_gone() {
     tokio::time::pause();
     let (wires, cloud, bucket) = (
         Wires::default(),
-        Registry::default(),
+        FakeCloud::default(),
         MemoryObjectStore::default(),
     );
     let mut hosts = three(&wires, &cloud, &bucket, true).await;
@@ -164,7 +164,7 @@ async fn no_recovery_while_a_node_that_may_hear_a_leader_is_silent() {
     tokio::time::pause();
     let (wires, cloud, bucket) = (
         Wires::default(),
-        Registry::default(),
+        FakeCloud::default(),
         MemoryObjectStore::default(),
     );
     let mut hosts = three(&wires, &cloud, &bucket, true).await;
@@ -192,7 +192,7 @@ async fn no_recovery_without_the_flag() {
     tokio::time::pause();
     let (wires, cloud, bucket) = (
         Wires::default(),
-        Registry::default(),
+        FakeCloud::default(),
         MemoryObjectStore::default(),
     );
     let mut hosts = three(&wires, &cloud, &bucket, false).await;
@@ -203,12 +203,11 @@ async fn no_recovery_without_the_flag() {
 }
 
 #[actix::test]
-async fn a_voter_of_which_the_cloud_says_that_it_is_gone_is_replaced_before_its_silence_proves_it()
-{
+async fn a_voter_that_the_cloud_reports_gone_is_replaced_before_the_timeout() {
     tokio::time::pause();
     let (wires, cloud, bucket) = (
         Wires::default(),
-        Registry::default(),
+        FakeCloud::default(),
         MemoryObjectStore::default(),
     );
     let mut hosts = three(&wires, &cloud, &bucket, false).await;
@@ -252,7 +251,7 @@ async fn remaining_node_starts_the_machines_that_the_cloud_took() {
     tokio::time::pause();
     let (wires, cloud, bucket) = (
         Wires::default(),
-        Registry::default(),
+        FakeCloud::default(),
         MemoryObjectStore::default(),
     );
     let all = Wish { least: 3, most: 3 };
@@ -286,7 +285,7 @@ async fn remaining_node_starts_the_machines_that_the_cloud_took() {
     for number in [follower, leader] {
         let mut options = options(number);
         wish(&mut options);
-        // Another seed, because no process has the id of an earlier one.
+        // Use another random seed, because no process may have the id of an earlier one.
         let mut env = env(&wires, 10 + u64::from(number));
         env.cloud = Rc::new(cloud.clone());
         env.objects = Some(bucket.edge());

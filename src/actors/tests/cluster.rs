@@ -1,4 +1,4 @@
-//! Whole nodes over a network in memory: they form a cluster, serve the API on every node, and survive a loss.
+//! Tests of whole nodes on an in-memory network: they form a cluster, serve the API on every node, and survive failures.
 
 use actix::prelude::*;
 use serde_json::{Value, json};
@@ -38,7 +38,7 @@ async fn nodes(client: &Client) -> Vec<String> {
 }
 
 /// The nodes' names, once there are `count` of them.
-async fn nodes_in_the_end(client: &Client, count: usize) -> Vec<String> {
+async fn wait_for_nodes(client: &Client, count: usize) -> Vec<String> {
     obtain("all nodes", async || {
         let names = nodes(client).await;
         if names.len() == count {
@@ -88,7 +88,7 @@ async fn three_seeds_form_a_cluster_that_any_of_them_serves() {
 }
 
 #[actix::test]
-async fn a_cluster_survives_its_leader_and_takes_its_next_incarnation_in() {
+async fn a_cluster_survives_its_leader_and_admits_its_next_incarnation() {
     tokio::time::pause();
     let wires = Wires::default();
     let mut hosts = three(&wires).await;
@@ -149,7 +149,7 @@ async fn a_node_without_a_replica_serves_the_api_too() {
     fourth.may_vote = false;
     let fourth = Host::start(&wires, fourth, 4).await;
     let client = fourth.client(&wires);
-    assert_eq!(nodes_in_the_end(&client, 4).await, ["n1", "n2", "n3", "n4"]);
+    assert_eq!(wait_for_nodes(&client, 4).await, ["n1", "n2", "n3", "n4"]);
     assert!(fourth.node.known.borrow().is_none(), "it holds no replica");
     write(&client, "through-the-gate").await;
 }
@@ -196,7 +196,7 @@ fn members(host: &Host) -> Vec<PeerId> {
 }
 
 #[actix::test]
-async fn a_founder_that_dies_midway_is_done_without() {
+async fn a_cluster_forms_although_the_bootstrapping_seed_dies() {
     tokio::time::pause();
     let wires = Wires::default();
     let two = Host::start(&wires, options(2), 2).await;
@@ -242,7 +242,7 @@ async fn clones_of_one_machine_do_not_prove_each_other_dead() {
         hosts.push(Host::start(&wires, options, number.into()).await);
     }
     eventually("a leader", || hosts.iter().any(Host::leads)).await;
-    assert_eq!(nodes_in_the_end(&hosts[0].client(&wires), 3).await.len(), 3);
+    assert_eq!(wait_for_nodes(&hosts[0].client(&wires), 3).await.len(), 3);
     let before = members(&hosts[0]);
     sleep(Duration::from_secs(20)).await;
     assert_eq!(members(&hosts[0]), before);
@@ -259,7 +259,7 @@ async fn obtain_holder(client: &Client, node: &str, expected: &str) {
 }
 
 /// A worker, and a second process with the same name on the same machine.
-fn namesakes() -> (Options, Options) {
+fn same_name_options() -> (Options, Options) {
     let (mut first, mut second) = (options(4), options(5));
     (first.may_vote, second.may_vote) = (false, false);
     second.name.clone_from(&first.name);
@@ -269,11 +269,11 @@ fn namesakes() -> (Options, Options) {
 
 /// The second process was given the name by mistake, while the first one's pods run.
 #[actix::test]
-async fn a_second_process_of_a_machine_displaces_nobody() {
+async fn a_second_process_on_a_machine_does_not_displace_the_first() {
     tokio::time::pause();
     let wires = Wires::default();
     let hosts = three(&wires).await;
-    let (first, second) = namesakes();
+    let (first, second) = same_name_options();
     let first = Host::start(&wires, first, 4).await;
     let client = hosts[0].client(&wires);
     obtain_holder(&client, "n4", &first.node.id.to_string()).await;
@@ -293,7 +293,7 @@ async fn a_superseded_process_ends_and_does_not_take_its_name_back() {
     tokio::time::pause();
     let wires = Wires::default();
     let hosts = three(&wires).await;
-    let (first, second) = namesakes();
+    let (first, second) = same_name_options();
     let (address, seed) = (first.listen.clone(), 4);
     let mut edges = env(&wires, seed);
     edges.network = wires.network_of(address.clone());
@@ -327,14 +327,14 @@ async fn a_living_process_gets_its_name_from_a_store_that_is_older() {
 /// Like the test above, if the new process has another address.
 #[actix::test]
 async fn a_living_process_that_moved_gets_its_name_from_a_store_that_is_older() {
-    let (_, moved) = namesakes();
+    let (_, moved) = same_name_options();
     keeps_its_name(moved).await;
 }
 
 /// Like the test above, on another machine.
 #[actix::test]
 async fn a_living_machine_gets_its_name_from_a_store_that_is_older() {
-    let (_, mut replaced) = namesakes();
+    let (_, mut replaced) = same_name_options();
     replaced.machine_id = options(5).machine_id;
     keeps_its_name(replaced).await;
 }
@@ -366,7 +366,7 @@ async fn keeps_its_name(mut worker: Options) {
 }
 
 #[actix::test]
-async fn a_living_workers_name_is_its_own_and_a_dead_ones_is_free() {
+async fn a_living_worker_keeps_its_name_and_a_dead_one_frees_it() {
     tokio::time::pause();
     let wires = Wires::default();
     let hosts = three(&wires).await;
@@ -397,7 +397,7 @@ async fn a_living_workers_name_is_its_own_and_a_dead_ones_is_free() {
 
 /// The last status from the session with the node's earlier process may arrive late, and any client may write Nodes.
 #[actix::test]
-async fn a_node_that_is_called_silent_says_again_that_it_is_not() {
+async fn a_node_wrongly_marked_silent_becomes_ready_again() {
     tokio::time::pause();
     let wires = Wires::default();
     let hosts = three(&wires).await;

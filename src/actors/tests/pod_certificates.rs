@@ -1,4 +1,4 @@
-//! Whole nodes get certificates for their own pods, and for no others.
+//! Tests that whole nodes get certificates for their own pods, and for no others.
 
 use kagero_trust::{PodKey, certificate_pem};
 use serde_json::{Value, json};
@@ -22,7 +22,7 @@ fn spec(node: &str) -> Value {
     json!({"nodeName": node, "containers": [{"name": "c", "image": "i"}], "volumes": [volume]})
 }
 
-/// Waits until a list has as many items as wanted, of which `holds` is true.
+/// Waits until a list has the wanted number of items for which `holds` is true.
 async fn items(
     client: &Client,
     path: &str,
@@ -91,7 +91,7 @@ async fn a_deployments_pod_waits_for_its_signer_on_a_member_and_on_a_worker() {
         })
         .await[0];
 
-        // A stub names its key, as a certificate does.
+        // The stub serves as the certificate, because both contain the public key.
         let stub = request["spec"]["stubPKCS10Request"].clone();
         let der: k8s_openapi::ByteString = serde_json::from_value(stub).unwrap();
         let status = json!({"certificateChain": certificate_pem(&der.0), "beginRefreshAt": "2100-01-01T00:00:00Z"});

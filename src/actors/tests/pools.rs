@@ -1,4 +1,4 @@
-//! A pool of machines grows from none while a pod waits for room, and shrinks to none when the pod is gone.
+//! Tests that a pool of machines scales up from zero while a pod is pending, and back to zero when the pod is gone.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -20,12 +20,12 @@ const IDLE: Duration = Duration::from_secs(120);
 const PRICE: f64 = 3.0;
 
 /// A cloud with one machine in a pool, and a wall clock that follows the test's time.
-struct Outside {
+struct FakeCloud {
     power: Cell<Power>,
     clock: SystemClock,
 }
 
-impl Clock for Outside {
+impl Clock for FakeCloud {
     fn now(&self) -> Duration {
         self.clock.now()
     }
@@ -40,7 +40,7 @@ impl Clock for Outside {
 }
 
 #[async_trait(?Send)]
-impl Cloud for Outside {
+impl Cloud for FakeCloud {
     async fn notice(&self) -> Result<Option<Notice>, CloudError> {
         Ok(None)
     }
@@ -71,10 +71,10 @@ impl Cloud for Outside {
     }
 }
 
-/// The first node is the cluster's only voter. The second one is the pool's, and larger.
-async fn start(wires: &Wires, outside: &Rc<Outside>, number: u16) -> Host {
+/// The first node is the cluster's only voter. The second one is larger, and belongs to the pool.
+async fn start(wires: &Wires, cloud: &Rc<FakeCloud>, number: u16) -> Host {
     let mut env = env(wires, number.into());
-    (env.cloud, env.clock) = (outside.clone(), outside.clone());
+    (env.cloud, env.clock) = (cloud.clone(), cloud.clone());
     let options = Options {
         init: number == 1,
         voters: 1,
@@ -95,33 +95,33 @@ async fn start(wires: &Wires, outside: &Rc<Outside>, number: u16) -> Host {
 async fn a_waiting_pod_starts_a_machine_that_is_stopped_when_idle_and_paid_for_meanwhile() {
     tokio::time::pause();
     let wires = Wires::default();
-    let outside = Rc::new(Outside {
+    let cloud = Rc::new(FakeCloud {
         power: Cell::new(Power::Off),
         clock: SystemClock::new(),
     });
-    let leader = start(&wires, &outside, 1).await;
+    let leader = start(&wires, &cloud, 1).await;
     let client = leader.client(&wires);
     sleep(IDLE).await;
-    assert_eq!(outside.power.get(), Power::Off, "no pod waits");
+    assert_eq!(cloud.power.get(), Power::Off, "no pod waits");
 
     let container = json!({"name": "c", "image": "i", "resources": {"requests": {"cpu": "1500m"}}});
     let pod = json!({"metadata": {"name": "large"}, "spec": {"containers": [container]}});
     obtain("a pod", async || client.post(PODS, &pod).await).await;
-    eventually("a start", || outside.power.get() == Power::On).await;
-    let (began, _second) = (outside.now(), start(&wires, &outside, 2).await);
+    eventually("a start", || cloud.power.get() == Power::On).await;
+    let (began, _second) = (cloud.now(), start(&wires, &cloud, 2).await);
     sleep(IDLE * 2).await;
     let pod = client.get(&format!("{PODS}/large")).await.unwrap();
     assert_eq!(pod["spec"]["nodeName"], "n2");
-    assert_eq!(outside.power.get(), Power::On, "it has a pod");
+    assert_eq!(cloud.power.get(), Power::On, "it has a pod");
 
     let at_once = format!("{PODS}/large?gracePeriodSeconds=0");
     client.delete(&at_once).await.unwrap();
     sleep(IDLE).await;
-    assert_eq!(outside.power.get(), Power::On, "it was not idle for long");
+    assert_eq!(cloud.power.get(), Power::On, "it was not idle for long");
     sleep(Duration::from_secs(45)).await;
-    eventually("a stop", || outside.power.get() == Power::Off).await;
+    eventually("a stop", || cloud.power.get() == Power::Off).await;
 
-    let hours = outside.now().abs_diff(began).as_secs_f64() / 3_600.0;
+    let hours = cloud.now().abs_diff(began).as_secs_f64() / 3_600.0;
     sleep(IDLE).await;
     let metrics = client.text("/metrics").await.unwrap();
     for (name, expected) in [
@@ -132,7 +132,7 @@ async fn a_waiting_pod_starts_a_machine_that_is_stopped_when_idle_and_paid_for_m
         let name = format!("kagero_machines_month_{name} ");
         let value = metrics.lines().find_map(|line| line.strip_prefix(&name));
         let value: f64 = value.unwrap().parse().unwrap();
-        // The cloud is asked every 30 s, so both ends of the time are that exact.
+        // The cloud is polled every 30 s, so the start and the end of the billed time may each be off by that much.
         assert!(
             (value - expected).abs() <= expected / 5.0,
             "{name}{value}, not {expected}"

@@ -1,4 +1,4 @@
-//! A majority is lost for good: what recovers, what refuses to, and what stays as it was.
+//! Tests of the permanent loss of a majority: when a recovery succeeds, when it is refused, and what it preserves.
 
 use std::collections::BTreeMap;
 
@@ -118,8 +118,8 @@ async fn members(client: &Client, wanted: &[&str]) {
 async fn the_last_survivor_recovers_and_grows_again() {
     tokio::time::pause();
     let wires = Wires::default();
-    // Keep the node that led: the next epoch remembers its proposals of this one, and must not mistake new ones for
-    // them.
+    // Keep the node that was the leader. The next epoch remembers its proposal ids from this epoch, and must not
+    // confuse new proposals with them.
     let mut hosts = three(&wires).await;
     let leader = hosts.iter().position(Host::leads).unwrap();
     let one = hosts.swap_remove(leader);
@@ -175,7 +175,7 @@ async fn the_last_survivor_recovers_and_grows_again() {
 }
 
 #[actix::test]
-async fn silence_refuses_and_a_process_in_its_place_is_proof() {
+async fn a_silent_member_blocks_recovery_and_a_restarted_one_does_not() {
     tokio::time::pause();
     let wires = Wires::default();
     let one = survivor(&wires).await;
@@ -238,8 +238,8 @@ async fn ask(wires: &Wires, number: u16, call: Call) -> Option<Answer> {
     answer.unwrap().ok()
 }
 
-/// Opens a session with n1 as a leader of its cluster that nobody elected.
-async fn open_link(wires: &Wires, one: &Host) -> (Connection, ClusterId) {
+/// Opens a session with n1, pretending to be a leader of its cluster.
+async fn open_session(wires: &Wires, one: &Host) -> (Connection, ClusterId) {
     let cluster = one.node.known.borrow().as_ref().unwrap().soft_state.cluster;
     let open = ToNode::Open {
         cluster,
@@ -263,14 +263,14 @@ fn promise(cluster: ClusterId, winner: PeerId) -> Call {
     })
 }
 
-/// The voters were replaced by machines that n1 never heard of, but their leader still has a session with it.
+/// The voters were replaced by machines that n1 does not know, but their leader still has a session with n1.
 #[actix::test]
-async fn node_that_hears_a_leader_over_its_link_refuses_recovery() {
+async fn a_node_with_a_leader_session_refuses_recovery() {
     tokio::time::pause();
     let wires = Wires::default();
     let one = survivor(&wires).await;
     let (client, dead) = (one.client(&wires), json!({"dead": ["n2", "n3"]}));
-    let ((leader, _answers), cluster) = open_link(&wires, &one).await;
+    let ((leader, _answers), cluster) = open_session(&wires, &one).await;
     let say = |word: ToNode| leader.send(&FromDialler::Link(word)).unwrap();
     for _ in 0..5 {
         let refused = recover(&client, dead.clone()).await.unwrap_err();
@@ -285,15 +285,15 @@ async fn node_that_hears_a_leader_over_its_link_refuses_recovery() {
     recover(&client, dead).await.unwrap();
 }
 
-/// The node that was declared dead was alive, and the recovery stopped after the promises. Nothing else would free this
-/// node.
+/// The node that was declared dead was alive, and the recovery stopped after the promises. Only exiting releases this
+/// node from its promise.
 #[actix::test]
-async fn node_that_promised_a_void_epoch_ends_when_its_leader_speaks_again() {
+async fn a_node_that_promised_a_void_epoch_exits_when_its_leader_returns() {
     tokio::time::pause();
     for opens_again in [false, true] {
         let wires = Wires::default();
         let one = survivor(&wires).await;
-        let ((leader, _answers), cluster) = open_link(&wires, &one).await;
+        let ((leader, _answers), cluster) = open_session(&wires, &one).await;
         sleep(Duration::from_secs(5)).await;
         let promised = ask(&wires, 1, promise(cluster, one.node.id)).await;
         assert!(
@@ -304,7 +304,7 @@ async fn node_that_promised_a_void_epoch_ends_when_its_leader_speaks_again() {
         assert_eq!(*one.node.ended.borrow(), None, "nobody speaks to it");
         let mut opened = None;
         if opens_again {
-            opened = Some(open_link(&wires, &one).await);
+            opened = Some(open_session(&wires, &one).await);
         } else {
             leader.send(&FromDialler::Link(ToNode::Poll)).unwrap();
         }
@@ -317,11 +317,11 @@ async fn node_that_promised_a_void_epoch_ends_when_its_leader_speaks_again() {
 
 /// A coordinator's last message may arrive long after the promises.
 #[actix::test]
-async fn nothing_begins_where_a_leader_speaks() {
+async fn no_epoch_begins_on_a_node_that_has_a_leader() {
     tokio::time::pause();
     let wires = Wires::default();
     let one = survivor(&wires).await;
-    let (_leader, cluster) = open_link(&wires, &one).await;
+    let (_leader, cluster) = open_session(&wires, &one).await;
     sleep(Duration::from_secs(1)).await;
     let begin = Call::Begin(BeginEpoch {
         cluster: ClusterId {
@@ -343,7 +343,7 @@ async fn nothing_begins_where_a_leader_speaks() {
 }
 
 #[actix::test]
-async fn node_without_vote_reports_the_leader_of_its_link() {
+async fn a_node_without_a_vote_reports_the_leader_of_its_session() {
     tokio::time::pause();
     let wires = Wires::default();
     let _voters = three(&wires).await;
@@ -351,30 +351,30 @@ async fn node_without_vote_reports_the_leader_of_its_link() {
     four.may_vote = false;
     let _four = Host::start(&wires, four, 4).await;
     obtain("a witness", async || {
-        let said = ask(&wires, 4, Call::GetRecoveryReport).await;
-        let summary = match &said {
+        let report = ask(&wires, 4, Call::GetRecoveryReport).await;
+        let summary = match &report {
             Some(Answer::Testified(four)) => four.summary.as_ref(),
             _ => None,
         };
         let hears = summary.is_some_and(|summary| summary.hears_leader);
-        hears.then_some(()).ok_or(said)
+        hears.then_some(()).ok_or(report)
     })
     .await;
 }
 
-/// A survivor that takes this many seconds to promise, and to begin.
-async fn slow_winner(wires: &Wires, said: RecoveryReport, (promises, begins): (u64, u64)) {
+/// A fake survivor that takes the given numbers of seconds to promise and to begin.
+async fn slow_winner(wires: &Wires, report: RecoveryReport, (promises, begins): (u64, u64)) {
     let network = wires.network();
-    let mut listener = network.listen(&said.process.address).await.unwrap();
+    let mut listener = network.listen(&report.process.address).await.unwrap();
     tokio::task::spawn_local(async move {
         loop {
             let mut asker = greet(listener.accept().await.unwrap().0).await.unwrap();
-            let said = said.clone();
+            let report = report.clone();
             tokio::task::spawn_local(async move {
                 while let Some(Ok(FromDialler::Call { id, call })) = asker.inbox.next().await {
-                    let position = said.summary.as_ref().unwrap().position;
+                    let position = report.summary.as_ref().unwrap().position;
                     let (answer, takes) = match call {
-                        Call::GetRecoveryReport => (Answer::Testified(said.clone()), 0),
+                        Call::GetRecoveryReport => (Answer::Testified(report.clone()), 0),
                         Call::Promise(_) => (Answer::Promised(position), promises),
                         Call::Begin(begin) => (Answer::Begun(begin.cluster.epoch << 40), begins),
                         _ => continue,
@@ -402,17 +402,17 @@ async fn a_winner_is_given_time_and_one_that_does_not_answer_may_have_begun() {
     for (takes, refused) in cases {
         let wires = Wires::default();
         let mut hosts = three(&wires).await;
-        let Some(Answer::Testified(mut said)) = ask(&wires, 2, Call::GetRecoveryReport).await
+        let Some(Answer::Testified(mut report)) = ask(&wires, 2, Call::GetRecoveryReport).await
         else {
             panic!("n2 lives");
         };
         hosts.truncate(1);
         leaderless(&hosts[0]).await;
-        let summary = said.summary.as_mut().unwrap();
-        // It has promised before, so the two are no majority.
+        let summary = report.summary.as_mut().unwrap();
+        // It has promised before, so the two nodes do not form a majority.
         (summary.hears_leader, summary.frozen, summary.promised) = (false, true, 1);
         summary.position.index += 1_000;
-        slow_winner(&wires, said, takes).await;
+        slow_winner(&wires, report, takes).await;
         let client = hosts[0].client(&wires);
         let dead = json!(["n3"]);
         let plan = recover(&client, json!({ "dead": dead })).await.unwrap();
@@ -447,7 +447,7 @@ async fn a_living_majority_is_not_recovered() {
 
 /// Two of five members survive, and the one that is asked is not the one whose log wins.
 #[actix::test]
-async fn survivors_follow_the_winner_whoever_is_asked() {
+async fn survivors_follow_the_winner_even_if_another_node_coordinates() {
     tokio::time::pause();
     let wires = Wires::default();
     let mut hosts = three(&wires).await;
@@ -480,7 +480,7 @@ async fn survivors_follow_the_winner_whoever_is_asked() {
     assert_eq!(recovered["record"]["coordinator"], "n5");
     write(&client, "after").await;
     voters(&client, 3).await;
-    // The recovered store still shows dead nodes as ready, so they are tried as members, and given up.
+    // The recovered store still shows dead nodes as ready, so they are added as members and then removed again.
     members(&client, &["n1 leader", "n4 voter", "n5 voter"]).await;
     for host in &hosts {
         eventually("everybody is in the new epoch", || {
@@ -501,9 +501,9 @@ async fn survivors_follow_the_winner_whoever_is_asked() {
     write(&hosts[0].client(&wires), "last").await;
 }
 
-/// The winner dies at once. The survivors still hold the previous epoch, and recover into the one after.
+/// The winner dies at once. The survivors still have the previous epoch, and recover into the epoch after the winner's.
 #[actix::test]
-async fn an_epoch_that_dies_young_is_passed_over() {
+async fn an_epoch_whose_winner_dies_at_once_is_skipped() {
     tokio::time::pause();
     let wires = Wires::default();
     let one = survivor(&wires).await;

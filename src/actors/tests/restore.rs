@@ -1,4 +1,4 @@
-//! Everything is lost: what is restored from the archive, what refuses to start, and what manifests add.
+//! Tests of the loss of all nodes: what is restored from the archive, when a start is refused, and what manifests add.
 
 use serde_json::{Value, json};
 use tokio::time::{Duration, sleep};
@@ -113,7 +113,7 @@ pub(super) fn epoch(host: &Host) -> Option<u64> {
 }
 
 #[actix::test]
-async fn everything_lost_is_formed_of_the_newest_snapshot() {
+async fn after_a_total_loss_the_newest_snapshot_is_restored() {
     tokio::time::pause();
     let (wires, bucket) = (Wires::default(), MemoryObjectStore::default());
     let hosts = three(&wires, &bucket, 0).await;
@@ -158,7 +158,7 @@ async fn everything_lost_is_formed_of_the_newest_snapshot() {
 
 /// The first cluster dies before anything was saved. The next one begins a later epoch nevertheless.
 #[actix::test]
-async fn without_a_snapshot_everything_is_lost_and_said_so() {
+async fn without_a_snapshot_everything_is_lost_and_the_loss_is_reported() {
     tokio::time::pause();
     let (wires, bucket) = (Wires::default(), MemoryObjectStore::default());
     drop(three(&wires, &bucket, 0).await);
@@ -177,7 +177,7 @@ async fn without_a_snapshot_everything_is_lost_and_said_so() {
 }
 
 #[actix::test]
-async fn a_damaged_snapshot_is_passed_over_and_named() {
+async fn a_damaged_snapshot_is_skipped_and_reported() {
     tokio::time::pause();
     let (wires, bucket) = (Wires::default(), MemoryObjectStore::default());
     let hosts = three(&wires, &bucket, 0).await;
@@ -205,7 +205,7 @@ async fn a_damaged_snapshot_is_passed_over_and_named() {
 }
 
 #[actix::test]
-async fn only_what_has_changed_is_kept_and_only_the_newest() {
+async fn only_changed_states_are_saved_and_old_snapshots_are_pruned() {
     tokio::time::pause();
     let (wires, bucket) = (Wires::default(), MemoryObjectStore::default());
     let hosts = three(&wires, &bucket, 0).await;
@@ -227,7 +227,7 @@ async fn only_what_has_changed_is_kept_and_only_the_newest() {
 
 /// A bucket may allow writing but not deleting.
 #[actix::test]
-async fn snapshot_that_cannot_be_removed_is_not_kept_again() {
+async fn a_failed_deletion_does_not_cause_another_snapshot() {
     tokio::time::pause();
     let (wires, bucket) = (Wires::default(), MemoryObjectStore::default());
     bucket.keeps_all.set(true);
@@ -245,7 +245,7 @@ async fn snapshot_that_cannot_be_removed_is_not_kept_again() {
 }
 
 #[actix::test]
-async fn an_archive_that_is_out_of_order_is_told_of_and_tried_again() {
+async fn a_failing_archive_is_reported_and_retried() {
     tokio::time::pause();
     let (wires, bucket) = (Wires::default(), MemoryObjectStore::default());
     let hosts = three(&wires, &bucket, 0).await;
@@ -307,10 +307,9 @@ async fn no_cluster_forms_while_the_archive_cannot_be_read() {
     assert!(exists(&hosts[0].client(&wires), "kept").await);
 }
 
-/// Nodes with other seeds, on another network, are given the same archive: they cannot know whether the first cluster
-/// is dead.
+/// Nodes with other seeds, on another network, use the same archive. They cannot know whether the first cluster is dead.
 #[actix::test]
-async fn a_cluster_of_other_seeds_is_not_followed() {
+async fn the_archive_of_a_cluster_with_other_seeds_is_not_restored() {
     tokio::time::pause();
     let (wires, bucket, far) = (
         Wires::default(),
@@ -365,7 +364,7 @@ async fn a_cluster_of_other_seeds_is_not_followed() {
     );
 }
 
-/// With `--init` beside a living cluster, a node does not continue from a state that may be old.
+/// While its cluster is still running, a node with `--init` does not restore a state that may be outdated.
 #[actix::test]
 async fn no_restore_beside_a_living_cluster() {
     tokio::time::pause();
@@ -385,7 +384,7 @@ async fn no_restore_beside_a_living_cluster() {
 
 /// All seeds are lost, and a standby that is not a seed holds a later state than the archive.
 #[actix::test]
-async fn seeds_that_lost_all_leave_a_survivor_to_the_operator() {
+async fn empty_seeds_wait_for_the_operator_if_there_is_a_survivor() {
     tokio::time::pause();
     let (wires, bucket) = (Wires::default(), MemoryObjectStore::default());
     let hosts = three(&wires, &bucket, 0).await;
@@ -485,7 +484,7 @@ fn manifests() -> Vec<Manifest> {
 }
 
 #[actix::test]
-async fn manifests_are_applied_once_after_each_formation() {
+async fn manifests_are_applied_once_after_each_bootstrap() {
     tokio::time::pause();
     let (wires, bucket) = (Wires::default(), MemoryObjectStore::default());
     let with_manifests = async |seed: u64| {

@@ -1,4 +1,4 @@
-//! A node without the cluster's secret runs pods. An attacker who controls it gets only what these pods have.
+//! Tests of workers, which run pods without the cluster's secret. An attacker who controls one gets only its pods' data.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -47,7 +47,7 @@ pub(super) fn worker() -> Speaker {
     process(1)
 }
 
-/// The worker's certificate, as this process of it has it.
+/// The identity in the certificate of the worker's process with this number.
 pub(super) fn process(number: u8) -> Speaker {
     let wish = WorkersWish {
         node: "n4".to_owned(),
@@ -117,7 +117,7 @@ pub(super) async fn ask(network: &dyn Network, call: Call) -> Result<Answer, Sta
     }
 }
 
-/// The names of an enum's variants, which its deserialisation tells.
+/// The names of an enum's variants, obtained through its deserialiser.
 fn variants<T: serde::de::DeserializeOwned>() -> BTreeSet<String> {
     let error = serde_json::from_value::<T>(json!("?")).err().unwrap();
     let error = error.to_string();
@@ -211,7 +211,7 @@ fn calls(others_pod: PodName) -> Vec<(Call, u16)> {
     ]
 }
 
-/// Every frame but calls, and whether a worker gets an answer to it.
+/// Every frame except calls, and whether a worker gets an answer to it.
 fn frames() -> Vec<(FromDialler, bool)> {
     let log = OpenLog {
         node: "n1".to_owned(),
@@ -284,9 +284,9 @@ async fn stolen_worker_reads_only_what_its_pods_may_read() {
     }
 }
 
-/// A thief has the token, which allows the worker's name, and says that he is its machine.
+/// An attacker has the token, which allows the worker's name, and claims to be the worker's machine.
 #[actix::test]
-async fn a_stolen_token_does_not_open_what_another_living_worker_has() {
+async fn a_stolen_token_gives_no_access_to_a_living_workers_data() {
     tokio::time::pause();
     let wires = Wires::default();
     let (member, worker) = member_and_worker(&wires).await;
@@ -370,7 +370,7 @@ async fn revoked_worker_is_cut_off_within_seconds() {
 }
 
 #[actix::test]
-async fn a_strangers_large_frame_is_not_read() {
+async fn a_large_frame_from_an_unauthenticated_client_is_not_read() {
     tokio::time::pause();
     let wires = Wires::default();
     let _hosts = member_and_worker(&wires).await;
@@ -388,7 +388,7 @@ async fn a_strangers_large_frame_is_not_read() {
 
 /// Otherwise a worker that names a member's address has its own session opened there, and the member stops its pods.
 #[actix::test]
-async fn only_the_registered_node_is_taken_for_it() {
+async fn dialling_a_node_checks_its_registered_identity() {
     tokio::time::pause();
     let wires = Wires::default();
     let _hosts = member_and_worker(&wires).await;
@@ -413,7 +413,7 @@ fn a_workers_contact_is_short() {
     assert!(WorkerDesk::introduce(&worker(), long, &contact(1)).is_err());
 }
 
-/// It may have the address of a seed, and the answers of the seeds become a new cluster's first configuration.
+/// A worker may have the address of a seed, and the seeds' answers become a new cluster's first configuration.
 #[test]
 fn a_worker_is_not_believed_about_its_vote_and_its_quota() {
     let mut contact = contact(4);

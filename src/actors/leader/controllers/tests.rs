@@ -1,4 +1,4 @@
-//! The host with a real store: what it submits, when it waits, and what it does when a write fails.
+//! Tests of the controller host with a real store: what it submits, when it waits, and how it handles failed writes.
 
 use std::rc::Rc;
 use std::sync::{Arc, Mutex};
@@ -75,7 +75,7 @@ async fn leader_with_replica_set() -> Handle {
 }
 
 #[actix::test]
-async fn a_new_leader_finishes_what_is_there_and_tells_of_it() {
+async fn a_new_leader_reconciles_existing_objects_and_writes_events() {
     let leader = leader_with_replica_set().await;
     leader.lead(&host(&leader, sets())).await;
     leader.wait_for("pods/", 3, |_| true).await;
@@ -111,7 +111,7 @@ async fn a_key_waits_until_the_cache_shows_its_own_writes() {
 }
 
 #[actix::test]
-async fn refused_writes_are_tried_again_and_not_told_of() {
+async fn refused_writes_are_retried_without_events() {
     let leader = leader_with_replica_set().await;
     leader.refuse(vec![true; 8]).await;
     leader.lead(&host(&leader, sets())).await;
@@ -251,9 +251,9 @@ async fn more_writes_than_one_submit_carries_come_in_several() {
     assert_eq!(leader.creates("pods").await, 1_353);
 }
 
-/// Events for three sweeps are gone long before the next minute.
+/// Enough expired Events for three sweeps are all deleted long before the next regular sweep.
 #[actix::test]
-async fn old_events_go_as_fast_as_they_can() {
+async fn expired_events_are_deleted_without_delay() {
     let leader = leader_with_replica_set().await;
     for at in 0..2_500 {
         let metadata = json!({"name": format!("e{at}"), "namespace": "default"});
@@ -268,9 +268,9 @@ async fn old_events_go_as_fast_as_they_can() {
     leader.wait_for("events/", 0, |_| true).await;
 }
 
-/// Pods of a node that does not exist are deleted at once. They are created again, but not as fast.
+/// Pods on a node that does not exist are deleted at once. They are recreated, but with a growing delay.
 #[actix::test]
-async fn pods_that_go_at_once_are_made_anew_ever_more_slowly() {
+async fn pods_that_are_deleted_at_once_are_recreated_with_backoff() {
     let leader = leader_with_replica_set().await;
     let template = json!({
         "metadata": {"labels": {"app": "lost"}},
@@ -290,12 +290,12 @@ async fn pods_that_go_at_once_are_made_anew_ever_more_slowly() {
         .await;
     tokio::time::sleep(Duration::from_secs(3)).await;
     let made = leader.creates("pods").await;
-    // Waits of 10 ms and twice as long each time add up to 2.5 s after eight times.
+    // Eight waits that start at 10 ms and double each time add up to 2.5 s.
     assert!((300..=1_100).contains(&made), "{made} pods made");
 }
 
 #[actix::test]
-async fn a_free_pod_is_adopted() {
+async fn a_pod_without_an_owner_is_adopted() {
     let leader = leader_with_replica_set().await;
     leader.lead(&host(&leader, sets())).await;
     leader.wait_for("pods/", 3, |_| true).await;
@@ -308,10 +308,10 @@ async fn a_free_pod_is_adopted() {
     leader.wait_for("pods/", 3, |_| true).await;
 }
 
-/// There are more than are looked up at once. The last map has an owner that never was: once it is gone, the leader has
-/// looked at everything, and only the end of the owner can make it look again.
+/// There are more dependents than one search step finds. The last ConfigMap has an owner that never existed. Once it is
+/// deleted, the leader has checked everything, so only the deletion of the owner can trigger more work.
 #[actix::test]
-async fn an_owners_many_dependents_follow_it() {
+async fn many_dependents_are_deleted_with_their_owner() {
     let leader = leader_with_replica_set().await;
     let map = |name: String, owner: Option<&Value>| {
         let reference =
@@ -344,11 +344,11 @@ async fn an_owners_many_dependents_follow_it() {
     leader.wait_for("configmaps/", 0, is_ours).await;
 }
 
-/// Notes on which threads it is asked for keys.
+/// A controller that records on which threads it is asked for keys.
 #[derive(Clone, Default)]
-struct Noting(Arc<Mutex<Vec<ThreadId>>>);
+struct ThreadRecorder(Arc<Mutex<Vec<ThreadId>>>);
 
-impl Controller for Noting {
+impl Controller for ThreadRecorder {
     fn name(&self) -> &'static str {
         "noting"
     }
@@ -373,15 +373,15 @@ impl Controller for Noting {
     }
 }
 
-/// With 3,000 Services that have a hundred labels each, one question about a pod held up Raft for a second.
+/// Regression test: with 3,000 Services of a hundred labels each, mapping one pod to keys blocked Raft for a second.
 #[actix::test]
-async fn in_a_large_cluster_controllers_are_asked_beside_rafts_thread() {
+async fn in_a_large_cluster_changes_are_mapped_on_another_thread() {
     let leader = Handle::start();
     let map = |name| json!({"metadata": {"name": name, "namespace": "default"}});
     leader
         .create("namespaces", json!({"metadata": {"name": "default"}}))
         .await;
-    let noting = Noting::default();
+    let noting = ThreadRecorder::default();
     let controllers: Vec<Box<dyn Controller>> = vec![Box::new(noting.clone())];
     let host = new_host(&leader, controllers).with_workers(Workers::with_threads());
     leader.lead(&host.start()).await;

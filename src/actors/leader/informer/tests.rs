@@ -1,4 +1,4 @@
-//! What readers receive, also while a large state is still being read.
+//! Tests of the messages that readers receive, including while a large state is still being read.
 
 use bytes::Bytes;
 use k8s_openapi::api::core::v1::{ConfigMap, Namespace};
@@ -11,17 +11,17 @@ use crate::store::{Command, Operation, ProposalId, Store, Transaction};
 
 /// A message to a reader.
 #[derive(Debug)]
-enum Told {
+enum ReaderMessage {
     Grew(usize),
     Began(Cache),
     Changed(Cache, usize),
     Ended,
 }
 
-struct Reader(mpsc::UnboundedSender<Told>);
+struct Reader(mpsc::UnboundedSender<ReaderMessage>);
 
 impl Reader {
-    fn start() -> (CacheReader, mpsc::UnboundedReceiver<Told>) {
+    fn start() -> (CacheReader, mpsc::UnboundedReceiver<ReaderMessage>) {
         let (tell, told) = mpsc::unbounded_channel();
         (CacheReader::of(&Self(tell).start()), told)
     }
@@ -35,21 +35,23 @@ impl Handler<CacheGrew> for Reader {
     type Result = ();
     fn handle(&mut self, message: CacheGrew, _: &mut Self::Context) {
         assert_eq!(message.cache.revision(), message.view.revision());
-        self.0.send(Told::Grew(message.changes.len())).unwrap();
+        self.0
+            .send(ReaderMessage::Grew(message.changes.len()))
+            .unwrap();
     }
 }
 
 impl Handler<CacheBegan> for Reader {
     type Result = ();
     fn handle(&mut self, CacheBegan { cache, .. }: CacheBegan, _: &mut Self::Context) {
-        self.0.send(Told::Began(cache)).unwrap();
+        self.0.send(ReaderMessage::Began(cache)).unwrap();
     }
 }
 
 impl Handler<CacheChanged> for Reader {
     type Result = ();
     fn handle(&mut self, message: CacheChanged, _: &mut Self::Context) {
-        let told = Told::Changed(message.cache, message.changes.len());
+        let told = ReaderMessage::Changed(message.cache, message.changes.len());
         self.0.send(told).unwrap();
     }
 }
@@ -57,7 +59,7 @@ impl Handler<CacheChanged> for Reader {
 impl Handler<CacheEnded> for Reader {
     type Result = ();
     fn handle(&mut self, _: CacheEnded, _: &mut Self::Context) {
-        self.0.send(Told::Ended).unwrap();
+        self.0.send(ReaderMessage::Ended).unwrap();
     }
 }
 
@@ -96,7 +98,7 @@ fn names(cache: &Cache) -> Vec<&str> {
 }
 
 #[actix::test]
-async fn readers_share_what_was_decoded_once_and_keep_what_they_were_told() {
+async fn readers_share_decoded_objects_and_old_caches_do_not_change() {
     let mut store = Store::new();
     put(
         &mut store,
@@ -117,10 +119,10 @@ async fn readers_share_what_was_decoded_once_and_keep_what_they_were_told() {
     let mut began = Vec::new();
     for told in [&mut told, &mut told_other] {
         assert!(
-            matches!(told.recv().await, Some(Told::Grew(2))),
+            matches!(told.recv().await, Some(ReaderMessage::Grew(2))),
             "not told before it leads"
         );
-        let Some(Told::Began(cache)) = told.recv().await else {
+        let Some(ReaderMessage::Began(cache)) = told.recv().await else {
             panic!("the cache is small enough to be whole at once");
         };
         began.push(cache);
@@ -138,22 +140,21 @@ async fn readers_share_what_was_decoded_once_and_keep_what_they_were_told() {
     let unreadable = put(&mut store, "configmaps/default/d", r#"{"metadata":1}"#);
     informer.send(unreadable).await.unwrap();
     informer.send(LostLeadership).await.unwrap();
-    let Some(Told::Changed(cache, 1)) = told.recv().await else {
+    let Some(ReaderMessage::Changed(cache, 1)) = told.recv().await else {
         panic!("one change");
     };
     assert_eq!(names(&cache), ["a", "b", "c"]);
     assert!(Arc::ptr_eq(object, cache.get(&key).unwrap()));
     assert_eq!(names(&began[0]), ["a", "b"], "a clone never changes");
-    let Some(Told::Changed(cache, 0)) = told.recv().await else {
+    let Some(ReaderMessage::Changed(cache, 0)) = told.recv().await else {
         panic!("what cannot be read is no change");
     };
     assert_eq!(names(&cache), ["a", "b", "c"]);
     assert_eq!(cache.revision(), store.revision());
-    assert!(matches!(told.recv().await, Some(Told::Ended)));
+    assert!(matches!(told.recv().await, Some(ReaderMessage::Ended)));
 }
 
-/// Raft uses the same thread: between two pieces, other tasks have their turn, and the changes that they commit are not
-/// missed.
+/// Raft uses the same thread. Other tasks run between two batches, and the changes that they commit are not missed.
 #[actix::test]
 async fn a_large_state_is_read_in_pieces_while_it_changes() {
     let mut store = Store::new();
@@ -168,7 +169,7 @@ async fn a_large_state_is_read_in_pieces_while_it_changes() {
     let informer = Informer::new(vec![reader], Workers::none()).start();
     let view = store.view();
     informer.send(BecameLeader { term: 1, view }).await.unwrap();
-    // One object that is read already, one that is not, and one of a kind that comes later.
+    // Change one object that was already read, one that was not, and one of a kind that is read later.
     for gone in ["0000", "1999"] {
         let key = format!("configmaps/default/{gone}");
         let gone = apply(&mut store, Operation::Delete { key });
@@ -183,8 +184,8 @@ async fn a_large_state_is_read_in_pieces_while_it_changes() {
     let mut grew = Vec::new();
     let cache = loop {
         match told.recv().await.unwrap() {
-            Told::Grew(changes) => grew.push(changes),
-            Told::Began(cache) => break cache,
+            ReaderMessage::Grew(changes) => grew.push(changes),
+            ReaderMessage::Began(cache) => break cache,
             told => panic!("{told:?}"),
         }
     };
@@ -213,8 +214,8 @@ async fn a_leader_that_is_deposed_reads_no_further() {
         let view = store.view();
         informer.do_send(BecameLeader { term, view });
         informer.send(LostLeadership).await.unwrap();
-        assert!(matches!(told.recv().await, Some(Told::Grew(100))));
-        assert!(matches!(told.recv().await, Some(Told::Ended)));
+        assert!(matches!(told.recv().await, Some(ReaderMessage::Grew(100))));
+        assert!(matches!(told.recv().await, Some(ReaderMessage::Ended)));
     }
     tokio::time::sleep(std::time::Duration::from_millis(20)).await;
     assert!(told.try_recv().is_err());
@@ -237,7 +238,7 @@ async fn readers_of_an_idle_cluster_receive_a_cache_without_decoded_pods() {
     informer.send(BecameLeader { term: 1, view }).await.unwrap();
     let released = async {
         loop {
-            if let Told::Changed(cache, 0) = told.recv().await.unwrap()
+            if let ReaderMessage::Changed(cache, 0) = told.recv().await.unwrap()
                 && cache.decoded_pods() == 0
             {
                 return cache.len();

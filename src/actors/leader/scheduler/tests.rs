@@ -1,4 +1,4 @@
-//! The scheduler with a real store: bindings, reasons, Events, and room that comes later.
+//! Tests of the scheduler with a real store: bindings, reasons, Events, and capacity that becomes free later.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -74,7 +74,7 @@ async fn a_hundred_pods_go_evenly_over_three_nodes() {
 }
 
 #[actix::test]
-async fn a_pod_that_does_not_fit_says_why_once_and_is_bound_when_room_comes() {
+async fn an_unschedulable_pod_is_reported_once_and_bound_when_it_fits() {
     let leader = leader(&["n1"]).await;
     leader.lead(&scheduler(&leader)).await;
     add_pod(&leader, "first", "6").await;
@@ -162,7 +162,7 @@ async fn few_plans_are_under_way_at_once_and_all_pods_are_placed() {
     leader.wait_for("pods/", 400, is_bound).await;
 }
 
-/// The less important pod is held by a finalizer, so that it can be seen after it left.
+/// The lower-priority pod has a finalizer, so that it is still visible after its eviction.
 #[actix::test]
 async fn preemption_critical_and_preemption_condition() {
     let leader = leader(&["n1"]).await;

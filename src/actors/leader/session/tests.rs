@@ -1,4 +1,4 @@
-//! The leader's session with a node that the test plays.
+//! Tests of the leader's session with a node. The tests act as the node.
 
 use bytes::Bytes;
 use prometheus::Registry;
@@ -19,25 +19,25 @@ use crate::resource::cache::reads::Read;
 
 const ADDRESS: &str = "[fd00::1]:7443";
 
-struct Ready;
+struct DispatcherStub;
 
-impl Actor for Ready {
+impl Actor for DispatcherStub {
     type Context = Context<Self>;
 }
 
-impl Handler<SessionReady> for Ready {
+impl Handler<SessionReady> for DispatcherStub {
     type Result = ();
 
     fn handle(&mut self, _: SessionReady, _: &mut Self::Context) {}
 }
 
-impl Handler<NodeContact> for Ready {
+impl Handler<NodeContact> for DispatcherStub {
     type Result = ();
 
     fn handle(&mut self, _: NodeContact, _: &mut Self::Context) {}
 }
 
-impl Handler<ReplyHeard> for Ready {
+impl Handler<ReplyHeard> for DispatcherStub {
     type Result = ();
 
     fn handle(&mut self, _: ReplyHeard, _: &mut Self::Context) {}
@@ -67,7 +67,7 @@ fn target() -> Target {
 async fn session(leader: &Handle) -> (Addr<NodeSession>, Box<dyn Listener>) {
     let wires = Wires::default();
     let listener = wires.network().listen(ADDRESS).await.unwrap();
-    let ready = Ready.start();
+    let ready = DispatcherStub.start();
     let actors = SessionActors {
         network: wires.network(),
         clock: Rc::new(SystemClock::new()),
@@ -86,7 +86,7 @@ async fn accept(listener: &mut Box<dyn Listener>) -> Greeted {
 }
 
 /// The next message that is not a poll.
-async fn hear(node: &mut Greeted) -> ToNode {
+async fn receive(node: &mut Greeted) -> ToNode {
     loop {
         match node.inbox.next().await {
             Some(Ok(FromDialler::Link(ToNode::Poll))) => {}
@@ -112,21 +112,21 @@ async fn a_connection_without_answers_is_given_up_before_the_node_counts_as_sile
     let (_session, mut listener) = session(&leader).await;
     let start = Instant::now();
     let mut first = accept(&mut listener).await;
-    assert!(matches!(hear(&mut first).await, ToNode::Open { .. }));
-    // The connection stays open and shows life, but no message ever comes over it.
+    assert!(matches!(receive(&mut first).await, ToNode::Open { .. }));
+    // The connection stays open and alive, but no message is ever sent over it.
     let mut second = accept(&mut listener).await;
-    assert!(matches!(hear(&mut second).await, ToNode::Open { .. }));
+    assert!(matches!(receive(&mut second).await, ToNode::Open { .. }));
     assert!(start.elapsed() < Duration::from_millis(SILENCE_NOT_READY_MS));
 }
 
 #[actix::test]
-async fn more_pods_than_a_frame_holds_are_told_in_parts() {
+async fn an_assignment_larger_than_a_frame_is_sent_in_parts() {
     const PODS: usize = 40;
     tokio::time::pause();
     let leader = Handle::start();
     let (session, mut listener) = session(&leader).await;
     let mut node = accept(&mut listener).await;
-    hear(&mut node).await;
+    receive(&mut node).await;
     session.do_send(Assign {
         full: true,
         maps: Vec::new(),
@@ -136,7 +136,7 @@ async fn more_pods_than_a_frame_holds_are_told_in_parts() {
     });
     let mut told = Vec::new();
     loop {
-        match hear(&mut node).await {
+        match receive(&mut node).await {
             ToNode::Part(part) => told.extend(part),
             ToNode::Assign { full, upsert, .. } => {
                 assert!(full);
@@ -152,12 +152,12 @@ async fn more_pods_than_a_frame_holds_are_told_in_parts() {
 }
 
 #[actix::test]
-async fn a_pod_that_no_frame_holds_leaves_the_others_their_session() {
+async fn a_pod_too_large_for_a_frame_does_not_end_the_session() {
     tokio::time::pause();
     let leader = Handle::start();
     let (session, mut listener) = session(&leader).await;
     let mut node = accept(&mut listener).await;
-    hear(&mut node).await;
+    receive(&mut node).await;
     session.do_send(Assign {
         full: true,
         maps: Vec::new(),
@@ -165,14 +165,14 @@ async fn a_pod_that_no_frame_holds_leaves_the_others_their_session() {
         remove: Vec::new(),
         poll: false,
     });
-    match hear(&mut node).await {
+    match receive(&mut node).await {
         ToNode::Assign { upsert, .. } => assert_eq!(upsert, [pod(2, 1)]),
         other => panic!("{other:?}"),
     }
 }
 
-async fn say(node: &Greeted, up: ToLeader) {
-    let frame = FromListener::Link(up);
+async fn send(node: &Greeted, message: ToLeader) {
+    let frame = FromListener::Link(message);
     node.outbox.send_when_ready(&frame).await.unwrap();
 }
 
@@ -207,7 +207,7 @@ async fn a_node_that_was_not_ready_for_a_moment_has_its_pods_ready_again() {
     leader.lead(&host).await;
     let (_session, mut listener) = session(&leader).await;
     let mut node = accept(&mut listener).await;
-    hear(&mut node).await;
+    receive(&mut node).await;
     let is = |kind: &'static str, status: &'static str| {
         move |object: &Value| {
             let conditions = object["status"]["conditions"].as_array();
@@ -215,7 +215,7 @@ async fn a_node_that_was_not_ready_for_a_moment_has_its_pods_ready_again() {
             conditions.any(|c| c["type"] == kind && c["status"] == status)
         }
     };
-    say(&node, ToLeader::Opened(description(None))).await;
+    send(&node, ToLeader::Opened(description(None))).await;
     leader.wait_for("nodes/", 1, is("Ready", "True")).await;
     let conditions = [("ContainersReady", "True"), ("Ready", "True")];
     let conditions = conditions.map(|(kind, status)| json!({"type": kind, "status": status}));
@@ -227,26 +227,26 @@ async fn a_node_that_was_not_ready_for_a_moment_has_its_pods_ready_again() {
         status: serde_json::to_vec(&status).unwrap().into(),
         gone: false,
     };
-    say(&node, ToLeader::Reports(vec![report])).await;
+    send(&node, ToLeader::Reports(vec![report])).await;
     leader.wait_for("pods/", 1, is("Ready", "True")).await;
     // The engine hangs for a moment. The session goes on, and the pod's agent sees nothing to report.
-    say(&node, ToLeader::Alive(description(Some("no answer")))).await;
+    send(&node, ToLeader::Alive(description(Some("no answer")))).await;
     leader.wait_for("pods/", 1, is("Ready", "False")).await;
-    say(&node, ToLeader::Alive(description(None))).await;
+    send(&node, ToLeader::Alive(description(None))).await;
     leader.wait_for("pods/", 1, is("Ready", "True")).await;
 }
 
 #[actix::test]
-async fn a_node_is_known_by_its_machine_and_its_condition_by_its_hour() {
+async fn a_nodes_status_has_its_machine_ids_and_condition_times() {
     let leader = Handle::start();
     leader
         .create("nodes", json!({"metadata": {"name": "n1"}}))
         .await;
     let (_session, mut listener) = session(&leader).await;
     let mut node = accept(&mut listener).await;
-    hear(&mut node).await;
+    receive(&mut node).await;
     for problem in [None, Some("no answer")] {
-        say(&node, ToLeader::Alive(description(problem))).await;
+        send(&node, ToLeader::Alive(description(problem))).await;
         let ready = if problem.is_none() { "True" } else { "False" };
         let is = |node: &Value| node["status"]["conditions"][0]["status"] == ready;
         let status = &leader.wait_for("nodes/", 1, is).await[0]["status"];
@@ -262,33 +262,33 @@ async fn a_node_is_known_by_its_machine_and_its_condition_by_its_hour() {
 }
 
 #[actix::test]
-async fn a_nodes_announced_end_is_written_once_and_taken_back() {
+async fn a_termination_notice_is_written_once_and_can_be_withdrawn() {
     let leader = Handle::start();
     let annotations = json!({"kagero.dev/incarnation": PeerId(1).to_string()});
     let metadata = json!({"name": "n1", "annotations": annotations});
     leader.create("nodes", json!({"metadata": metadata})).await;
     let (_session, mut listener) = session(&leader).await;
     let mut node = accept(&mut listener).await;
-    hear(&mut node).await;
+    receive(&mut node).await;
     let eviction = |node: &Value| {
         let node: k8s_openapi::api::core::v1::Node = serde_json::from_value(node.clone()).unwrap();
         crate::resource::cache::nodes::eviction(&node)
     };
-    say(&node, ToLeader::Evicting(Some(30_000))).await;
+    send(&node, ToLeader::Evicting(Some(30_000))).await;
     let told = leader
         .wait_for("nodes/", 1, |n| eviction(n).is_some())
         .await;
     let first = eviction(&told[0]).unwrap();
     let notice = first.deadline.duration_since(first.since);
     assert_eq!(notice.as_millis(), 30_000);
-    // Announced again a moment later, it is the same deadline; with two minutes, it is another.
-    say(&node, ToLeader::Evicting(Some(29_000))).await;
-    say(&node, ToLeader::Evicting(Some(120_000))).await;
+    // The same deadline announced a moment later changes nothing. A deadline in two minutes is written.
+    send(&node, ToLeader::Evicting(Some(29_000))).await;
+    send(&node, ToLeader::Evicting(Some(120_000))).await;
     let moved = |node: &Value| eviction(node).is_some_and(|now| now.deadline != first.deadline);
     let told = leader.wait_for("nodes/", 1, moved).await;
     let later = eviction(&told[0]).unwrap().deadline;
     assert!(later.duration_since(first.deadline).as_secs() > 80);
-    say(&node, ToLeader::Evicting(None)).await;
+    send(&node, ToLeader::Evicting(None)).await;
     leader
         .wait_for("nodes/", 1, |n| eviction(n).is_none())
         .await;
@@ -305,9 +305,9 @@ fn a_delta_is_one_frame_and_every_assignment_ends_with_one() {
     assert!(matches!(&none[..], [ToNode::Assign { full: true, .. }]));
 }
 
-/// A frame that is too large is never sent, and the assignment after it would mean something else.
+/// A frame that is too large is never sent, and the assignment after it would then be incomplete.
 #[test]
-fn maps_that_are_gone_take_room_in_frames_as_well() {
+fn deleted_maps_count_towards_the_frame_size() {
     let gone = |n| WireMap {
         read: Read::ConfigMap(ObjectKey::new("default", format!("{n:0253}"))),
         object: None,
@@ -324,15 +324,15 @@ fn maps_that_are_gone_take_room_in_frames_as_well() {
     assert_eq!(told, 20_000);
 }
 
-/// Once, each pod was a message of its own, with all that it reads. The session with a node that had many was restarted
-/// for ever.
+/// Regression test: each pod used to be a separate message, with all objects that it reads. The session with a node
+/// that had many pods overflowed its queue and restarted forever.
 #[actix::test]
-async fn more_frames_than_words_may_wait_are_one_word_and_the_node_is_polled_among_them() {
+async fn many_frames_are_queued_as_one_message_with_polls_between_them() {
     tokio::time::pause();
     let leader = Handle::start();
     let (session, mut listener) = session(&leader).await;
     let mut node = accept(&mut listener).await;
-    hear(&mut node).await;
+    receive(&mut node).await;
     let large = Bytes::from(vec![0; PART_BYTES / 2 + 1]);
     let map = |n: usize| WireMap {
         read: Read::ConfigMap(ObjectKey::new("default", n.to_string())),
@@ -371,8 +371,8 @@ async fn a_node_whose_clock_is_off_stays_ready_and_has_a_condition_until_it_is_s
     for (ahead_ms, expected) in [(86_400_000, "True"), (0, "False"), (-86_400_000, "True")] {
         let mut told = description(None);
         told.wall_ms = Some(SystemClock::new().wall().as_millisecond() + ahead_ms);
-        say(&node, ToLeader::Alive(told.clone())).await;
-        say(&node, ToLeader::Alive(told)).await;
+        send(&node, ToLeader::Alive(told.clone())).await;
+        send(&node, ToLeader::Alive(told)).await;
         let is_told = move |node: &Value| {
             let all = &node["status"]["conditions"];
             (all[0]["type"] == "Ready" && all[0]["status"] == "True")

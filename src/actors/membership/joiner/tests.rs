@@ -1,4 +1,4 @@
-//! How the joiner acts on the seeds' answers, as a table, and what happens if the bootstrapping seed dies midway.
+//! Tests of how the joiner acts on the seeds' answers, and of a bootstrapping seed that dies midway.
 
 use std::collections::BTreeMap;
 
@@ -72,7 +72,7 @@ fn at(seed: u16) -> Next {
 }
 
 #[actix::test]
-async fn a_seed_that_belongs_nowhere() {
+async fn decisions_of_a_seed_without_a_cluster() {
     let (ours, others) = (Some(OURS), Some(OTHERS));
     let all_empty = answers(&[
         (1, 1, None, false),
@@ -137,9 +137,9 @@ async fn a_seed_that_belongs_nowhere() {
     }
 }
 
-/// Their cluster would take each of the two processes for the next process of the other one.
+/// Their cluster would treat each of the two processes as a restart of the other.
 #[actix::test]
-async fn seeds_of_one_name_found_nothing_and_say_so() {
+async fn seeds_with_the_same_name_log_an_error_and_do_not_bootstrap() {
     let empty = |seed: u16, id| (seed, id, None, false);
     let mut said = answers(&[empty(1, 1), empty(2, 22), empty(3, 3)]);
     said.get_mut(&contact(3).address).unwrap().contact.name = contact(1).name;
@@ -178,7 +178,7 @@ async fn a_member_introduces_itself_to_its_own_cluster_only() {
 }
 
 #[actix::test]
-async fn the_latest_epoch_is_joined_whoever_knows_a_leader() {
+async fn the_latest_epoch_is_joined_even_if_an_earlier_one_has_a_leader() {
     let joiner = joiner(1);
     let mut said = answers(&[(2, 2, Some(OURS), true), (3, 3, Some(OURS), false)]);
     let recovered = ClusterId { id: OURS, epoch: 1 };
@@ -231,9 +231,9 @@ async fn a_client_is_never_passed_on_to_the_node_itself() {
     }
 }
 
-/// All seeds may be workers, or gone, so only the leader knows.
+/// All seeds may be workers or gone, so only the leader knows the API addresses.
 #[actix::test]
-async fn leader_tells_where_the_api_is() {
+async fn the_leader_provides_the_api_addresses() {
     let leader = || {
         let said = answers(&[(5, 5, Some(OURS), true)]);
         let apis = vec!["c".to_owned()];
@@ -285,7 +285,7 @@ async fn init_waits_a_while_for_silent_seeds() {
 }
 
 #[test]
-fn seeds_named_twice_and_those_who_may_not_vote() {
+fn duplicate_seeds_and_seeds_that_may_not_vote() {
     let mut seeds: BTreeMap<PeerId, Contact> = BTreeMap::new();
     for (id, may_vote) in [(1, false), (2, true), (3, true), (4, true)] {
         let contact = Contact {
@@ -300,7 +300,7 @@ fn seeds_named_twice_and_those_who_may_not_vote() {
 }
 
 #[actix::test]
-async fn a_founder_accepts_no_other_bootstrappers_cluster_meanwhile() {
+async fn a_bootstrapping_seed_accepts_no_other_new_cluster() {
     let mut founder = joiner(1);
     founder.bootstrap = Some(attempt());
     let founder = founder.start();
@@ -365,7 +365,7 @@ async fn no_node_bootstraps_beside_another_that_is_about_to() {
 
 /// The old cluster's leader reached one seed in time, but not the bootstrapping one.
 #[actix::test]
-async fn a_seed_that_was_called_helps_nobody_to_found() {
+async fn a_seed_that_a_leader_contacted_refuses_a_new_cluster() {
     tokio::time::pause();
     let empty = |seed: u16| (seed, u64::from(seed), None, false);
     let mut said = answers(&[empty(1), empty(2), empty(3)]);
@@ -392,9 +392,9 @@ async fn a_seed_that_was_called_helps_nobody_to_found() {
     assert!(called.send(form()).await.unwrap().is_ok());
 }
 
-/// One seed accepts while another one is called by a leader: that is a majority, but there is a cluster.
+/// One seed accepts while a leader contacts another one. That is a majority, but a cluster already exists.
 #[actix::test]
-async fn a_founder_gives_up_when_a_seed_knows_of_a_living_cluster() {
+async fn a_bootstrap_is_abandoned_when_a_seed_knows_a_living_cluster() {
     tokio::time::pause();
     let founder = joiner(1);
     let known = founder.subscribe();
@@ -418,9 +418,9 @@ async fn a_founder_gives_up_when_a_seed_knows_of_a_living_cluster() {
     assert_eq!(*known.borrow(), Some(cluster));
 }
 
-/// No later answer helps: only the next incarnation can belong to another cluster.
+/// No later answer can help, because only a new incarnation can join another cluster.
 #[actix::test]
-async fn member_of_a_stillborn_cluster_ends() {
+async fn a_member_exits_if_its_new_cluster_can_never_elect_a_leader() {
     let founders = |said: &[(u16, u64, Option<u64>, bool)]| {
         let mut joiner = joiner(1);
         let ended = joiner.ends();
@@ -440,7 +440,7 @@ async fn member_of_a_stillborn_cluster_ends() {
     assert!(founders(&[own, died, elsewhere]));
 }
 
-/// It promised epoch 3 when the winner of epoch 2 was about to begin.
+/// The node promised epoch 3 when the winner of epoch 2 was about to begin.
 #[actix::test]
 async fn node_that_may_not_follow_its_cluster_ends() {
     let peer = silent_peer();

@@ -1,4 +1,4 @@
-//! Writes until the quota is reached, and the writes that are still accepted then.
+//! Tests that fill the state up to the quota, and check which writes are still accepted.
 
 use serde_json::json;
 
@@ -37,8 +37,8 @@ fn of(operation: Operation) -> Transaction {
     }
 }
 
-fn object(going: bool, bytes: usize) -> Bytes {
-    let time = going.then_some("2026-01-01T00:00:00Z");
+fn object(terminating: bool, bytes: usize) -> Bytes {
+    let time = terminating.then_some("2026-01-01T00:00:00Z");
     let said = json!({"metadata": {"deletionTimestamp": time}, "data": "x".repeat(bytes)});
     Bytes::from(said.to_string())
 }
@@ -93,7 +93,7 @@ fn cluster() -> Cluster {
 }
 
 #[test]
-fn the_smallest_member_that_says_something_decides() {
+fn the_smallest_reported_quota_applies() {
     let smallest = |members: &[(&str, u64)]| quota(members).smallest().cloned();
     let found = smallest(&[("n1", 900), ("n2", 300), ("old", 0)]).unwrap();
     assert_eq!((found.node.as_str(), found.quota), ("n2", 300));
@@ -108,7 +108,7 @@ fn the_smallest_member_that_says_something_decides() {
 }
 
 #[test]
-fn a_state_never_outgrows_its_quota_and_a_deletion_makes_room() {
+fn the_state_stays_within_its_quota_and_a_deletion_frees_space() {
     for bytes in [1_000_000, 20_000, 0] {
         let mut cluster = cluster();
         let taken = cluster.fill("configmaps/a/", bytes);
@@ -128,7 +128,7 @@ fn a_state_never_outgrows_its_quota_and_a_deletion_makes_room() {
 }
 
 #[test]
-fn a_full_cluster_goes_on_living() {
+fn a_full_cluster_keeps_running() {
     let mut cluster = cluster();
     cluster.write(put("nodes/n1", object(false, 100))).unwrap();
     (cluster.write(put("pods/a/p", object(false, 100)))).unwrap();
@@ -152,7 +152,7 @@ fn a_full_cluster_goes_on_living() {
 
 /// A client that only changes existing objects must not stop nodes' heartbeats, nor deletions.
 #[test]
-fn the_reserve_has_an_end_and_leaves_room_for_nodes_and_deletions() {
+fn the_reserve_is_limited_and_keeps_space_for_nodes_and_deletions() {
     let mut cluster = cluster();
     cluster.write(put("nodes/n1", object(false, 100))).unwrap();
     let objects = cluster.fill("configmaps/a/", 10_000);
@@ -192,7 +192,7 @@ fn events_have_a_bound_of_their_own() {
 }
 
 #[test]
-fn a_node_that_is_too_small_says_so() {
+fn a_node_that_is_too_small_logs_an_error() {
     let members = [
         (PeerId(1), contact("n1", 1 << 30)),
         (PeerId(2), contact("n2", QUOTA)),

@@ -1,5 +1,5 @@
-//! The agent with engines that hang, are busy or fail. A hanging engine is noticed, and used again once it answers. An
-//! operation that has waited for a busy engine begins only if it is still allowed.
+//! Tests of the agent with engines that hang, are busy or fail. A hanging engine is detected, and used again once it
+//! responds. An operation that has waited for a busy engine starts only if it is still allowed.
 
 use std::cell::Cell;
 
@@ -13,13 +13,13 @@ use crate::agent::{ContainerRecord, ContainerState, Exit, PodRef, SandboxRecord}
 use crate::env::clock::SystemClock;
 
 /// Ignores reports.
-struct Nobody;
+struct ReportSink;
 
-impl Actor for Nobody {
+impl Actor for ReportSink {
     type Context = Context<Self>;
 }
 
-impl Handler<PodReports> for Nobody {
+impl Handler<PodReports> for ReportSink {
     type Result = ();
 
     fn handle(&mut self, _: PodReports, _: &mut Self::Context) {}
@@ -41,7 +41,7 @@ fn agent_on(runtime: IdleRuntime) -> Addr<NodeAgent> {
     };
     let runtime = Rc::new(runtime);
     let clock = Rc::new(SystemClock::new());
-    let reports = Nobody.start().recipient();
+    let reports = ReportSink.start().recipient();
     NodeAgent::new(info, runtime, clock, Entropy::from_seed(1), reports).start()
 }
 
@@ -102,7 +102,7 @@ async fn a_pod_that_cannot_be_read_keeps_no_other_from_running() {
 }
 
 #[actix::test]
-async fn a_listing_without_an_end_is_given_up_and_tried_again() {
+async fn a_hanging_listing_times_out_and_is_retried() {
     tokio::time::pause();
     let delay = Rc::new(Cell::new(Duration::from_secs(3_600)));
     let agent = agent(&delay);
@@ -162,7 +162,7 @@ async fn a_unique_pod_whose_turn_comes_after_its_lease_does_not_start() {
 }
 
 #[actix::test]
-async fn a_node_whose_engine_does_not_tell_what_pods_use_is_ready() {
+async fn a_node_is_ready_even_if_its_engine_reports_no_usage() {
     tokio::time::pause();
     let mut runtime = IdleRuntime::new(Rc::default());
     runtime.hides_usage = true;
@@ -197,7 +197,7 @@ async fn pods_whose_sandboxes_never_start_keep_no_others_from_starting() {
     assert_eq!(begun.borrow().len(), 2 * OPERATIONS_MAX);
 }
 
-/// As many containers as a pod may have, the first half of them done. If all of them were read for each pair of them,
+/// The pod has the maximum number of containers, and the first half of them have finished. With a quadratic algorithm,
 /// each step would take seconds.
 #[actix::test]
 async fn the_status_of_a_large_pod_takes_no_time() {

@@ -1,4 +1,4 @@
-//! Which leaders a node obeys, and that its descriptions keep their order.
+//! Tests of which leaders a node accepts, and of the order of its descriptions.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -134,7 +134,7 @@ async fn only_the_newest_leader_of_its_own_cluster_is_obeyed() {
     }
 }
 
-/// An epoch ends all terms of the one before, however high they were, and there is no way back.
+/// A later epoch outranks all terms of an earlier one, however high they were.
 #[actix::test]
 async fn a_later_epoch_is_obeyed_and_an_earlier_one_refused() {
     tokio::time::pause();
@@ -169,7 +169,7 @@ fn assignment(uid: &str) -> WireAssignment {
 }
 
 /// What a node sends when a leader opens a session, up to `Opened`.
-async fn said_at_opening(session: &Addr<LeaderSession>, epoch: u64) -> (SessionId, Vec<HeldPod>) {
+async fn open_and_collect(session: &Addr<LeaderSession>, epoch: u64) -> (SessionId, Vec<HeldPod>) {
     let cluster = ClusterId { id: 1, epoch };
     let (session_id, mut said) = open_of(session, cluster, 1, OWN).await;
     let mut held = Vec::new();
@@ -196,11 +196,11 @@ fn assign(session_id: SessionId, uids: &[&str]) -> ReceivedFromLeader {
 
 /// A later epoch may begin with a state from before a deletion. For that epoch, the deleted pod is not gone.
 #[actix::test]
-async fn later_epoch_hears_nothing_of_an_ended_pod_that_it_wants() {
+async fn an_old_gone_report_is_not_sent_to_a_later_epoch() {
     tokio::time::pause();
     for (epoch, hears) in [(0, true), (1, false)] {
         let session = session(&Rc::default());
-        let (session_id, _) = said_at_opening(&session, 0).await;
+        let (session_id, _) = open_and_collect(&session, 0).await;
         session
             .send(assign(session_id, &["a", "gone"]))
             .await
@@ -228,10 +228,10 @@ async fn later_epoch_hears_nothing_of_an_ended_pod_that_it_wants() {
 /// A recovered store may not have the pods that this node runs. Every leader receives them until one has sent its
 /// assignment.
 #[actix::test]
-async fn a_later_epochs_leader_hears_what_the_node_holds_until_it_has_spoken() {
+async fn held_pods_are_reported_until_the_later_epoch_sends_an_assignment() {
     tokio::time::pause();
     let session = session(&Rc::default());
-    let (session_id, held) = said_at_opening(&session, 0).await;
+    let (session_id, held) = open_and_collect(&session, 0).await;
     assert!(held.is_empty());
     session
         .send(assign(session_id, &["a", "b", "gone"]))
@@ -239,10 +239,10 @@ async fn a_later_epochs_leader_hears_what_the_node_holds_until_it_has_spoken() {
         .unwrap();
     let reports = vec![report("a", false), report("gone", true)];
     session.send(PodReports(reports)).await.unwrap();
-    let (_, held) = said_at_opening(&session, 0).await;
+    let (_, held) = open_and_collect(&session, 0).await;
     assert!(held.is_empty(), "the epoch's own leader knows");
     for _ in 0..2 {
-        let (_, held) = said_at_opening(&session, 1).await;
+        let (_, held) = open_and_collect(&session, 1).await;
         let expected = HeldPod {
             uid: "a".into(),
             pod: "pod a".into(),
@@ -251,15 +251,15 @@ async fn a_later_epochs_leader_hears_what_the_node_holds_until_it_has_spoken() {
         };
         assert_eq!(held, [expected], "neither what never ran nor what is gone");
     }
-    let (session_id, _) = said_at_opening(&session, 1).await;
+    let (session_id, _) = open_and_collect(&session, 1).await;
     session.send(assign(session_id, &["a"])).await.unwrap();
-    let (_, held) = said_at_opening(&session, 1).await;
+    let (_, held) = open_and_collect(&session, 1).await;
     assert!(held.is_empty());
 }
 
-/// The leader believes that the refused pods are assigned, so only sending everything again helps.
+/// The leader believes that the refused pods are assigned, so it must send everything again.
 #[actix::test]
-async fn an_assignment_that_the_agent_refuses_ends_the_session_and_counts_as_not_told() {
+async fn a_refused_assignment_ends_the_session_and_is_not_recorded() {
     tokio::time::pause();
     let (session, agent) = session_and_agent(&Rc::default());
     let assign = |term| AssignPods {
@@ -293,7 +293,7 @@ async fn an_assignment_that_the_agent_refuses_ends_the_session_and_counts_as_not
         .await
         .unwrap();
     assert!(said.recv().await.is_none(), "the connection ends");
-    let (_, held) = said_at_opening(&session, 1).await;
+    let (_, held) = open_and_collect(&session, 1).await;
     assert!(held.is_empty(), "it was never taken");
 }
 
@@ -352,7 +352,7 @@ async fn a_late_description_does_not_overtake_a_later_one() {
 }
 
 #[actix::test]
-async fn every_leader_hears_that_the_machines_end_is_announced_and_that_it_is_not() {
+async fn every_leader_receives_a_termination_notice_and_its_withdrawal() {
     tokio::time::pause();
     let session = session(&Rc::default());
     let deadline = Instant::now() + Duration::from_secs(30);
@@ -377,9 +377,9 @@ async fn every_leader_hears_that_the_machines_end_is_announced_and_that_it_is_no
     assert!(matches!(said.recv().await, Some(ToLeader::Evicting(None))));
 }
 
-/// The leader counts from when it heard the node, whose message may have taken longer than a lease lasts.
+/// The leader's wait starts when it receives the node's message, which may have been delayed for longer than a lease.
 #[actix::test]
-async fn a_lease_counts_from_the_reply_that_was_sent_not_from_the_word_that_acknowledges_it() {
+async fn a_lease_starts_when_the_reply_is_sent_not_when_it_is_acknowledged() {
     tokio::time::pause();
     let checkpoint = Rc::new(MemoryCheckpoint::default());
     let (session, _) = session_with(&Rc::default(), checkpoint.clone());
@@ -445,8 +445,8 @@ async fn a_lease_counts_from_the_reply_that_was_sent_not_from_the_word_that_ackn
     assert!(checkpoint.get().is_some());
 }
 
-/// A leader that hears nothing for 8 s closes the session, and begins the next one with the same assignment. This test
-/// does not use paused time, because another thread reads.
+/// A leader that receives nothing for 8 s closes the session, and starts the next one with the same assignment. This
+/// test does not use paused time, because another thread decodes the assignment.
 #[actix::test]
 async fn polls_are_answered_while_a_large_assignment_is_read_and_all_else_waits_for_it() {
     let workers = Workers::with_threads();

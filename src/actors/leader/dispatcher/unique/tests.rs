@@ -1,4 +1,4 @@
-//! What happens when controllers delete unique pods whose node cannot be asked.
+//! Tests of controllers that delete unique pods whose node is unreachable.
 
 use std::rc::Rc;
 
@@ -35,13 +35,13 @@ fn unique(name: &str) -> Value {
 }
 
 /// Ignores the nodes' answers.
-struct Ear;
+struct ContactSink;
 
-impl Actor for Ear {
+impl Actor for ContactSink {
     type Context = Context<Self>;
 }
 
-impl Handler<NodeContact> for Ear {
+impl Handler<NodeContact> for ContactSink {
     type Result = ();
 
     fn handle(&mut self, _: NodeContact, _: &mut Self::Context) {}
@@ -57,7 +57,7 @@ async fn leading(leader: &Handle) -> Addr<Dispatcher> {
         &env,
         submit,
         silent_peer(),
-        Ear.start().recipient(),
+        ContactSink.start().recipient(),
         metrics,
     )
     .start();
@@ -95,7 +95,7 @@ async fn a_unique_pod_stays_until_its_node_has_been_silent_for_long_enough() {
 }
 
 #[test]
-fn only_what_asks_no_node_is_held_back() {
+fn only_forced_deletions_of_unique_pods_are_delayed() {
     let request = |prefix: &str, name: &str, grace: Option<i64>| Request {
         resource: ResourceName::new("", "v1", prefix),
         namespace: Some("default".to_owned()),

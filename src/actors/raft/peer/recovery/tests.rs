@@ -1,4 +1,4 @@
-//! Which promises a peer makes, and that it begins only an epoch that was promised to it.
+//! Tests of which promises a peer makes, and that it begins only an epoch that was promised to it.
 
 use super::super::{EnvelopesReceived, PeerIntroduced, Propose, ProposeError, StartRaft};
 use super::*;
@@ -58,7 +58,7 @@ async fn summary(peer: &Addr<RaftPeer>) -> RaftSummary {
 }
 
 #[actix::test]
-async fn one_winner_of_an_epoch_is_promised_and_nothing_earlier() {
+async fn a_peer_promises_each_epoch_to_one_winner_and_never_goes_back() {
     let peer = survivor().await;
     let first = Promise {
         epoch: 2,
@@ -112,7 +112,7 @@ async fn a_peer_that_promised_takes_no_further_part() {
     assert_eq!(epoch, 2);
 }
 
-/// The leader may dial before this node knows of its epoch, and only the leader can say how it is reached.
+/// The leader may connect before this node knows about its epoch, and only the leader can provide its contact.
 #[actix::test]
 async fn a_leader_that_introduced_itself_before_its_epoch_is_answered() {
     let (peer, said) = counted_peer();
@@ -147,7 +147,7 @@ async fn a_leader_that_introduced_itself_before_its_epoch_is_answered() {
     assert_eq!(*said.reachable.borrow(), [OTHER]);
 }
 
-/// A worker never receives a state. Its summary must still not stop with the epoch in which it was started.
+/// A worker never receives a state. Its summary must still advance beyond the epoch in which it was started.
 #[actix::test]
 async fn a_peer_without_a_state_shows_its_part_in_a_later_epoch() {
     tokio::time::pause();
@@ -162,7 +162,7 @@ async fn a_peer_without_a_state_shows_its_part_in_a_later_epoch() {
 }
 
 #[actix::test]
-async fn only_what_was_promised_to_itself_begins_and_once() {
+async fn a_peer_begins_only_the_epoch_promised_to_it_and_only_once() {
     let peer = survivor().await;
     let refused = Err(BeginRefused::NotPromised);
     assert_eq!(begin(&peer, 1).await, refused, "nothing was promised");
