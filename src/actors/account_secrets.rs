@@ -93,21 +93,21 @@ impl AccountSecrets {
         if signed_by.is_some() && signed_by == self.signer.fingerprint() {
             return None;
         }
-        let (_, place) = split_key(key)?;
+        let (_, object_key) = split_key(key)?;
         let now = self.clock.wall();
-        let claims = claims(view, &place, &secret, now, &mut self.entropy.clone())?;
+        let claims = claims(view, &object_key, &secret, now, &mut self.entropy.clone())?;
         let token = self.signer.sign(vec![(String::new(), claims)])?;
         let bytes = |text: &str| ByteString(text.as_bytes().to_vec());
         let data = json!({
             "token": bytes(token.values().next()?),
             "ca.crt": bytes(&self.signer.authorities()?),
-            "namespace": bytes(&place.namespace),
+            "namespace": bytes(&object_key.namespace),
         });
         // The UID is a precondition: the Secret may have been replaced by another with the same name.
         let patch = json!({"metadata": {"uid": secret.metadata.uid}, "data": data});
         let kind = ResourceName::new("", "v1", "secrets");
         let verb = Verb::Patch(PatchType::Merge, patch);
-        Some(WRITER.request(kind, &place.namespace, Some(&place.name), verb))
+        Some(WRITER.request(kind, &object_key.namespace, Some(&object_key.name), verb))
     }
 }
 
@@ -184,12 +184,12 @@ mod tests {
         store::write(&mut state, "secrets/default/x", Some(&other.to_string()));
         let published = |state: &Store| Some(store::published(state, PeerId(1), Role::Leader));
         let (publish, known) = watch::channel(published(&state));
-        let (told, mut writes) = mpsc::unbounded_channel();
+        let (sender, mut writes) = mpsc::unbounded_channel();
         let signer = Signer::new(Rc::new(Secured));
         let task = AccountSecrets {
             known,
             signer: signer.clone(),
-            submit: Writes(told).start().recipient(),
+            submit: Writes(sender).start().recipient(),
             clock: Rc::new(SystemClock::new()),
             entropy: Entropy::from_seed(1),
         };

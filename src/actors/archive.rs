@@ -192,9 +192,9 @@ impl Archive {
     pub async fn is_kept(&self, epoch: u64) -> Result<bool, ArchiveError> {
         let snapshots = self.snapshots().await?;
         let node_lists = self.node_lists(node_list::FOLDER).await?;
-        let kept = snapshots.iter().map(|name| name.epoch);
-        let mut kept = kept.chain(node_lists.iter().map(|name| name.0.epoch));
-        Ok(kept.any(|kept| kept >= epoch))
+        let saved = snapshots.iter().map(|name| name.epoch);
+        let mut saved = saved.chain(node_lists.iter().map(|name| name.0.epoch));
+        Ok(saved.any(|saved| saved >= epoch))
     }
 
     /// The newest snapshot's name, even if that snapshot cannot be read.
@@ -316,8 +316,8 @@ impl Archive {
 
     /// Fails if the objects belong to more than one cluster.
     fn one_cluster(&self, claimed: Option<u64>, names: &[Name]) -> Result<(), ArchiveError> {
-        let kept = names.iter().map(|name| name.cluster);
-        let clusters: BTreeSet<u64> = kept.chain(claimed).collect();
+        let saved = names.iter().map(|name| name.cluster);
+        let clusters: BTreeSet<u64> = saved.chain(claimed).collect();
         if clusters.len() <= 1 {
             return Ok(());
         }
@@ -404,14 +404,15 @@ fn superfluous(names: &[Name]) -> Vec<Name> {
         return Vec::new();
     };
     let mut superfluous = Vec::new();
-    let rest = |names: &[Name], kept| names[..names.len().saturating_sub(kept)].to_vec();
+    let all_but_last =
+        |names: &[Name], keep_count| names[..names.len().saturating_sub(keep_count)].to_vec();
     for (age, earlier) in epochs.iter().rev().enumerate() {
-        let kept = match age {
+        let keep_count = match age {
             0 => KEPT,
             _ => usize::from(age < EPOCHS_KEPT),
         };
-        superfluous.extend(rest(earlier, kept));
+        superfluous.extend(all_but_last(earlier, keep_count));
     }
-    superfluous.extend(rest(present, KEPT));
+    superfluous.extend(all_but_last(present, KEPT));
     superfluous
 }

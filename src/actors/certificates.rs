@@ -94,11 +94,11 @@ impl CertificateSigner {
                 let certificate = k8s_openapi::ByteString(pem.into_bytes());
                 Some(json!({"status": {"certificate": certificate}}))
             }
-            Err(why) => {
+            Err(reason) => {
                 let status = request.status.as_ref();
                 let conditions = status.and_then(|status| status.conditions.as_ref());
                 let mut conditions = json!(conditions);
-                let failed = json!({"type": "Failed", "status": "True", "reason": "SignerValidationFailure", "message": why,
+                let failed = json!({"type": "Failed", "status": "True", "reason": "SignerValidationFailure", "message": reason,
                     "lastTransitionTime": time::text(now), "lastUpdateTime": time::text(now)});
                 conditions.as_array_mut()?.push(failed);
                 Some(json!({"status": {"conditions": conditions}}))
@@ -113,10 +113,10 @@ impl CertificateSigner {
     ) -> crate::resource::Request {
         // The UID is a precondition: the request may have been replaced by another with the same name.
         status["metadata"] = json!({"uid": request.metadata.uid});
-        let place = ResourceName::new("certificates.k8s.io", "v1", "certificatesigningrequests");
+        let resource = ResourceName::new("certificates.k8s.io", "v1", "certificatesigningrequests");
         let verb = Verb::Patch(PatchType::Merge, status);
         WRITER
-            .request(place, "", Some(&key.name), verb)
+            .request(resource, "", Some(&key.name), verb)
             .on("status")
     }
 }
@@ -212,11 +212,11 @@ mod tests {
         store::write(&mut state, key, Some(&asked));
         let follows = store::published(&state, PeerId(1), Role::Follower);
         let (publish, known) = watch::channel(Some(follows));
-        let (told, mut writes) = mpsc::unbounded_channel();
+        let (sender, mut writes) = mpsc::unbounded_channel();
         let signer = CertificateSigner {
             known,
             network: Rc::new(Secured),
-            submit: Writes(told).start().recipient(),
+            submit: Writes(sender).start().recipient(),
             clock: Rc::new(SystemClock::new()),
             entropy: Entropy::from_seed(1),
         };

@@ -1,6 +1,6 @@
 //! Copies a small part of the state to nodes without a replica, so that their pods can use the network. That part is:
 //! Nodes, Services, their endpoints, the cluster-scoped objects that pods read, and, while NetworkPolicies exist, the
-//! pods and namespaces that they select. Any member can send it ([`tell_follower`]). The node keeps it in a local store
+//! pods and namespaces that they select. Any member can send it ([`serve_follower`]). The node keeps it in a local store
 //! ([`Follower`]), which its actors read like a replica.
 //!
 //! An attacker may control a worker, so these objects contain no Secret, no ConfigMap and no environment variable. The
@@ -57,7 +57,7 @@ const REST: Duration = Duration::from_millis(500);
 const EPOCH: u64 = 1 << 23;
 
 /// Streams all changes to a node until it disconnects, or until this member loses contact with the leader.
-pub(super) async fn tell_follower(
+pub(super) async fn serve_follower(
     desk: WorkerDesk,
     outbox: &Outbox<FromListener>,
     inbox: &mut Inbox<FromDialler>,
@@ -74,14 +74,14 @@ pub(super) async fn tell_follower(
         }
     };
     tokio::select! {
-        () = tell(Replica::new(known.clone()), outbox, &queue) => {}
+        () = send_changes(Replica::new(known.clone()), outbox, &queue) => {}
         () = outdated => {}
         // A follower sends nothing more, so the connection has ended.
         _ = inbox.next() => {}
     }
 }
 
-async fn tell(mut replica: Replica, outbox: &Outbox<FromListener>, queue: &CallQueue) {
+async fn send_changes(mut replica: Replica, outbox: &Outbox<FromListener>, queue: &CallQueue) {
     let mut with_policies = false;
     while let Some(news) = replica.next().await {
         let has_policies = news.view.range(POLICIES).next().is_some();
@@ -211,12 +211,12 @@ pub struct Follower {
 impl Follower {
     /// Starts following until the node stops. Returns a channel with the newest received state.
     pub fn start(self) -> watch::Receiver<Option<View>> {
-        let (tell, followed) = watch::channel(None);
-        tokio::task::spawn_local(self.run(tell));
+        let (publisher, followed) = watch::channel(None);
+        tokio::task::spawn_local(self.run(publisher));
         followed
     }
 
-    async fn run(mut self, tell: watch::Sender<Option<View>>) {
+    async fn run(mut self, publisher: watch::Sender<Option<View>>) {
         let mut mirror = Mirror::default();
         // Both waits fail when the node stops.
         while self.cluster.wait_for(Option::is_some).await.is_ok()
@@ -228,11 +228,11 @@ impl Follower {
                 let address = &replicas[self.entropy.random_range(0..replicas.len())];
                 let mut known = self.known.clone();
                 tokio::select! {
-                    () = follow(&*self.network, address, &mut mirror, &tell) => {}
+                    () = follow(&*self.network, address, &mut mirror, &publisher) => {}
                     _ = known.wait_for(Option::is_some) => {
                         // Free the mirror, which would otherwise stay in memory next to the replica.
                         mirror = Mirror::default();
-                        tell.send_replace(None);
+                        publisher.send_replace(None);
                     }
                 }
             }
@@ -246,7 +246,7 @@ async fn follow(
     network: &dyn Network,
     address: &str,
     mirror: &mut Mirror,
-    tell: &watch::Sender<Option<View>>,
+    publisher: &watch::Sender<Option<View>>,
 ) {
     mirror.parts.clear();
     let Ok((outbox, mut inbox)) = dial(network, address, None).await else {
@@ -257,7 +257,7 @@ async fn follow(
     }
     while let Some(Ok(FromListener::News(part))) = inbox.next().await {
         if mirror.take(part) {
-            tell.send_replace(Some(mirror.store.view()));
+            publisher.send_replace(Some(mirror.store.view()));
         }
     }
 }

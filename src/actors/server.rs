@@ -17,7 +17,7 @@ use super::api::store_service::{
     DescribeForwarded, GetClusterView, MeasureForwarded, StoreService,
 };
 use super::api::streams::serve_stream;
-use super::follow::tell_follower;
+use super::follow::serve_follower;
 use super::membership::admission::Admit;
 use super::membership::formation::VETO;
 use super::membership::joiner::{Form, FormRefused, GetPart, Joiner, Part};
@@ -100,11 +100,11 @@ pub struct PeerRouter {
 
 /// Accepts connections for ever.
 pub async fn serve(mut listener: Box<dyn Listener>, peer_router: PeerRouter) {
-    let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let budget = Budget::default();
     let (strangers, workers) = (Crowd::new(STRANGERS_MAX), Crowd::new(WORKERS_MAX));
     loop {
-        let place = places.clone().acquire_owned().await;
+        let slot = slots.clone().acquire_owned().await;
         match listener.accept().await {
             Ok((
                 stream,
@@ -112,7 +112,7 @@ pub async fn serve(mut listener: Box<dyn Listener>, peer_router: PeerRouter) {
                     address, speaker, ..
                 },
             )) => {
-                if !has_slot(&speaker, places.available_permits()) {
+                if !has_slot(&speaker, slots.available_permits()) {
                     tracing::debug!(%address, "closed a connection to the peer port: the rest is kept for members");
                     continue;
                 }
@@ -120,7 +120,7 @@ pub async fn serve(mut listener: Box<dyn Listener>, peer_router: PeerRouter) {
                 let is_stranger = speaker == Speaker::Stranger;
                 let is_member = speaker == Speaker::Member;
                 let served = async move {
-                    let _place = place;
+                    let _slot = slot;
                     match greet_within(stream, &budget).await {
                         Ok(Greeted {
                             outbox,
@@ -140,12 +140,12 @@ pub async fn serve(mut listener: Box<dyn Listener>, peer_router: PeerRouter) {
                                     return answer_once(&outbox, inbox, peer_router, &speaker)
                                         .await;
                                 }
-                                let who = (address, &speaker, role);
-                                serve_connection(outbox, inbox, peer_router, who).await;
+                                let remote = (address, &speaker, role);
+                                serve_connection(outbox, inbox, peer_router, remote).await;
                             };
                             tokio::select! {
                                 () = conversation => {}
-                                () = desk.until_gone(&speaker, role) => {}
+                                () = desk.until_role_changes(&speaker, role) => {}
                             }
                         }
                         // Otherwise any client could flood the log, and journald would drop the lines that matter.
@@ -232,24 +232,27 @@ async fn serve_connection(
                 }
             }
             Some(Ok(FromDialler::Call { id, call })) => {
-                let place = calls.clone().acquire_many_owned(weight(&call, role)).await;
+                let slot = calls.clone().acquire_many_owned(weight(&call, role)).await;
                 let (peer_router, outbox) = (peer_router.clone(), outbox.clone());
                 let speaker = speaker.clone();
                 tokio::task::spawn_local(async move {
-                    let _place = place;
+                    let _slot = slot;
                     reply(&outbox, id, peer_router.answer(call, &speaker).await).await;
                 });
             }
             Some(Ok(FromDialler::Link(open @ ToNode::Open { .. }))) if session_id.is_none() => {
-                let (answers, said) = mpsc::channel(ANSWERS_MAX);
-                tokio::task::spawn_local(send_to_leader(said, outbox.clone(), given_up.clone()));
+                let (answers, queued) = mpsc::channel(ANSWERS_MAX);
+                tokio::task::spawn_local(send_to_leader(queued, outbox.clone(), given_up.clone()));
                 if let Some(opened) = opened(open, answers) {
                     session_id = leader_session.send(opened).await.ok();
                 }
             }
-            Some(Ok(FromDialler::Link(down))) => {
+            Some(Ok(FromDialler::Link(message))) => {
                 let Some(session_id) = session_id else { break };
-                leader_session.do_send(ReceivedFromLeader { session_id, down });
+                leader_session.do_send(ReceivedFromLeader {
+                    session_id,
+                    message,
+                });
             }
             Some(Ok(FromDialler::ReadLog(open))) => {
                 return answer_log(peer_router.agent.recipient(), open, &outbox, &mut inbox).await;
@@ -259,7 +262,7 @@ async fn serve_connection(
                 return serve_stream(agent, open, &outbox, &mut inbox).await;
             }
             Some(Ok(FromDialler::Follow)) => {
-                return tell_follower(peer_router.desk, &outbox, &mut inbox).await;
+                return serve_follower(peer_router.desk, &outbox, &mut inbox).await;
             }
             Some(Ok(FromDialler::LogTaken(_) | FromDialler::Stream(_))) | None => break,
             Some(Err(error)) => break log_disconnect(&error, address),
@@ -293,14 +296,14 @@ fn weight(call: &Call, role: Role) -> u32 {
 }
 
 /// Converts the leader's first message into [`SessionOpened`]. Returns `None` for any other message.
-fn opened(down: ToNode, answers: mpsc::Sender<ToLeader>) -> Option<SessionOpened> {
+fn opened(message: ToNode, answers: mpsc::Sender<ToLeader>) -> Option<SessionOpened> {
     let ToNode::Open {
         cluster,
         term,
         to,
         leader,
         pod_range,
-    } = down
+    } = message
     else {
         return None;
     };
@@ -327,12 +330,15 @@ async fn reply(outbox: &Outbox<FromListener>, id: u64, answer: Result<Answer, St
 /// Sends this node's messages to its leader over the connection. Closes the connection when the node ends the session,
 /// because it follows another leader or too many messages are queued.
 async fn send_to_leader(
-    mut said: mpsc::Receiver<ToLeader>,
+    mut queued: mpsc::Receiver<ToLeader>,
     outbox: Rc<Outbox<FromListener>>,
     given_up: Rc<Notify>,
 ) {
-    while let Some(up) = said.recv().await {
-        if let Err(error) = outbox.send_when_ready(&FromListener::Link(up)).await {
+    while let Some(reply_frame) = queued.recv().await {
+        if let Err(error) = outbox
+            .send_when_ready(&FromListener::Link(reply_frame))
+            .await
+        {
             tracing::debug!(%error, "the session with the leader broke");
             break;
         }
@@ -413,12 +419,12 @@ impl PeerRouter {
                 Ok(Answer::Measured(nodes.collect()))
             }
             Call::GetRecoveryReport => {
-                let said = self
+                let report = self
                     .recoverer
                     .send(GetRecoveryReport)
                     .await
                     .map_err(stopping)?;
-                said.map(Answer::Testified)
+                report.map(Answer::Testified)
             }
             Call::Promise(promise) => {
                 let promised =
@@ -436,8 +442,8 @@ impl PeerRouter {
 
     async fn commit(&self, commit: Commit) -> Result<Answer, Status> {
         // A former leader may learn the outcomes much later than its successor. Time out, so the caller can ask that.
-        let patience = Duration::from_millis(COMMIT_MS_MAX);
-        let outcomes = timeout(patience, self.peer.send(Propose::from(commit))).await;
+        let limit = Duration::from_millis(COMMIT_MS_MAX);
+        let outcomes = timeout(limit, self.peer.send(Propose::from(commit))).await;
         let outcomes = outcomes.ok().and_then(Result::ok);
         outcomes
             .map(Answer::Committed)

@@ -88,8 +88,8 @@ impl Admission {
                 reply => return reply,
             }
         }
-        let why = "the object changes faster than its admission webhooks answer; try again";
-        Err(Status::new(409, "Conflict", why))
+        let reason = "the object changes faster than its admission webhooks answer; try again";
+        Err(Status::new(409, "Conflict", reason))
     }
 
     /// Asks the webhooks whether a client may connect to a pod, as `kubectl exec` does. Nothing is written.
@@ -131,8 +131,8 @@ impl Admission {
             let answers = calls.buffer_unordered(CALLS_MAX).collect::<Vec<_>>();
             let Ok(answers) = timeout_at(deadline, answers).await else {
                 let seconds = WEBHOOKS_TIMEOUT.as_secs();
-                let why = format!("the admission webhooks did not answer within {seconds} s");
-                return Err(Status::timeout(why));
+                let reason = format!("the admission webhooks did not answer within {seconds} s");
+                return Err(Status::timeout(reason));
             };
             let heard = &mut Arc::make_mut(request).options.heard;
             if let Some(heard) = heard.as_mut().map(Arc::make_mut) {

@@ -98,8 +98,8 @@ async fn pump(
         tokio::select! {
             biased;
             () = pieces.closed() => return,
-            Ok(place) = pieces.reserve(), if !waiting.is_empty() => {
-                place.send(Ok(waiting.pop_front().expect("it is not empty")));
+            Ok(permit) = pieces.reserve(), if !waiting.is_empty() => {
+                permit.send(Ok(waiting.pop_front().expect("it is not empty")));
                 // If sending fails, the connection is broken, and the next read from the inbox reports that.
                 drop(outbox.send(&FromDialler::LogTaken(1)));
             }
@@ -186,19 +186,19 @@ async fn send_pieces(
     inbox: &mut Inbox<FromDialler>,
 ) -> Option<Option<Status>> {
     outbox.send(&FromListener::Log(Bytes::new())).ok()?;
-    let mut places = PIECES_MAX;
+    let mut credits = PIECES_MAX;
     loop {
         tokio::select! {
             biased;
             frame = inbox.next() => match frame {
-                Some(Ok(FromDialler::LogTaken(taken))) => places += taken,
+                Some(Ok(FromDialler::LogTaken(taken))) => credits += taken,
                 _ => return None,
             },
-            piece = stream.recv(), if places > 0 => match piece {
+            piece = stream.recv(), if credits > 0 => match piece {
                 // An empty chunk signals that the log is open, so it must not be sent again.
                 Some(Ok(piece)) if piece.is_empty() => {}
                 Some(Ok(piece)) => {
-                    places -= 1;
+                    credits -= 1;
                     outbox.send(&FromListener::Log(piece)).ok()?;
                 }
                 Some(Err(status)) => return Some(Some(status)),

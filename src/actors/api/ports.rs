@@ -63,7 +63,7 @@ pub fn into_stream(exec: Exec) -> DuplexStream {
             }
         }
     };
-    let tell = async move {
+    let copy_output = async move {
         while let Some(ExecOutput::Stdout(bytes)) = output.recv().await {
             if answered.write_all(&bytes).await.is_err() {
                 return;
@@ -75,7 +75,7 @@ pub fn into_stream(exec: Exec) -> DuplexStream {
     tokio::task::spawn_local(async move {
         tokio::select! {
             biased;
-            () = tell => {}
+            () = copy_output => {}
             () = feed => {}
         }
     });
@@ -141,8 +141,8 @@ pub fn behind(
         found.extend(ready.map(|one| (one.clone(), own)));
     }
     if found.is_empty() {
-        let why = format!("no endpoints available for service {name:?}");
-        return Err(Status::unavailable(why));
+        let reason = format!("no endpoints available for service {name:?}");
+        return Err(Status::unavailable(reason));
     }
     let (endpoint, port) = found.swap_remove(turn % found.len());
     let target = &endpoint["targetRef"];

@@ -145,13 +145,13 @@ mod tests {
         let passing =
             tokio::task::spawn_local(async move { copy_both(&mut client, &mut server).await });
         outside.write_all(b"ask").await.unwrap();
-        let mut heard = [0; 3];
-        inside.read_exact(&mut heard).await.unwrap();
+        let mut request_bytes = [0; 3];
+        inside.read_exact(&mut request_bytes).await.unwrap();
         inside.write_all(b"answer").await.unwrap();
         drop(inside);
-        let mut told = String::new();
-        outside.read_to_string(&mut told).await.unwrap();
-        assert_eq!((&heard, told.as_str()), (b"ask", "answer"));
+        let mut response = String::new();
+        outside.read_to_string(&mut response).await.unwrap();
+        assert_eq!((&request_bytes, response.as_str()), (b"ask", "answer"));
         passing.await.unwrap().unwrap();
         outside.write_all(b"more").await.unwrap_err();
     }

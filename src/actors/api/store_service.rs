@@ -202,7 +202,7 @@ impl StoreService {
         }
         self.leaderless_since = None;
         let (rpc_client, me) = (self.rpc_client.clone(), ctx.address());
-        let asking = async move {
+        let check = async move {
             let (cluster, id) = (known.soft_state.cluster, known.soft_state.id);
             let removed = is_removed(known, rpc_client).await;
             me.do_send(RemovalAsked {
@@ -211,7 +211,7 @@ impl StoreService {
                 removed,
             });
         };
-        ctx.spawn(asking.into_actor(self));
+        ctx.spawn(check.into_actor(self));
     }
 
     fn leader_client(&self) -> LeaderClient {
@@ -347,7 +347,7 @@ impl Handler<Published> for StoreService {
 /// Log lines for an operator about a change of leadership.
 fn leadership_events(before: Option<&SoftState>, now: &SoftState) -> Vec<String> {
     let mut lines = Vec::new();
-    let did = |what: fn(&SoftState) -> bool| before.is_some_and(what);
+    let did = |predicate: fn(&SoftState) -> bool| before.is_some_and(predicate);
     if did(|soft_state| soft_state.leads) && !now.leads {
         lines.push("lost leadership".to_owned());
     }

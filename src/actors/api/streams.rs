@@ -115,18 +115,18 @@ impl ClientEnd {
     /// connection is broken, and the next read from the inbox reports that.
     async fn pump(mut self, outbox: Outbox<FromDialler>, mut inbox: Inbox<FromListener>) {
         let mut waiting: VecDeque<ExecOutput> = VecDeque::new();
-        let mut places = STREAM_PIECES_MAX;
+        let mut credits = STREAM_PIECES_MAX;
         let mut has_ended = false;
         while !has_ended || !waiting.is_empty() {
             tokio::select! {
                 biased;
                 () = self.outputs.closed() => return,
-                Ok(place) = self.outputs.reserve(), if !waiting.is_empty() => {
-                    place.send(waiting.pop_front().expect("it is not empty"));
+                Ok(permit) = self.outputs.reserve(), if !waiting.is_empty() => {
+                    permit.send(waiting.pop_front().expect("it is not empty"));
                     drop(outbox.send(&FromDialler::Stream(ToPod::Taken(1))));
                 }
                 frame = inbox.next(), if !has_ended => match frame {
-                    Some(Ok(FromListener::Stream(FromPod::Taken(taken)))) => places += taken,
+                    Some(Ok(FromListener::Stream(FromPod::Taken(taken)))) => credits += taken,
                     Some(Ok(FromListener::Stream(FromPod::Output(output))))
                         if waiting.len() < STREAM_PIECES_MAX =>
                     {
@@ -144,9 +144,9 @@ impl ClientEnd {
                         has_ended = true;
                     }
                 },
-                piece = next(&mut self.inputs), if places > 0 && !has_ended => {
+                piece = next(&mut self.inputs), if credits > 0 && !has_ended => {
                     let frame = if let Some(piece) = piece {
-                        places -= 1;
+                        credits -= 1;
                         ToPod::Input(piece)
                     } else {
                         self.inputs = None;
@@ -218,7 +218,7 @@ impl PodEnd {
             stdin: self.exec.stdin.is_some(),
             terminal: self.exec.size.is_some(),
         })?;
-        let mut places = STREAM_PIECES_MAX;
+        let mut credits = STREAM_PIECES_MAX;
         loop {
             if self.ends && self.waiting.is_empty() {
                 self.exec.stdin = None;
@@ -229,7 +229,7 @@ impl PodEnd {
                 biased;
                 frame = inbox.next() => match frame {
                     Some(Ok(FromDialler::Stream(frame))) => {
-                        self.on_frame(frame, &mut places)?;
+                        self.on_frame(frame, &mut credits)?;
                     }
                     _ => return None,
                 },
@@ -240,10 +240,10 @@ impl PodEnd {
                     }
                     send(FromPod::Taken(1))?;
                 }
-                output = self.exec.output.recv(), if places > 0 => match output {
+                output = self.exec.output.recv(), if credits > 0 => match output {
                     Some(ended @ ExecOutput::Ended(_)) => return Some(ended),
                     Some(output) => {
-                        places -= 1;
+                        credits -= 1;
                         send(FromPod::Output(output))?;
                     }
                     None => {
@@ -256,7 +256,7 @@ impl PodEnd {
     }
 
     /// Handles a frame from the client's node. Returns `None` if that node exceeds the flow control limit.
-    fn on_frame(&mut self, frame: ToPod, places: &mut usize) -> Option<()> {
+    fn on_frame(&mut self, frame: ToPod, credits: &mut usize) -> Option<()> {
         match frame {
             ToPod::Input(piece) if self.waiting.len() < STREAM_PIECES_MAX => {
                 self.waiting.push_back(piece);
@@ -267,7 +267,7 @@ impl PodEnd {
                     sizes.send_replace(size);
                 }
             }
-            ToPod::Taken(taken) => *places += taken,
+            ToPod::Taken(taken) => *credits += taken,
             ToPod::Input(_) | ToPod::Open(_) => return None,
         }
         Some(())
@@ -279,14 +279,14 @@ async fn write_next_chunk(
     stdin: Option<mpsc::Sender<Bytes>>,
     waiting: &mut VecDeque<Bytes>,
 ) -> bool {
-    let place = match &stdin {
+    let permit = match &stdin {
         Some(stdin) => stdin.reserve().await.ok(),
         None => None,
     };
     let piece = waiting.pop_front();
-    match (place, piece) {
-        (Some(place), Some(piece)) => {
-            place.send(piece);
+    match (permit, piece) {
+        (Some(permit), Some(piece)) => {
+            permit.send(piece);
             true
         }
         _ => false,

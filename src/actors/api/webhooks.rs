@@ -43,7 +43,7 @@ pub struct Webhooks {
     network: Rc<dyn Network>,
     streams: Recipient<OpenStream>,
     workers: Workers,
-    room: Rc<Semaphore>,
+    budget: Rc<Semaphore>,
     /// Counts the calls, to choose among the pods of a Service.
     calls: Rc<Cell<usize>>,
 }
@@ -55,7 +55,7 @@ impl Webhooks {
             network,
             streams,
             workers,
-            room: Rc::new(Semaphore::new(BUDGET_KIB)),
+            budget: Rc::new(Semaphore::new(BUDGET_KIB)),
             calls: Rc::default(),
         }
     }
@@ -108,7 +108,7 @@ impl Webhooks {
                 let status = answer.status();
                 return Err(io::Error::other(format!("the server answered {status}")));
             }
-            let (body, _room) = self.read(answer.into_body()).await?;
+            let (body, _permits) = self.read(answer.into_body()).await?;
             let bytes = body.len();
             let parse = move || serde_json::from_slice(&body);
             let parsed = self.workers.run(bytes, parse).await;
@@ -194,25 +194,25 @@ impl Webhooks {
 
     /// Reads a response. Fails if it is too large, or if all responses together use too much memory.
     async fn read(&self, mut body: Incoming) -> io::Result<(Bytes, Vec<SemaphorePermit<'_>>)> {
-        let (mut read, mut room) = (BytesMut::new(), Vec::new());
+        let (mut read, mut permits) = (BytesMut::new(), Vec::new());
         while let Some(frame) = body.frame().await {
             let Ok(piece) = frame.map_err(io::Error::other)?.into_data() else {
                 continue;
             };
             if read.len() + piece.len() > ANSWER_BYTES_MAX {
-                let why = format!("the answer has more than {ANSWER_BYTES_MAX} bytes");
-                return Err(io::Error::other(why));
+                let reason = format!("the answer has more than {ANSWER_BYTES_MAX} bytes");
+                return Err(io::Error::other(reason));
             }
             read.extend_from_slice(&piece);
             let needed = read.len().saturating_sub(SMALL_BYTES_MAX).div_ceil(1 << 10);
-            let has: usize = room.iter().map(SemaphorePermit::num_permits).sum();
+            let has: usize = permits.iter().map(SemaphorePermit::num_permits).sum();
             if needed > has {
-                let more = self.room.try_acquire_many((needed - has) as u32);
-                room.push(more.map_err(|_| {
+                let more = self.permits.try_acquire_many((needed - has) as u32);
+                permits.push(more.map_err(|_| {
                     io::Error::other("this node has no room for more long answers")
                 })?);
             }
         }
-        Ok((read.freeze(), room))
+        Ok((read.freeze(), permits))
     }
 }

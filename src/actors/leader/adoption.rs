@@ -40,7 +40,7 @@ pub(super) struct Adoption {
 
 impl Adoption {
     /// Whether the store has the pod as this adoption wanted to write it.
-    pub(super) fn is_kept(&self, cache: &Cache) -> bool {
+    pub(super) fn is_stored(&self, cache: &Cache) -> bool {
         let stored = cache.get::<Pod>(&self.key);
         stored.is_some_and(|stored| {
             stored.metadata.uid == self.pod.metadata.uid
@@ -75,20 +75,26 @@ fn adoption(
     held: &HeldPod,
     known: &KnownPods,
 ) -> Result<Option<Adoption>, serde_json::Error> {
-    let told: Pod = serde_json::from_slice(&held.pod)?;
+    let assigned: Pod = serde_json::from_slice(&held.pod)?;
     let status: PodStatus = serde_json::from_slice(&held.status)?;
     let text = |text: &Option<String>| text.clone().unwrap_or_default();
-    let (namespace, name) = (text(&told.metadata.namespace), text(&told.metadata.name));
+    let (namespace, name) = (
+        text(&assigned.metadata.namespace),
+        text(&assigned.metadata.name),
+    );
     let key = ObjectKey::new(namespace, name);
-    let is_it = |pod: &Pod| pod.metadata.uid.as_ref() == Some(&held.uid);
-    if !is_it(&told) || pods::node_name(&told) != Some(node) || pods::is_terminating(&told) {
+    let is_same_pod = |pod: &Pod| pod.metadata.uid.as_ref() == Some(&held.uid);
+    if !is_same_pod(&assigned)
+        || pods::node_name(&assigned) != Some(node)
+        || pods::is_terminating(&assigned)
+    {
         return Ok(None);
     }
-    let stored = cache.get::<Pod>(&key).filter(|stored| is_it(stored));
+    let stored = cache.get::<Pod>(&key).filter(|stored| is_same_pod(stored));
     let mut pod = match stored {
         // Only its binding was lost.
         Some(stored) if !pods::is_bound(stored) => (**stored).clone(),
-        None if known.lost(&held.uid, &told) => told,
+        None if known.lost(&held.uid, &assigned) => assigned,
         Some(_) | None => return Ok(None),
     };
     pod.status = Some(status);
@@ -275,7 +281,7 @@ mod tests {
         let outcome = apply(&mut store, adopted[0].transaction.clone());
         assert!(matches!(outcome, Outcome::Committed { .. }), "{outcome:?}");
         let (cache, _) = Cache::fill(&store.view());
-        assert!(adopted[0].is_kept(&cache));
+        assert!(adopted[0].is_stored(&cache));
         let pod = cache.get::<Pod>(&adopted[0].key).unwrap();
         assert_eq!(pod.metadata.uid.as_deref(), Some("uid-lost"));
         assert_eq!(pods::phase(pod), "Running");
@@ -284,15 +290,15 @@ mod tests {
 
     #[test]
     fn known_ended_terminating_or_moved_pod_is_not_adopted() {
-        let mut going = pod("going", None);
-        going["metadata"]["deletionTimestamp"] = json!("2026-01-01T00:00:00Z");
+        let mut terminating = pod("going", None);
+        terminating["metadata"]["deletionTimestamp"] = json!("2026-01-01T00:00:00Z");
         let mut elsewhere = pod("elsewhere", None);
         elsewhere["spec"]["nodeName"] = json!("n2");
         let left = [
             held_pod(&pod("known", None), "Running"),
             held_pod(&pod("ended", None), "Succeeded"),
             held_pod(&pod("failed", None), "Failed"),
-            held_pod(&going, "Running"),
+            held_pod(&terminating, "Running"),
             held_pod(&elsewhere, "Running"),
         ];
         assert!(adopt(&left).is_empty());
@@ -338,7 +344,7 @@ mod tests {
         let outcome = apply(&mut bound, write());
         assert!(matches!(outcome, Outcome::Committed { .. }), "{outcome:?}");
         let (cache, _) = Cache::fill(&bound.view());
-        assert!(adopted[0].is_kept(&cache));
+        assert!(adopted[0].is_stored(&cache));
         let pod = cache.get::<Pod>(&adopted[0].key).unwrap();
         assert_eq!(pods::node_name(pod), Some(NODE));
         assert_eq!(pods::phase(pod), "Running");

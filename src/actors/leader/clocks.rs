@@ -27,11 +27,11 @@ impl ClockWatch {
     pub(super) fn compare(
         &mut self,
         node: &str,
-        told_ms: i64,
+        reported_ms: i64,
         now: Timestamp,
         metrics: &ClusterMetrics,
     ) {
-        let seconds_ahead = told_ms.saturating_sub(now.as_millisecond()) / 1_000;
+        let seconds_ahead = reported_ms.saturating_sub(now.as_millisecond()) / 1_000;
         let limit = if self.is_off == Some(true) {
             RIGHT_SECONDS
         } else {

@@ -4,8 +4,8 @@
 //! The controllers' logic is in `crate::control`. On a node that does not lead, the host is idle.
 
 mod batch;
+mod changes;
 mod churn;
-mod news;
 mod pace;
 mod reconciling;
 #[cfg(test)]
@@ -35,8 +35,8 @@ use crate::resource::outside_metrics::OutsideMetrics;
 use crate::resource::{Cache, ObjectKey, Reply, Request, Status};
 use crate::store::Revision;
 use batch::{Batch, KeyWrites, events_of_replies, retry_after};
+use changes::{ChangesMapped, PendingChanges};
 use churn::PodChurn;
-use news::{Asked, News};
 use pace::{Pace, Work};
 use rand::RngCore;
 use reconciling::{Reconciled, Round, RoundEnded, work_bytes};
@@ -58,7 +58,8 @@ const SWEEP_PAUSE: Duration = Duration::from_millis(100);
 const TIMER_MIN: Duration = Duration::from_millis(1);
 
 /// Asks the controllers which keys one change affects. Returns false if no change was left.
-type Question = fn(&mut News, &[Box<dyn Controller>], &Cache, &mut [WorkQueue<ObjectKey>]) -> bool;
+type MapStep =
+    fn(&mut PendingChanges, &[Box<dyn Controller>], &Cache, &mut [WorkQueue<ObjectKey>]) -> bool;
 
 /// The deletes of a sweep were answered.
 #[derive(Message)]
@@ -106,7 +107,7 @@ struct LeaderState {
     /// Delays owners whose new pods are deleted at once.
     churn: PodChurn,
     /// Changes for which no keys were queued yet.
-    news: News,
+    pending_changes: PendingChanges,
     effort: Effort,
     /// Whether a round is under way.
     reconciling: bool,
@@ -179,32 +180,34 @@ impl ControllerHost {
 
     /// Starts reconciling the keys that are due, and sets the timer for the others.
     fn turn(&mut self, ctx: &mut Context<Self>) {
-        self.ask_about_news(ctx);
-        self.ask(News::follow);
+        self.map_changes(ctx);
+        self.ask(PendingChanges::follow);
         let now = self.clock.now();
         self.sweep_events(now, ctx);
         self.wake(now);
         self.reconcile(now, ctx);
-        self.ask(News::seek_adopters);
+        self.ask(PendingChanges::seek_adopters);
         self.set_timer(now, ctx);
     }
 
     /// Asks the controllers which keys the changes affect. Uses another thread if there are many objects.
-    fn ask_about_news(&mut self, ctx: &mut Context<Self>) {
+    fn map_changes(&mut self, ctx: &mut Context<Self>) {
         let Some(leading) = &mut self.leading else {
             return;
         };
         let bytes = work_bytes(&leading.cache);
         let bytes = leading.effort.bytes(bytes, self.clock.now());
         if bytes < LONG_BYTES_MIN {
-            return self.ask(News::ask);
+            return self.ask(PendingChanges::ask);
         }
-        let questions = leading.news.questions(&self.controllers, &leading.cache);
+        let questions = leading
+            .pending_changes
+            .questions(&self.controllers, &leading.cache);
         let Some(questions) = questions else { return };
         let (workers, leadership, me) = (self.workers.clone(), self.leadership, ctx.address());
         let ask = async move {
             let answers = workers.run(bytes, move || questions.ask()).await;
-            me.do_send(Asked {
+            me.do_send(ChangesMapped {
                 leadership,
                 answers: answers.unwrap_or_default(),
             });
@@ -213,12 +216,12 @@ impl ControllerHost {
     }
 
     /// Asks the controllers for keys, until there is nothing left to ask about or [`ASKING_MAX`] has passed.
-    fn ask(&mut self, next: Question) {
+    fn ask(&mut self, next: MapStep) {
         let Some(leading) = &mut self.leading else {
             return;
         };
         let LeaderState {
-            news,
+            pending_changes,
             cache,
             queues,
             effort,
@@ -226,7 +229,7 @@ impl ControllerHost {
         } = leading;
         let began = self.clock.now();
         let took = || self.clock.now().saturating_sub(began);
-        while next(news, &self.controllers, cache, queues) && took() < ASKING_MAX {}
+        while next(pending_changes, &self.controllers, cache, queues) && took() < ASKING_MAX {}
         effort.note(took(), began);
     }
 
@@ -379,7 +382,7 @@ impl ControllerHost {
     }
 
     /// Submits Events without waiting for a reply. Drops Events that exceed the rate limit.
-    fn tell(&mut self, requests: Vec<Request>) {
+    fn submit_events(&mut self, requests: Vec<Request>) {
         let mut requests = self.filter.pass(requests, self.clock.now());
         while !requests.is_empty() {
             let rest = requests.split_off(requests.len().min(SUBMIT_REQUESTS_MAX));
@@ -393,7 +396,7 @@ impl ControllerHost {
             ctx.cancel_future(timer);
         }
         let Some(leading) = &self.leading else { return };
-        let mut due = if !leading.news.is_empty() {
+        let mut due = if !leading.pending_changes.is_empty() {
             now
         } else if leading.sweeping {
             now + SWEEP_INTERVAL
@@ -454,7 +457,7 @@ impl ControllerHost {
         } else {
             leading.finish(writes.work, now);
         }
-        self.tell(events);
+        self.submit_events(events);
         // If this write fails, the next rejection is recorded instead.
         if let Some(noted) = noted {
             self.submit.do_send(Submit(vec![noted]));
@@ -478,7 +481,7 @@ impl Handler<CacheGrew> for ControllerHost {
             awaiting: BTreeMap::new(),
             pace: Pace::default(),
             churn: PodChurn::default(),
-            news: News::default(),
+            pending_changes: PendingChanges::default(),
             effort: Effort::default(),
             reconciling: false,
             left: VecDeque::new(),
@@ -543,7 +546,7 @@ impl Handler<CacheChanged> for ControllerHost {
         let wall = self.clock.wall();
         let (changes, old) = (message.changes, &leading.cache);
         leading.churn.take(&changes, old, &message.cache, wall);
-        leading.news.add(changes, &mut leading.queues);
+        leading.pending_changes.add(changes, &mut leading.queues);
         leading.cache = message.cache;
         leading.events.take(&message.events, wall);
         if leading.events.is_overfull() {
@@ -557,18 +560,20 @@ impl Handler<CacheChanged> for ControllerHost {
         for work in reached.into_values().flatten() {
             leading.finish(work, now);
         }
-        let news = pod_events(&message.events, wall, &mut self.entropy);
-        self.tell(news);
+        let events = pod_events(&message.events, wall, &mut self.entropy);
+        self.submit_events(events);
         self.turn(ctx);
     }
 }
 
-impl Handler<Asked> for ControllerHost {
+impl Handler<ChangesMapped> for ControllerHost {
     type Result = ();
 
-    fn handle(&mut self, message: Asked, ctx: &mut Context<Self>) {
+    fn handle(&mut self, message: ChangesMapped, ctx: &mut Context<Self>) {
         if let Some(leading) = self.state_of(message.leadership) {
-            leading.news.answered(message.answers, &mut leading.queues);
+            leading
+                .pending_changes
+                .answered(message.answers, &mut leading.queues);
             self.turn(ctx);
         }
     }

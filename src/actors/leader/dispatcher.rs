@@ -13,7 +13,7 @@ use k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod};
 use super::adoption::{Adoption, adoptions, namespaces};
 use super::informer::{CacheBegan, CacheChanged, CacheEnded, CacheGrew};
 use super::session::CloseSession;
-use super::session::notifications::{ReplyHeard, SessionReady};
+use super::session::notifications::{NodeReplied, SessionReady};
 use crate::actors::epoch::initial_state::InitialState;
 use crate::actors::membership::last_contact::NodeContact;
 use crate::actors::metrics::ClusterMetrics;
@@ -85,7 +85,7 @@ struct LeaderState {
     inherited: BTreeSet<String>,
     /// Replies to acknowledge once a quorum has confirmed that this node leads. `confirming` is true while the
     /// confirmation for earlier replies is in flight.
-    replies: Vec<ReplyHeard>,
+    replies: Vec<NodeReplied>,
     confirming: bool,
 }
 
@@ -231,7 +231,7 @@ impl Dispatcher {
         let mut events = Vec::new();
         for adoption in adoptions {
             let lost = adoption.lost;
-            let (level, reason, message) = if adoption.is_kept(&leading.cache) {
+            let (level, reason, message) = if adoption.is_stored(&leading.cache) {
                 let message = format!(
                     "ran here, but its {lost} was lost with the majority; it was written again"
                 );

@@ -139,7 +139,7 @@ pub struct MachineKeeper {
     orphaned: Option<(Duration, Fleet)>,
     /// The Events about those attempts. They wait until a leader can write them.
     unsent_events: Vec<Request>,
-    asking: bool,
+    request_in_flight: bool,
     /// The last request to the cloud failed.
     failing: bool,
 }
@@ -154,7 +154,7 @@ impl MachineKeeper {
             leads: false,
             orphaned: None,
             unsent_events: Vec::new(),
-            asking: false,
+            request_in_flight: false,
             failing: false,
         }
     }
@@ -170,10 +170,10 @@ impl MachineKeeper {
                 return;
             }
         }
-        if self.asking || !self.leads && self.orphaned.is_none() {
+        if self.request_in_flight || !self.leads && self.orphaned.is_none() {
             return;
         }
-        self.asking = true;
+        self.request_in_flight = true;
         let cache = self.leading.as_ref().filter(|_| self.leads);
         let cache = cache.map(|leading| &leading.cache);
         let now = self.deps.clock.wall();
@@ -183,7 +183,7 @@ impl MachineKeeper {
         let has_pools = !self.deps.options.pools.is_empty();
         let (cloud, leadership) = (self.deps.cloud.clone(), self.leadership);
         let me = ctx.address();
-        let asking = async move {
+        let task = async move {
             let silent = silent.into_iter().take(SILENT_MAX);
             let deleted = silent.map(async |(node, machine, boot)| {
                 let status = cloud.instance_status(&machine, &boot).await;
@@ -201,7 +201,7 @@ impl MachineKeeper {
                 deleted,
             });
         };
-        ctx.spawn(asking.into_actor(self));
+        ctx.spawn(task.into_actor(self));
     }
 
     /// Records the machines that the cloud reported, and decides which to start and stop.
@@ -292,8 +292,8 @@ impl MachineKeeper {
 
     /// Keeps Events until there is a leader.
     fn keep(&mut self, events: Vec<Request>) {
-        let room = UNSENT_EVENTS_MAX.saturating_sub(self.unsent_events.len());
-        self.unsent_events.extend(events.into_iter().take(room));
+        let space = UNSENT_EVENTS_MAX.saturating_sub(self.unsent_events.len());
+        self.unsent_events.extend(events.into_iter().take(space));
     }
 
     /// Writes the Events about the actions taken while there was no leader.
@@ -377,7 +377,7 @@ impl Handler<Listed> for MachineKeeper {
         if listed.leadership != self.leadership {
             return;
         }
-        self.asking = false;
+        self.request_in_flight = false;
         let mut writes = Vec::new();
         if let Some(leading) = &self.leading {
             let (now, entropy) = (self.deps.clock.wall(), &mut self.deps.entropy);
@@ -426,7 +426,7 @@ impl Handler<Tried> for MachineKeeper {
         } = tried;
         tracing::info!(machine = machine.name, ?started, "asked for a machine");
         let is_current = leadership == self.leadership;
-        let (empty, nobody, none) = (Cache::default(), BTreeSet::new(), BTreeSet::new());
+        let (empty, no_pods, none) = (Cache::default(), BTreeSet::new(), BTreeSet::new());
         let mut forgotten = Fleet::default();
         let (fleet, cache) = match (&mut self.leading, &mut self.orphaned) {
             (Some(leading), _) if is_current && !alone => (&mut leading.fleet, &leading.cache),
@@ -439,16 +439,16 @@ impl Handler<Tried> for MachineKeeper {
             cache,
             machines: &[],
             pending: &none,
-            voters: &nobody,
+            voters: &no_pods,
             now: self.deps.clock.wall(),
         };
         let entropy = &mut self.deps.entropy;
-        let told = fleet.on_started(&machine, &started, sight, entropy);
-        let told = told.into_iter().collect();
+        let event_list = fleet.on_started(&machine, &started, sight, entropy);
+        let event_list = event_list.into_iter().collect();
         if alone {
-            self.keep(told);
+            self.keep(event_list);
         } else {
-            self.write(told);
+            self.write(event_list);
         }
     }
 }
@@ -482,7 +482,7 @@ impl Handler<CacheBegan> for MachineKeeper {
 
     fn handle(&mut self, _: CacheBegan, _: &mut Self::Context) {
         self.leadership += 1;
-        self.asking = false;
+        self.request_in_flight = false;
         if let Some(leading) = &mut self.leading {
             leading.ledger = Ledger::read(&leading.cache);
         }
@@ -505,7 +505,7 @@ impl Handler<CacheEnded> for MachineKeeper {
 
     fn handle(&mut self, _: CacheEnded, _: &mut Self::Context) {
         self.leadership += 1;
-        (self.leads, self.asking) = (false, false);
+        (self.leads, self.request_in_flight) = (false, false);
         self.leading = None;
         self.deps.metrics.reset();
     }

@@ -68,10 +68,10 @@ pub enum NoManifest {
 impl Manifest {
     /// Reads a manifest from a document.
     pub fn new(place: String, object: Value) -> Result<Self, NoManifest> {
-        let text = |pointer: &str, what| {
+        let text = |pointer: &str, field| {
             let text = object.pointer(pointer).and_then(Value::as_str);
             let text = text.filter(|text| !text.is_empty());
-            text.map(str::to_owned).ok_or(NoManifest::Missing(what))
+            text.map(str::to_owned).ok_or(NoManifest::Missing(field))
         };
         let api_version = text("/apiVersion", "apiVersion")?;
         let kind = text("/kind", "kind")?;
@@ -81,7 +81,7 @@ impl Manifest {
         let kind = served.ok_or(NoManifest::NotServed { api_version, kind })?;
         let namespace = match text("/metadata/namespace", "") {
             _ if !kind.namespaced => String::new(),
-            said => said.unwrap_or_else(|_| NAMESPACE_DEFAULT.to_owned()),
+            named => named.unwrap_or_else(|_| NAMESPACE_DEFAULT.to_owned()),
         };
         Ok(Self {
             place,
@@ -196,8 +196,8 @@ impl Dependencies {
             return;
         }
         if let Some(marked) = view.get(&mark_key(&mark)) {
-            let by_nobody = String::from_utf8_lossy(&marked.value).contains(NONE);
-            if by_nobody && !self.manifests.is_empty() {
+            let had_no_manifests = String::from_utf8_lossy(&marked.value).contains(NONE);
+            if had_no_manifests && !self.manifests.is_empty() {
                 tracing::warn!(
                     "--manifests are not applied: this epoch began under a leader that has none"
                 );

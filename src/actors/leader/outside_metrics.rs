@@ -131,7 +131,7 @@ pub struct MetricsReader {
     servers: MetricServers,
     /// The newest state, with the APIServices.
     view: Box<dyn Fn() -> Option<View>>,
-    tell: watch::Sender<OutsideMetrics>,
+    publisher: watch::Sender<OutsideMetrics>,
     /// Incremented when leadership begins and ends, so that responses from an earlier leadership are recognised.
     leadership: u64,
     /// The newest objects, while this node leads.
@@ -150,11 +150,11 @@ impl MetricsReader {
         servers: MetricServers,
         view: impl Fn() -> Option<View> + 'static,
     ) -> (Self, watch::Receiver<OutsideMetrics>) {
-        let (tell, told) = watch::channel(OutsideMetrics::default());
+        let (publisher, receiver) = watch::channel(OutsideMetrics::default());
         let reader = Self {
             servers,
             view: Box::new(view),
-            tell,
+            publisher,
             leadership: 0,
             cache: None,
             reading: false,
@@ -162,7 +162,7 @@ impl MetricsReader {
             timer: None,
             is_soon: false,
         };
-        (reader, told)
+        (reader, receiver)
     }
 
     /// Reads what is due: all metrics each [`INTERVAL`], and new ones at once.
@@ -175,11 +175,11 @@ impl MetricsReader {
             return;
         }
         let queries = metric_queries(cache);
-        let mut told = BTreeMap::clone(&self.tell.borrow());
-        told.retain(|query, _| queries.contains(query));
+        let mut current = BTreeMap::clone(&self.publisher.borrow());
+        current.retain(|query, _| queries.contains(query));
         let view = (!queries.is_empty()).then(&self.view).flatten();
         let Some(view) = view else {
-            self.publish(told);
+            self.publish(current);
             // An autoscaler may be older than its workload.
             self.look_in(INTERVAL, ctx);
             return;
@@ -192,14 +192,14 @@ impl MetricsReader {
         self.look_in(self.due.saturating_sub(now), ctx);
         let (accepted, refused) = within_bounds(queries);
         for query in refused {
-            let why = format!(
+            let reason = format!(
                 "Kagero reads at most {OF_NAMESPACE_MAX} metrics of other API servers for a namespace, and {METRICS_MAX} for all"
             );
-            told.insert(query, Err(why));
+            current.insert(query, Err(reason));
         }
-        let is_due = |query: &MetricQuery| all_are_due || !told.contains_key(query);
+        let is_due = |query: &MetricQuery| all_are_due || !current.contains_key(query);
         let read: Vec<MetricQuery> = accepted.into_iter().filter(is_due).collect();
-        self.publish(told);
+        self.publish(current);
         if read.is_empty() {
             return;
         }
@@ -227,11 +227,11 @@ impl MetricsReader {
         }));
     }
 
-    fn publish(&self, told: BTreeMap<MetricQuery, Readings>) {
-        self.tell.send_if_modified(|known| {
-            let is_new = **known != told;
+    fn publish(&self, current: BTreeMap<MetricQuery, Readings>) {
+        self.publisher.send_if_modified(|known| {
+            let is_new = **known != current;
             if is_new {
-                *known = Arc::new(told);
+                *known = Arc::new(current);
             }
             is_new
         });
@@ -258,9 +258,9 @@ impl Handler<MetricsRead> for MetricsReader {
             return;
         }
         self.reading = false;
-        let mut told = BTreeMap::clone(&self.tell.borrow());
-        told.extend(message.readings);
-        self.publish(told);
+        let mut current = BTreeMap::clone(&self.publisher.borrow());
+        current.extend(message.readings);
+        self.publish(current);
         self.look(ctx);
     }
 }

@@ -284,19 +284,20 @@ impl Scheduler {
         }
         let rooms = plan.preemptions.iter();
         let rooms: BTreeMap<_, _> = rooms.map(|p| (&p.pod, p.node.as_str())).collect();
-        for (key, why) in plan.unschedulable {
+        for (key, reason) in plan.unschedulable {
             let pod = by_key[&key];
             let room = rooms.get(&key).copied();
             leading.cluster.nominate(&key, room);
-            let news = leading
-                .pending
-                .unschedulable(&key, &why, now, &mut self.entropy);
+            let is_new_reason =
+                leading
+                    .pending
+                    .unschedulable(&key, &reason, now, &mut self.entropy);
             if minds_others(pod) {
                 leading.pending.await_neighbours(&key);
             }
-            let request = mark_unschedulable(&key, pod, &why, room, wall);
-            if let Some(request) = request.filter(|_| news || room.is_some()) {
-                let event = events::unschedulable(pod, &why, wall, &mut self.entropy);
+            let request = mark_unschedulable(&key, pod, &reason, room, wall);
+            if let Some(request) = request.filter(|_| is_new_reason || room.is_some()) {
+                let event = events::unschedulable(pod, &reason, wall, &mut self.entropy);
                 let attempt = Attempt {
                     pod: key,
                     binds: false,
@@ -314,7 +315,8 @@ impl Scheduler {
     /// Evicts pods in favour of pods with a higher priority. If a write is lost, the next plan chooses the same pods.
     fn preempt(&mut self, preemptions: &[Preemption]) {
         let Some(leading) = &self.leading else { return };
-        let (wall, mut requests, mut told) = (self.clock.wall(), Vec::new(), Vec::new());
+        let (wall, mut requests, mut preemption_events) =
+            (self.clock.wall(), Vec::new(), Vec::new());
         for Preemption { pod, node, victims } in preemptions {
             let winner = leading.cache.get::<Pod>(pod);
             for key in victims {
@@ -322,12 +324,12 @@ impl Scheduler {
                     requests.extend(evict(key, victim, wall));
                     let winner = winner.map(|winner| &**winner);
                     let event = events::preempted(victim, winner, node, wall, &mut self.entropy);
-                    told.push(event);
+                    preemption_events.push(event);
                 }
             }
         }
         if !requests.is_empty() {
-            requests.extend(self.filter.pass(told, self.clock.now()));
+            requests.extend(self.filter.pass(preemption_events, self.clock.now()));
             self.submit.do_send(Submit(requests));
         }
     }

@@ -32,10 +32,10 @@ use crate::env::frames::Backoff;
 use crate::env::network::{Network, Speaker};
 use crate::raft::{ClusterId, PeerId, Term};
 use crate::resource::{ObjectKey, Reply, Request, Status, limits};
-use frames::{PART_BYTES, in_parts, pass_on};
+use frames::{PART_BYTES, in_parts, send_frames};
 use guard::Guard;
 use listening::listen;
-use notifications::{ReplyHeard, SessionReady};
+use notifications::{NodeReplied, SessionReady};
 use readiness::Readiness;
 
 mod addresses;
@@ -134,7 +134,7 @@ pub(super) struct SessionActors {
     pub(super) entropy: Entropy,
     pub(super) submit: Recipient<Submit>,
     pub(super) ready: Recipient<SessionReady>,
-    pub(super) replies: Recipient<ReplyHeard>,
+    pub(super) replies: Recipient<NodeReplied>,
     pub(super) last_contact: Recipient<NodeContact>,
     pub(super) metrics: ClusterMetrics,
 }
@@ -241,7 +241,7 @@ impl NodeSession {
             Ok(((outbox, inbox), speaker)) => {
                 self.guard = Guard::against(&speaker, &self.target, &*self.actors.network);
                 let (sender, receiver) = mpsc::channel(MESSAGES_MAX);
-                tokio::task::spawn_local(pass_on(receiver, outbox, self.target.name.clone()));
+                tokio::task::spawn_local(send_frames(receiver, outbox, self.target.name.clone()));
                 (self.outbox, self.opened) = (Some(sender), Instant::now());
                 self.send(ToNode::Open {
                     cluster: self.target.cluster,
@@ -438,7 +438,7 @@ impl Handler<Received> for NodeSession {
         if let ToLeader::Opened(description) | ToLeader::Alive(description) = &message
             && description.number > 0
         {
-            self.actors.replies.do_send(ReplyHeard {
+            self.actors.replies.do_send(NodeReplied {
                 name: self.target.name.clone(),
                 id: self.target.id,
                 home: format!("{} at {}", self.target.machine.boot, self.target.address),

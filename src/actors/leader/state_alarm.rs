@@ -196,9 +196,9 @@ mod tests {
     #[actix::test]
     async fn alarm_begins_and_ends_with_one_event_each() {
         tokio::time::pause();
-        let (tell, mut told) = mpsc::unbounded_channel();
+        let (sender, mut reasons) = mpsc::unbounded_channel();
         let room = RaftMetrics::new(&Registry::new()).unwrap().room();
-        let writer = Writer(tell).start().recipient();
+        let writer = Writer(sender).start().recipient();
         let clock = Rc::new(SystemClock::new());
         let alarm = StateAlarm::new(writer, clock, Entropy::from_seed(1), room.clone()).start();
         let (term, view) = (1, View::default());
@@ -206,23 +206,23 @@ mod tests {
         room.used.set(94 << 20);
         alarm.send(BecameLeader { term, view }).await.unwrap();
         pass(5).await;
-        assert!(told.try_recv().is_err(), "there is room");
+        assert!(reasons.try_recv().is_err(), "there is room");
         room.no_space.inc();
         pass(5).await;
-        assert_eq!(told.try_recv().unwrap(), "StateFull");
+        assert_eq!(reasons.try_recv().unwrap(), "StateFull");
         room.used.set(91 << 20);
         pass(60).await;
-        assert!(told.try_recv().is_err(), "not below 90 % yet");
+        assert!(reasons.try_recv().is_err(), "not below 90 % yet");
         room.used.set(89 << 20);
         pass(20).await;
         room.no_space.inc();
         pass(20).await;
-        assert!(told.try_recv().is_err(), "a write was refused meanwhile");
+        assert!(reasons.try_recv().is_err(), "a write was refused meanwhile");
         pass(20).await;
-        assert_eq!(told.try_recv().unwrap(), "StateHasRoom");
+        assert_eq!(reasons.try_recv().unwrap(), "StateHasRoom");
         alarm.send(LostLeadership).await.unwrap();
         room.no_space.inc();
         pass(5).await;
-        assert!(told.try_recv().is_err(), "another leads");
+        assert!(reasons.try_recv().is_err(), "another leads");
     }
 }

@@ -117,10 +117,10 @@ impl Holder {
         Status::new(503, "ServiceUnavailable", reason)
     }
 
-    fn refuse(&self, request: &Admit, what: &str) -> Status {
+    fn refuse(&self, request: &Admit, other: &str) -> Status {
         let (name, address) = (&request.contact.name, &self.contact.address);
         let reason = format!(
-            "node name {name:?} is held by another live {what}, {} at {address}; choose another --name",
+            "node name {name:?} is held by another live {other}, {} at {address}; choose another --name",
             self.id
         );
         Status::new(403, "Forbidden", reason)
@@ -235,8 +235,8 @@ mod tests {
             ("another machine", ELSEWHERE, (403, false)),
             ("a machine in its place", silent, (0, false)),
         ];
-        for (what, case, expected) in cases {
-            assert_eq!(verdict(case), expected, "{what}");
+        for (other, case, expected) in cases {
+            assert_eq!(verdict(case), expected, "{other}");
         }
     }
 
@@ -278,8 +278,8 @@ mod tests {
                 (403, true),
             ),
         ];
-        for (what, case, expected) in cases {
-            assert_eq!(verdict(case), expected, "{what}");
+        for (other, case, expected) in cases {
+            assert_eq!(verdict(case), expected, "{other}");
         }
     }
 
@@ -300,8 +300,8 @@ mod tests {
             ("on another machine", elsewhere, (410, false)),
             ("it lives in its place", answers(BACK, NEWCOMER), (0, true)),
         ];
-        for (what, case, expected) in cases {
-            assert_eq!(verdict(case), expected, "{what}");
+        for (other, case, expected) in cases {
+            assert_eq!(verdict(case), expected, "{other}");
         }
     }
 }

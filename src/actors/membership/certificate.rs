@@ -157,7 +157,7 @@ pub async fn get_certificate(
     request: CertificateRequest,
 ) -> Result<IssuedCertificate, NoCertificate> {
     let for_now = |reason: String| NoCertificate::ForNow(format!("{address}: {reason}"));
-    let asking = async {
+    let request_task = async {
         let dialled = dial(network, address, None).await;
         let (outbox, mut inbox) = dialled.map_err(|error| for_now(error.to_string()))?;
         let call = Call::GetCertificate(Box::new(request));
@@ -181,5 +181,7 @@ pub async fn get_certificate(
         }
     };
     let late = |_| Err(for_now("it did not answer in time".to_owned()));
-    timeout(ANSWER_TIMEOUT, asking).await.unwrap_or_else(late)
+    timeout(ANSWER_TIMEOUT, request_task)
+        .await
+        .unwrap_or_else(late)
 }

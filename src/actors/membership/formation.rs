@@ -18,25 +18,25 @@ const ANSWER_MS_MAX: u64 = 1_000;
 /// How long empty seeds wait before they bootstrap a cluster. They may all have restarted, while their cluster is still
 /// alive on other nodes. Its leader connects to a returning node within 2 s (1 s for dialling and a 1 s pause, see
 /// `leader/session.rs`), and an election takes another second.
-const BOOTSTRAP_PATIENCE_MS: u64 = 3_000;
+const BOOTSTRAP_DELAY_MS: u64 = 3_000;
 
 /// How long a node has been ready to bootstrap a cluster.
 #[derive(Debug, Default)]
-pub(super) struct Patience {
+pub(super) struct BootstrapDelay {
     since: Option<Instant>,
 }
 
-impl Patience {
+impl BootstrapDelay {
     /// Whether the node must still wait. `about_to` says whether it is ready to bootstrap a cluster.
     pub(super) fn lasts(&mut self, about_to: bool) -> bool {
         let since = self.since.take().unwrap_or_else(Instant::now);
         self.since = about_to.then_some(since);
-        about_to && since.elapsed() < Duration::from_millis(BOOTSTRAP_PATIENCE_MS)
+        about_to && since.elapsed() < Duration::from_millis(BOOTSTRAP_DELAY_MS)
     }
 }
 
 /// Asks a seed for its identity; `None` if it does not answer.
-pub(super) async fn ask_who(rpc_client: &Addr<RpcClient>, address: &str) -> Option<Identity> {
+pub(super) async fn ask_identity(rpc_client: &Addr<RpcClient>, address: &str) -> Option<Identity> {
     let deadline = Instant::now() + Duration::from_millis(ANSWER_MS_MAX);
     let request = RpcRequest {
         address: address.to_owned(),
@@ -132,7 +132,7 @@ pub(super) fn silent<'a>(
 }
 
 /// Returns an error text if the seed addresses do not belong to distinct nodes.
-pub(super) fn mixed_up(identities: &BTreeMap<String, Identity>) -> Option<String> {
+pub(super) fn seed_conflict(identities: &BTreeMap<String, Identity>) -> Option<String> {
     shared_name(identities).or_else(|| shared_process(identities))
 }
 
@@ -141,9 +141,9 @@ pub(super) fn mixed_up(identities: &BTreeMap<String, Identity>) -> Option<String
 /// empty, and replace the running cluster with a snapshot.
 fn shared_process(identities: &BTreeMap<String, Identity>) -> Option<String> {
     let mut seen: BTreeMap<PeerId, &str> = BTreeMap::new();
-    identities.iter().find_map(|(address, who)| {
-        let other = seen.insert(who.id, address)?;
-        let name = &who.contact.name;
+    identities.iter().find_map(|(address, identity)| {
+        let other = seen.insert(identity.id, address)?;
+        let name = &identity.contact.name;
         Some(format!(
             "the node {name:?} answers at both {other} and {address}: name each node once in --seeds; if you did, somebody \
              redirects this node's connections"
@@ -155,10 +155,10 @@ fn shared_process(identities: &BTreeMap<String, Identity>) -> Option<String> {
 /// one as a restart of the other.
 fn shared_name(identities: &BTreeMap<String, Identity>) -> Option<String> {
     let mut named: BTreeMap<&str, &Identity> = BTreeMap::new();
-    identities.values().find_map(|who| {
-        let Contact { name, address, .. } = &who.contact;
-        let first = *named.entry(name).or_insert(who);
-        (first.id != who.id).then(|| {
+    identities.values().find_map(|identity| {
+        let Contact { name, address, .. } = &identity.contact;
+        let first = *named.entry(name).or_insert(identity);
+        (first.id != identity.id).then(|| {
             let other = &first.contact.address;
             format!("the processes at {other} and {address} have one node name, {name:?}: each needs its own --name")
         })

@@ -12,7 +12,7 @@ use actix::prelude::*;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::formation::{Patience, ask_who, have_answered, mixed_up, silent};
+use super::formation::{BootstrapDelay, ask_identity, have_answered, seed_conflict, silent};
 use crate::actors::protocol::client::RpcClient;
 use crate::actors::protocol::wire::{Contact, Identity};
 use crate::actors::raft::peer::StartRaft;
@@ -31,7 +31,7 @@ mod survivors;
 mod tests;
 
 /// `--init` waits this long for seeds that do not answer, because one of them may know a cluster.
-const INIT_PATIENCE_MS: u64 = 5_000;
+const INIT_WAIT_MS: u64 = 5_000;
 /// `--init` waits this long for other seeds that are bootstrapping a cluster. They make or abandon their claim in less
 /// time (`archive.rs`). The limit is needed because a seed that waits for a dead seed may wait forever.
 const INIT_YIELDS_MS: u64 = 60_000;
@@ -134,7 +134,7 @@ pub struct Joiner {
     /// may have accepted it already. An accepted cluster is kept until a leader connects.
     bootstrap: Option<(ClusterId, Configuration)>,
     started: Instant,
-    patience: Patience,
+    bootstrap_delay: BootstrapDelay,
     /// The leader that tried to reach an earlier incarnation of this node, and the time of its last attempt.
     missed_by: Option<(String, Instant)>,
     /// Attempts to join so far. Each asks another seed.
@@ -142,7 +142,7 @@ pub struct Joiner {
     /// Why this process must end, if it must.
     ended: watch::Sender<Option<String>>,
     /// The last logged reason why this node is in no cluster.
-    complaint: String,
+    last_reason: String,
     /// The archive, if there is one.
     restoring: Option<Restoring>,
     /// The node's own address in its pod network.
@@ -198,11 +198,11 @@ impl Joiner {
             busy: false,
             bootstrap: None,
             started: Instant::now(),
-            patience: Patience::default(),
+            bootstrap_delay: BootstrapDelay::default(),
             missed_by: None,
             attempts: 0,
             ended: watch::Sender::new(None),
-            complaint: String::new(),
+            last_reason: String::new(),
             restoring: None,
             gateway: watch::channel(None).1,
         }
@@ -243,10 +243,10 @@ impl Joiner {
 
     /// Whether a log message differs from the previous one. A node may retry four times per second for days, and must
     /// not log every attempt.
-    fn is_new_message(&mut self, complaint: &str) -> bool {
-        let news = self.complaint != complaint;
-        complaint.clone_into(&mut self.complaint);
-        news
+    fn is_new_message(&mut self, reason: &str) -> bool {
+        let is_new = self.last_reason != reason;
+        reason.clone_into(&mut self.last_reason);
+        is_new
     }
 
     /// Other seeds that are about to bootstrap a cluster.
@@ -256,7 +256,7 @@ impl Joiner {
     ) -> impl Iterator<Item = &'a str> {
         let own = self.introduction.id;
         let others = identities.iter();
-        let others = others.filter(move |(_, who)| who.bootstraps && who.id != own);
+        let others = others.filter(move |(_, identity)| identity.bootstraps && identity.id != own);
         others.map(|(address, _)| address.as_str())
     }
 
@@ -291,53 +291,60 @@ impl Joiner {
         seeds.extend(called_by.map(str::to_owned));
         seeds.sort();
         seeds.dedup();
-        let asking = async move {
-            let questions = seeds.iter().map(|address| ask_who(&rpc_client, address));
+        let requests = async move {
+            let questions = seeds
+                .iter()
+                .map(|address| ask_identity(&rpc_client, address));
             let answers = futures::future::join_all(questions).await;
             let identities = seeds
                 .iter()
                 .cloned()
                 .zip(answers)
-                .filter_map(|(seed, who)| Some((seed, who?)));
+                .filter_map(|(seed, identity)| Some((seed, identity?)));
             me.do_send(Asked {
                 identities: identities.collect(),
             });
         };
-        ctx.spawn(asking.into_actor(self));
+        ctx.spawn(requests.into_actor(self));
     }
 
     /// Decides what to do after the seeds' answers.
     fn next(&self, identities: &BTreeMap<String, Identity>) -> Next {
         let own = self.introduction.id;
-        let cluster_of = |who: &Identity| who.cluster.map(|cluster| cluster.id);
+        let cluster_of = |identity: &Identity| identity.cluster.map(|cluster| cluster.id);
         if let Some(cluster) = self.cluster() {
             // Ask the leader of this node's cluster, which may be this node itself. Never join another cluster.
-            let ours = |who: &Identity| who.id != own && cluster_of(who) == Some(cluster.id);
+            let ours = |identity: &Identity| {
+                identity.id != own && cluster_of(identity) == Some(cluster.id)
+            };
             return Next::Join(
                 self.seed_to_join(identities, ours)
                     .unwrap_or_else(|| self.last_resort()),
             );
         }
         let attempt = self.bootstrap.as_ref().map(|(cluster, _)| cluster.id);
-        let alien = |who: &Identity| cluster_of(who).is_some() && cluster_of(who) != attempt;
+        let alien =
+            |identity: &Identity| cluster_of(identity).is_some() && cluster_of(identity) != attempt;
         if let Some(address) = self.seed_to_join(identities, alien) {
             return Next::Join(address);
         }
         // If a leader tries to reach one of these nodes, its cluster is still alive on nodes that are not seeds.
-        if self.called_by().is_some() || identities.values().any(|who| who.called) {
+        if self.called_by().is_some() || identities.values().any(|identity| identity.called) {
             return Next::Wait;
         }
         let all_answered = have_answered(&self.introduction.seeds, identities);
-        let all_empty = identities.values().all(|who| who.cluster.is_none());
+        let all_empty = identities
+            .values()
+            .all(|identity| identity.cluster.is_none());
         // A node may start its claimed epoch long after others saw the claim, if the object store responded slowly.
         let others = self.other_bootstrappers(identities).next().is_some();
-        let patience = Duration::from_millis(INIT_YIELDS_MS);
-        let yields = !self.introduction.init || self.started.elapsed() < patience;
+        let yield_limit = Duration::from_millis(INIT_YIELDS_MS);
+        let yields = !self.introduction.init || self.started.elapsed() < yield_limit;
         if others && yields && self.bootstrap.is_none() {
             return Next::Wait;
         }
         if self.introduction.init {
-            let waited = self.started.elapsed() >= Duration::from_millis(INIT_PATIENCE_MS);
+            let waited = self.started.elapsed() >= Duration::from_millis(INIT_WAIT_MS);
             let decided = all_answered || waited;
             return if decided {
                 Next::BootstrapAlone
@@ -347,14 +354,16 @@ impl Joiner {
         }
         // `identities` is in order of address, so all seeds agree on which one bootstraps. A node that cannot vote
         // cannot begin alone.
-        let mut voters = identities.values().filter(|who| who.contact.may_vote);
+        let mut voters = identities
+            .values()
+            .filter(|identity| identity.contact.may_vote);
         let first = voters.next().or(identities.values().next());
-        let bootstraps = first.is_some_and(|who| who.id == own);
+        let bootstraps = first.is_some_and(|identity| identity.id == own);
         let replaced = |(_, attempt): &(ClusterId, Configuration)| {
-            let mut living = identities.values().map(|who| who.id);
+            let mut living = identities.values().map(|identity| identity.id);
             !living.all(|id| attempt.contacts.contains_key(&id))
         };
-        match (&self.bootstrap, mixed_up(identities)) {
+        match (&self.bootstrap, seed_conflict(identities)) {
             (Some(attempt), _) if !(all_answered && all_empty && replaced(attempt)) => {
                 Next::Bootstrap
             }
@@ -373,11 +382,16 @@ impl Joiner {
         identities: &BTreeMap<String, Identity>,
         wanted: impl Fn(&Identity) -> bool,
     ) -> Option<String> {
-        let mut wanted: Vec<_> = identities.iter().filter(|(_, who)| wanted(who)).collect();
-        let epoch = |who: &Identity| who.cluster.map(|cluster| cluster.epoch);
-        let latest = wanted.iter().map(|(_, who)| epoch(who)).max();
-        wanted.retain(|(_, who)| Some(epoch(who)) == latest);
-        let knowing = wanted.iter().filter(|(_, who)| who.leader.is_some());
+        let mut wanted: Vec<_> = identities
+            .iter()
+            .filter(|(_, identity)| wanted(identity))
+            .collect();
+        let epoch = |identity: &Identity| identity.cluster.map(|cluster| cluster.epoch);
+        let latest = wanted.iter().map(|(_, identity)| epoch(identity)).max();
+        wanted.retain(|(_, identity)| Some(epoch(identity)) == latest);
+        let knowing = wanted
+            .iter()
+            .filter(|(_, identity)| identity.leader.is_some());
         let knowing: Vec<_> = knowing.copied().collect();
         let asked = if knowing.is_empty() { wanted } else { knowing };
         let turn = self.attempts.checked_rem(asked.len())?;
@@ -400,7 +414,7 @@ impl Joiner {
     fn yield_attempt(&mut self, identities: &BTreeMap<String, Identity>) {
         let accepted = |(cluster, _): &(ClusterId, Configuration)| {
             let mut seeds = identities.values();
-            seeds.any(|who| who.cluster.is_some_and(|own| own.id == cluster.id))
+            seeds.any(|identity| identity.cluster.is_some_and(|own| own.id == cluster.id))
         };
         if self.cluster().is_none() {
             self.bootstrap = self.bootstrap.take().filter(accepted);
@@ -431,12 +445,12 @@ impl Joiner {
 
 /// Makes this process exit. Its supervisor then starts a new one.
 fn end(ended: &watch::Sender<Option<String>>, reason: String) {
-    let news = |ended: &mut Option<String>| {
+    let is_new = |ended: &mut Option<String>| {
         let first = ended.is_none();
         ended.get_or_insert_with(|| reason.clone());
         first
     };
-    if ended.send_if_modified(news) {
+    if ended.send_if_modified(is_new) {
         tracing::error!(reason, "this process must end");
     }
 }
@@ -459,14 +473,16 @@ impl Handler<Asked> for Joiner {
         }
         let next = self.next(&identities);
         let begins = next == Next::Bootstrap && self.bootstrap.is_none();
-        if self.patience.lasts(begins) {
+        if self.bootstrap_delay.lasts(begins) {
             self.busy = false;
             return;
         }
         match next {
             Next::Join(address) => {
                 self.yield_attempt(&identities);
-                let to = identities.get(&address).and_then(|who| who.cluster);
+                let to = identities
+                    .get(&address)
+                    .and_then(|identity| identity.cluster);
                 self.join(address, to, ctx);
             }
             Next::RestartBootstrap => {

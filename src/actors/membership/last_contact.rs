@@ -47,8 +47,8 @@ impl LastContact {
 
     /// How long a node has not answered; [`Duration::MAX`] if it never did.
     pub(super) fn silence(&self, id: PeerId, now: Instant) -> Duration {
-        let word = self.heard_at.get(&id);
-        word.map_or(Duration::MAX, |word| now.duration_since(*word))
+        let last = self.heard_at.get(&id);
+        last.map_or(Duration::MAX, |last| now.duration_since(*last))
     }
 }
 

@@ -98,16 +98,16 @@ fn decide(
     let stored = read(view, &format!("{PLURAL}.{GROUP}/{namespace}/{name}"));
     if let Some(stored) = &stored {
         if stored["spec"]["podUID"] != wish.pod.uid {
-            let why = format!("PodCertificateRequest {name:?} is another pod's");
-            return Ok((Verdict::Refused(why), None));
+            let reason = format!("PodCertificateRequest {name:?} is another pod's");
+            return Ok((Verdict::Refused(reason), None));
         }
         if stored["spec"]["stubPKCS10Request"] == json!(ByteString(wish.stub.to_vec())) {
             return Ok((Verdict::of(stored), None));
         }
     }
     if !CertificateRequest::is_stub(&wish.stub) {
-        let why = "the PKCS #10 request must be signed with its key, and name nothing else";
-        return Err(Status::bad_request(why));
+        let reason = "the PKCS #10 request must be signed with its key, and name nothing else";
+        return Err(Status::bad_request(reason));
     }
     if let Some(stored) = stored {
         // The stored request is for the previous key. The node's next call creates the new one.
@@ -128,8 +128,8 @@ fn decide(
         .as_str()
         .unwrap_or("default");
     let Some(account) = read(view, &format!("serviceaccounts/{namespace}/{account}")) else {
-        let why = format!("serviceaccount {account:?} not found");
-        return Ok((Verdict::Refused(why), None));
+        let reason = format!("serviceaccount {account:?} not found");
+        return Ok((Verdict::Refused(reason), None));
     };
     let request = source.request(&pod, &account, &node, &wish.stub);
     Ok((

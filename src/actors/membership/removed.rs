@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 
 use actix::Addr;
 
-use super::formation::ask_who;
+use super::formation::ask_identity;
 use crate::actors::protocol::client::RpcClient;
 use crate::actors::protocol::wire::Identity;
 use crate::actors::raft::cluster_view::ClusterView;
@@ -28,18 +28,23 @@ pub(crate) async fn is_removed(known: ClusterView, rpc_client: Addr<RpcClient>) 
     let mut asked = BTreeSet::new();
     for _ in 0..ROUNDS_MAX {
         next.retain(|address| asked.insert(address.clone()));
-        let questions = next.iter().map(|address| ask_who(&rpc_client, address));
+        let questions = next
+            .iter()
+            .map(|address| ask_identity(&rpc_client, address));
         let answers = futures::future::join_all(questions).await;
-        let ours = |who: &Identity| who.cluster.is_some_and(ours);
+        let ours = |identity: &Identity| identity.cluster.is_some_and(ours);
         let answers: Vec<_> = answers.into_iter().flatten().filter(ours).collect();
-        let names = |who: &Identity| !who.members.is_empty();
+        let names = |identity: &Identity| !identity.members.is_empty();
         if answers
             .iter()
-            .any(|who| names(who) && !who.members.contains(&soft_state.id))
+            .any(|identity| names(identity) && !identity.members.contains(&soft_state.id))
         {
             return true;
         }
-        next = answers.into_iter().filter_map(|who| who.leader).collect();
+        next = answers
+            .into_iter()
+            .filter_map(|identity| identity.leader)
+            .collect();
     }
     false
 }

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use super::admission::{Admit, Holder};
 use super::cloud::InstanceStatuses;
-use super::formation::ask_who;
+use super::formation::ask_identity;
 use super::last_contact::{LastContact, NodeContact};
 use super::leadership_transfer::{Leave, Leaving, ShutdownTransfer, successor};
 use super::workers::{may_have_id, may_have_key, may_have_name, reject_member_name};
@@ -404,9 +404,9 @@ impl Handler<Admit> for Membership {
                     leads: id == status.id,
                 };
                 let asked = holder.needs_probe(&request);
-                let asked = asked.then(|| ask_who(&rpc_client, &holder.contact.address));
+                let asked = asked.then(|| ask_identity(&rpc_client, &holder.contact.address));
                 let occupant = OptionFuture::from(asked).await.flatten();
-                holder.check_takeover(&request, occupant.map(|who| who.id))?;
+                holder.check_takeover(&request, occupant.map(|identity| identity.id))?;
             }
             let Admit { id, contact, .. } = request;
             let registration = register(existing.as_ref(), id, &contact);

@@ -82,8 +82,8 @@ impl CallQueue {
 /// The list of revocations, and the revision of its last change.
 pub type LastRevoked = Rc<RefCell<(Revision, Rc<Revoked>)>>;
 
-fn forbidden(why: impl Into<String>) -> Status {
-    Status::new(403, "Forbidden", why)
+fn forbidden(reason: impl Into<String>) -> Status {
+    Status::new(403, "Forbidden", reason)
 }
 
 /// Rejects a worker that wants the name of a node with the cluster's secret, whatever its token allows. The worker
@@ -129,8 +129,8 @@ pub(super) fn may_have_id(view: &View, name: &str, id: PeerId) -> Result<(), Sta
 /// Rejects invalid label values. A repeated registration is not validated, and no client could cordon such a Node.
 fn may_have_labels(labels: &BTreeMap<String, String>) -> Result<(), Status> {
     let complaint = labels.values().find_map(|value| names::label_value(value));
-    complaint.map_or(Ok(()), |why| {
-        Err(forbidden(format!("--node-labels: {why}")))
+    complaint.map_or(Ok(()), |reason| {
+        Err(forbidden(format!("--node-labels: {reason}")))
     })
 }
 
@@ -230,7 +230,7 @@ impl WorkerDesk {
     }
 
     /// Waits until the role of a connection's remote end changes, or an unauthenticated client has timed out.
-    pub async fn until_gone(&self, speaker: &Speaker, role: Role) {
+    pub async fn until_role_changes(&self, speaker: &Speaker, role: Role) {
         match role {
             Role::Member => std::future::pending().await,
             Role::Worker => {

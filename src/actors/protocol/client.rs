@@ -217,8 +217,8 @@ impl RpcClient {
             return;
         }
         if !queued.call.is_for(&channel.speaker) {
-            let why = "the node there has no cluster secret, and must not be asked this";
-            let refused = Err(RpcError::NotSent(why.to_owned()));
+            let cause = "the node there has no cluster secret, and must not be asked this";
+            let refused = Err(RpcError::NotSent(cause.to_owned()));
             drop(queued.waiting.send(refused));
             return;
         }

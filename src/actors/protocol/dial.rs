@@ -82,8 +82,8 @@ pub(crate) async fn dial_node(
     }
 }
 
-fn dial_error(why: &str) -> DialError {
-    ConnectionError::Io(why.to_owned()).into()
+fn dial_error(reason: &str) -> DialError {
+    ConnectionError::Io(reason.to_owned()).into()
 }
 
 /// Like [`dial`], to any node. Also returns which node answered.

@@ -89,11 +89,11 @@ impl Answer {
             Speaker::Stranger => return None,
         };
         match self {
-            Self::Who(said) if said.contact.name == *node => Some(Self::Who(Identity {
+            Self::Who(reported) if reported.contact.name == *node => Some(Self::Who(Identity {
                 contact: Contact {
                     may_vote: false,
                     state_quota: 0,
-                    ..said.contact
+                    ..reported.contact
                 },
                 cluster: None,
                 leader: None,
@@ -102,17 +102,17 @@ impl Answer {
                 bootstraps: false,
                 apis: Vec::new(),
                 replicas: Vec::new(),
-                ..said
+                ..reported
             })),
-            Self::Testified(mut said) if said.process.name == *node => {
-                let heard = said.summary.filter(|summary| summary.hears_leader);
-                said.summary = heard.map(|summary| RaftSummary {
+            Self::Testified(mut reported) if reported.process.name == *node => {
+                let with_leader = reported.summary.filter(|summary| summary.hears_leader);
+                reported.summary = with_leader.map(|summary| RaftSummary {
                     position: Position::default(),
                     configuration: Configuration::default(),
                     ..summary
                 });
-                said.recovers = false;
-                Some(Self::Testified(said))
+                reported.recovers = false;
+                Some(Self::Testified(reported))
             }
             _ => None,
         }

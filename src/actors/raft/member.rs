@@ -82,8 +82,12 @@ impl Member {
     ) -> Self {
         // A peer that bootstraps begins as if it had restored the empty state; one that joins receives a snapshot
         // before any entry.
-        let founder = (BOOTSTRAP_INDEX, BOOTSTRAP_TERM);
-        let (applied, applied_term) = if bootstrap.is_some() { founder } else { (0, 0) };
+        let bootstrapped = (BOOTSTRAP_INDEX, BOOTSTRAP_TERM);
+        let (applied, applied_term) = if bootstrap.is_some() {
+            bootstrapped
+        } else {
+            (0, 0)
+        };
         let start = bootstrap.map_or(Start::Join, Start::Bootstrap);
         let raft = Raft::new(config, id, cluster, start, now, entropy);
         let configuration = raft.status(now).configuration;

@@ -128,12 +128,12 @@ impl Host {
         let api = options.api.clone();
         let (started, starting) = oneshot::channel();
         let tasks = tokio::task::spawn_local(async move {
-            let living = async {
+            let running = async {
                 let node = node::start(env, options).await;
                 let _ = started.send(node);
                 std::future::pending::<()>().await;
             };
-            LocalSet::new().run_until(living).await;
+            LocalSet::new().run_until(running).await;
         });
         let node = starting.await.unwrap().unwrap();
         Self { node, api, tasks }

@@ -56,10 +56,10 @@ impl Wires {
         let refused = || io::Error::from(io::ErrorKind::ConnectionRefused);
         let listener = self.listeners.borrow().get(address).cloned();
         let (near, far) = duplex(STREAM_BYTES);
-        let (listener, who) = listener.ok_or_else(refused)?;
+        let (listener, listener_role) = listener.ok_or_else(refused)?;
         let arrived = listener.send((far, speaker));
         arrived.map_err(|_| refused())?;
-        Ok((Box::new(near), who))
+        Ok((Box::new(near), listener_role))
     }
 
     fn bind(&self, address: &str, speaker: Speaker) -> io::Result<Box<dyn Listener>> {

@@ -59,8 +59,8 @@ pub(crate) fn silent_peer() -> Addr<RaftPeer> {
 
 /// Like [`silent_peer`], and also returns a record of what the peer sends.
 pub(crate) fn counted_peer() -> (Addr<RaftPeer>, Rc<Sent>) {
-    let said = Rc::default();
-    let sink = Sink(Rc::clone(&said)).start();
+    let record = Rc::default();
+    let sink = Sink(Rc::clone(&record)).start();
     let neighbours = ProgressListeners {
         send: sink.clone().recipient(),
         published: sink.recipient(),
@@ -76,5 +76,5 @@ pub(crate) fn counted_peer() -> (Addr<RaftPeer>, Rc<Sent>) {
         neighbours,
         metrics,
     );
-    (peer.start(), said)
+    (peer.start(), record)
 }

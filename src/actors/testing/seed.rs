@@ -5,7 +5,7 @@ use crate::actors::protocol::wire::{Answer, Call, FromDialler, FromListener, Ide
 use crate::actors::testing::network::Wires;
 
 /// Answers every `Who` at the identity's peer address.
-pub(crate) fn answer_who(wires: &Wires, identity: Identity) {
+pub(crate) fn serve_identity(wires: &Wires, identity: Identity) {
     let network = wires.network();
     tokio::task::spawn_local(async move {
         let listening = network.listen(&identity.contact.address);

@@ -124,7 +124,7 @@ impl TestCluster {
         eventually("a leader", || hosts.iter().any(leads)).await;
         let at = hosts.iter().position(leads).unwrap();
         let (leader, faults, number) = hosts.remove(at);
-        let (entry, ears, _) = hosts.remove(0);
+        let (entry, entry_faults, _) = hosts.remove(0);
         let (witness, ..) = hosts.remove(0);
         let three = Self {
             wires,
@@ -132,7 +132,10 @@ impl TestCluster {
             faults,
             entry,
             deafen: Box::new(move || {
-                ears.deaf_to.borrow_mut().insert(peer_address(number));
+                entry_faults
+                    .deaf_to
+                    .borrow_mut()
+                    .insert(peer_address(number));
             }),
             witness,
         };
@@ -179,14 +182,14 @@ impl TestCluster {
 
     /// Checks that exactly one object was created, and that the client received this one.
     async fn assert_created_once(&self, creating: JoinHandle<Result<Value, ClientError>>) {
-        let told = creating.await.unwrap().unwrap();
+        let response = creating.await.unwrap().unwrap();
         let made = self.created().await;
         assert_eq!(made.len(), 1, "{made:?}");
         for field in ["name", "uid", "resourceVersion", "creationTimestamp"] {
-            assert_eq!(told["metadata"][field], made[0]["metadata"][field]);
+            assert_eq!(response["metadata"][field], made[0]["metadata"][field]);
         }
         assert_eq!(
-            (&told["kind"], &told["data"]["a"]),
+            (&response["kind"], &response["data"]["a"]),
             (&json!("ConfigMap"), &json!("b"))
         );
     }
@@ -261,8 +264,8 @@ async fn a_delete_is_answered_though_its_object_is_gone_already() {
             .transfer_leadership(Duration::from_secs(1))
             .await
     );
-    let told = deleting.await.unwrap().unwrap();
-    assert_eq!(told["status"], "Success", "{told}");
+    let response = deleting.await.unwrap().unwrap();
+    assert_eq!(response["status"], "Success", "{response}");
 }
 
 /// The whole text of an HTTP answer.

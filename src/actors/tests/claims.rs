@@ -5,7 +5,8 @@ use serde_json::{Value, json};
 use tokio::time::{Duration, sleep};
 
 use super::restore::{
-    RECOVERY, epoch, exists, kept_since, seeds, snapshots, start, status, three, voters, write,
+    RECOVERY, epoch, exists, seeds, snapshots, start, status, three, voters, wait_for_snapshot,
+    write,
 };
 use crate::actors::testing::host::{Host, env, eventually, obtain, options, peer_address};
 use crate::actors::testing::network::Wires;
@@ -54,7 +55,7 @@ async fn claim_while_the_cluster_runs(
     let client = first.client(wires);
     voters(&client, 3).await;
     let written = write(&client, "before").await;
-    kept_since(bucket, written).await;
+    wait_for_snapshot(bucket, written).await;
     drop(first);
     eventually("another leader", || others.iter().any(Host::leads)).await;
     // Wait until everything is saved: a node that loads a snapshot starts over if there is a newer one.
@@ -80,7 +81,7 @@ async fn assert_claim_had_no_effect(
     let client = others[0].client(wires);
     voters(&client, 3).await;
     let written = write(&client, "after").await;
-    kept_since(bucket, written).await;
+    wait_for_snapshot(bucket, written).await;
     let (_, newest) = snapshots(bucket).pop().unwrap();
     assert_eq!(newest.epoch, 0);
     assert_eq!(
@@ -141,7 +142,7 @@ async fn no_node_skips_a_claim_whose_epoch_may_still_begin() {
         ..options(2)
     };
     bucket.answers_after.set(Duration::from_secs(18));
-    let founder = start(&wires, &bucket, own, 2).await;
+    let claimant = start(&wires, &bucket, own, 2).await;
     eventually("a claim", || claim(&bucket, 0).is_some()).await;
     bucket.answers_after.set(Duration::ZERO);
     let more = Options {
@@ -150,8 +151,8 @@ async fn no_node_skips_a_claim_whose_epoch_may_still_begin() {
     };
     let other = start(&wires, &bucket, more, 1).await;
     sleep(Duration::from_secs(17)).await;
-    assert_eq!((epoch(&founder), epoch(&other)), (None, None));
-    eventually("it begins", || founder.leads()).await;
+    assert_eq!((epoch(&claimant), epoch(&other)), (None, None));
+    eventually("it begins", || claimant.leads()).await;
     eventually("the other joins", || epoch(&other) == Some(0)).await;
     assert_eq!(claim(&bucket, 1), None);
 }
@@ -168,7 +169,7 @@ async fn a_bootstrap_interrupted_while_loading_claims_nothing() {
     let client = first.client(&wires);
     voters(&client, 3).await;
     let written = write(&client, "kept").await;
-    kept_since(&bucket, written).await;
+    wait_for_snapshot(&bucket, written).await;
     drop(first);
     eventually("another leader", || second.leads() || third.leads()).await;
     wires.cut_off.borrow_mut().insert(peer_address(1));
@@ -230,7 +231,7 @@ async fn a_cluster_claims_its_archive_and_another_cluster_cannot_save_there() {
     let hosts = cluster_with_late_archive(&wires, &bucket, [1, 2, 3]).await;
     let client = hosts[0].client(&wires);
     let written = write(&client, "kept").await;
-    kept_since(&bucket, written).await;
+    wait_for_snapshot(&bucket, written).await;
     let of_first = claim(&bucket, 0).unwrap();
     assert_eq!(of_first["purpose"], "keeping");
     let cluster = snapshots(&bucket).pop().unwrap().1.cluster;
@@ -254,10 +255,10 @@ async fn a_cluster_claims_its_archive_and_another_cluster_cannot_save_there() {
     let problem = status(&client).await["snapshots"]["problem"].to_string();
     assert!(problem.contains("one URL holds one cluster"), "{problem}");
     sleep(Duration::from_secs(60)).await;
-    let strangers = snapshots(&bucket)
+    let foreign = snapshots(&bucket)
         .into_iter()
         .filter(|(_, header)| header.cluster != cluster);
-    assert_eq!(strangers.count(), 0);
+    assert_eq!(foreign.count(), 0);
     let id = format!("rosters/{id}/");
     assert_eq!(bucket.names("rosters/").len(), bucket.names(&id).len());
     assert_eq!(bucket.names("generations/").len(), 1);
@@ -266,7 +267,7 @@ async fn a_cluster_claims_its_archive_and_another_cluster_cannot_save_there() {
     drop(hosts);
     bucket.objects.borrow_mut().clear();
     let written = write(&client, "own").await;
-    kept_since(&bucket, written).await;
+    wait_for_snapshot(&bucket, written).await;
     assert_ne!(claim(&bucket, 0).unwrap()["cluster"], cluster);
     event(&client, "SnapshotSaved").await;
 }
@@ -351,13 +352,13 @@ async fn a_lone_voter_saves_its_state_before_it_exits() {
     assert!(!host.node.transfer_leadership(Duration::from_secs(1)).await);
     assert!(host.node.is_last_voter());
     assert!(snapshots(&bucket).pop().unwrap().1.revision < written);
-    let patience = Duration::from_secs(5);
-    assert_eq!(host.node.keep_state(patience).await, LastState::Kept);
+    let limit = Duration::from_secs(5);
+    assert_eq!(host.node.keep_state(limit).await, LastState::Kept);
     assert!(snapshots(&bucket).pop().unwrap().1.revision >= written);
     write(&client, "lost").await;
     bucket.delay.set(Duration::from_secs(3));
     let late = LastState::Lost("it took more than 5 s".to_owned());
-    assert_eq!(host.node.keep_state(patience).await, late);
+    assert_eq!(host.node.keep_state(limit).await, late);
 
     let mut hosts = three(&Wires::default(), &MemoryObjectStore::default(), 100).await;
     let leader = hosts.iter().position(Host::leads).unwrap();
@@ -368,7 +369,7 @@ async fn a_lone_voter_saves_its_state_before_it_exits() {
             .transfer_leadership(Duration::from_secs(1))
             .await
     );
-    assert_eq!(leader.node.keep_state(patience).await, LastState::NotLeader);
+    assert_eq!(leader.node.keep_state(limit).await, LastState::NotLeader);
     let other = Host::start(&Wires::default(), of_one_seed(2), 2).await;
-    assert_eq!(other.node.keep_state(patience).await, LastState::NoArchive);
+    assert_eq!(other.node.keep_state(limit).await, LastState::NoArchive);
 }

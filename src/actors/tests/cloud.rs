@@ -15,7 +15,7 @@ use crate::env::cloud::{Cloud, CloudError, InstanceStatus, Machine, Notice, Powe
 use crate::node::Options;
 
 /// Several times as long as an automatic recovery waits.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A cloud that knows which machines are gone, or that fails.
 #[derive(Clone)]
@@ -145,13 +145,13 @@ async fn last_node_recovers_once_the_cloud_says_that_all_others_are_gone() {
     );
     let mut hosts = three(&wires, &cloud, &bucket, true).await;
     hosts.truncate(1);
-    for word in [
+    for response in [
         Ok(machine_ids(&[])),
         Ok(machine_ids(&[2])),
         Err(CloudError("busy".into())),
     ] {
-        *cloud.0.borrow_mut() = word;
-        sleep(PATIENCE).await;
+        *cloud.0.borrow_mut() = response;
+        sleep(TIMEOUT).await;
         assert_eq!(epoch(&hosts[0]), 0, "somebody may live");
     }
     *cloud.0.borrow_mut() = Ok(machine_ids(&[2, 3]));
@@ -181,7 +181,7 @@ async fn no_recovery_while_a_node_that_may_hear_a_leader_is_silent() {
     drop(worker);
     hosts.truncate(1);
     *cloud.0.borrow_mut() = Ok(machine_ids(&[2, 3]));
-    sleep(PATIENCE).await;
+    sleep(TIMEOUT).await;
     assert_eq!(epoch(&hosts[0]), 0, "its members may have let others in");
     *cloud.0.borrow_mut() = Ok(machine_ids(&[2, 3, 4]));
     eventually("a new epoch", || epoch(&hosts[0]) == 1).await;
@@ -198,7 +198,7 @@ async fn no_recovery_without_the_flag() {
     let mut hosts = three(&wires, &cloud, &bucket, false).await;
     *cloud.0.borrow_mut() = Ok(machine_ids(&[2, 3]));
     hosts.truncate(1);
-    sleep(PATIENCE).await;
+    sleep(TIMEOUT).await;
     assert_eq!(epoch(&hosts[0]), 0);
 }
 
@@ -216,7 +216,7 @@ async fn a_voter_that_the_cloud_reports_gone_is_replaced_before_the_timeout() {
     let fourth = node(&wires, &cloud, &bucket, fourth).await;
     let replica = |host: &Host| host.node.known.borrow().is_some();
     eventually("a standby", || replica(&fourth)).await;
-    sleep(PATIENCE).await;
+    sleep(TIMEOUT).await;
     let lost = usize::from(hosts[0].leads());
     let id = hosts[lost].node.id;
     *cloud.0.borrow_mut() = Ok(machine_ids(&[u16::try_from(lost).unwrap() + 1]));
@@ -273,13 +273,13 @@ async fn remaining_node_starts_the_machines_that_the_cloud_took() {
     let follower = usize::from(hosts[0].leads());
     let follower = lose(&mut hosts, follower);
     assert!(!all_run());
-    sleep(PATIENCE).await;
+    sleep(TIMEOUT).await;
     assert!(all_run(), "the leader has started it");
     let leader = usize::from(hosts[1].leads());
     let leader = lose(&mut hosts, leader);
-    sleep(PATIENCE / 2).await;
+    sleep(TIMEOUT / 2).await;
     assert!(!all_run(), "perhaps there is a leader soon");
-    sleep(PATIENCE * 2).await;
+    sleep(TIMEOUT * 2).await;
     assert!(all_run(), "a node without a leader has started it");
     // The machines are there again, so the cluster recovers.
     for number in [follower, leader] {
@@ -292,11 +292,11 @@ async fn remaining_node_starts_the_machines_that_the_cloud_took() {
         hosts.push(Host::start_in(env, options).await);
     }
     let message = format!("Started machine machine-{leader}\"");
-    let is_told = || {
+    let has_event = || {
         let known = hosts[0].node.known.borrow();
         let view = &known.as_ref().unwrap().view;
         let mut events = view.range("events/kube-system/");
         events.any(|(_, event)| String::from_utf8_lossy(&event.value).contains(&message))
     };
-    eventually("an Event about what was done without a leader", is_told).await;
+    eventually("an Event about what was done without a leader", has_event).await;
 }

@@ -350,7 +350,7 @@ async fn keeps_its_name(mut worker: Options) {
     let client = hosts[0].client(&wires);
     obtain_holder(&client, "n4", &before.node.id.to_string()).await;
     let written = restore::write(&client, "kept").await;
-    restore::kept_since(&bucket, written).await;
+    restore::wait_for_snapshot(&bucket, written).await;
     // From now on nothing is saved.
     bucket.broken.set(true);
     drop(before);

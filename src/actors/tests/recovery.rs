@@ -271,14 +271,14 @@ async fn a_node_with_a_leader_session_refuses_recovery() {
     let one = survivor(&wires).await;
     let (client, dead) = (one.client(&wires), json!({"dead": ["n2", "n3"]}));
     let ((leader, _answers), cluster) = open_session(&wires, &one).await;
-    let say = |word: ToNode| leader.send(&FromDialler::Link(word)).unwrap();
+    let send = |message: ToNode| leader.send(&FromDialler::Link(message)).unwrap();
     for _ in 0..5 {
         let refused = recover(&client, dead.clone()).await.unwrap_err();
         assert!(refused.to_string().contains("hears a leader"), "{refused}");
         let promised = ask(&wires, 1, promise(cluster, one.node.id)).await;
         assert!(promised.is_none(), "{promised:?}");
         sleep(Duration::from_secs(2)).await;
-        say(ToNode::Poll);
+        send(ToNode::Poll);
     }
     // A leader that sends nothing any more may be gone.
     sleep(Duration::from_secs(5)).await;

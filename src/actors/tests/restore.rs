@@ -69,7 +69,7 @@ pub(super) fn snapshots(bucket: &MemoryObjectStore) -> Vec<(String, Header)> {
 }
 
 /// Waits until a state of at least this revision is saved; returns the newest snapshot's name and revision.
-pub(super) async fn kept_since(bucket: &MemoryObjectStore, revision: u64) -> (String, u64) {
+pub(super) async fn wait_for_snapshot(bucket: &MemoryObjectStore, revision: u64) -> (String, u64) {
     eventually("it is kept", || {
         snapshots(bucket)
             .last()
@@ -120,7 +120,7 @@ async fn after_a_total_loss_the_newest_snapshot_is_restored() {
     let client = hosts[0].client(&wires);
     let before = status(&client).await;
     let written = write(&client, "kept").await;
-    let (source, restored) = kept_since(&bucket, written).await;
+    let (source, restored) = wait_for_snapshot(&bucket, written).await;
     write(&client, "lost").await;
     drop(hosts);
     sleep(Duration::from_secs(30)).await;
@@ -183,9 +183,9 @@ async fn a_damaged_snapshot_is_skipped_and_reported() {
     let hosts = three(&wires, &bucket, 0).await;
     let client = hosts[0].client(&wires);
     let written = write(&client, "older").await;
-    let (older, _) = kept_since(&bucket, written).await;
+    let (older, _) = wait_for_snapshot(&bucket, written).await;
     let written = write(&client, "newer").await;
-    let (newer, _) = kept_since(&bucket, written).await;
+    let (newer, _) = wait_for_snapshot(&bucket, written).await;
     assert_ne!(older, newer);
     drop(hosts);
     bucket.damage(&newer);
@@ -212,7 +212,7 @@ async fn only_changed_states_are_saved_and_old_snapshots_are_pruned() {
     let client = hosts[0].client(&wires);
     for name in ["a", "b", "c", "d", "e"] {
         let written = write(&client, name).await;
-        kept_since(&bucket, written).await;
+        wait_for_snapshot(&bucket, written).await;
     }
     // Wait until nothing changes any more.
     sleep(Duration::from_secs(60)).await;
@@ -235,7 +235,7 @@ async fn a_failed_deletion_does_not_cause_another_snapshot() {
     let client = hosts[0].client(&wires);
     for name in ["a", "b", "c", "d", "e"] {
         let written = write(&client, name).await;
-        kept_since(&bucket, written).await;
+        wait_for_snapshot(&bucket, written).await;
     }
     assert!(bucket.names("snapshots/").len() > 3);
     sleep(Duration::from_secs(30)).await;
@@ -251,7 +251,7 @@ async fn a_failing_archive_is_reported_and_retried() {
     let hosts = three(&wires, &bucket, 0).await;
     let client = hosts[0].client(&wires);
     let written = write(&client, "a").await;
-    kept_since(&bucket, written).await;
+    wait_for_snapshot(&bucket, written).await;
     bucket.broken.set(true);
     let written = write(&client, "b").await;
     let reason = |wanted: &'static str| {
@@ -286,7 +286,7 @@ async fn a_failing_archive_is_reported_and_retried() {
         .unwrap();
     assert!(failures >= 5.0, "{failures}");
     bucket.broken.set(false);
-    kept_since(&bucket, written).await;
+    wait_for_snapshot(&bucket, written).await;
     reason("SnapshotSaved").await;
 }
 
@@ -296,7 +296,7 @@ async fn no_cluster_forms_while_the_archive_cannot_be_read() {
     let (wires, bucket) = (Wires::default(), MemoryObjectStore::default());
     let hosts = three(&wires, &bucket, 0).await;
     let written = write(&hosts[0].client(&wires), "kept").await;
-    kept_since(&bucket, written).await;
+    wait_for_snapshot(&bucket, written).await;
     drop(hosts);
     bucket.broken.set(true);
     let hosts = seeds(&wires, &bucket, 100).await;
@@ -318,7 +318,7 @@ async fn the_archive_of_a_cluster_with_other_seeds_is_not_restored() {
     );
     let hosts = three(&wires, &bucket, 0).await;
     let written = write(&hosts[0].client(&wires), "kept").await;
-    kept_since(&bucket, written).await;
+    wait_for_snapshot(&bucket, written).await;
     let alone = |init| {
         let mut other = options(9);
         other.seeds = vec![other.listen.clone()];
@@ -338,7 +338,7 @@ async fn the_archive_of_a_cluster_with_other_seeds_is_not_restored() {
     let client = other.client(&far);
     assert!(exists(&client, "kept").await);
     let written = write(&client, "second").await;
-    kept_since(&bucket, written).await;
+    wait_for_snapshot(&bucket, written).await;
     let written = write(&hosts[0].client(&wires), "first").await;
     sleep(Duration::from_secs(60)).await;
     let kept = snapshots(&bucket);
@@ -371,7 +371,7 @@ async fn no_restore_beside_a_living_cluster() {
     let (wires, bucket) = (Wires::default(), MemoryObjectStore::default());
     let hosts = three(&wires, &bucket, 0).await;
     let written = write(&hosts[0].client(&wires), "kept").await;
-    kept_since(&bucket, written).await;
+    wait_for_snapshot(&bucket, written).await;
     let mut other = options(9);
     other.seeds = vec![other.listen.clone()];
     other.init = true;
@@ -534,7 +534,7 @@ async fn manifests_are_applied_once_after_each_bootstrap() {
     sleep(Duration::from_secs(20)).await;
     let client = hosts[0].client(&wires);
     assert_eq!(client.get(&two).await.unwrap()["data"]["a"], "mine");
-    kept_since(&bucket, revision(&patched)).await;
+    wait_for_snapshot(&bucket, revision(&patched)).await;
     drop(hosts);
 
     // The next bootstrap merges the manifests into the restored state.
@@ -555,18 +555,18 @@ async fn manifests_are_not_applied_late() {
     let path = "/api/v1/namespaces/kube-system/configmaps/kagero-manifests-0";
     let mark = obtain("the mark", || client.get(path)).await;
     assert!(mark["data"]["said"].is_string(), "{mark}");
-    let mut given = options(4);
-    given.manifests = manifests();
-    let given = start(&wires, &bucket, given, 4).await;
+    let mut with_files = options(4);
+    with_files.manifests = manifests();
+    let with_files = start(&wires, &bucket, with_files, 4).await;
     voters(&client, 3).await;
-    eventually("a standby", || epoch(&given) == Some(0)).await;
+    eventually("a standby", || epoch(&with_files) == Some(0)).await;
     // It is the only node without a termination notice.
     for name in ["n1", "n2", "n3"] {
         let notice = json!({ "node": name, "inMs": 600_000 });
         let path = "/kagero/v1/evictions";
         obtain("a notice", || client.post(path, &notice)).await;
     }
-    eventually("it leads", || given.leads()).await;
+    eventually("it leads", || with_files.leads()).await;
     sleep(Duration::from_secs(20)).await;
-    assert!(!exists(&given.client(&wires), "two").await);
+    assert!(!exists(&with_files.client(&wires), "two").await);
 }

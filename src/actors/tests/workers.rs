@@ -418,7 +418,7 @@ fn a_workers_contact_is_short() {
 fn a_worker_is_not_believed_about_its_vote_and_its_quota() {
     let mut contact = contact(4);
     (contact.may_vote, contact.state_quota) = (true, 1);
-    let said = Answer::Who(Identity {
+    let reported = Answer::Who(Identity {
         id: PeerId(4),
         contact,
         cluster: None,
@@ -429,10 +429,13 @@ fn a_worker_is_not_believed_about_its_vote_and_its_quota() {
         apis: Vec::new(),
         replicas: Vec::new(),
     });
-    let Some(Answer::Who(who)) = said.believed(&worker()) else {
+    let Some(Answer::Who(identity)) = reported.believed(&worker()) else {
         panic!("it has told its own name");
     };
-    assert_eq!((who.contact.may_vote, who.contact.state_quota), (false, 0));
+    assert_eq!(
+        (identity.contact.may_vote, identity.contact.state_quota),
+        (false, 0)
+    );
 }
 
 #[actix::test]

@@ -66,16 +66,16 @@ async fn run(runtime: &dyn ContainerRuntime, id: &str, command: &[String]) -> Ve
 }
 
 async fn outcome(mut exec: Exec) -> Verdict {
-    let mut said = Vec::new();
+    let mut captured = Vec::new();
     while let Some(output) = exec.output.recv().await {
         match output {
             ExecOutput::Stdout(piece) | ExecOutput::Stderr(piece) => {
-                let room = OUTPUT_BYTES_MAX - said.len();
-                said.extend_from_slice(&piece[..piece.len().min(room)]);
+                let space_left = OUTPUT_BYTES_MAX - captured.len();
+                captured.extend_from_slice(&piece[..piece.len().min(space_left)]);
             }
             ExecOutput::Ended(Ok(0)) => return Verdict::Succeeded,
             ExecOutput::Ended(Ok(_)) => {
-                return Verdict::Failed(String::from_utf8_lossy(&said).into_owned());
+                return Verdict::Failed(String::from_utf8_lossy(&captured).into_owned());
             }
             ExecOutput::Ended(Err(error)) => return Verdict::Errored(error.to_string()),
         }

@@ -120,22 +120,22 @@ impl RoutedNode {
 pub async fn keep_routes(mut replica: Replica, own: String, data_plane: Rc<dyn DataPlane>) {
     let mut nodes = Objects::<RoutedNode>::new("nodes");
     let mode = data_plane.info().mode;
-    let (mut told, mut complained) = (None, false);
+    let (mut applied, mut has_warned) = (None, false);
     while let Some(news) = replica.next().await {
         if nodes.update(&news).is_empty() {
             continue;
         }
-        let places: BTreeMap<_, _> = nodes
+        let routed_nodes: BTreeMap<_, _> = nodes
             .iter()
-            .map(|(key, place)| (key.name.as_str(), &**place))
+            .map(|(key, routed)| (key.name.as_str(), &**routed))
             .collect();
-        let Some(here) = places.get(own.as_str()) else {
+        let Some(here) = routed_nodes.get(own.as_str()) else {
             continue;
         };
         if here.addresses().next().is_none() {
             // The address is written a moment after the first registration.
-            if !complained && !here.status.addresses.is_empty() {
-                complained = true;
+            if !has_warned && !here.status.addresses.is_empty() {
+                has_warned = true;
                 tracing::warn!(
                     "this node has no IP address, so pods on other machines and its own do not reach each other: \
                      set --listen or --advertise to one, or set --node-ip"
@@ -143,10 +143,10 @@ pub async fn keep_routes(mut replica: Replica, own: String, data_plane: Rc<dyn D
             }
             continue;
         }
-        let machines = others(here, mode, places.values().copied());
-        if told.as_ref() != Some(&machines) {
+        let machines = others(here, mode, routed_nodes.values().copied());
+        if applied.as_ref() != Some(&machines) {
             data_plane.reach(machines.clone()).await;
-            told = Some(machines);
+            applied = Some(machines);
         }
     }
 }
@@ -156,22 +156,22 @@ pub async fn keep_routes(mut replica: Replica, own: String, data_plane: Rc<dyn D
 fn others<'a>(
     here: &RoutedNode,
     mode: PodNetworkMode,
-    places: impl Iterator<Item = &'a RoutedNode>,
+    routed_nodes: impl Iterator<Item = &'a RoutedNode>,
 ) -> Machines {
     // A key belongs to the first machine that registers it, so that a worker cannot attract another machine's packets.
-    let mut places: Vec<_> = places.collect();
-    places.sort_by_key(|place| {
+    let mut routed_nodes: Vec<_> = routed_nodes.collect();
+    routed_nodes.sort_by_key(|routed| {
         (
-            place.metadata.annotations.has_token,
-            &place.metadata.creation_timestamp,
+            routed.metadata.annotations.has_token,
+            &routed.metadata.creation_timestamp,
         )
     });
     let (mut machines, mut owners) = (Machines::new(), BTreeMap::new());
-    for place in places {
-        let Some((address, own)) = place.address_for(here).zip(here.address_for(place)) else {
+    for routed in routed_nodes {
+        let Some((address, own)) = routed.address_for(here).zip(here.address_for(routed)) else {
             continue;
         };
-        let info = &place.metadata.annotations.info;
+        let info = &routed.metadata.annotations.info;
         let key = info
             .key()
             .filter(|key| *owners.entry(*key).or_insert(address) == address);
@@ -179,8 +179,8 @@ fn others<'a>(
             continue;
         }
         let way = way([(mode, own), (info.mode, address)], key);
-        for range in place.ranges() {
-            let peer = match (way, place.address_in(range.family(), here)) {
+        for range in routed.ranges() {
+            let peer = match (way, routed.address_in(range.family(), here)) {
                 (Way::Direct, Some(address)) => (address, way),
                 // A direct route needs a next hop in the same address family.
                 (Way::Direct, None) => (address, Way::Overlay),
@@ -207,7 +207,7 @@ mod tests {
             let node = json!({"spec": {"podCIDR": range}, "status": {"addresses": addresses}});
             serde_json::from_value::<RoutedNode>(node).unwrap()
         };
-        let places = [
+        let routed_nodes = [
             node(json!("10.42.0.0/24"), &["192.0.2.1"]),
             node(json!("10.42.1.0/24"), &["192.0.2.1"]),
             node(json!("10.42.2.0/24"), &["fd00::2", "192.0.2.2"]),
@@ -219,18 +219,21 @@ mod tests {
             ([192, 0, 2, 2].into(), Way::Overlay),
         );
         assert_eq!(
-            others(&places[0], PodNetworkMode::Auto, places.iter()),
+            others(&routed_nodes[0], PodNetworkMode::Auto, routed_nodes.iter()),
             Machines::from([two])
         );
         let reached = |from| {
-            let machines = others(from, PodNetworkMode::Auto, places.iter());
+            let machines = others(from, PodNetworkMode::Auto, routed_nodes.iter());
             machines
                 .values()
                 .map(|peer| peer.0.to_string())
                 .collect::<Vec<_>>()
         };
-        assert_eq!(reached(&places[2]), ["192.0.2.1", "192.0.2.1", "fd00::3"]);
-        assert_eq!(reached(&places[3]), ["fd00::2"]);
+        assert_eq!(
+            reached(&routed_nodes[2]),
+            ["192.0.2.1", "192.0.2.1", "fd00::3"]
+        );
+        assert_eq!(reached(&routed_nodes[3]), ["fd00::2"]);
     }
 
     /// The node with this number has the pods 10.42.N.0/24 and fd42:N::/64.

@@ -70,7 +70,7 @@ pub struct ReceivedFromLeader {
     /// The connection over which it came.
     pub session_id: SessionId,
     /// The message.
-    pub down: ToNode,
+    pub message: ToNode,
 }
 
 /// The connection ended.
@@ -440,14 +440,17 @@ impl Handler<SessionOpened> for LeaderSession {
         let session_id = self.next_session_id;
         if self.assigning {
             // The held pods are only known once the agent has accepted the earlier leader's assignment.
-            let down = ToNode::Open {
+            let message = ToNode::Open {
                 cluster,
                 term,
                 to,
                 leader,
                 pod_range,
             };
-            self.keep_waiting(ReceivedFromLeader { session_id, down });
+            self.keep_waiting(ReceivedFromLeader {
+                session_id,
+                message,
+            });
         } else {
             self.greet(ctx);
         }
@@ -460,7 +463,10 @@ impl Handler<ReceivedFromLeader> for LeaderSession {
 
     fn handle(
         &mut self,
-        ReceivedFromLeader { session_id, down }: ReceivedFromLeader,
+        ReceivedFromLeader {
+            session_id,
+            message,
+        }: ReceivedFromLeader,
         ctx: &mut Self::Context,
     ) {
         let Some(current) = self
@@ -475,21 +481,24 @@ impl Handler<ReceivedFromLeader> for LeaderSession {
             self.joiner.do_send(Adopt(current.cluster));
         }
         current.last_received = Instant::now();
-        match down {
+        match message {
             // If its polls are not answered, a leader closes the session, and begins the next one with the same
             // assignment.
             ToNode::Poll => self.describe(ctx),
-            down if self.assigning => {
-                self.keep_waiting(ReceivedFromLeader { session_id, down });
+            message if self.assigning => {
+                self.keep_waiting(ReceivedFromLeader {
+                    session_id,
+                    message,
+                });
             }
-            down => self.handle_message(session_id, down, ctx),
+            message => self.handle_message(session_id, message, ctx),
         }
     }
 }
 
 impl LeaderSession {
     /// Handles a leader's message, unless another session was opened since.
-    fn handle_message(&mut self, session_id: SessionId, down: ToNode, ctx: &mut Context<Self>) {
+    fn handle_message(&mut self, session_id: SessionId, message: ToNode, ctx: &mut Context<Self>) {
         let Some(current) = self
             .current
             .as_mut()
@@ -497,7 +506,7 @@ impl LeaderSession {
         else {
             return;
         };
-        match down {
+        match message {
             ToNode::Open { .. } => self.greet(ctx),
             ToNode::Poll => {}
             ToNode::Lease { number, start } => self.on_lease(number, start),
@@ -540,8 +549,8 @@ impl Handler<GetCurrentLeader> for LeaderSession {
 
     fn handle(&mut self, _: GetCurrentLeader, _: &mut Self::Context) -> Self::Result {
         let current = self.current.as_ref();
-        let speaking = current.filter(|current| current.last_received.elapsed() < SPEAKER_SILENT);
-        MessageResult(speaking.map(|current| CurrentLeader {
+        let recent = current.filter(|current| current.last_received.elapsed() < SPEAKER_SILENT);
+        MessageResult(recent.map(|current| CurrentLeader {
             cluster: current.cluster,
             address: current.leader.clone(),
         }))

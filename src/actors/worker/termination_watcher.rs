@@ -56,7 +56,7 @@ pub struct TerminationWatcher {
     cloud: Rc<dyn Cloud>,
     neighbours: Neighbours,
     announced: Termination,
-    asking: bool,
+    request_in_flight: bool,
     /// The last request to the cloud failed.
     failing: bool,
     /// The cloud has been informed that this node is drained, or that request is in flight.
@@ -70,20 +70,20 @@ impl TerminationWatcher {
             cloud,
             neighbours,
             announced: Termination::Nothing,
-            asking: false,
+            request_in_flight: false,
             failing: false,
             acknowledged: false,
         }
     }
 
     fn poll(&mut self, ctx: &mut Context<Self>) {
-        if self.asking {
+        if self.request_in_flight {
             return;
         }
-        self.asking = true;
+        self.request_in_flight = true;
         let (cloud, me) = (self.cloud.clone(), ctx.address());
-        let asking = async move { me.do_send(Polled(cloud.notice().await)) };
-        ctx.spawn(asking.into_actor(self));
+        let task = async move { me.do_send(Polled(cloud.notice().await)) };
+        ctx.spawn(task.into_actor(self));
     }
 
     fn announce(&mut self, now: Termination) {
@@ -113,7 +113,7 @@ impl TerminationWatcher {
         }
         self.acknowledged = true;
         let (cloud, drained) = (self.cloud.clone(), self.neighbours.drained.clone());
-        let asking = async move {
+        let task = async move {
             if !drained.send(IsDrained).await.unwrap_or(false) {
                 return false;
             }
@@ -125,7 +125,7 @@ impl TerminationWatcher {
             result.is_ok()
         };
         let me = ctx.address();
-        ctx.spawn(async move { me.do_send(Acknowledged(asking.await)) }.into_actor(self));
+        ctx.spawn(async move { me.do_send(Acknowledged(task.await)) }.into_actor(self));
     }
 }
 
@@ -150,7 +150,7 @@ impl Handler<Polled> for TerminationWatcher {
     type Result = ();
 
     fn handle(&mut self, Polled(answer): Polled, ctx: &mut Self::Context) {
-        self.asking = false;
+        self.request_in_flight = false;
         let notice = match answer {
             Ok(notice) => notice,
             Err(error) => {
@@ -232,7 +232,7 @@ mod tests {
 
     /// Records the watcher's announcements, and reports whether pods are left.
     struct Recorder {
-        heard: mpsc::UnboundedSender<Option<Instant>>,
+        announcements: mpsc::UnboundedSender<Option<Instant>>,
         leaving: mpsc::UnboundedSender<Leaving>,
         drained: Rc<RefCell<bool>>,
     }
@@ -245,7 +245,7 @@ mod tests {
         type Result = ();
 
         fn handle(&mut self, Announced(deadline): Announced, _: &mut Self::Context) {
-            self.heard.send(deadline).unwrap();
+            self.announcements.send(deadline).unwrap();
         }
     }
 
@@ -268,11 +268,11 @@ mod tests {
     #[actix::test]
     async fn reports_a_notice_once_and_its_withdrawal_once() {
         tokio::time::pause();
-        let (sender, mut heard) = mpsc::unbounded_channel();
+        let (sender, mut announcements) = mpsc::unbounded_channel();
         let (leaving, mut left) = mpsc::unbounded_channel();
         let drained = Rc::new(RefCell::new(false));
         let recorder = Recorder {
-            heard: sender,
+            announcements: sender,
             leaving,
             drained: drained.clone(),
         };
@@ -289,15 +289,15 @@ mod tests {
         TerminationWatcher::new(Rc::new(FakeCloud(response.clone())), neighbours).start();
         let sleep = || tokio::time::sleep(Duration::from_secs(5));
         sleep().await;
-        assert!(heard.try_recv().is_err(), "nothing is announced");
+        assert!(announcements.try_recv().is_err(), "nothing is announced");
         response.borrow_mut().0 = Ok(Some(Termination::AtRisk));
         sleep().await;
         assert_eq!(left.try_recv(), Ok(Leaving::AtRisk));
-        assert!(left.try_recv().is_err() && heard.try_recv().is_err());
+        assert!(left.try_recv().is_err() && announcements.try_recv().is_err());
         let deadline = Instant::now() + Duration::from_secs(30);
         response.borrow_mut().0 = Ok(Some(Termination::Ends(deadline)));
         let before = Instant::now();
-        assert_eq!(heard.recv().await, Some(Some(deadline)));
+        assert_eq!(announcements.recv().await, Some(Some(deadline)));
         assert!(before.elapsed() <= Duration::from_millis(POLL_MS));
         sleep().await;
         assert_eq!(response.borrow().1, 0, "pods are left");
@@ -310,10 +310,10 @@ mod tests {
         assert_eq!(response.borrow().1, 1, "acknowledged once");
         response.borrow_mut().0 = Err(CloudError("busy".into()));
         sleep().await;
-        assert!(heard.try_recv().is_err(), "it was told");
+        assert!(announcements.try_recv().is_err(), "it was told");
         response.borrow_mut().0 = Ok(None);
-        assert_eq!(heard.recv().await, Some(None));
+        assert_eq!(announcements.recv().await, Some(None));
         sleep().await;
-        assert!(heard.try_recv().is_err(), "so was that");
+        assert!(announcements.try_recv().is_err(), "so was that");
     }
 }

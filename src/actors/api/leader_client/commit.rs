@@ -116,8 +116,9 @@ impl LeaderClient {
         let mut unanswered = None;
         loop {
             let refused = || unanswered.map_or_else(no_leader, |_| outcome_unknown());
-            let patience = unanswered.map_or(deadline, |_| deadline.min(after(NEXT_LEADER_MS_MAX)));
-            let Ok((term, leader)) = self.leader(unanswered, patience).await else {
+            let wait_until =
+                unanswered.map_or(deadline, |_| deadline.min(after(NEXT_LEADER_MS_MAX)));
+            let Ok((term, leader)) = self.leader(unanswered, wait_until).await else {
                 return Err(refused());
             };
             commit.term = term;

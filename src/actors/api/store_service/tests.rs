@@ -16,7 +16,7 @@ use crate::actors::raft::peer::{SoftState, StartRaft};
 use crate::actors::testing::host::{contact, env, peer_address};
 use crate::actors::testing::network::Wires;
 use crate::actors::testing::peer::{counted_peer, silent_peer};
-use crate::actors::testing::seed::answer_who;
+use crate::actors::testing::seed::serve_identity;
 use crate::env::network::Listener;
 use crate::raft::{ClusterId, Configuration, PeerId, Role};
 use crate::resource::{Deletion, Options, ResourceName, Verb};
@@ -30,9 +30,9 @@ fn service_of(
     wires: &Wires,
     peer: Addr<RaftPeer>,
 ) -> (Addr<StoreService>, watch::Receiver<Option<ClusterView>>) {
-    let (tell, known) = watch::channel(None);
+    let (publisher, known) = watch::channel(None);
     let rpc_client = RpcClient::new(wires.network()).start();
-    let service = StoreService::new(PeerId(1), tell, peer, rpc_client, &env(wires, 1), 3);
+    let service = StoreService::new(PeerId(1), publisher, peer, rpc_client, &env(wires, 1), 3);
     (service.start(), known)
 }
 
@@ -115,14 +115,14 @@ async fn a_watcher_that_is_too_many_bytes_behind_is_dropped() {
             version: 1,
             value: vec![0; BYTES].into(),
         };
-        let mut news = published(&[1, 2], None);
-        news.events = Arc::new(vec![Event {
+        let mut publication = published(&[1, 2], None);
+        publication.events = Arc::new(vec![Event {
             revision,
             key: key.into(),
             previous: None,
             current: Some(record),
         }]);
-        service.send(news).await.unwrap();
+        service.send(publication).await.unwrap();
     };
     let (mut reads, mut stuck, mut quiet) = (
         watch("configmaps/").await,
@@ -293,8 +293,9 @@ async fn other_actors_run_between_the_requests_of_many_clients() {
         ..env(&wires, 1)
     };
     let rpc_client = RpcClient::new(wires.network()).start();
-    let (tell, _known) = watch::channel(None);
-    let service = StoreService::new(PeerId(1), tell, silent_peer(), rpc_client, &env, 3).start();
+    let (publisher, _known) = watch::channel(None);
+    let service =
+        StoreService::new(PeerId(1), publisher, silent_peer(), rpc_client, &env, 3).start();
     service.send(published(&[1, 2], Some(2))).await.unwrap();
     let senseless = Request {
         verb: Verb::Create(serde_json::json!([])),
@@ -350,9 +351,9 @@ async fn deleting_a_collection_needs_an_up_to_date_state() {
             ..Transaction::default()
         },
     });
-    let mut news = published(&[1, 2], Some(2));
-    news.view = store.view();
-    service.send(news).await.unwrap();
+    let mut publication = published(&[1, 2], Some(2));
+    publication.view = store.view();
+    service.send(publication).await.unwrap();
     let mut collection = request();
     collection.resource = ResourceName::new("", "v1", "configmaps");
     collection.namespace = Some("default".into());
@@ -372,14 +373,14 @@ async fn deleting_a_collection_needs_an_up_to_date_state() {
 async fn the_error_names_a_leader_of_an_older_version() {
     tokio::time::pause();
     let (service, _) = service(&Wires::default());
-    let mut news = published(&[1, 2], Some(2));
+    let mut publication = published(&[1, 2], Some(2));
     let older = crate::actors::protocol::wire::Contact {
         takes_commits: false,
         ..contact(2)
     };
-    let configuration = Arc::make_mut(&mut news.soft_state.configuration);
+    let configuration = Arc::make_mut(&mut publication.soft_state.configuration);
     configuration.contacts.insert(PeerId(2), older.encode());
-    service.send(news).await.unwrap();
+    service.send(publication).await.unwrap();
     let replies = service.send(Submit(vec![request()])).await.unwrap();
     let refused = replies[0].as_ref().unwrap_err();
     assert_eq!(refused.code, 503);
@@ -432,14 +433,14 @@ async fn a_removed_node_learns_it_from_the_leader_that_others_name() {
         ("it was replaced", &[4, 5, 6], true),
         ("it is a member still", &[1, 4, 5], false),
     ];
-    for (what, members, removed) in cases {
+    for (case, members, removed) in cases {
         let wires = Wires::default();
-        answer_who(&wires, identity(2, 4, &[]));
-        answer_who(&wires, identity(4, 4, members));
+        serve_identity(&wires, identity(2, 4, &[]));
+        serve_identity(&wires, identity(4, 4, members));
         let (service, known) = service(&wires);
         service.send(published(&[1, 2, 3], None)).await.unwrap();
         tokio::time::sleep(Duration::from_secs(10)).await;
-        assert_eq!(known.borrow().is_none(), removed, "{what}");
+        assert_eq!(known.borrow().is_none(), removed, "{case}");
     }
 }
 
@@ -447,7 +448,7 @@ async fn a_removed_node_learns_it_from_the_leader_that_others_name() {
 #[actix::test]
 async fn a_removed_node_asks_for_no_votes() {
     tokio::time::pause();
-    let (peer, said) = counted_peer();
+    let (peer, sent) = counted_peer();
     let soft_state = published(&[1, 2, 3], None).soft_state;
     let (cluster, id) = (soft_state.cluster, soft_state.id);
     let configuration = Configuration {
@@ -466,9 +467,9 @@ async fn a_removed_node_asks_for_no_votes() {
         };
         service.send(verdict).await.unwrap();
         tokio::time::sleep(Duration::from_secs(1)).await;
-        let before = said.envelopes.get();
+        let before = sent.envelopes.get();
         tokio::time::sleep(Duration::from_secs(2)).await;
-        assert_eq!(said.envelopes.get() == before, removed);
+        assert_eq!(sent.envelopes.get() == before, removed);
     }
 }
 
@@ -477,7 +478,7 @@ async fn a_removed_node_asks_for_no_votes() {
 async fn a_followers_answer_does_not_prove_a_removal() {
     tokio::time::pause();
     let wires = Wires::default();
-    answer_who(&wires, identity(2, 3, &[]));
+    serve_identity(&wires, identity(2, 3, &[]));
     let (service, known) = service(&wires);
     service.send(published(&[1, 2, 3], None)).await.unwrap();
     tokio::time::sleep(Duration::from_secs(30)).await;

@@ -69,19 +69,19 @@ pub(super) fn events_of_replies(
     cache: &Cache,
     now: jiff::Timestamp,
 ) -> (Vec<Request>, Option<Request>) {
-    let (mut told, mut noted, mut refusal) = (Vec::new(), None, None);
+    let (mut to_write, mut noted, mut refusal) = (Vec::new(), None, None);
     for (at, event) in events {
         match replies.get(at) {
-            Some(Ok(_)) => told.push(event),
+            Some(Ok(_)) => to_write.push(event),
             Some(Err(status)) if refusal.is_none() && is_refusal(status) => {
                 refusal = Some(status);
                 noted = refused(cache, &event, status, now);
-                told.extend(failed_event(event, status));
+                to_write.extend(failed_event(event, status));
             }
             _ => {}
         }
     }
-    (told, noted)
+    (to_write, noted)
 }
 
 /// Whether a write was rejected because of its content, rather than its timing.

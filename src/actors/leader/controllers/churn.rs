@@ -120,8 +120,8 @@ impl PodChurn {
 impl OwnerBackoff {
     /// Records that the owner creates `count` pods now, or returns how long it has to wait.
     fn wait(&mut self, count: usize, now: Duration) -> Option<Duration> {
-        let in_vain = self.lost > 0 && 2 * self.lost >= self.made;
-        if in_vain && !self.has_waited() {
+        let mostly_lost = self.lost > 0 && 2 * self.lost >= self.made;
+        if mostly_lost && !self.has_waited() {
             self.until = now + (WAIT_FIRST * 2_u32.pow(self.failures)).min(WAIT_MAX);
             self.failures = (self.failures + 1).min(FAILURES_COUNTED_MAX);
         }
@@ -193,8 +193,8 @@ mod tests {
     fn an_owner_that_keeps_losing_pods_backs_off() {
         let mut backoff = OwnerBackoff::default();
         let minute = ms(60_000);
-        let in_vain = rounds(&mut backoff, 100, 100, minute);
-        assert!((12..=14).contains(&in_vain), "{in_vain}");
+        let attempts = rounds(&mut backoff, 100, 100, minute);
+        assert!((12..=14).contains(&attempts), "{attempts}");
         assert!(rounds(&mut backoff, 100, 60, 10 * minute) <= 10);
     }
 

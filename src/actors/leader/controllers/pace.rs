@@ -25,9 +25,9 @@ const ROUND_INTERVAL: Duration = Duration::from_millis(200);
 /// The minimum number of tracked keys before expired entries are removed.
 const COUNTED_MIN: usize = 4_096;
 /// A shorter pause is not worth a timer.
-const REST_MIN: Duration = Duration::from_millis(2);
+const PAUSE_MIN: Duration = Duration::from_millis(2);
 /// The longest pause after one reconciliation.
-const REST_MAX: Duration = Duration::from_secs(5);
+const PAUSE_MAX: Duration = Duration::from_secs(5);
 
 /// One reconciliation of one key. Times are from the node's monotonic clock.
 pub(super) struct Work {
@@ -66,8 +66,8 @@ impl Rounds {
             self.done_at.retain(|_, done_at| *done_at > now);
             self.prune_at = COUNTED_MIN.max(2 * self.done_at.len());
         }
-        let who = (work.controller, work.key.clone());
-        let done_at = self.done_at.entry(who).or_default();
+        let id = (work.controller, work.key.clone());
+        let done_at = self.done_at.entry(id).or_default();
         *done_at = ROUND_INTERVAL + (*done_at).max(now);
         done_at.saturating_sub(ROUND_INTERVAL * ROUNDS_MAX)
     }
@@ -76,16 +76,16 @@ impl Rounds {
 impl Pace {
     /// Pauses a key if its work was expensive. Otherwise returns the work to the caller.
     pub(super) fn rest(&mut self, work: Work, now: Duration) -> Option<Work> {
-        let mut until = now + (work.reconciled * RECONCILED_SHARE).min(REST_MAX);
+        let mut until = now + (work.reconciled * RECONCILED_SHARE).min(PAUSE_MAX);
         if work.writes >= BURST_WRITES {
             let rest = now.saturating_sub(work.began) * BURST_SHARE;
-            self.next_burst = self.next_burst.max(now) + rest.min(REST_MAX);
+            self.next_burst = self.next_burst.max(now) + rest.min(PAUSE_MAX);
             until = until.max(self.next_burst);
         }
         if work.writes > 0 {
             until = until.max(self.rounds.count(&work, now));
         }
-        if until < now + REST_MIN {
+        if until < now + PAUSE_MIN {
             return Some(work);
         }
         self.resting.insert((until, work.controller, work.key));

@@ -136,8 +136,10 @@ async fn an_event_says_why_a_pod_cannot_be_created() {
     leader.create("replicasets.apps", set).await;
     leader.lead(&host(&leader, sets())).await;
     // Each attempt may write an Event.
-    let told = |event: &Value| event["reason"] == "FailedCreate";
-    let events = leader.wait_until("events/", |told| told > 0, told).await;
+    let is_failure = |event: &Value| event["reason"] == "FailedCreate";
+    let events = leader
+        .wait_until("events/", |count| count > 0, is_failure)
+        .await;
     let message = events[0]["message"].as_str().unwrap();
     assert!(message.contains("missing"), "{message}");
     assert_eq!(events[0]["type"], "Warning");

@@ -69,13 +69,13 @@ impl Admitting {
         let all = requests.into_iter().enumerate();
         let (admitting_keys, free): (Vec<_>, Vec<_>) =
             all.partition(|(_, one)| concerns(&view, one));
-        let (places, free): (Vec<usize>, Vec<Request>) = free.into_iter().unzip();
+        let (positions, free): (Vec<usize>, Vec<Request>) = free.into_iter().unzip();
         let mut replies = Vec::new();
         if !free.is_empty() {
             let count = free.len();
             let written = submit.send(Submit(free)).await;
             let written = written.unwrap_or_else(|_| vec![Err(stopping()); count]);
-            replies.extend(places.into_iter().zip(written));
+            replies.extend(positions.into_iter().zip(written));
         }
         let admitting_keys = stream::iter(admitting_keys).map(async |(at, request)| {
             let reply = self.admission.write(request, async || Ok(())).await;

@@ -21,7 +21,7 @@ pub(super) struct Leases {
 
 #[derive(Default)]
 struct NodeLease {
-    /// When the last lease was granted, and to which boot id and address (`ReplyHeard::home`).
+    /// When the last lease was granted, and to which boot id and address (`NodeReplied::home`).
     given: Option<(Duration, String)>,
     /// Deletions of its pods whose outcome is not known yet.
     releasing: usize,

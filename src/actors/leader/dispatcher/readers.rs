@@ -139,8 +139,8 @@ fn add_login(volume: &mut PersistentVolume, secret: &Bytes) {
 /// The claims whose volumes need this Secret.
 pub(super) fn claims_with(cache: &Cache, secret: &ObjectKey) -> Vec<Read> {
     let volumes = cache.list::<PersistentVolume>().map(|(_, volume)| volume);
-    let those = volumes.filter(|volume| login_secret(volume).as_ref() == Some(secret));
-    let claims = those.filter_map(|volume| {
+    let matching = volumes.filter(|volume| login_secret(volume).as_ref() == Some(secret));
+    let claims = matching.filter_map(|volume| {
         let owner = volume.spec.as_ref()?.claim_ref.as_ref()?;
         let key = ObjectKey::new(owner.namespace.clone()?, owner.name.clone()?);
         Some(Read::Claim(key))

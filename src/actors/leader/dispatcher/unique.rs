@@ -12,7 +12,7 @@ use actix::prelude::*;
 use k8s_openapi::api::core::v1::Pod;
 
 use super::{Dispatcher, LeaderState};
-use crate::actors::leader::session::notifications::ReplyHeard;
+use crate::actors::leader::session::notifications::NodeReplied;
 use crate::actors::leader::session::{Acknowledge, Assign};
 use crate::actors::protocol::errors::{stopping, too_early};
 use crate::actors::protocol::messages::Submit;
@@ -32,7 +32,7 @@ const RELEASE_AGAIN: Duration = Duration::from_millis(500);
 #[rtype(result = "()")]
 struct Confirmed {
     term: Term,
-    replies: Vec<ReplyHeard>,
+    replies: Vec<NodeReplied>,
     leads: bool,
 }
 
@@ -141,7 +141,7 @@ impl Dispatcher {
         leading.confirming = true;
         let (term, replies) = (leading.term, std::mem::take(&mut leading.replies));
         let (asked, me) = (self.peer.send(ReadIndex), ctx.address());
-        let asking = async move {
+        let confirmation = async move {
             let within = Duration::from_millis(CONFIRM_MS_MAX);
             let answer = tokio::time::timeout(within, asked).await;
             let leads = matches!(answer, Ok(Ok(Ok(_))));
@@ -151,7 +151,7 @@ impl Dispatcher {
                 leads,
             });
         };
-        ctx.spawn(asking.into_actor(self));
+        ctx.spawn(confirmation.into_actor(self));
     }
 
     /// Retries a deletion to find out whether it succeeded. The pod's node has not been granted a lease meanwhile.
@@ -169,10 +169,10 @@ impl Dispatcher {
     }
 }
 
-impl Handler<ReplyHeard> for Dispatcher {
+impl Handler<NodeReplied> for Dispatcher {
     type Result = ();
 
-    fn handle(&mut self, reply: ReplyHeard, ctx: &mut Self::Context) {
+    fn handle(&mut self, reply: NodeReplied, ctx: &mut Self::Context) {
         let Some(leading) = &mut self.leading else {
             return;
         };
@@ -195,7 +195,7 @@ impl Handler<Confirmed> for Dispatcher {
         };
         leading.confirming = false;
         if confirmed.leads {
-            for ReplyHeard {
+            for NodeReplied {
                 name,
                 id,
                 home,
@@ -248,12 +248,12 @@ impl Handler<Submit> for Dispatcher {
         }
         let (submit, me) = (self.submit.clone(), ctx.address());
         Box::pin(async move {
-            let (places, free): (Vec<usize>, Vec<Request>) = free.into_iter().unzip();
+            let (positions, free): (Vec<usize>, Vec<Request>) = free.into_iter().unzip();
             if !free.is_empty() {
                 let count = free.len();
                 let answered = submit.send(Submit(free)).await;
                 let answered = answered.unwrap_or_else(|_| vec![Err(stopping()); count]);
-                replies.extend(places.into_iter().zip(answered));
+                replies.extend(positions.into_iter().zip(answered));
             }
             for (at, release) in releases {
                 let result = try_once(submit.clone(), release.request.clone()).await;
@@ -276,7 +276,7 @@ impl Handler<ReleaseTried> for Dispatcher {
             return;
         };
         let cached = leading.cache.get::<Pod>(&release.pod);
-        let is_it = |pod: &Pod| match &release.request.verb {
+        let is_same_pod = |pod: &Pod| match &release.request.verb {
             Verb::Delete(deletion) => deletion.precondition.uid == pod.metadata.uid,
             _ => false,
         };
@@ -284,7 +284,8 @@ impl Handler<ReleaseTried> for Dispatcher {
             Ok(reply) => leading.leases.end_release(&release.node, reply.revision),
             // The pod was gone already, but this cache does not show it yet.
             Err(status)
-                if matches!(status.code, 404 | 409) && cached.is_some_and(|pod| is_it(pod)) =>
+                if matches!(status.code, 404 | 409)
+                    && cached.is_some_and(|pod| is_same_pod(pod)) =>
             {
                 let result = Err(status);
                 ctx.notify_later(ReleaseTried { release, result }, RELEASE_AGAIN);

@@ -22,8 +22,8 @@ struct Reader(mpsc::UnboundedSender<ReaderMessage>);
 
 impl Reader {
     fn start() -> (CacheReader, mpsc::UnboundedReceiver<ReaderMessage>) {
-        let (tell, told) = mpsc::unbounded_channel();
-        (CacheReader::of(&Self(tell).start()), told)
+        let (sender, received) = mpsc::unbounded_channel();
+        (CacheReader::of(&Self(sender).start()), received)
     }
 }
 
@@ -51,8 +51,8 @@ impl Handler<CacheBegan> for Reader {
 impl Handler<CacheChanged> for Reader {
     type Result = ();
     fn handle(&mut self, message: CacheChanged, _: &mut Self::Context) {
-        let told = ReaderMessage::Changed(message.cache, message.changes.len());
-        self.0.send(told).unwrap();
+        let received = ReaderMessage::Changed(message.cache, message.changes.len());
+        self.0.send(received).unwrap();
     }
 }
 
@@ -105,7 +105,7 @@ async fn readers_share_decoded_objects_and_old_caches_do_not_change() {
         "configmaps/default/a",
         r#"{"metadata":{"name":"a"}}"#,
     );
-    let ((one, mut told), (other, mut told_other)) = (Reader::start(), Reader::start());
+    let ((one, mut received), (other, mut other_received)) = (Reader::start(), Reader::start());
     let informer = Informer::new(vec![one, other], Workers::none()).start();
 
     let early = put(
@@ -117,12 +117,12 @@ async fn readers_share_decoded_objects_and_old_caches_do_not_change() {
     let view = store.view();
     informer.send(BecameLeader { term: 1, view }).await.unwrap();
     let mut began = Vec::new();
-    for told in [&mut told, &mut told_other] {
+    for received in [&mut received, &mut other_received] {
         assert!(
-            matches!(told.recv().await, Some(ReaderMessage::Grew(2))),
+            matches!(received.recv().await, Some(ReaderMessage::Grew(2))),
             "not told before it leads"
         );
-        let Some(ReaderMessage::Began(cache)) = told.recv().await else {
+        let Some(ReaderMessage::Began(cache)) = received.recv().await else {
             panic!("the cache is small enough to be whole at once");
         };
         began.push(cache);
@@ -140,18 +140,18 @@ async fn readers_share_decoded_objects_and_old_caches_do_not_change() {
     let unreadable = put(&mut store, "configmaps/default/d", r#"{"metadata":1}"#);
     informer.send(unreadable).await.unwrap();
     informer.send(LostLeadership).await.unwrap();
-    let Some(ReaderMessage::Changed(cache, 1)) = told.recv().await else {
+    let Some(ReaderMessage::Changed(cache, 1)) = received.recv().await else {
         panic!("one change");
     };
     assert_eq!(names(&cache), ["a", "b", "c"]);
     assert!(Arc::ptr_eq(object, cache.get(&key).unwrap()));
     assert_eq!(names(&began[0]), ["a", "b"], "a clone never changes");
-    let Some(ReaderMessage::Changed(cache, 0)) = told.recv().await else {
+    let Some(ReaderMessage::Changed(cache, 0)) = received.recv().await else {
         panic!("what cannot be read is no change");
     };
     assert_eq!(names(&cache), ["a", "b", "c"]);
     assert_eq!(cache.revision(), store.revision());
-    assert!(matches!(told.recv().await, Some(ReaderMessage::Ended)));
+    assert!(matches!(received.recv().await, Some(ReaderMessage::Ended)));
 }
 
 /// Raft uses the same thread. Other tasks run between two batches, and the changes that they commit are not missed.
@@ -165,7 +165,7 @@ async fn a_large_state_is_read_in_pieces_while_it_changes() {
             r#"{"metadata":{"name":"m"}}"#,
         );
     }
-    let (reader, mut told) = Reader::start();
+    let (reader, mut received) = Reader::start();
     let informer = Informer::new(vec![reader], Workers::none()).start();
     let view = store.view();
     informer.send(BecameLeader { term: 1, view }).await.unwrap();
@@ -183,10 +183,10 @@ async fn a_large_state_is_read_in_pieces_while_it_changes() {
     informer.send(late).await.unwrap();
     let mut grew = Vec::new();
     let cache = loop {
-        match told.recv().await.unwrap() {
+        match received.recv().await.unwrap() {
             ReaderMessage::Grew(changes) => grew.push(changes),
             ReaderMessage::Began(cache) => break cache,
-            told => panic!("{told:?}"),
+            received => panic!("{received:?}"),
         }
     };
     assert!(
@@ -208,17 +208,20 @@ async fn a_leader_that_is_deposed_reads_no_further() {
             r#"{"metadata":{"name":"m"}}"#,
         );
     }
-    let (reader, mut told) = Reader::start();
+    let (reader, mut received) = Reader::start();
     let informer = Informer::new(vec![reader], Workers::none()).start();
     for term in [1, 2] {
         let view = store.view();
         informer.do_send(BecameLeader { term, view });
         informer.send(LostLeadership).await.unwrap();
-        assert!(matches!(told.recv().await, Some(ReaderMessage::Grew(100))));
-        assert!(matches!(told.recv().await, Some(ReaderMessage::Ended)));
+        assert!(matches!(
+            received.recv().await,
+            Some(ReaderMessage::Grew(100))
+        ));
+        assert!(matches!(received.recv().await, Some(ReaderMessage::Ended)));
     }
     tokio::time::sleep(std::time::Duration::from_millis(20)).await;
-    assert!(told.try_recv().is_err());
+    assert!(received.try_recv().is_err());
 }
 
 #[actix::test]
@@ -232,13 +235,13 @@ async fn readers_of_an_idle_cluster_receive_a_cache_without_decoded_pods() {
             r#"{"metadata":{}}"#,
         );
     }
-    let (reader, mut told) = Reader::start();
+    let (reader, mut received) = Reader::start();
     let informer = Informer::new(vec![reader], Workers::none()).start();
     let view = store.view();
     informer.send(BecameLeader { term: 1, view }).await.unwrap();
     let released = async {
         loop {
-            if let ReaderMessage::Changed(cache, 0) = told.recv().await.unwrap()
+            if let ReaderMessage::Changed(cache, 0) = received.recv().await.unwrap()
                 && cache.decoded_pods() == 0
             {
                 return cache.len();

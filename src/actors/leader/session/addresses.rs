@@ -95,10 +95,10 @@ impl Addresses {
     pub(super) fn correct(&self, status: &mut Bytes) {
         let is_allowed =
             |text: &String| text.is_empty() || text.parse().is_ok_and(|ip| self.allow(ip));
-        let is_right = serde_json::from_slice::<PodStatus>(&status[..]).is_ok_and(|said| {
-            said.first.iter().all(is_allowed)
-                && said.all.iter().flatten().count() <= POD_ADDRESSES_MAX
-                && said.all.iter().flatten().all(|one| is_allowed(&one.ip))
+        let is_right = serde_json::from_slice::<PodStatus>(&status[..]).is_ok_and(|reported| {
+            reported.first.iter().all(is_allowed)
+                && reported.all.iter().flatten().count() <= POD_ADDRESSES_MAX
+                && reported.all.iter().flatten().all(|one| is_allowed(&one.ip))
         });
         if is_right {
             return;
@@ -153,9 +153,9 @@ mod tests {
     #[test]
     fn a_worker_is_on_the_machine_where_it_was_reached() {
         let ip = |text: &str| text.parse::<IpAddr>().unwrap();
-        let mut said = vec![ip("169.254.169.254"), ip("10.0.0.1"), ip("10.0.0.9")];
-        Addresses::new("10.0.0.9:7443", None, None).correct_node(&mut said);
-        assert_eq!(said, [ip("10.0.0.9"), ip("10.0.0.1")]);
+        let mut reported = vec![ip("169.254.169.254"), ip("10.0.0.1"), ip("10.0.0.9")];
+        Addresses::new("10.0.0.9:7443", None, None).correct_node(&mut reported);
+        assert_eq!(reported, [ip("10.0.0.9"), ip("10.0.0.1")]);
     }
 
     #[test]

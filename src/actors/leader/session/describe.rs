@@ -11,9 +11,10 @@ impl NodeSession {
     /// Writes the node's description to the store, if it has changed.
     pub(super) fn describe(&mut self, description: &NodeDescription, ctx: &mut Context<Self>) {
         let name = &self.target.name;
-        if let Some(told_ms) = description.wall_ms {
+        if let Some(reported_ms) = description.wall_ms {
             let now = self.actors.clock.wall();
-            self.clock.compare(name, told_ms, now, &self.actors.metrics);
+            self.clock
+                .compare(name, reported_ms, now, &self.actors.metrics);
         }
         let mut status = node_status(name, &self.target.machine, description, &self.clock);
         let ready = description.problem.is_none();

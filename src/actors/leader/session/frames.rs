@@ -13,14 +13,14 @@ pub(super) const PART_BYTES: usize = 1 << 20;
 pub(super) const FRAMES_BETWEEN_POLLS: usize = 8;
 
 /// Sends the leader's messages over the connection, as fast as the connection accepts them.
-pub(super) async fn pass_on(
+pub(super) async fn send_frames(
     mut messages: mpsc::Receiver<Vec<ToNode>>,
     outbox: Outbox<FromDialler>,
     node: String,
 ) {
     while let Some(frames) = messages.recv().await {
-        for down in frames {
-            match outbox.send_when_ready(&FromDialler::Link(down)).await {
+        for frame in frames {
+            match outbox.send_when_ready(&FromDialler::Link(frame)).await {
                 Ok(()) => {}
                 // No stored object is that large. Skip this frame, so that the node still receives the others.
                 Err(error @ SendError::TooLarge { .. }) => {
@@ -63,16 +63,16 @@ pub(super) fn in_parts(
 
 /// Splits objects into parts of at most [`PART_BYTES`]. A larger object gets a part of its own.
 fn parts<T>(objects: Vec<T>, bytes: impl Fn(&T) -> usize) -> Vec<Vec<T>> {
-    let (mut parts, mut room) = (Vec::<Vec<T>>::new(), 0);
+    let (mut parts, mut space_left) = (Vec::<Vec<T>>::new(), 0);
     for object in objects {
         let size = bytes(&object);
-        if let Some(part) = parts.last_mut().filter(|_| size <= room) {
+        if let Some(part) = parts.last_mut().filter(|_| size <= space_left) {
             part.push(object);
         } else {
             parts.push(vec![object]);
-            room = PART_BYTES;
+            space_left = PART_BYTES;
         }
-        room = room.saturating_sub(size);
+        space_left = space_left.saturating_sub(size);
     }
     parts
 }

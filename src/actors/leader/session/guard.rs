@@ -330,12 +330,12 @@ mod tests {
     fn after_a_recovery_a_worker_can_only_report_pods_it_was_assigned() {
         let mut pods = [assignment("1", "web")];
         guard("spot-1").send(true, &mut pods, &[]);
-        let [given] = pods;
+        let [assigned] = pods;
         let held = HeldPod {
-            uid: given.uid,
-            pod: given.pod,
+            uid: assigned.uid,
+            pod: assigned.pod,
             status: bytes::Bytes::new(),
-            seal: given.seal,
+            seal: assigned.seal,
         };
         let invented = HeldPod {
             pod: json!({ "spec": { "volumes": [{ "secret": { "secretName": "db" } }] } })
@@ -362,12 +362,12 @@ mod tests {
     fn a_worker_does_not_fill_the_leaders_memory() {
         let (mut guard, mut pods) = (guard("spot-1"), [assignment("1", "web")]);
         guard.send(true, &mut pods, &[]);
-        let [given] = pods;
+        let [assigned] = pods;
         let held = HeldPod {
-            uid: given.uid,
-            pod: given.pod,
+            uid: assigned.uid,
+            pod: assigned.pod,
             status: vec![b' '; STATUS_BYTES_MAX].into(),
-            seal: given.seal,
+            seal: assigned.seal,
         };
         let accepted = count(&guard.filter(ToLeader::Holds(vec![held; 100])));
         assert!((1..=HELD_BYTES_MAX / STATUS_BYTES_MAX).contains(&accepted));

@@ -20,7 +20,7 @@ pub(in crate::actors) struct SessionReady {
 /// A node has replied.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub(in crate::actors) struct ReplyHeard {
+pub(in crate::actors) struct NodeReplied {
     /// The node's name.
     pub(in crate::actors) name: String,
     /// The node's incarnation.

@@ -37,10 +37,10 @@ impl Handler<NodeContact> for DispatcherStub {
     fn handle(&mut self, _: NodeContact, _: &mut Self::Context) {}
 }
 
-impl Handler<ReplyHeard> for DispatcherStub {
+impl Handler<NodeReplied> for DispatcherStub {
     type Result = ();
 
-    fn handle(&mut self, _: ReplyHeard, _: &mut Self::Context) {}
+    fn handle(&mut self, _: NodeReplied, _: &mut Self::Context) {}
 }
 
 fn target() -> Target {
@@ -90,7 +90,7 @@ async fn receive(node: &mut Greeted) -> ToNode {
     loop {
         match node.inbox.next().await {
             Some(Ok(FromDialler::Link(ToNode::Poll))) => {}
-            Some(Ok(FromDialler::Link(down))) => return down,
+            Some(Ok(FromDialler::Link(to_node))) => return to_node,
             other => panic!("{other:?}"),
         }
     }
@@ -134,19 +134,19 @@ async fn an_assignment_larger_than_a_frame_is_sent_in_parts() {
         remove: Vec::new(),
         poll: false,
     });
-    let mut told = Vec::new();
+    let mut received = Vec::new();
     loop {
         match receive(&mut node).await {
-            ToNode::Part(part) => told.extend(part),
+            ToNode::Part(part) => received.extend(part),
             ToNode::Assign { full, upsert, .. } => {
                 assert!(full);
-                told.extend(upsert);
+                received.extend(upsert);
                 break;
             }
             other => panic!("{other:?}"),
         }
     }
-    let uids: Vec<String> = told.into_iter().map(|pod| pod.uid).collect();
+    let uids: Vec<String> = received.into_iter().map(|pod| pod.uid).collect();
     let expected: Vec<String> = (0..PODS).map(|uid| uid.to_string()).collect();
     assert_eq!(uids, expected);
 }
@@ -254,8 +254,8 @@ async fn a_nodes_status_has_its_machine_ids_and_condition_times() {
         assert_eq!(status["nodeInfo"]["bootID"], "boot");
         let condition = &status["conditions"][0];
         for time in ["lastHeartbeatTime", "lastTransitionTime"] {
-            let told: jiff::Timestamp = condition[time].as_str().unwrap().parse().unwrap();
-            let age = SystemClock::new().wall().duration_since(told);
+            let stamp: jiff::Timestamp = condition[time].as_str().unwrap().parse().unwrap();
+            let age = SystemClock::new().wall().duration_since(stamp);
             assert!(age.as_secs() < 60, "{condition}");
         }
     }
@@ -275,18 +275,18 @@ async fn a_termination_notice_is_written_once_and_can_be_withdrawn() {
         crate::resource::cache::nodes::eviction(&node)
     };
     send(&node, ToLeader::Evicting(Some(30_000))).await;
-    let told = leader
+    let stored_nodes = leader
         .wait_for("nodes/", 1, |n| eviction(n).is_some())
         .await;
-    let first = eviction(&told[0]).unwrap();
+    let first = eviction(&stored_nodes[0]).unwrap();
     let notice = first.deadline.duration_since(first.since);
     assert_eq!(notice.as_millis(), 30_000);
     // The same deadline announced a moment later changes nothing. A deadline in two minutes is written.
     send(&node, ToLeader::Evicting(Some(29_000))).await;
     send(&node, ToLeader::Evicting(Some(120_000))).await;
     let moved = |node: &Value| eviction(node).is_some_and(|now| now.deadline != first.deadline);
-    let told = leader.wait_for("nodes/", 1, moved).await;
-    let later = eviction(&told[0]).unwrap().deadline;
+    let stored_nodes = leader.wait_for("nodes/", 1, moved).await;
+    let later = eviction(&stored_nodes[0]).unwrap().deadline;
     assert!(later.duration_since(first.deadline).as_secs() > 80);
     send(&node, ToLeader::Evicting(None)).await;
     leader
@@ -314,14 +314,14 @@ fn deleted_maps_count_towards_the_frame_size() {
     };
     let maps = (0..20_000).map(gone).collect();
     let frames = in_parts(false, maps, Vec::new(), Vec::new());
-    let mut told = 0;
+    let mut count = 0;
     for frame in &frames {
         if let ToNode::Maps(part) = frame {
-            told += part.len();
+            count += part.len();
             assert!(rmp_serde::to_vec_named(frame).unwrap().len() <= PART_BYTES);
         }
     }
-    assert_eq!(told, 20_000);
+    assert_eq!(count, 20_000);
 }
 
 /// Regression test: each pod used to be a separate message, with all objects that it reads. The session with a node
@@ -369,16 +369,16 @@ async fn a_node_whose_clock_is_off_stays_ready_and_has_a_condition_until_it_is_s
     let (_session, mut listener) = session(&leader).await;
     let node = accept(&mut listener).await;
     for (ahead_ms, expected) in [(86_400_000, "True"), (0, "False"), (-86_400_000, "True")] {
-        let mut told = description(None);
-        told.wall_ms = Some(SystemClock::new().wall().as_millisecond() + ahead_ms);
-        send(&node, ToLeader::Alive(told.clone())).await;
-        send(&node, ToLeader::Alive(told)).await;
-        let is_told = move |node: &Value| {
+        let mut reported = description(None);
+        reported.wall_ms = Some(SystemClock::new().wall().as_millisecond() + ahead_ms);
+        send(&node, ToLeader::Alive(reported.clone())).await;
+        send(&node, ToLeader::Alive(reported)).await;
+        let has_condition = move |node: &Value| {
             let all = &node["status"]["conditions"];
             (all[0]["type"] == "Ready" && all[0]["status"] == "True")
                 && (all[4]["type"] == "ClockSkew" && all[4]["status"] == expected)
         };
-        leader.wait_for("nodes/", 1, is_told).await;
+        leader.wait_for("nodes/", 1, has_condition).await;
     }
 }
 

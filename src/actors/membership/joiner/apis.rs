@@ -10,7 +10,7 @@ use actix::prelude::*;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 
-use super::super::formation::ask_who;
+use super::super::formation::ask_identity;
 use super::Joiner;
 use crate::actors::protocol::wire::Identity;
 
@@ -29,7 +29,7 @@ impl Handler<FindApis> for Joiner {
 
     fn handle(&mut self, _: FindApis, _: &mut Self::Context) -> Self::Result {
         let found = self.find_replicas();
-        Box::pin(async move { found.await.map_or_else(Vec::new, |who| who.apis) })
+        Box::pin(async move { found.await.map_or_else(Vec::new, |replica| replica.apis) })
     }
 }
 
@@ -38,7 +38,11 @@ impl Handler<FindReplicas> for Joiner {
 
     fn handle(&mut self, _: FindReplicas, _: &mut Self::Context) -> Self::Result {
         let found = self.find_replicas();
-        Box::pin(async move { found.await.map_or_else(Vec::new, |who| who.replicas) })
+        Box::pin(async move {
+            found
+                .await
+                .map_or_else(Vec::new, |replica| replica.replicas)
+        })
     }
 }
 
@@ -55,7 +59,7 @@ impl Joiner {
         async move {
             let ask = |address: String| {
                 let rpc_client = rpc_client.clone();
-                async move { ask_who(&rpc_client, &address).await }
+                async move { ask_identity(&rpc_client, &address).await }
             };
             let mut answers: FuturesUnordered<_> = known.iter().cloned().map(ask).collect();
             let mut asked = known;

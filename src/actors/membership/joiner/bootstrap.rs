@@ -76,8 +76,10 @@ impl Joiner {
         let (cluster, configuration) = attempt.unwrap_or_else(|| {
             // A worker at a seed's address may claim a voter's id. If two seeds have the same id, the later entry wins.
             let mut seeds: Vec<_> = identities.values().collect();
-            seeds.sort_by_key(|who| who.contact.may_vote);
-            let seeds = seeds.into_iter().map(|who| (who.id, who.contact.clone()));
+            seeds.sort_by_key(|identity| identity.contact.may_vote);
+            let seeds = seeds
+                .into_iter()
+                .map(|identity| (identity.id, identity.contact.clone()));
             let wanted = self.introduction.voters_wanted;
             let configuration = first_configuration(seeds.collect(), wanted);
             let cluster = cluster.unwrap_or_else(|| self.fresh_cluster());
@@ -114,8 +116,8 @@ impl Joiner {
         configuration: &Configuration,
     ) -> impl Future<Output = Formed> + use<> {
         let own = self.introduction.id;
-        let others = identities.iter().filter(|(_, who)| who.id != own);
-        let others = others.map(|(address, who)| (who.id, address.clone()));
+        let others = identities.iter().filter(|(_, identity)| identity.id != own);
+        let others = others.map(|(address, identity)| (identity.id, address.clone()));
         let (rpc_client, others) = (self.rpc_client.clone(), others.collect());
         ask_to_form(rpc_client, others, cluster, configuration.clone())
     }
@@ -131,11 +133,11 @@ impl Joiner {
         let Some((cluster, configuration)) = self.bootstrap.clone() else {
             return;
         };
-        let missing = |(_, who): &(&String, &Identity)| {
-            who.cluster.is_none() && configuration.contacts.contains_key(&who.id)
+        let missing = |(_, identity): &(&String, &Identity)| {
+            identity.cluster.is_none() && configuration.contacts.contains_key(&identity.id)
         };
         let missing = identities.iter().filter(missing);
-        let missing = missing.map(|(address, who)| (address.clone(), who.clone()));
+        let missing = missing.map(|(address, identity)| (address.clone(), identity.clone()));
         let asked = self.form(&missing.collect(), cluster, &configuration);
         ctx.spawn(asked.into_actor(self).map(|_, _, _| ()));
         self.exit_if_no_leader_is_possible(identities, &configuration);
@@ -150,8 +152,8 @@ impl Joiner {
     ) {
         let all_answered = have_answered(&self.introduction.seeds, identities);
         let own = self.cluster();
-        let free = |who: &&Identity| who.cluster.is_none() || who.cluster == own;
-        let free = identities.values().filter(free).map(|who| who.id);
+        let free = |identity: &&Identity| identity.cluster.is_none() || identity.cluster == own;
+        let free = identities.values().filter(free).map(|identity| identity.id);
         let voters = configuration.voters.intersection(&free.collect()).count();
         if all_answered && voters < majority(configuration) {
             end(

@@ -84,7 +84,7 @@ impl Handler<JoinTried> for Joiner {
         match result {
             Ok(cluster) if self.may_belong_to(cluster) => {
                 self.registered = true;
-                self.complaint.clear();
+                self.last_reason.clear();
                 self.bootstrap = None;
                 self.unlinked_since = self.unlinked_since.map(|_| Instant::now());
                 if self.cluster() != Some(cluster) {

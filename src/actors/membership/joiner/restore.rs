@@ -104,10 +104,10 @@ impl Restoring {
         // A node with `--init` does not check whether the other cluster is alive, so it must not continue.
         self.barred = init && matches!(error, RestorePlanError::Lost { .. });
         self.retry_at = Some(Instant::now() + Duration::from_millis(AGAIN_MS));
-        let what = error.to_string();
-        if self.last_error != what {
-            tracing::error!("{what}");
-            self.last_error = what;
+        let message = error.to_string();
+        if self.last_error != message {
+            tracing::error!("{message}");
+            self.last_error = message;
         }
     }
 }

@@ -12,7 +12,7 @@ use actix::prelude::*;
 use futures::future::join_all;
 use rand::RngCore;
 
-use super::super::formation::{ask_who, first_configuration};
+use super::super::formation::{ask_identity, first_configuration};
 use super::Introduction;
 use super::survivors::survivor;
 use crate::actors::archive::{
@@ -74,8 +74,8 @@ impl Loaded {
     /// The latest epoch in the archive.
     fn cluster(&self) -> Option<ClusterId> {
         let claimed = self.latest.as_ref().map(Claim::cluster);
-        let kept = self.found.as_ref().map(|found| found.header.cluster());
-        let known = [claimed, kept].into_iter().flatten();
+        let saved = self.found.as_ref().map(|found| found.header.cluster());
+        let known = [claimed, saved].into_iter().flatten();
         known.max_by_key(|cluster| cluster.epoch)
     }
 }
@@ -140,10 +140,12 @@ impl RestorePlanner {
             }
         }
         let seeds = &self.introduction.seeds;
-        let answers = seeds.iter().map(|seed| ask_who(&self.rpc_client, seed));
+        let answers = seeds
+            .iter()
+            .map(|seed| ask_identity(&self.rpc_client, seed));
         let answers = seeds.iter().cloned().zip(join_all(answers).await);
         Ok(answers
-            .filter_map(|(seed, who)| Some((seed, who?)))
+            .filter_map(|(seed, identity)| Some((seed, identity?)))
             .collect())
     }
 
@@ -184,7 +186,10 @@ impl RestorePlanner {
         let contact = &introduction.contact;
         let mut seeds: std::collections::BTreeSet<_> = introduction.seeds.iter().cloned().collect();
         // A later claimant must ask this node too. If this node is a seed, its seed address is in the list already.
-        if !answered.values().any(|who| who.id == introduction.id) {
+        if !answered
+            .values()
+            .any(|identity| identity.id == introduction.id)
+        {
             seeds.insert(contact.address.clone());
         }
         Claim {

@@ -38,10 +38,10 @@ pub(super) async fn survivor(
             call: Call::GetRecoveryReport,
             deadline: Instant::now() + Duration::from_millis(ANSWER_MS_MAX),
         };
-        let Ok(Ok(Answer::Testified(said))) = rpc_client.send(request).await else {
+        let Ok(Ok(Answer::Testified(report))) = rpc_client.send(request).await else {
             return None;
         };
-        let summary = said.summary?;
+        let summary = report.summary?;
         let lives = summary.hears_leader || summary.position.index > 0;
         (summary.cluster.id == cluster && lives).then_some(node.name)
     });

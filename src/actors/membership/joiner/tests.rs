@@ -11,7 +11,7 @@ use crate::actors::protocol::recovery::{MakePromise, Promise};
 use crate::actors::testing::host::contact;
 use crate::actors::testing::network::Wires;
 use crate::actors::testing::peer::silent_peer;
-use crate::actors::testing::seed::answer_who;
+use crate::actors::testing::seed::serve_identity;
 
 const OURS: u64 = 1;
 const OTHERS: u64 = 2;
@@ -39,7 +39,7 @@ fn joiner_on(wires: &Wires, me: u16) -> Joiner {
 }
 
 /// Answers of seeds: number, incarnation, cluster, whether it knows a leader.
-fn answers(said: &[(u16, u64, Option<u64>, bool)]) -> BTreeMap<String, Identity> {
+fn answers(identities: &[(u16, u64, Option<u64>, bool)]) -> BTreeMap<String, Identity> {
     let identity = |&(seed, id, belongs, knows): &(u16, u64, Option<u64>, bool)| {
         let contact = contact(seed);
         let leader = knows.then(|| "somewhere".to_owned());
@@ -59,7 +59,7 @@ fn answers(said: &[(u16, u64, Option<u64>, bool)]) -> BTreeMap<String, Identity>
             },
         )
     };
-    said.iter().map(identity).collect()
+    identities.iter().map(identity).collect()
 }
 
 fn attempt() -> (ClusterId, Configuration) {
@@ -130,10 +130,10 @@ async fn decisions_of_a_seed_without_a_cluster() {
         ),
         ("another had accepted", 1, true, &accepted, Next::Bootstrap),
     ];
-    for (what, me, bootstrap, said, expected) in cases {
+    for (what, me, bootstrap, identities, expected) in cases {
         let mut joiner = joiner(me);
         joiner.bootstrap = bootstrap.then(attempt);
-        assert_eq!(joiner.next(said), expected, "{what}");
+        assert_eq!(joiner.next(identities), expected, "{what}");
     }
 }
 
@@ -141,9 +141,13 @@ async fn decisions_of_a_seed_without_a_cluster() {
 #[actix::test]
 async fn seeds_with_the_same_name_log_an_error_and_do_not_bootstrap() {
     let empty = |seed: u16, id| (seed, id, None, false);
-    let mut said = answers(&[empty(1, 1), empty(2, 22), empty(3, 3)]);
-    said.get_mut(&contact(3).address).unwrap().contact.name = contact(1).name;
-    let refused = |joiner: &Joiner| match joiner.next(&said) {
+    let mut identities = answers(&[empty(1, 1), empty(2, 22), empty(3, 3)]);
+    identities
+        .get_mut(&contact(3).address)
+        .unwrap()
+        .contact
+        .name = contact(1).name;
+    let refused = |joiner: &Joiner| match joiner.next(&identities) {
         Next::Refuse(refused) => refused,
         other => panic!("{other:?}"),
     };
@@ -157,10 +161,10 @@ async fn seeds_with_the_same_name_log_an_error_and_do_not_bootstrap() {
     let mut joiner = joiner(1);
     joiner.bootstrap = Some(attempt());
     refused(&joiner);
-    let same = said[&one].clone();
-    said.insert(three, same);
+    let same = identities[&one].clone();
+    identities.insert(three, same);
     joiner.bootstrap = None;
-    let reflected = joiner.next(&said);
+    let reflected = joiner.next(&identities);
     assert!(
         matches!(&reflected, Next::Refuse(why) if why.contains("answers at both")),
         "{reflected:?}"
@@ -171,8 +175,8 @@ async fn seeds_with_the_same_name_log_an_error_and_do_not_bootstrap() {
 async fn a_member_introduces_itself_to_its_own_cluster_only() {
     let joiner = joiner(1);
     joiner.cluster.send_replace(Some(cluster(OURS)));
-    let strangers = answers(&[(2, 2, Some(OTHERS), true), (3, 3, None, false)]);
-    assert_eq!(joiner.next(&strangers), at(1), "to itself");
+    let foreign = answers(&[(2, 2, Some(OTHERS), true), (3, 3, None, false)]);
+    assert_eq!(joiner.next(&foreign), at(1), "to itself");
     let both = answers(&[(2, 2, Some(OTHERS), true), (3, 3, Some(OURS), false)]);
     assert_eq!(joiner.next(&both), at(3));
 }
@@ -180,12 +184,12 @@ async fn a_member_introduces_itself_to_its_own_cluster_only() {
 #[actix::test]
 async fn the_latest_epoch_is_joined_even_if_an_earlier_one_has_a_leader() {
     let joiner = joiner(1);
-    let mut said = answers(&[(2, 2, Some(OURS), true), (3, 3, Some(OURS), false)]);
+    let mut identities = answers(&[(2, 2, Some(OURS), true), (3, 3, Some(OURS), false)]);
     let recovered = ClusterId { id: OURS, epoch: 1 };
-    said.get_mut(&contact(3).address).unwrap().cluster = Some(recovered);
-    assert_eq!(joiner.next(&said), at(3), "without a cluster");
+    identities.get_mut(&contact(3).address).unwrap().cluster = Some(recovered);
+    assert_eq!(joiner.next(&identities), at(3), "without a cluster");
     joiner.cluster.send_replace(Some(cluster(OURS)));
-    assert_eq!(joiner.next(&said), at(3), "in the epoch before");
+    assert_eq!(joiner.next(&identities), at(3), "in the epoch before");
 }
 
 #[actix::test]
@@ -201,9 +205,9 @@ async fn a_later_epoch_is_adopted_and_an_earlier_one_is_not() {
         (of(OURS, 2), of(OURS, 2)),
         (of(OURS, 1), of(OURS, 2)),
     ];
-    for (heard, expected) in cases {
-        joiner.send(Adopt(heard)).await.unwrap();
-        assert_eq!(*known.borrow(), Some(expected), "{heard:?}");
+    for (adopted, expected) in cases {
+        joiner.send(Adopt(adopted)).await.unwrap();
+        assert_eq!(*known.borrow(), Some(expected), "{adopted:?}");
     }
 }
 
@@ -223,9 +227,15 @@ async fn a_client_is_never_passed_on_to_the_node_itself() {
     for (second, third, expected) in cases {
         let wires = Wires::default();
         let joiner = joiner_on(&wires, 1).start();
-        let said = answers(&[(2, 2, Some(OURS), true), (3, 3, Some(OURS), true)]);
-        for (who, apis) in said.into_values().zip([second, third]) {
-            answer_who(&wires, Identity { apis, ..who });
+        let identities = answers(&[(2, 2, Some(OURS), true), (3, 3, Some(OURS), true)]);
+        for (seed_identity, apis) in identities.into_values().zip([second, third]) {
+            serve_identity(
+                &wires,
+                Identity {
+                    apis,
+                    ..seed_identity
+                },
+            );
         }
         assert_eq!(joiner.send(FindApis).await.unwrap(), expected);
     }
@@ -235,26 +245,32 @@ async fn a_client_is_never_passed_on_to_the_node_itself() {
 #[actix::test]
 async fn the_leader_provides_the_api_addresses() {
     let leader = || {
-        let said = answers(&[(5, 5, Some(OURS), true)]);
+        let identities = answers(&[(5, 5, Some(OURS), true)]);
         let apis = vec!["c".to_owned()];
-        said.into_values().map(move |who| Identity {
+        identities.into_values().map(move |seed_identity| Identity {
             apis: apis.clone(),
-            ..who
+            ..seed_identity
         })
     };
     let wires = Wires::default();
     let joiner = joiner_on(&wires, 1).start();
     assert_eq!(joiner.send(FindApis).await.unwrap(), [""; 0]);
-    leader().for_each(|who| answer_who(&wires, who));
+    leader().for_each(|seed_identity| serve_identity(&wires, seed_identity));
     let linked = SessionChanged(Some(contact(5).address));
     joiner.send(linked).await.unwrap();
     assert_eq!(joiner.send(FindApis).await.unwrap(), ["c"], "by its link");
     let wires = Wires::default();
     let joiner = joiner_on(&wires, 1).start();
-    leader().for_each(|who| answer_who(&wires, who));
-    for who in answers(&[(2, 2, Some(OURS), true)]).into_values() {
+    leader().for_each(|seed_identity| serve_identity(&wires, seed_identity));
+    for seed_identity in answers(&[(2, 2, Some(OURS), true)]).into_values() {
         let leader = Some(contact(5).address);
-        answer_who(&wires, Identity { leader, ..who });
+        serve_identity(
+            &wires,
+            Identity {
+                leader,
+                ..seed_identity
+            },
+        );
     }
     assert_eq!(joiner.send(FindApis).await.unwrap(), ["c"], "by a seed");
 }
@@ -262,11 +278,11 @@ async fn the_leader_provides_the_api_addresses() {
 #[actix::test]
 async fn every_seed_is_asked_in_turn() {
     let mut joiner = joiner(1);
-    let said = answers(&[(2, 2, Some(OTHERS), false), (3, 3, Some(OTHERS), false)]);
+    let identities = answers(&[(2, 2, Some(OTHERS), false), (3, 3, Some(OTHERS), false)]);
     let mut asked = Vec::new();
     for attempts in 0..3 {
         joiner.attempts = attempts;
-        asked.push(joiner.next(&said));
+        asked.push(joiner.next(&identities));
     }
     assert_eq!(asked, [at(2), at(3), at(2)]);
 }
@@ -278,7 +294,7 @@ async fn init_waits_a_while_for_silent_seeds() {
     joiner.introduction.init = true;
     let alone = answers(&[(1, 1, None, false)]);
     assert_eq!(joiner.next(&alone), Next::Wait);
-    tokio::time::advance(Duration::from_millis(INIT_PATIENCE_MS)).await;
+    tokio::time::advance(Duration::from_millis(INIT_WAIT_MS)).await;
     assert_eq!(joiner.next(&alone), Next::BootstrapAlone);
     let known = answers(&[(1, 1, None, false), (2, 2, Some(OTHERS), true)]);
     assert_eq!(joiner.next(&known), at(2));
@@ -301,17 +317,17 @@ fn duplicate_seeds_and_seeds_that_may_not_vote() {
 
 #[actix::test]
 async fn a_bootstrapping_seed_accepts_no_other_new_cluster() {
-    let mut founder = joiner(1);
-    founder.bootstrap = Some(attempt());
-    let founder = founder.start();
+    let mut bootstrapper = joiner(1);
+    bootstrapper.bootstrap = Some(attempt());
+    let bootstrapper = bootstrapper.start();
     let (_, configuration) = attempt();
     let form = |id| Form {
         cluster: cluster(id),
         configuration: configuration.clone(),
     };
-    assert!(founder.send(form(OTHERS)).await.unwrap().is_err());
-    assert!(founder.send(form(OURS)).await.unwrap().is_ok());
-    assert!(founder.send(form(OTHERS)).await.unwrap().is_err());
+    assert!(bootstrapper.send(form(OTHERS)).await.unwrap().is_err());
+    assert!(bootstrapper.send(form(OURS)).await.unwrap().is_ok());
+    assert!(bootstrapper.send(form(OTHERS)).await.unwrap().is_err());
 }
 
 #[actix::test]
@@ -338,27 +354,35 @@ async fn no_node_bootstraps_after_a_leader_called() {
 async fn no_node_bootstraps_beside_another_that_is_about_to() {
     tokio::time::pause();
     let empty = |seed: u16| (seed, u64::from(seed), None, false);
-    let mut said = answers(&[empty(1), empty(2), empty(3)]);
-    said.get_mut(&contact(3).address).unwrap().bootstraps = true;
+    let mut identities = answers(&[empty(1), empty(2), empty(3)]);
+    identities.get_mut(&contact(3).address).unwrap().bootstraps = true;
     let mut joiner = joiner(1);
-    assert_eq!(joiner.next(&said), Next::Wait);
+    assert_eq!(joiner.next(&identities), Next::Wait);
     joiner.introduction.init = true;
-    tokio::time::advance(Duration::from_millis(INIT_PATIENCE_MS)).await;
-    assert_eq!(joiner.next(&said), Next::Wait, "not alone either");
+    tokio::time::advance(Duration::from_millis(INIT_WAIT_MS)).await;
+    assert_eq!(joiner.next(&identities), Next::Wait, "not alone either");
     tokio::time::advance(Duration::from_millis(INIT_YIELDS_MS)).await;
-    assert_eq!(joiner.next(&said), Next::BootstrapAlone, "not for ever");
+    assert_eq!(
+        joiner.next(&identities),
+        Next::BootstrapAlone,
+        "not for ever"
+    );
     joiner.introduction.init = false;
     joiner.bootstrap = Some(attempt());
     assert_eq!(
-        joiner.next(&said),
+        joiner.next(&identities),
         Next::Bootstrap,
         "it goes on with its own"
     );
-    said.get_mut(&contact(2).address).unwrap().id = PeerId(22);
-    assert_eq!(joiner.next(&said), Next::Yield, "which is of no use");
-    said.get_mut(&contact(3).address).unwrap().bootstraps = false;
-    said.get_mut(&contact(1).address).unwrap().bootstraps = true;
-    assert_eq!(joiner.next(&said), Next::RestartBootstrap, "that is itself");
+    identities.get_mut(&contact(2).address).unwrap().id = PeerId(22);
+    assert_eq!(joiner.next(&identities), Next::Yield, "which is of no use");
+    identities.get_mut(&contact(3).address).unwrap().bootstraps = false;
+    identities.get_mut(&contact(1).address).unwrap().bootstraps = true;
+    assert_eq!(
+        joiner.next(&identities),
+        Next::RestartBootstrap,
+        "that is itself"
+    );
     let part = joiner.start().send(GetPart).await.unwrap();
     assert!(part.bootstraps, "and says so");
 }
@@ -368,12 +392,16 @@ async fn no_node_bootstraps_beside_another_that_is_about_to() {
 async fn a_seed_that_a_leader_contacted_refuses_a_new_cluster() {
     tokio::time::pause();
     let empty = |seed: u16| (seed, u64::from(seed), None, false);
-    let mut said = answers(&[empty(1), empty(2), empty(3)]);
-    said.get_mut(&contact(2).address).unwrap().called = true;
-    let mut founder = joiner(1);
-    assert_eq!(founder.next(&said), Next::Wait);
-    founder.bootstrap = Some(attempt());
-    assert_eq!(founder.next(&said), Next::Wait, "nor goes on with it");
+    let mut identities = answers(&[empty(1), empty(2), empty(3)]);
+    identities.get_mut(&contact(2).address).unwrap().called = true;
+    let mut bootstrapper = joiner(1);
+    assert_eq!(bootstrapper.next(&identities), Next::Wait);
+    bootstrapper.bootstrap = Some(attempt());
+    assert_eq!(
+        bootstrapper.next(&identities),
+        Next::Wait,
+        "nor goes on with it"
+    );
 
     let called = joiner(2).start();
     let leader = contact(4).address;
@@ -396,9 +424,9 @@ async fn a_seed_that_a_leader_contacted_refuses_a_new_cluster() {
 #[actix::test]
 async fn a_bootstrap_is_abandoned_when_a_seed_knows_a_living_cluster() {
     tokio::time::pause();
-    let founder = joiner(1);
-    let known = founder.subscribe();
-    let founder = founder.start();
+    let bootstrapper = joiner(1);
+    let known = bootstrapper.subscribe();
+    let bootstrapper = bootstrapper.start();
     let (cluster, configuration) = attempt();
     let founded = |vetoed| bootstrap::BootstrapEnded {
         cluster,
@@ -406,38 +434,38 @@ async fn a_bootstrap_is_abandoned_when_a_seed_knows_a_living_cluster() {
         accepted: [PeerId(1), PeerId(3)].into(),
         vetoed,
     };
-    founder.send(founded(true)).await.unwrap();
+    bootstrapper.send(founded(true)).await.unwrap();
     let form = Form {
         cluster,
         configuration: configuration.clone(),
     };
-    let refused = founder.send(form).await.unwrap();
+    let refused = bootstrapper.send(form).await.unwrap();
     assert!(matches!(refused, Err(FormRefused::Elsewhere(_))));
     assert_eq!(*known.borrow(), None);
-    founder.send(founded(false)).await.unwrap();
+    bootstrapper.send(founded(false)).await.unwrap();
     assert_eq!(*known.borrow(), Some(cluster));
 }
 
 /// No later answer can help, because only a new incarnation can join another cluster.
 #[actix::test]
 async fn a_member_exits_if_its_new_cluster_can_never_elect_a_leader() {
-    let founders = |said: &[(u16, u64, Option<u64>, bool)]| {
+    let first_members = |identities: &[(u16, u64, Option<u64>, bool)]| {
         let mut joiner = joiner(1);
         let ended = joiner.ends();
         joiner.cluster.send_replace(Some(cluster(OURS)));
         joiner.bootstrap = Some(attempt());
-        joiner.exit_if_no_leader_is_possible(&answers(said), &attempt().1);
+        joiner.exit_if_no_leader_is_possible(&answers(identities), &attempt().1);
         ended.borrow().is_some()
     };
     let own = (1, 1, Some(OURS), false);
     let (lives, died) = ((2, 2, Some(OURS), false), (2, 22, None, false));
     let elsewhere = (3, 3, Some(OTHERS), true);
     assert!(
-        !founders(&[own, lives, elsewhere]),
+        !first_members(&[own, lives, elsewhere]),
         "two of three can elect"
     );
-    assert!(!founders(&[own, died]), "the third may live");
-    assert!(founders(&[own, died, elsewhere]));
+    assert!(!first_members(&[own, died]), "the third may live");
+    assert!(first_members(&[own, died, elsewhere]));
 }
 
 /// The node promised epoch 3 when the winner of epoch 2 was about to begin.
@@ -469,13 +497,13 @@ async fn node_that_may_not_follow_its_cluster_ends() {
 #[actix::test]
 async fn node_waits_for_a_leaders_call_before_it_bootstraps() {
     tokio::time::pause();
-    let mut patience = Patience::default();
-    assert!(!patience.lasts(false));
-    assert!(patience.lasts(true));
+    let mut delay = BootstrapDelay::default();
+    assert!(!delay.lasts(false));
+    assert!(delay.lasts(true));
     tokio::time::advance(Duration::from_secs(2)).await;
-    assert!(patience.lasts(true));
-    assert!(!patience.lasts(false), "a seed fell silent");
-    assert!(patience.lasts(true), "and the wait begins anew");
+    assert!(delay.lasts(true));
+    assert!(!delay.lasts(false), "a seed fell silent");
+    assert!(delay.lasts(true), "and the wait begins anew");
     tokio::time::advance(Duration::from_secs(3)).await;
-    assert!(!patience.lasts(true));
+    assert!(!delay.lasts(true));
 }

@@ -47,7 +47,7 @@ mod tests {
     #[actix::test]
     async fn a_removed_peer_asks_for_no_votes_until_a_leader_contacts_it() {
         tokio::time::pause();
-        let (peer, said) = counted_peer();
+        let (peer, sent) = counted_peer();
         let founders = || (1..=3).map(PeerId);
         let bootstrap = Some(Configuration {
             voters: founders().collect(),
@@ -57,9 +57,9 @@ mod tests {
         let cluster = CLUSTER;
         peer.send(StartRaft { cluster, bootstrap }).await.unwrap();
         let asks = async || {
-            let before = said.envelopes.get();
+            let before = sent.envelopes.get();
             sleep(Duration::from_secs(2)).await;
-            said.envelopes.get() > before
+            sent.envelopes.get() > before
         };
         assert!(asks().await, "nobody leads");
         let other = ClusterId {

@@ -89,7 +89,7 @@ mod tests {
     use super::super::{EnvelopesReceived, GetStatus, Propose, Reconfigure, StartRaft};
     use super::*;
     use crate::actors::testing::peer::silent_peer;
-    use crate::raft::{Change, Configuration, Envelope, Message as Word, PeerId, Status};
+    use crate::raft::{Change, Configuration, Envelope, Message as RaftMessage, PeerId, Status};
     use crate::store::{Operation, Transaction};
 
     const CLUSTER: ClusterId = ClusterId { id: 7, epoch: 0 };
@@ -143,7 +143,7 @@ mod tests {
             from: NEWCOMER,
             to: LEADER,
             term,
-            message: Word::AppendRefused {
+            message: RaftMessage::AppendRefused {
                 prev: last,
                 hint: 0,
                 hint_term: 0,

@@ -9,11 +9,11 @@ use crate::store::{Command, ProposalId, Store};
 const QUOTA: u64 = QUOTA_BYTES_MIN;
 
 fn contact(name: &str, state_quota: u64) -> Bytes {
-    let said = json!({
+    let fields = json!({
         "name": name, "address": "", "api": "", "machineId": "", "bootId": "", "mayVote": true, "labels": {},
         "stateQuota": state_quota,
     });
-    Bytes::from(said.to_string())
+    Bytes::from(fields.to_string())
 }
 
 fn quota(members: &[(&str, u64)]) -> StateQuota {
@@ -39,8 +39,8 @@ fn of(operation: Operation) -> Transaction {
 
 fn object(terminating: bool, bytes: usize) -> Bytes {
     let time = terminating.then_some("2026-01-01T00:00:00Z");
-    let said = json!({"metadata": {"deletionTimestamp": time}, "data": "x".repeat(bytes)});
-    Bytes::from(said.to_string())
+    let fields = json!({"metadata": {"deletionTimestamp": time}, "data": "x".repeat(bytes)});
+    Bytes::from(fields.to_string())
 }
 
 /// A store and its quota.
@@ -143,8 +143,8 @@ fn a_full_cluster_keeps_running() {
         .unwrap();
     let lease = "leases.coordination.k8s.io/kube-node-lease/n1";
     cluster.write(put(lease, object(false, 500))).unwrap();
-    let word = "events/default/kube-system.17b";
-    cluster.write(put(word, object(false, 500))).unwrap();
+    let alarm_event = "events/default/kube-system.17b";
+    cluster.write(put(alarm_event, object(false, 500))).unwrap();
     // A write that makes an object smaller is accepted, however large the object is.
     let smaller = put("configmaps/a/0", object(false, 99));
     cluster.write(smaller).unwrap();
@@ -201,15 +201,15 @@ fn a_node_that_is_too_small_logs_an_error() {
         contacts: members.into(),
         ..Configuration::default()
     };
-    let says = |id, bytes| complaint(PeerId(id), &configuration, bytes);
-    assert_eq!(says(1, QUOTA + 1), None);
-    assert_eq!(says(2, QUOTA), None);
-    let complaint = says(2, 200 << 20).unwrap();
+    let error_for = |id, bytes| complaint(PeerId(id), &configuration, bytes);
+    assert_eq!(error_for(1, QUOTA + 1), None);
+    assert_eq!(error_for(2, QUOTA), None);
+    let complaint = error_for(2, 200 << 20).unwrap();
     assert!(
         complaint.contains("200 MiB") && complaint.contains("room for 16"),
         "{complaint}"
     );
-    assert_eq!(says(3, 200 << 20), None, "a stranger");
+    assert_eq!(error_for(3, 200 << 20), None, "a stranger");
 }
 
 #[test]

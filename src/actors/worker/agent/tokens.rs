@@ -329,14 +329,14 @@ impl NodeAgent {
                 Call::GetTokens(name),
             );
             let (uid, me) = (uid.clone(), ctx.address());
-            let asking = async move {
+            let task = async move {
                 let tokens = match asked.await {
                     Some(Answer::Tokens(tokens)) => Some(tokens),
                     _ => None,
                 };
                 me.do_send(TokensMade { uid, tokens });
             };
-            ctx.spawn(actix::fut::wrap_future(asking));
+            ctx.spawn(actix::fut::wrap_future(task));
         }
     }
 }

@@ -60,9 +60,12 @@ impl LeaderSession {
             .collect();
         self.on_reports(reports);
         while !self.assigning
-            && let Some(ReceivedFromLeader { session_id, down }) = self.waiting.pop_front()
+            && let Some(ReceivedFromLeader {
+                session_id,
+                message,
+            }) = self.waiting.pop_front()
         {
-            self.handle_message(session_id, down, ctx);
+            self.handle_message(session_id, message, ctx);
         }
     }
 

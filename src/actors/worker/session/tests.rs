@@ -95,7 +95,7 @@ async fn open_of(
     term: Term,
     to: PeerId,
 ) -> (SessionId, mpsc::Receiver<ToLeader>) {
-    let (answers, said) = mpsc::channel(ANSWERS_MAX);
+    let (answers, from_node) = mpsc::channel(ANSWERS_MAX);
     let opened = SessionOpened {
         pod_range: None,
         leader: String::new(),
@@ -104,7 +104,7 @@ async fn open_of(
         to,
         answers,
     };
-    (session.send(opened).await.unwrap(), said)
+    (session.send(opened).await.unwrap(), from_node)
 }
 
 #[actix::test]
@@ -120,8 +120,8 @@ async fn only_the_newest_leader_of_its_own_cluster_is_obeyed() {
         ("a newer one", 1, 6, OWN, true),
     ];
     for (what, cluster, term, to, obeyed) in cases {
-        let (_, mut said) = open(&session, cluster, term, to).await;
-        let answer = said.recv().await;
+        let (_, mut from_node) = open(&session, cluster, term, to).await;
+        let answer = from_node.recv().await;
         assert_eq!(
             matches!(answer, Some(ToLeader::Opened(_))),
             obeyed,
@@ -129,7 +129,10 @@ async fn only_the_newest_leader_of_its_own_cluster_is_obeyed() {
         );
         if !obeyed {
             assert!(matches!(answer, Some(ToLeader::Refused(_))), "{what}");
-            assert!(said.recv().await.is_none(), "{what}: the connection ends");
+            assert!(
+                from_node.recv().await.is_none(),
+                "{what}: the connection ends"
+            );
         }
     }
 }
@@ -142,8 +145,8 @@ async fn a_later_epoch_is_obeyed_and_an_earlier_one_refused() {
     let cases = [(0, 9, true), (1, 2, true), (0, 99, false), (1, 1, false)];
     for (epoch, term, obeyed) in cases {
         let cluster = ClusterId { id: 1, epoch };
-        let (_, mut said) = open_of(&session, cluster, term, OWN).await;
-        let answer = said.recv().await;
+        let (_, mut from_node) = open_of(&session, cluster, term, OWN).await;
+        let answer = from_node.recv().await;
         let opened = matches!(answer, Some(ToLeader::Opened(_)));
         assert_eq!(opened, obeyed, "epoch {epoch}, term {term}");
     }
@@ -171,10 +174,10 @@ fn assignment(uid: &str) -> WireAssignment {
 /// What a node sends when a leader opens a session, up to `Opened`.
 async fn open_and_collect(session: &Addr<LeaderSession>, epoch: u64) -> (SessionId, Vec<HeldPod>) {
     let cluster = ClusterId { id: 1, epoch };
-    let (session_id, mut said) = open_of(session, cluster, 1, OWN).await;
+    let (session_id, mut from_node) = open_of(session, cluster, 1, OWN).await;
     let mut held = Vec::new();
     loop {
-        match said.recv().await {
+        match from_node.recv().await {
             Some(ToLeader::Holds(pods)) => held.extend(pods),
             Some(ToLeader::Opened(_)) => return (session_id, held),
             other => panic!("{other:?}"),
@@ -186,7 +189,7 @@ async fn open_and_collect(session: &Addr<LeaderSession>, epoch: u64) -> (Session
 fn assign(session_id: SessionId, uids: &[&str]) -> ReceivedFromLeader {
     ReceivedFromLeader {
         session_id,
-        down: ToNode::Assign {
+        message: ToNode::Assign {
             full: true,
             upsert: uids.iter().map(|uid| assignment(uid)).collect(),
             remove: Vec::new(),
@@ -198,7 +201,7 @@ fn assign(session_id: SessionId, uids: &[&str]) -> ReceivedFromLeader {
 #[actix::test]
 async fn an_old_gone_report_is_not_sent_to_a_later_epoch() {
     tokio::time::pause();
-    for (epoch, hears) in [(0, true), (1, false)] {
+    for (epoch, expect_gone) in [(0, true), (1, false)] {
         let session = session(&Rc::default());
         let (session_id, _) = open_and_collect(&session, 0).await;
         session
@@ -208,20 +211,20 @@ async fn an_old_gone_report_is_not_sent_to_a_later_epoch() {
         let reports = vec![report("a", false), report("gone", true)];
         session.send(PodReports(reports)).await.unwrap();
         let cluster = ClusterId { id: 1, epoch };
-        let (session_id, mut said) = open_of(&session, cluster, 2, OWN).await;
+        let (session_id, mut from_node) = open_of(&session, cluster, 2, OWN).await;
         session
             .send(assign(session_id, &["a", "gone"]))
             .await
             .unwrap();
-        let heard: Vec<PodReport> = loop {
-            match said.recv().await {
+        let sent_reports: Vec<PodReport> = loop {
+            match from_node.recv().await {
                 Some(ToLeader::Reports(reports)) => break reports,
                 Some(ToLeader::Opened(_) | ToLeader::Holds(_)) => {}
                 other => panic!("{other:?}"),
             }
         };
-        let gone = heard.iter().any(|report| report.gone);
-        assert_eq!(gone, hears, "epoch {epoch}: {heard:?}");
+        let gone = sent_reports.iter().any(|report| report.gone);
+        assert_eq!(gone, expect_gone, "epoch {epoch}: {sent_reports:?}");
     }
 }
 
@@ -271,28 +274,31 @@ async fn a_refused_assignment_ends_the_session_and_is_not_recorded() {
         remove: Vec::new(),
     };
     agent.send(assign(2)).await.unwrap().unwrap();
-    let (session_id, mut said) = open(&session, 1, 1, OWN).await;
-    assert!(matches!(said.recv().await, Some(ToLeader::Opened(_))));
+    let (session_id, mut from_node) = open(&session, 1, 1, OWN).await;
+    assert!(matches!(from_node.recv().await, Some(ToLeader::Opened(_))));
     let AssignPods {
         full,
         upsert,
         remove,
         ..
     } = assign(1);
-    let down = ToNode::Assign {
+    let message = ToNode::Assign {
         full,
         upsert,
         remove,
     };
     session
-        .send(ReceivedFromLeader { session_id, down })
+        .send(ReceivedFromLeader {
+            session_id,
+            message,
+        })
         .await
         .unwrap();
     session
         .send(PodReports(vec![report("a", false)]))
         .await
         .unwrap();
-    assert!(said.recv().await.is_none(), "the connection ends");
+    assert!(from_node.recv().await.is_none(), "the connection ends");
     let (_, held) = open_and_collect(&session, 1).await;
     assert!(held.is_empty(), "it was never taken");
 }
@@ -301,16 +307,19 @@ async fn a_refused_assignment_ends_the_session_and_is_not_recorded() {
 async fn more_pods_than_any_node_runs_end_the_session() {
     tokio::time::pause();
     let session = session(&Rc::default());
-    let (session_id, mut said) = open(&session, 1, 1, OWN).await;
-    assert!(matches!(said.recv().await, Some(ToLeader::Opened(_))));
+    let (session_id, mut from_node) = open(&session, 1, 1, OWN).await;
+    assert!(matches!(from_node.recv().await, Some(ToLeader::Opened(_))));
     for _ in 0..=PODS_MAX / 1_000 {
-        let down = ToNode::Part(vec![assignment("a"); 1_000]);
+        let message = ToNode::Part(vec![assignment("a"); 1_000]);
         session
-            .send(ReceivedFromLeader { session_id, down })
+            .send(ReceivedFromLeader {
+                session_id,
+                message,
+            })
             .await
             .unwrap();
     }
-    assert!(said.recv().await.is_none());
+    assert!(from_node.recv().await.is_none());
 }
 
 #[actix::test]
@@ -329,11 +338,11 @@ async fn a_late_description_does_not_overtake_a_later_one() {
     tokio::time::pause();
     let delay = Rc::new(Cell::new(Duration::ZERO));
     let session = session(&delay);
-    let (session_id, mut said) = open(&session, 1, 1, OWN).await;
-    assert!(matches!(said.recv().await, Some(ToLeader::Opened(_))));
+    let (session_id, mut from_node) = open(&session, 1, 1, OWN).await;
+    assert!(matches!(from_node.recv().await, Some(ToLeader::Opened(_))));
     let poll = || ReceivedFromLeader {
         session_id,
-        down: ToNode::Poll,
+        message: ToNode::Poll,
     };
     // The engine hangs until the agent gives up, and answers again meanwhile.
     delay.set(Duration::from_secs(3_600));
@@ -345,7 +354,7 @@ async fn a_late_description_does_not_overtake_a_later_one() {
     session.send(poll()).await.unwrap();
     let mut problems = Vec::new();
     tokio::time::sleep(Duration::from_secs(10)).await;
-    while let Ok(ToLeader::Alive(description)) = said.try_recv() {
+    while let Ok(ToLeader::Alive(description)) = from_node.try_recv() {
         problems.push(description.problem.is_some());
     }
     assert_eq!(problems, [true, false]);
@@ -359,22 +368,28 @@ async fn every_leader_receives_a_termination_notice_and_its_withdrawal() {
     session.send(Announced(Some(deadline))).await.unwrap();
     tokio::time::sleep(Duration::from_secs(10)).await;
     for term in 1..=2 {
-        let (_, mut said) = open(&session, 1, term, OWN).await;
-        match said.recv().await {
+        let (_, mut from_node) = open(&session, 1, term, OWN).await;
+        match from_node.recv().await {
             Some(ToLeader::Evicting(Some(left))) => assert!(left.abs_diff(20_000) < 100, "{left}"),
             other => panic!("{other:?}"),
         }
     }
-    let (_, mut said) = open(&session, 1, 3, OWN).await;
+    let (_, mut from_node) = open(&session, 1, 3, OWN).await;
     assert!(matches!(
-        said.recv().await,
+        from_node.recv().await,
         Some(ToLeader::Evicting(Some(_)))
     ));
-    assert!(matches!(said.recv().await, Some(ToLeader::Opened(_))));
+    assert!(matches!(from_node.recv().await, Some(ToLeader::Opened(_))));
     session.send(Announced(None)).await.unwrap();
-    assert!(matches!(said.recv().await, Some(ToLeader::Evicting(None))));
-    let (_, mut said) = open(&session, 1, 4, OWN).await;
-    assert!(matches!(said.recv().await, Some(ToLeader::Evicting(None))));
+    assert!(matches!(
+        from_node.recv().await,
+        Some(ToLeader::Evicting(None))
+    ));
+    let (_, mut from_node) = open(&session, 1, 4, OWN).await;
+    assert!(matches!(
+        from_node.recv().await,
+        Some(ToLeader::Evicting(None))
+    ));
 }
 
 /// The leader's wait starts when it receives the node's message, which may have been delayed for longer than a lease.
@@ -383,12 +398,15 @@ async fn a_lease_starts_when_the_reply_is_sent_not_when_it_is_acknowledged() {
     tokio::time::pause();
     let checkpoint = Rc::new(MemoryCheckpoint::default());
     let (session, _) = session_with(&Rc::default(), checkpoint.clone());
-    let (session_id, mut said) = open(&session, 1, 1, OWN).await;
-    let down = async |down| {
-        let received = ReceivedFromLeader { session_id, down };
+    let (session_id, mut from_node) = open(&session, 1, 1, OWN).await;
+    let deliver = async |message| {
+        let received = ReceivedFromLeader {
+            session_id,
+            message,
+        };
         session.send(received).await.unwrap();
     };
-    let number = |up| match up {
+    let number = |reply| match reply {
         Some(ToLeader::Opened(node) | ToLeader::Alive(node)) => node.number,
         other => panic!("{other:?}"),
     };
@@ -401,25 +419,25 @@ async fn a_lease_starts_when_the_reply_is_sent_not_when_it_is_acknowledged() {
         pod: pod.into(),
         ..assignment("u")
     };
-    down(ToNode::Assign {
+    deliver(ToNode::Assign {
         full: true,
         upsert: vec![assigned],
         remove: Vec::new(),
     })
     .await;
-    let first = number(said.recv().await);
+    let first = number(from_node.recv().await);
     tokio::time::sleep(LEASE + Duration::from_secs(1)).await;
     let start = true;
     let acknowledged = ToNode::Lease {
         number: first,
         start,
     };
-    down(acknowledged).await;
+    deliver(acknowledged).await;
     tokio::time::sleep(Duration::from_secs(1)).await;
     assert_eq!(checkpoint.get(), None, "it was over when it came");
-    down(ToNode::Poll).await;
+    deliver(ToNode::Poll).await;
     let second = loop {
-        if let Some(ToLeader::Alive(node)) = said.recv().await {
+        if let Some(ToLeader::Alive(node)) = from_node.recv().await {
             break node.number;
         }
     };
@@ -427,16 +445,16 @@ async fn a_lease_starts_when_the_reply_is_sent_not_when_it_is_acknowledged() {
         number: second + 1,
         start,
     };
-    down(never_sent).await;
+    deliver(never_sent).await;
     tokio::time::sleep(Duration::from_secs(1)).await;
     assert_eq!(checkpoint.get(), None, "of a reply that it has not sent");
-    down(ToNode::Poll).await;
+    deliver(ToNode::Poll).await;
     let third = loop {
-        if let Some(ToLeader::Alive(node)) = said.recv().await {
+        if let Some(ToLeader::Alive(node)) = from_node.recv().await {
             break node.number;
         }
     };
-    down(ToNode::Lease {
+    deliver(ToNode::Lease {
         number: third,
         start,
     })
@@ -451,10 +469,13 @@ async fn a_lease_starts_when_the_reply_is_sent_not_when_it_is_acknowledged() {
 async fn polls_are_answered_while_a_large_assignment_is_read_and_all_else_waits_for_it() {
     let workers = Workers::with_threads();
     let (session, _) = session_that_reads_with(&Rc::default(), Rc::new(NoCheckpoint), &workers);
-    let (session_id, mut said) = open(&session, 1, 1, OWN).await;
-    assert!(matches!(said.recv().await, Some(ToLeader::Opened(_))));
-    let down = async |down| {
-        let received = ReceivedFromLeader { session_id, down };
+    let (session_id, mut from_node) = open(&session, 1, 1, OWN).await;
+    assert!(matches!(from_node.recv().await, Some(ToLeader::Opened(_))));
+    let deliver = async |message| {
+        let received = ReceivedFromLeader {
+            session_id,
+            message,
+        };
         session.send(received).await.unwrap();
     };
     let pod = |uid: &str| {
@@ -468,7 +489,7 @@ async fn polls_are_answered_while_a_large_assignment_is_read_and_all_else_waits_
     };
     let data: Vec<String> = (0..100_000).map(|n| format!(r#""{n}":"""#)).collect();
     let object = format!(r#"{{"data":{{{}}}}}"#, data.join(","));
-    down(ToNode::Maps(vec![WireMap {
+    deliver(ToNode::Maps(vec![WireMap {
         read: Read::ConfigMap(ObjectKey::new("default", "large")),
         object: Some(object.into()),
     }]))
@@ -478,13 +499,13 @@ async fn polls_are_answered_while_a_large_assignment_is_read_and_all_else_waits_
         upsert: vec![pod(uid)],
         remove: Vec::new(),
     };
-    down(assign(true, "a")).await;
+    deliver(assign(true, "a")).await;
     // If it came before the full set, it would be refused, and the session closed.
-    down(assign(false, "b")).await;
+    deliver(assign(false, "b")).await;
     let mut active = Vec::new();
     while active.last() != Some(&2) {
-        down(ToNode::Poll).await;
-        match said.recv().await {
+        deliver(ToNode::Poll).await;
+        match from_node.recv().await {
             Some(ToLeader::Alive(node)) => active.push(node.active_pods),
             Some(ToLeader::Reports(_)) => {}
             other => panic!("{other:?}"),

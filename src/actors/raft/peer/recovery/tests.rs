@@ -115,7 +115,7 @@ async fn a_peer_that_promised_takes_no_further_part() {
 /// The leader may connect before this node knows about its epoch, and only the leader can provide its contact.
 #[actix::test]
 async fn a_leader_that_introduced_itself_before_its_epoch_is_answered() {
-    let (peer, said) = counted_peer();
+    let (peer, sent) = counted_peer();
     let (cluster, bootstrap) = (CLUSTER, None);
     peer.send(StartRaft { cluster, bootstrap }).await.unwrap();
     promise(&peer, 1, OTHER).await.unwrap();
@@ -143,20 +143,20 @@ async fn a_leader_that_introduced_itself_before_its_epoch_is_answered() {
     // This is handled after the flush that steps it.
     summary(&peer).await;
     tokio::task::yield_now().await;
-    assert_eq!(said.envelopes.get(), 1);
-    assert_eq!(*said.reachable.borrow(), [OTHER]);
+    assert_eq!(sent.envelopes.get(), 1);
+    assert_eq!(*sent.reachable.borrow(), [OTHER]);
 }
 
 /// A worker never receives a state. Its summary must still advance beyond the epoch in which it was started.
 #[actix::test]
 async fn a_peer_without_a_state_shows_its_part_in_a_later_epoch() {
     tokio::time::pause();
-    let (peer, said) = counted_peer();
+    let (peer, sent) = counted_peer();
     for cluster in [CLUSTER, recovered()] {
         let bootstrap = None;
         peer.send(StartRaft { cluster, bootstrap }).await.unwrap();
         tokio::time::sleep(std::time::Duration::from_secs(1)).await;
-        assert_eq!(*said.published.borrow(), Some(cluster));
+        assert_eq!(*sent.published.borrow(), Some(cluster));
         assert_eq!(summary(&peer).await.cluster, cluster);
     }
 }

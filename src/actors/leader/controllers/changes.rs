@@ -1,7 +1,7 @@
 //! Maps committed changes to the keys that must be reconciled. Each controller returns the keys that a change affects.
 //!
 //! Changes are processed one after another, with a pause every few milliseconds so that Raft can run. In a large
-//! cluster this happens on another thread ([`Questions`]), because one pod may have to be compared with the selectors
+//! cluster this happens on another thread ([`MapJob`]), because one pod may have to be compared with the selectors
 //! of ten thousand Services.
 //!
 //! Two searches run in small steps, so that they do not delay other changes. The first finds the dependents of a
@@ -27,12 +27,12 @@ type Queues = [WorkQueue<ObjectKey>];
 
 /// The changes and searches that have not been mapped to keys yet.
 #[derive(Default)]
-pub(super) struct News {
+pub(super) struct PendingChanges {
     changes: VecDeque<Arc<Vec<Change>>>,
     /// The number of changes in the first batch that are already processed.
     asked: usize,
     /// Whether another thread is processing changes right now.
-    is_asking: bool,
+    is_mapping: bool,
     /// Owners whose dependents are to be reconciled, each with the number of the controller that finds them.
     owners: WorkQueue<(usize, String)>,
     /// The owner whose dependents are being queued, and the last dependent that was queued.
@@ -44,7 +44,7 @@ pub(super) struct News {
 }
 
 /// A batch of changes to map to keys on another thread.
-pub(super) struct Questions {
+pub(super) struct MapJob {
     controllers: Arc<Vec<Box<dyn Controller>>>,
     cache: Cache,
     changes: Arc<Vec<Change>>,
@@ -54,14 +54,14 @@ pub(super) struct Questions {
 
 /// The keys that the controllers returned for several changes.
 #[derive(Default)]
-pub(super) struct Answers {
+pub(super) struct MappedKeys {
     /// The number of changes.
     asked: usize,
-    answers: Vec<Answer>,
+    answers: Vec<ControllerKeys>,
 }
 
 /// The keys that one controller returned for one change.
-struct Answer {
+struct ControllerKeys {
     controller: usize,
     keys: Vec<ObjectKey>,
     owner: Option<String>,
@@ -72,17 +72,17 @@ struct Answer {
 /// Another thread has finished mapping changes to keys.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub(super) struct Asked {
+pub(super) struct ChangesMapped {
     pub(super) leadership: u64,
-    pub(super) answers: Answers,
+    pub(super) answers: MappedKeys,
 }
 
 /// Asks all controllers which keys a change affects.
-fn ask(controllers: &[Box<dyn Controller>], cache: &Cache, change: &Change) -> Vec<Answer> {
+fn ask(controllers: &[Box<dyn Controller>], cache: &Cache, change: &Change) -> Vec<ControllerKeys> {
     let ask = |at: usize| {
         let controller = &controllers[at];
         // An object that makes a controller panic must not crash one leader after another. The panic is logged.
-        let asked = contain(|| Answer {
+        let asked = contain(|| ControllerKeys {
             controller: at,
             keys: controller.keys_for(change, cache),
             owner: controller.owner(change, cache),
@@ -95,14 +95,14 @@ fn ask(controllers: &[Box<dyn Controller>], cache: &Cache, change: &Change) -> V
     (0..controllers.len()).filter_map(ask).collect()
 }
 
-impl Questions {
+impl MapJob {
     /// Processes at least one change, and continues until [`ASKING_MAX`] has passed.
-    pub(super) fn ask(self) -> Answers {
-        let (began, mut answers) = (Instant::now(), Answers::default());
+    pub(super) fn ask(self) -> MappedKeys {
+        let (began, mut answers) = (Instant::now(), MappedKeys::default());
         for change in self.changes.iter().skip(self.asked) {
             answers.asked += 1;
-            let said = ask(&self.controllers, &self.cache, change);
-            answers.answers.extend(said);
+            let keys_by_controller = ask(&self.controllers, &self.cache, change);
+            answers.answers.extend(keys_by_controller);
             if began.elapsed() >= ASKING_MAX {
                 break;
             }
@@ -116,7 +116,7 @@ fn is_permission(change: &Change) -> bool {
     matches!(change.prefix.as_str(), "limitranges" | "resourcequotas")
 }
 
-impl News {
+impl PendingChanges {
     /// Adds newly committed changes. Retries keys whose writes were rejected, if these changes may allow the writes.
     pub(super) fn add(&mut self, changes: Arc<Vec<Change>>, queues: &mut Queues) {
         let permissions = changes.iter().filter(|change| is_permission(change));
@@ -130,13 +130,13 @@ impl News {
 
     /// Whether there is nothing to process right now.
     pub(super) fn is_empty(&self) -> bool {
-        let is_asked = self.changes.is_empty() || self.is_asking;
+        let is_asked = self.changes.is_empty() || self.is_mapping;
         is_asked && self.owners.is_empty() && self.free.is_empty()
     }
 
     /// Returns the batch that contains the next change. That change is at index `asked`.
     fn next(&mut self) -> Option<Arc<Vec<Change>>> {
-        while !self.is_asking {
+        while !self.is_mapping {
             let changes = self.changes.front()?;
             if self.asked < changes.len() {
                 return Some(changes.clone());
@@ -168,10 +168,10 @@ impl News {
         &mut self,
         controllers: &Arc<Vec<Box<dyn Controller>>>,
         cache: &Cache,
-    ) -> Option<Questions> {
+    ) -> Option<MapJob> {
         let changes = self.next()?;
-        self.is_asking = true;
-        Some(Questions {
+        self.is_mapping = true;
+        Some(MapJob {
             controllers: controllers.clone(),
             cache: cache.clone(),
             changes,
@@ -180,14 +180,14 @@ impl News {
     }
 
     /// Queues the keys that the other thread has found.
-    pub(super) fn answered(&mut self, answers: Answers, queues: &mut Queues) {
-        self.is_asking = false;
+    pub(super) fn answered(&mut self, answers: MappedKeys, queues: &mut Queues) {
+        self.is_mapping = false;
         // No answers means that the thread failed. Skip the change, so that it does not cause the same failure again.
         self.asked += answers.asked.max(1);
         self.queue(answers.answers, queues);
     }
 
-    fn queue(&mut self, answers: Vec<Answer>, queues: &mut Queues) {
+    fn queue(&mut self, answers: Vec<ControllerKeys>, queues: &mut Queues) {
         for answer in answers {
             let at = answer.controller;
             if let Some(owner) = answer.owner {
