@@ -35,7 +35,7 @@ pub use node_list::{Listed, NodeList, NodeListName, listed_nodes};
 
 /// Timeout of listing, claiming and deleting, which move a few KB.
 const SMALL_MS_MAX: u64 = 20_000;
-/// Timeout of a snapshot: some 100 MB over 10 Mbit/s.
+/// The timeout for transferring a snapshot. Enough for a few hundred MB at 10 Mbit/s.
 const LARGE_MS_MAX: u64 = 200_000;
 /// The size limit for node lists and claims. A list of 5,000 nodes needs a tenth of it; a claim has a few hundred
 /// bytes.
@@ -98,7 +98,7 @@ pub enum ArchiveError {
     Unreadable {
         /// The store's URL.
         store: String,
-        /// Each snapshot's name, with what is wrong with it.
+        /// The name of each snapshot, with its error.
         skipped: Vec<String>,
     },
 }
@@ -112,7 +112,7 @@ pub struct FoundSnapshot {
     pub header: Header,
     /// The state.
     pub store: Store,
-    /// Newer snapshots that could not be read, each with what is wrong with it.
+    /// Newer snapshots that could not be read, each with its error.
     pub skipped: Vec<String>,
 }
 
@@ -128,12 +128,12 @@ impl Archive {
         Self { objects }
     }
 
-    /// The store's URL, to show to people.
+    /// The store's URL, for messages.
     pub fn url(&self) -> &str {
         self.objects.url()
     }
 
-    /// The fingerprint of the secret with which snapshots are encrypted from now on; `None` if they are not.
+    /// The fingerprint of the secret that encrypts new snapshots. `None` if snapshots are not encrypted.
     pub fn sealed_with(&self) -> Option<String> {
         self.objects.sealed_with()
     }
@@ -150,7 +150,7 @@ impl Archive {
         found.ok_or_else(|| self.damaged(&name, "it was just listed, and is gone"))
     }
 
-    /// Claims an epoch, and returns the claim that holds it: this one, or an earlier one. In an empty archive it also
+    /// Tries to claim an epoch, and returns the winning claim: `wanted`, or an earlier one. In an empty archive it also
     /// claims epoch 0, so that only one of several new clusters can use the archive.
     pub async fn claim(&self, wanted: &Claim) -> Result<Claim, ArchiveError> {
         if wanted.epoch > 0 && self.claims().await?.latest.is_none() {
@@ -194,9 +194,9 @@ impl Archive {
     pub async fn is_kept(&self, epoch: u64) -> Result<bool, ArchiveError> {
         let snapshots = self.snapshots().await?;
         let node_lists = self.node_lists(node_list::FOLDER).await?;
-        let kept = snapshots.iter().map(|name| name.epoch);
-        let mut kept = kept.chain(node_lists.iter().map(|name| name.0.epoch));
-        Ok(kept.any(|kept| kept >= epoch))
+        let saved = snapshots.iter().map(|name| name.epoch);
+        let mut saved = saved.chain(node_lists.iter().map(|name| name.0.epoch));
+        Ok(saved.any(|saved| saved >= epoch))
     }
 
     /// The newest snapshot's name, even if that snapshot cannot be read.
@@ -235,8 +235,8 @@ impl Archive {
         Ok(())
     }
 
-    /// The newest snapshot that can be read, if there are any snapshots. Fails if none can be read, or if the archive
-    /// holds several clusters, counting the one that `claimed` the epochs.
+    /// Returns the newest readable snapshot, or `None` if there are no snapshots. Fails if none is readable, or if the
+    /// archive holds several clusters. `claimed`, the cluster that claimed the epochs, counts as one of them.
     pub async fn newest_snapshot(
         &self,
         claimed: Option<u64>,
@@ -319,8 +319,8 @@ impl Archive {
 
     /// Fails if the objects belong to more than one cluster.
     fn one_cluster(&self, claimed: Option<u64>, names: &[Name]) -> Result<(), ArchiveError> {
-        let kept = names.iter().map(|name| name.cluster);
-        let clusters: BTreeSet<u64> = kept.chain(claimed).collect();
+        let saved = names.iter().map(|name| name.cluster);
+        let clusters: BTreeSet<u64> = saved.chain(claimed).collect();
         if clusters.len() <= 1 {
             return Ok(());
         }
@@ -407,14 +407,15 @@ fn superfluous(names: &[Name]) -> Vec<Name> {
         return Vec::new();
     };
     let mut superfluous = Vec::new();
-    let rest = |names: &[Name], kept| names[..names.len().saturating_sub(kept)].to_vec();
+    let all_but_last =
+        |names: &[Name], keep_count| names[..names.len().saturating_sub(keep_count)].to_vec();
     for (age, earlier) in epochs.iter().rev().enumerate() {
-        let kept = match age {
+        let keep_count = match age {
             0 => KEPT,
             _ => usize::from(age < EPOCHS_KEPT),
         };
-        superfluous.extend(rest(earlier, kept));
+        superfluous.extend(all_but_last(earlier, keep_count));
     }
-    superfluous.extend(rest(present, KEPT));
+    superfluous.extend(all_but_last(present, KEPT));
     superfluous
 }

@@ -1,7 +1,7 @@
-//! Answers other nodes: one task per connection passes each frame to the actor that handles it, if the other end may send it
-//! (`protocol/roles.rs`).
+//! The server for connections from other nodes. One task per connection checks that the sender may send a frame
+//! (`protocol/roles.rs`), and passes the frame to the actor that handles it.
 //!
-//! [`PeerRouter`] holds these actors, and no state of its own.
+//! [`PeerRouter`] holds the addresses of these actors, and has no state of its own.
 
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -17,10 +17,11 @@ use super::api::store_service::{
     DescribeForwarded, GetClusterView, MeasureForwarded, StoreService,
 };
 use super::api::streams::serve_stream;
-use super::follow::tell_follower;
+use super::follow::serve_follower;
+use super::membership::admission::Admit;
 use super::membership::formation::VETO;
 use super::membership::joiner::{Form, FormRefused, GetPart, Joiner, Part};
-use super::membership::voters::{Admit, Membership};
+use super::membership::voters::Membership;
 use super::membership::workers::WorkerDesk;
 use super::protocol::client::{RpcClient, RpcError, RpcRequest};
 use super::protocol::commit::Commit;
@@ -48,22 +49,24 @@ use crate::resource::Status;
 
 /// Timeout of a join request that this node forwards to the leader.
 const FORWARD_JOIN_MS_MAX: u64 = 4_000;
-/// Timeout for the outcome of a commit. No planner waits longer.
+/// The timeout for the outcome of a commit. The node that sent it does not wait longer than this.
 const COMMIT_MS_MAX: u64 = 10_000;
 /// Pause after a failed accept, so that the loop does not spin. File descriptors may be used up.
 const ACCEPT_PAUSE_MS: u64 = 100;
 
-/// Connections served at once: three from each of 5,000 nodes to a seed, and some to spare. Others wait to be accepted.
+/// The maximum number of open connections: three from each of 5,000 nodes, plus a reserve. Others wait to be accepted.
 const CONNECTIONS_MAX: usize = 16_384;
-/// Connections of strangers among them. Each may hold 150 KB; an honest one ends after one question.
+/// The maximum number of unauthenticated connections. Each may use 150 KB; an honest one ends after one request.
 const STRANGERS_MAX: usize = 512;
-/// How many of them only members get, so that workers cannot keep them out.
-const CONNECTIONS_KEPT: usize = 512;
-/// Connections of workers. Beyond that, the address with the most loses one, so that one worker cannot keep the others out.
+/// The number of connections reserved for members, so that workers cannot lock them out.
+const CONNECTIONS_RESERVED: usize = 512;
+/// The maximum number of connections from workers. Beyond it, the address with the most connections loses one, so that
+/// one worker cannot lock the others out.
 const WORKERS_MAX: usize = CONNECTIONS_MAX / 2;
-/// Calls of one connection that are handled at once. Others stay unread, which slows down a peer that sends too many.
+/// The maximum number of concurrent calls per connection. Further calls stay unread, which slows down the sender.
 const CALLS_MAX: usize = 1_024;
-/// The most bytes of a stranger's or a worker's question: twice the longest join token. To decode the largest frame takes a quarter of a second.
+/// The size limit of a request from a worker or an unauthenticated client: twice the longest join token. Without it, a
+/// frame could take a quarter of a second to decode.
 const STRANGERS_FRAME_BYTES_MAX: usize = 32 << 10;
 
 /// The actors that handle frames.
@@ -77,9 +80,9 @@ pub struct PeerRouter {
     pub peer: Addr<RaftPeer>,
     /// Reads and writes.
     pub store_service: Addr<StoreService>,
-    /// Admission.
+    /// Admits new nodes.
     pub membership: Addr<Membership>,
-    /// Bootstrap.
+    /// Bootstraps or joins the cluster.
     pub joiner: Addr<Joiner>,
     /// Recovery from a lost majority.
     pub recoverer: Addr<RecoveryCoordinator>,
@@ -87,21 +90,21 @@ pub struct PeerRouter {
     pub rpc_client: Addr<RpcClient>,
     /// This node's session with its leader.
     pub leader_session: Addr<LeaderSession>,
-    /// Containers.
+    /// Runs the containers.
     pub agent: Addr<NodeAgent>,
-    /// Nodes without the cluster's secret.
+    /// Serves nodes without the cluster's secret.
     pub desk: WorkerDesk,
-    /// Pushed images.
+    /// Serves pushed images.
     pub images: ImageDesk,
 }
 
 /// Accepts connections for ever.
 pub async fn serve(mut listener: Box<dyn Listener>, peer_router: PeerRouter) {
-    let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let budget = Budget::default();
     let (strangers, workers) = (Crowd::new(STRANGERS_MAX), Crowd::new(WORKERS_MAX));
     loop {
-        let place = places.clone().acquire_owned().await;
+        let slot = slots.clone().acquire_owned().await;
         match listener.accept().await {
             Ok((
                 stream,
@@ -109,7 +112,7 @@ pub async fn serve(mut listener: Box<dyn Listener>, peer_router: PeerRouter) {
                     address, speaker, ..
                 },
             )) => {
-                if !has_place(&speaker, places.available_permits()) {
+                if !has_slot(&speaker, slots.available_permits()) {
                     tracing::debug!(%address, "closed a connection to the peer port: the rest is kept for members");
                     continue;
                 }
@@ -117,7 +120,7 @@ pub async fn serve(mut listener: Box<dyn Listener>, peer_router: PeerRouter) {
                 let is_stranger = speaker == Speaker::Stranger;
                 let is_member = speaker == Speaker::Member;
                 let served = async move {
-                    let _place = place;
+                    let _slot = slot;
                     match greet_within(stream, &budget).await {
                         Ok(Greeted {
                             outbox,
@@ -137,19 +140,19 @@ pub async fn serve(mut listener: Box<dyn Listener>, peer_router: PeerRouter) {
                                     return answer_once(&outbox, inbox, peer_router, &speaker)
                                         .await;
                                 }
-                                let who = (address, &speaker, role);
-                                converse(outbox, inbox, peer_router, who).await;
+                                let remote = (address, &speaker, role);
+                                serve_connection(outbox, inbox, peer_router, remote).await;
                             };
                             tokio::select! {
                                 () = conversation => {}
-                                () = desk.until_gone(&speaker, role) => {}
+                                () = desk.until_role_changes(&speaker, role) => {}
                             }
                         }
-                        // Otherwise anybody could fill the log, and journald would drop the lines that matter.
+                        // Otherwise any client could flood the log, and journald would drop the lines that matter.
                         Err(error) if is_stranger => {
                             tracing::debug!(%address, %error, "a stranger's connection to the peer port ended");
                         }
-                        Err(error) => tell_end(&error, address),
+                        Err(error) => log_disconnect(&error, address),
                     }
                 };
                 if is_member {
@@ -167,13 +170,13 @@ pub async fn serve(mut listener: Box<dyn Listener>, peer_router: PeerRouter) {
     }
 }
 
-/// Whether a new connection is served while so many places are free.
-fn has_place(speaker: &Speaker, free: usize) -> bool {
-    *speaker == Speaker::Member || free >= CONNECTIONS_KEPT
+/// Whether a new connection is accepted while `free` connection slots are left.
+fn has_slot(speaker: &Speaker, free: usize) -> bool {
+    *speaker == Speaker::Member || free >= CONNECTIONS_RESERVED
 }
 
-/// Logs why a connection ended. Peers come and go; but invalid data comes from another version, or not from a peer.
-fn tell_end(error: &ConnectionError, address: SocketAddr) {
+/// Logs why a connection ended. Disconnects are normal, but invalid data indicates another version or a foreign client.
+fn log_disconnect(error: &ConnectionError, address: SocketAddr) {
     if error.is_protocol_error() {
         tracing::warn!(%address, %error, "closed a connection to the peer port: it sent data that no node of this version sends");
     } else {
@@ -181,7 +184,7 @@ fn tell_end(error: &ConnectionError, address: SocketAddr) {
     }
 }
 
-/// Answers the only question that a stranger may ask.
+/// Answers the single request that an unauthenticated client may send.
 async fn answer_once(
     outbox: &Outbox<FromListener>,
     mut inbox: Inbox<FromDialler>,
@@ -198,7 +201,7 @@ async fn answer_once(
 }
 
 /// Serves one connection until it ends.
-async fn converse(
+async fn serve_connection(
     outbox: Outbox<FromListener>,
     mut inbox: Inbox<FromDialler>,
     peer_router: PeerRouter,
@@ -221,7 +224,7 @@ async fn converse(
                 };
                 reply(&outbox, id, Err(not_allowed(speaker))).await;
             }
-            // Wait until the peer has taken them, which slows down a sender that is faster than the peer.
+            // Wait until the Raft peer has accepted the envelopes. This slows down a sender that is too fast.
             Some(Ok(FromDialler::Raft(envelopes))) => {
                 let taken = peer_router.peer.send(EnvelopesReceived(envelopes));
                 if taken.await.is_err() {
@@ -229,24 +232,27 @@ async fn converse(
                 }
             }
             Some(Ok(FromDialler::Call { id, call })) => {
-                let place = calls.clone().acquire_many_owned(weight(&call, role)).await;
+                let slot = calls.clone().acquire_many_owned(weight(&call, role)).await;
                 let (peer_router, outbox) = (peer_router.clone(), outbox.clone());
                 let speaker = speaker.clone();
                 tokio::task::spawn_local(async move {
-                    let _place = place;
+                    let _slot = slot;
                     reply(&outbox, id, peer_router.answer(call, &speaker).await).await;
                 });
             }
             Some(Ok(FromDialler::Link(open @ ToNode::Open { .. }))) if session_id.is_none() => {
-                let (answers, said) = mpsc::channel(ANSWERS_MAX);
-                tokio::task::spawn_local(pass_on(said, outbox.clone(), given_up.clone()));
+                let (answers, queued) = mpsc::channel(ANSWERS_MAX);
+                tokio::task::spawn_local(send_to_leader(queued, outbox.clone(), given_up.clone()));
                 if let Some(opened) = opened(open, answers) {
                     session_id = leader_session.send(opened).await.ok();
                 }
             }
-            Some(Ok(FromDialler::Link(down))) => {
+            Some(Ok(FromDialler::Link(message))) => {
                 let Some(session_id) = session_id else { break };
-                leader_session.do_send(ReceivedFromLeader { session_id, down });
+                leader_session.do_send(ReceivedFromLeader {
+                    session_id,
+                    message,
+                });
             }
             Some(Ok(FromDialler::ReadLog(open))) => {
                 return answer_log(peer_router.agent.recipient(), open, &outbox, &mut inbox).await;
@@ -256,10 +262,10 @@ async fn converse(
                 return serve_stream(agent, open, &outbox, &mut inbox).await;
             }
             Some(Ok(FromDialler::Follow)) => {
-                return tell_follower(peer_router.desk, &outbox, &mut inbox).await;
+                return serve_follower(peer_router.desk, &outbox, &mut inbox).await;
             }
             Some(Ok(FromDialler::LogTaken(_) | FromDialler::Stream(_))) | None => break,
-            Some(Err(error)) => break tell_end(&error, address),
+            Some(Err(error)) => break log_disconnect(&error, address),
         }
     }
     if let Some(session_id) = session_id {
@@ -267,7 +273,8 @@ async fn converse(
     }
 }
 
-/// The id of a refused frame, if it is a call. Only the first refusal of a connection is logged, so that no worker fills the log.
+/// Returns the id of a rejected frame, if it is a call. Only the first rejection on a connection is logged, so that a
+/// worker cannot flood the log.
 fn refused_call(frame: &FromDialler, address: SocketAddr, has_warned: &mut bool) -> Option<u64> {
     if !std::mem::replace(has_warned, true) {
         tracing::warn!(%address, "refused a worker what only members may send");
@@ -278,8 +285,8 @@ fn refused_call(frame: &FromDialler, address: SocketAddr, has_warned: &mut bool)
     }
 }
 
-/// For how many of [`CALLS_MAX`] a call counts. The answers about images are large, so only eight may wait in memory.
-/// The same holds for all calls of a worker, so that those of other workers do not wait behind a thousand.
+/// The number of [`CALLS_MAX`] permits that a call takes. Image responses are large, so only eight may be in memory at
+/// once. A worker is also limited to eight calls, so that other workers do not wait behind a thousand of them.
 fn weight(call: &Call, role: Role) -> u32 {
     if role == Role::Member && !matches!(call, Call::Image(_)) {
         1
@@ -288,15 +295,15 @@ fn weight(call: &Call, role: Role) -> u32 {
     }
 }
 
-/// The leader's first message; `None` if it is another one.
-fn opened(down: ToNode, answers: mpsc::Sender<ToLeader>) -> Option<SessionOpened> {
+/// Converts the leader's first message into [`SessionOpened`]. Returns `None` for any other message.
+fn opened(message: ToNode, answers: mpsc::Sender<ToLeader>) -> Option<SessionOpened> {
     let ToNode::Open {
         cluster,
         term,
         to,
         leader,
         pod_range,
-    } = down
+    } = message
     else {
         return None;
     };
@@ -310,7 +317,7 @@ fn opened(down: ToNode, answers: mpsc::Sender<ToLeader>) -> Option<SessionOpened
     })
 }
 
-/// Answers a call. If the caller is gone, it notices by its own deadline or by the broken connection.
+/// Sends the response to a call. If sending fails, the caller notices the broken connection or reaches its deadline.
 async fn reply(outbox: &Outbox<FromListener>, id: u64, answer: Result<Answer, Status>) {
     let answer = FromListener::Answer { id, answer };
     if let Err(SendError::TooLarge { bytes }) = outbox.send_when_ready(&answer).await {
@@ -320,15 +327,18 @@ async fn reply(outbox: &Outbox<FromListener>, id: u64, answer: Result<Answer, St
     }
 }
 
-/// Sends this node's messages to its leader over the connection. Closes the connection when the node ends the session:
-/// it follows another leader, or its messages pile up.
-async fn pass_on(
-    mut said: mpsc::Receiver<ToLeader>,
+/// Sends this node's messages to its leader over the connection. Closes the connection when the node ends the session,
+/// because it follows another leader or too many messages are queued.
+async fn send_to_leader(
+    mut queued: mpsc::Receiver<ToLeader>,
     outbox: Rc<Outbox<FromListener>>,
     given_up: Rc<Notify>,
 ) {
-    while let Some(up) = said.recv().await {
-        if let Err(error) = outbox.send_when_ready(&FromListener::Link(up)).await {
+    while let Some(reply_frame) = queued.recv().await {
+        if let Err(error) = outbox
+            .send_when_ready(&FromListener::Link(reply_frame))
+            .await
+        {
             tracing::debug!(%error, "the session with the leader broke");
             break;
         }
@@ -409,12 +419,12 @@ impl PeerRouter {
                 Ok(Answer::Measured(nodes.collect()))
             }
             Call::GetRecoveryReport => {
-                let said = self
+                let report = self
                     .recoverer
                     .send(GetRecoveryReport)
                     .await
                     .map_err(stopping)?;
-                said.map(Answer::Testified)
+                report.map(Answer::Testified)
             }
             Call::Promise(promise) => {
                 let promised =
@@ -431,9 +441,9 @@ impl PeerRouter {
     }
 
     async fn commit(&self, commit: Commit) -> Result<Answer, Status> {
-        // A leader that was deposed may learn the outcomes much later than the next leader, which can be asked meanwhile.
-        let patience = Duration::from_millis(COMMIT_MS_MAX);
-        let outcomes = timeout(patience, self.peer.send(Propose::from(commit))).await;
+        // A former leader may learn the outcomes much later than its successor. Time out, so the caller can ask that.
+        let limit = Duration::from_millis(COMMIT_MS_MAX);
+        let outcomes = timeout(limit, self.peer.send(Propose::from(commit))).await;
         let outcomes = outcomes.ok().and_then(Result::ok);
         outcomes
             .map(Answer::Committed)
@@ -459,7 +469,7 @@ impl PeerRouter {
             .map(|contact| (contact.api, contact.address))
             .unzip();
         let leader = leader.map(|contact| contact.address);
-        // A leader calls nodes without a vote, and removed members, only in its session with them.
+        // Nodes without a vote and removed members know the leader only from their session.
         let speaker = self
             .leader_session
             .send(GetCurrentLeader)
@@ -534,9 +544,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_places_are_for_members() {
-        assert!(has_place(&Speaker::Member, 0));
-        assert!(has_place(&Speaker::Stranger, CONNECTIONS_KEPT));
-        assert!(!has_place(&Speaker::Stranger, CONNECTIONS_KEPT - 1));
+    fn the_last_slots_are_reserved_for_members() {
+        assert!(has_slot(&Speaker::Member, 0));
+        assert!(has_slot(&Speaker::Stranger, CONNECTIONS_RESERVED));
+        assert!(!has_slot(&Speaker::Stranger, CONNECTIONS_RESERVED - 1));
     }
 }

@@ -1,7 +1,7 @@
-//! [`Webhooks`]: asks servers outside of the control plane, at a URL or behind a Service.
+//! [`Webhooks`] calls servers outside of the control plane, at a URL or behind a Service.
 //!
-//! A webhook that misbehaves harms only the requests that need it. Each call has its own connection and a time limit,
-//! the answer has a bounded length, and redirections are not followed.
+//! A webhook that misbehaves harms only the requests that need it. Each call has its own connection and a timeout, the
+//! size of the response is limited, and redirects are not followed.
 
 use std::cell::Cell;
 use std::io;
@@ -30,20 +30,20 @@ use crate::env::workers::Workers;
 use crate::resource::outside::{Address, Answer, Question};
 use crate::store::View;
 
-/// The longest answer, in bytes: a patch that replaces the largest object, as base64 in JSON.
+/// The maximum size of a response, in bytes. Enough for a patch that replaces the largest object, as base64 in JSON.
 const ANSWER_BYTES_MAX: usize = 3 << 20;
-/// Answers up to this length do not count towards [`ROOM_KIB`], in bytes.
+/// Responses up to this size, in bytes, do not count towards [`BUDGET_KIB`].
 const SMALL_BYTES_MAX: usize = 16 << 10;
-/// How many KiB all longer answers may take together.
-const ROOM_KIB: usize = 32 << 10;
+/// The memory that all larger responses may use together, in KiB.
+const BUDGET_KIB: usize = 32 << 10;
 
-/// Asks servers. Cheap to clone.
+/// The HTTP client for webhooks. Cheap to clone.
 #[derive(Clone)]
 pub struct Webhooks {
     network: Rc<dyn Network>,
     streams: Recipient<OpenStream>,
     workers: Workers,
-    room: Rc<Semaphore>,
+    budget: Rc<Semaphore>,
     /// Counts the calls, to choose among the pods of a Service.
     calls: Rc<Cell<usize>>,
 }
@@ -55,12 +55,12 @@ impl Webhooks {
             network,
             streams,
             workers,
-            room: Rc::new(Semaphore::new(ROOM_KIB)),
+            budget: Rc::new(Semaphore::new(BUDGET_KIB)),
             calls: Rc::default(),
         }
     }
 
-    /// Asks a question. Returns within its time limit. The view tells where Services lead.
+    /// Calls a webhook, and returns within its timeout. `view` is used to find the endpoints of a Service.
     pub async fn ask(&self, view: &View, question: &Question) -> Answer {
         let limit = Duration::from_secs(question.seconds_max.into());
         match timeout(limit, self.exchange(view, question)).await {
@@ -108,7 +108,7 @@ impl Webhooks {
                 let status = answer.status();
                 return Err(io::Error::other(format!("the server answered {status}")));
             }
-            let (body, _room) = self.read(answer.into_body()).await?;
+            let (body, _permits) = self.read(answer.into_body()).await?;
             let bytes = body.len();
             let parse = move || serde_json::from_slice(&body);
             let parsed = self.workers.run(bytes, parse).await;
@@ -136,7 +136,8 @@ impl Webhooks {
         self.reach(found.map_err(io::Error::other)?).await
     }
 
-    /// Speaks TLS with a server that has one of these authorities (PEM), or any. `own` proves to it who asks.
+    /// Opens TLS with a server whose certificate is signed by one of `authorities` (PEM). Without them, the
+    /// server is not verified. `own` is the client certificate.
     pub async fn secure(
         &self,
         stream: BoxStream,
@@ -191,27 +192,27 @@ impl Webhooks {
         }
     }
 
-    /// Reads an answer. Fails if it is too long, or if all answers together take too much memory.
+    /// Reads a response. Fails if it is too large, or if all responses together use too much memory.
     async fn read(&self, mut body: Incoming) -> io::Result<(Bytes, Vec<SemaphorePermit<'_>>)> {
-        let (mut read, mut room) = (BytesMut::new(), Vec::new());
+        let (mut read, mut permits) = (BytesMut::new(), Vec::new());
         while let Some(frame) = body.frame().await {
             let Ok(piece) = frame.map_err(io::Error::other)?.into_data() else {
                 continue;
             };
             if read.len() + piece.len() > ANSWER_BYTES_MAX {
-                let why = format!("the answer has more than {ANSWER_BYTES_MAX} bytes");
-                return Err(io::Error::other(why));
+                let reason = format!("the answer has more than {ANSWER_BYTES_MAX} bytes");
+                return Err(io::Error::other(reason));
             }
             read.extend_from_slice(&piece);
             let needed = read.len().saturating_sub(SMALL_BYTES_MAX).div_ceil(1 << 10);
-            let has: usize = room.iter().map(SemaphorePermit::num_permits).sum();
+            let has: usize = permits.iter().map(SemaphorePermit::num_permits).sum();
             if needed > has {
-                let more = self.room.try_acquire_many((needed - has) as u32);
-                room.push(more.map_err(|_| {
+                let more = self.permits.try_acquire_many((needed - has) as u32);
+                permits.push(more.map_err(|_| {
                     io::Error::other("this node has no room for more long answers")
                 })?);
             }
         }
-        Ok((read.freeze(), room))
+        Ok((read.freeze(), permits))
     }
 }

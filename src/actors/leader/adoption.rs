@@ -1,10 +1,11 @@
 //! Adopts pods after a recovery: pods that a node runs but that the recovered store does not have are written again,
 //! rather than killed.
 //!
-//! Pure. The newest acknowledged writes may be lost with the majority that had them, but the containers that they
-//! started still run. A pod that is stored without a node lost only its binding, and gets it back. A pod that was
-//! deleted must not come back when its node returns late; `epoch/initial_state.rs` tells the two apart. Only the
-//! process that received a pod can have it adopted, because no other has the pod's spec.
+//! This module does no I/O. The newest acknowledged writes may be lost together with the majority that had them, but
+//! the containers that they started still run. A pod that is stored without a node lost only its binding, and is bound
+//! again. A pod that was deleted must not come back when its node returns late; `epoch/initial_state.rs` distinguishes
+//! lost pods from deleted ones. Only the process that received a pod can offer it for adoption, because no other
+//! process has the pod's spec.
 
 use k8s_openapi::api::core::v1::{Namespace, Pod, PodStatus};
 use rand::RngCore;
@@ -38,8 +39,8 @@ pub(super) struct Adoption {
 }
 
 impl Adoption {
-    /// Whether the pod is stored as it was to be written.
-    pub(super) fn is_kept(&self, cache: &Cache) -> bool {
+    /// Whether the store has the pod as this adoption wanted to write it.
+    pub(super) fn is_stored(&self, cache: &Cache) -> bool {
         let stored = cache.get::<Pod>(&self.key);
         stored.is_some_and(|stored| {
             stored.metadata.uid == self.pod.metadata.uid
@@ -48,8 +49,8 @@ impl Adoption {
     }
 }
 
-/// The writes for the pods that a node holds. There is none for a pod that is known, was deleted, has ended, was about
-/// to be deleted, or cannot be read.
+/// Returns the writes for the pods that a node holds. Skips pods that are already stored, were deleted, have ended,
+/// were about to be deleted, or cannot be decoded.
 pub(super) fn adoptions(
     cache: &Cache,
     node: &str,
@@ -74,20 +75,26 @@ fn adoption(
     held: &HeldPod,
     known: &KnownPods,
 ) -> Result<Option<Adoption>, serde_json::Error> {
-    let told: Pod = serde_json::from_slice(&held.pod)?;
+    let assigned: Pod = serde_json::from_slice(&held.pod)?;
     let status: PodStatus = serde_json::from_slice(&held.status)?;
     let text = |text: &Option<String>| text.clone().unwrap_or_default();
-    let (namespace, name) = (text(&told.metadata.namespace), text(&told.metadata.name));
+    let (namespace, name) = (
+        text(&assigned.metadata.namespace),
+        text(&assigned.metadata.name),
+    );
     let key = ObjectKey::new(namespace, name);
-    let is_it = |pod: &Pod| pod.metadata.uid.as_ref() == Some(&held.uid);
-    if !is_it(&told) || pods::node_name(&told) != Some(node) || pods::is_terminating(&told) {
+    let is_same_pod = |pod: &Pod| pod.metadata.uid.as_ref() == Some(&held.uid);
+    if !is_same_pod(&assigned)
+        || pods::node_name(&assigned) != Some(node)
+        || pods::is_terminating(&assigned)
+    {
         return Ok(None);
     }
-    let stored = cache.get::<Pod>(&key).filter(|stored| is_it(stored));
+    let stored = cache.get::<Pod>(&key).filter(|stored| is_same_pod(stored));
     let mut pod = match stored {
         // Only its binding was lost.
         Some(stored) if !pods::is_bound(stored) => (**stored).clone(),
-        None if known.lost(&held.uid, &told) => told,
+        None if known.lost(&held.uid, &assigned) => assigned,
         Some(_) | None => return Ok(None),
     };
     pod.status = Some(status);
@@ -179,10 +186,10 @@ mod tests {
     use crate::store::{Command, Outcome, ProposalId, Store};
 
     const NODE: &str = "n1";
-    /// The last revision of epoch 0 that epoch 1 knows.
+    /// The last revision of epoch 0 that survived into epoch 1.
     const KEPT: Revision = 10;
 
-    /// A pod as its node received it, at a later revision than the next epoch knows.
+    /// A pod as its node received it, at a revision that did not survive into the next epoch.
     fn pod(name: &str, owner: Option<&str>) -> Value {
         let mut pod = json!({
             "apiVersion": "v1",
@@ -274,7 +281,7 @@ mod tests {
         let outcome = apply(&mut store, adopted[0].transaction.clone());
         assert!(matches!(outcome, Outcome::Committed { .. }), "{outcome:?}");
         let (cache, _) = Cache::fill(&store.view());
-        assert!(adopted[0].is_kept(&cache));
+        assert!(adopted[0].is_stored(&cache));
         let pod = cache.get::<Pod>(&adopted[0].key).unwrap();
         assert_eq!(pod.metadata.uid.as_deref(), Some("uid-lost"));
         assert_eq!(pods::phase(pod), "Running");
@@ -283,15 +290,15 @@ mod tests {
 
     #[test]
     fn known_ended_terminating_or_moved_pod_is_not_adopted() {
-        let mut going = pod("going", None);
-        going["metadata"]["deletionTimestamp"] = json!("2026-01-01T00:00:00Z");
+        let mut terminating = pod("going", None);
+        terminating["metadata"]["deletionTimestamp"] = json!("2026-01-01T00:00:00Z");
         let mut elsewhere = pod("elsewhere", None);
         elsewhere["spec"]["nodeName"] = json!("n2");
         let left = [
             held_pod(&pod("known", None), "Running"),
             held_pod(&pod("ended", None), "Succeeded"),
             held_pod(&pod("failed", None), "Failed"),
-            held_pod(&going, "Running"),
+            held_pod(&terminating, "Running"),
             held_pod(&elsewhere, "Running"),
         ];
         assert!(adopt(&left).is_empty());
@@ -337,7 +344,7 @@ mod tests {
         let outcome = apply(&mut bound, write());
         assert!(matches!(outcome, Outcome::Committed { .. }), "{outcome:?}");
         let (cache, _) = Cache::fill(&bound.view());
-        assert!(adopted[0].is_kept(&cache));
+        assert!(adopted[0].is_stored(&cache));
         let pod = cache.get::<Pod>(&adopted[0].key).unwrap();
         assert_eq!(pods::node_name(pod), Some(NODE));
         assert_eq!(pods::phase(pod), "Running");

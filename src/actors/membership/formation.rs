@@ -1,4 +1,4 @@
-//! What seeds ask each other before a cluster exists, and the first configuration of a new cluster.
+//! The requests that seeds send each other before a cluster exists, and the first configuration of a new cluster.
 //!
 //! The joiner makes the decisions.
 
@@ -15,28 +15,28 @@ use crate::raft::{ClusterId, Configuration, PeerId};
 /// A seed that has not answered within this time counts as silent in this round.
 const ANSWER_MS_MAX: u64 = 1_000;
 
-/// Seeds that are all empty wait this long before they bootstrap a cluster: they may all have lost a cluster that lives
-/// on at other nodes. Its leader calls a returning node within 2 s (1 s for dialling and 1 s of pause,
+/// How long empty seeds wait before they bootstrap a cluster. They may all have restarted, while their cluster is still
+/// alive on other nodes. Its leader connects to a returning node within 2 s (1 s for dialling and a 1 s pause, see
 /// `leader/session.rs`), and an election takes another second.
-const BOOTSTRAP_PATIENCE_MS: u64 = 3_000;
+const BOOTSTRAP_DELAY_MS: u64 = 3_000;
 
 /// How long a node has been ready to bootstrap a cluster.
 #[derive(Debug, Default)]
-pub(super) struct Patience {
+pub(super) struct BootstrapDelay {
     since: Option<Instant>,
 }
 
-impl Patience {
+impl BootstrapDelay {
     /// Whether the node must still wait. `about_to` says whether it is ready to bootstrap a cluster.
     pub(super) fn lasts(&mut self, about_to: bool) -> bool {
         let since = self.since.take().unwrap_or_else(Instant::now);
         self.since = about_to.then_some(since);
-        about_to && since.elapsed() < Duration::from_millis(BOOTSTRAP_PATIENCE_MS)
+        about_to && since.elapsed() < Duration::from_millis(BOOTSTRAP_DELAY_MS)
     }
 }
 
 /// Asks a seed for its identity; `None` if it does not answer.
-pub(super) async fn ask_who(rpc_client: &Addr<RpcClient>, address: &str) -> Option<Identity> {
+pub(super) async fn ask_identity(rpc_client: &Addr<RpcClient>, address: &str) -> Option<Identity> {
     let deadline = Instant::now() + Duration::from_millis(ANSWER_MS_MAX);
     let request = RpcRequest {
         address: address.to_owned(),
@@ -131,18 +131,19 @@ pub(super) fn silent<'a>(
     silent.map(String::as_str)
 }
 
-/// The error text if the seeds are not as many nodes as addresses.
-pub(super) fn mixed_up(identities: &BTreeMap<String, Identity>) -> Option<String> {
+/// Returns an error text if the seed addresses do not belong to distinct nodes.
+pub(super) fn seed_conflict(identities: &BTreeMap<String, Identity>) -> Option<String> {
     shared_name(identities).or_else(|| shared_process(identities))
 }
 
-/// The error text if one process answers at two seeds. A certificate does not name an address, so anybody on the way can
-/// send a node's questions back to it. It would find all seeds empty, and replace the living cluster by a snapshot.
+/// Returns an error text if one process responds at two seed addresses. A certificate contains no address, so an
+/// attacker on the network could redirect a node's requests back to the node itself. The node would then find all seeds
+/// empty, and replace the running cluster with a snapshot.
 fn shared_process(identities: &BTreeMap<String, Identity>) -> Option<String> {
     let mut seen: BTreeMap<PeerId, &str> = BTreeMap::new();
-    identities.iter().find_map(|(address, who)| {
-        let other = seen.insert(who.id, address)?;
-        let name = &who.contact.name;
+    identities.iter().find_map(|(address, identity)| {
+        let other = seen.insert(identity.id, address)?;
+        let name = &identity.contact.name;
         Some(format!(
             "the node {name:?} answers at both {other} and {address}: name each node once in --seeds; if you did, somebody \
              redirects this node's connections"
@@ -150,14 +151,14 @@ fn shared_process(identities: &BTreeMap<String, Identity>) -> Option<String> {
     })
 }
 
-/// The error text if two seeds have the same name. Only one of them could be a node, and a cluster of both would take
-/// each for the other's next process.
+/// Returns an error text if two seeds have the same name. Only one of them could be a node, and the cluster would treat
+/// one as a restart of the other.
 fn shared_name(identities: &BTreeMap<String, Identity>) -> Option<String> {
     let mut named: BTreeMap<&str, &Identity> = BTreeMap::new();
-    identities.values().find_map(|who| {
-        let Contact { name, address, .. } = &who.contact;
-        let first = *named.entry(name).or_insert(who);
-        (first.id != who.id).then(|| {
+    identities.values().find_map(|identity| {
+        let Contact { name, address, .. } = &identity.contact;
+        let first = *named.entry(name).or_insert(identity);
+        (first.id != identity.id).then(|| {
             let other = &first.contact.address;
             format!("the processes at {other} and {address} have one node name, {name:?}: each needs its own --name")
         })

@@ -1,21 +1,21 @@
-//! How a node detects that it is no longer a member. Nobody tells it, because a leader calls members only.
+//! Detects that this node is no longer a member. It gets no notification, because a leader only contacts members.
 //!
-//! A member that was cut off for long enough is replaced. Then its state is outdated, and its Raft peer would wait for
-//! a leader for ever. Only a leader whose members do not include this node is proof. The members that this node knew
-//! may all be gone, or not vote any more; but they, and this node itself, may have a session with the leader and so
-//! know its address.
+//! A member that is partitioned for long enough is replaced. Its state is then outdated, and its Raft peer would wait
+//! for a leader forever. The only proof of removal is a leader whose member list does not include this node. The
+//! members that this node knew may all be gone or no longer vote. But they, or this node itself, may have a session
+//! with the leader and so know its address.
 
 use std::collections::BTreeSet;
 
 use actix::Addr;
 
-use super::formation::ask_who;
+use super::formation::ask_identity;
 use crate::actors::protocol::client::RpcClient;
 use crate::actors::protocol::wire::Identity;
 use crate::actors::raft::cluster_view::ClusterView;
 
-/// Rounds of questions: to the known members, to the leader that they name, and to the next leader if that one has just
-/// lost leadership.
+/// The maximum number of request rounds: to the known members, to the leader that they name, and to its successor if
+/// that leader has just lost leadership.
 const ROUNDS_MAX: usize = 3;
 
 /// Whether the cluster has removed this node. Asks the members that this node last knew, itself included, and the leaders
@@ -28,18 +28,23 @@ pub(crate) async fn is_removed(known: ClusterView, rpc_client: Addr<RpcClient>) 
     let mut asked = BTreeSet::new();
     for _ in 0..ROUNDS_MAX {
         next.retain(|address| asked.insert(address.clone()));
-        let questions = next.iter().map(|address| ask_who(&rpc_client, address));
+        let questions = next
+            .iter()
+            .map(|address| ask_identity(&rpc_client, address));
         let answers = futures::future::join_all(questions).await;
-        let ours = |who: &Identity| who.cluster.is_some_and(ours);
+        let ours = |identity: &Identity| identity.cluster.is_some_and(ours);
         let answers: Vec<_> = answers.into_iter().flatten().filter(ours).collect();
-        let names = |who: &Identity| !who.members.is_empty();
+        let names = |identity: &Identity| !identity.members.is_empty();
         if answers
             .iter()
-            .any(|who| names(who) && !who.members.contains(&soft_state.id))
+            .any(|identity| names(identity) && !identity.members.contains(&soft_state.id))
         {
             return true;
         }
-        next = answers.into_iter().filter_map(|who| who.leader).collect();
+        next = answers
+            .into_iter()
+            .filter_map(|identity| identity.leader)
+            .collect();
     }
     false
 }

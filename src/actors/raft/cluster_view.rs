@@ -1,11 +1,31 @@
-//! [`ClusterView`]: what a node knows of its cluster.
+//! [`ClusterView`] is a node's view of its cluster: the newest state, and its Raft peer's [`SoftState`].
 
-use super::peer::SoftState;
+use std::sync::Arc;
+
 use crate::actors::protocol::wire::Contact;
-use crate::raft::PeerId;
+use crate::raft::{ClusterId, Configuration, PeerId, Role, Term};
 use crate::store::View;
 
-/// What this node's Raft peer last published.
+/// A peer's role, term and leader, and the members of its cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SoftState {
+    /// The cluster and epoch.
+    pub cluster: ClusterId,
+    /// This incarnation.
+    pub id: PeerId,
+    /// Its role.
+    pub role: Role,
+    /// Its term.
+    pub term: Term,
+    /// The leader that it knows.
+    pub leader: Option<PeerId>,
+    /// The voters, the learners and their contacts, according to the peer's log.
+    pub configuration: Arc<Configuration>,
+    /// Whether this peer leads and has committed and applied an entry of its own term, so that its state is complete.
+    pub leads: bool,
+}
+
+/// The state that this node's Raft peer last published.
 #[derive(Clone, Debug)]
 pub struct ClusterView {
     /// The newest state.

@@ -1,11 +1,12 @@
-//! Which cluster owns the archive, and how a claim whose epoch never began affects living clusters, new ones and
-//! recoveries.
+//! Tests of which cluster owns the archive, and of how a claim whose epoch never began affects running clusters, new
+//! clusters and recoveries.
 
 use serde_json::{Value, json};
 use tokio::time::{Duration, sleep};
 
 use super::restore::{
-    RECOVERY, epoch, exists, kept_since, seeds, snapshots, start, status, three, voters, write,
+    RECOVERY, epoch, exists, seeds, snapshots, start, status, three, voters, wait_for_snapshot,
+    write,
 };
 use crate::actors::testing::host::{Host, env, eventually, obtain, options, peer_address};
 use crate::actors::testing::network::Wires;
@@ -13,7 +14,7 @@ use crate::actors::testing::objects::MemoryObjectStore;
 use crate::cli::client::Client;
 use crate::node::{LastState, Options};
 
-/// So long that only a new leader's first snapshot is taken.
+/// A snapshot interval so long that only a new leader's first snapshot is taken.
 const SELDOM: Duration = Duration::from_secs(3_600);
 
 fn claim(bucket: &MemoryObjectStore, epoch: u64) -> Option<Value> {
@@ -38,10 +39,13 @@ async fn seed(wires: &Wires, bucket: &MemoryObjectStore, number: u64) -> Host {
     Host::start_in(env, of_one_seed(1)).await
 }
 
-/// Starts a cluster of one seed and two others. The seed dies and starts again, cut off from the others, which live on.
-/// So it finds no cluster, and claims the next epoch. Returns all hosts once the claim is written, before the store
-/// answers.
-async fn claimed_beside_the_living(wires: &Wires, bucket: &MemoryObjectStore) -> (Vec<Host>, Host) {
+/// Starts a cluster of one seed and two other nodes. The seed restarts while it is cut off from the others, which keep
+/// running. So it finds no cluster, and claims the next epoch. Returns all hosts once the claim is written, but before
+/// the store responds.
+async fn claim_while_the_cluster_runs(
+    wires: &Wires,
+    bucket: &MemoryObjectStore,
+) -> (Vec<Host>, Host) {
     let first = seed(wires, bucket, 1).await;
     eventually("it leads", || first.leads()).await;
     let mut others = Vec::new();
@@ -51,7 +55,7 @@ async fn claimed_beside_the_living(wires: &Wires, bucket: &MemoryObjectStore) ->
     let client = first.client(wires);
     voters(&client, 3).await;
     let written = write(&client, "before").await;
-    kept_since(bucket, written).await;
+    wait_for_snapshot(bucket, written).await;
     drop(first);
     eventually("another leader", || others.iter().any(Host::leads)).await;
     // Wait until everything is saved: a node that loads a snapshot starts over if there is a newer one.
@@ -66,7 +70,7 @@ async fn claimed_beside_the_living(wires: &Wires, bucket: &MemoryObjectStore) ->
 }
 
 /// Checks that the cluster continues as if nothing had been claimed: it saves its state, and it can be recovered.
-async fn nothing_came_of_it(
+async fn assert_claim_had_no_effect(
     wires: &Wires,
     bucket: &MemoryObjectStore,
     others: Vec<Host>,
@@ -77,7 +81,7 @@ async fn nothing_came_of_it(
     let client = others[0].client(wires);
     voters(&client, 3).await;
     let written = write(&client, "after").await;
-    kept_since(bucket, written).await;
+    wait_for_snapshot(bucket, written).await;
     let (_, newest) = snapshots(bucket).pop().unwrap();
     assert_eq!(newest.epoch, 0);
     assert_eq!(
@@ -96,21 +100,21 @@ async fn nothing_came_of_it(
     assert!(exists(&client, "after").await);
 }
 
-/// The leader calls while the claim is being made.
+/// The leader connects while the claim is being written.
 #[actix::test]
-async fn a_formation_that_a_leader_interrupts_is_in_nobodys_way() {
+async fn a_bootstrap_that_a_leader_interrupts_blocks_nothing() {
     tokio::time::pause();
     let (wires, bucket) = (Wires::default(), MemoryObjectStore::default());
-    let (others, seed) = claimed_beside_the_living(&wires, &bucket).await;
-    nothing_came_of_it(&wires, &bucket, others, seed).await;
+    let (others, seed) = claim_while_the_cluster_runs(&wires, &bucket).await;
+    assert_claim_had_no_effect(&wires, &bucket, others, seed).await;
 }
 
 /// The node that claims the epoch dies at once.
 #[actix::test]
-async fn a_formation_whose_founder_dies_is_in_nobodys_way() {
+async fn a_bootstrap_whose_claimant_dies_blocks_nothing() {
     tokio::time::pause();
     let (wires, bucket) = (Wires::default(), MemoryObjectStore::default());
-    let (others, dies) = claimed_beside_the_living(&wires, &bucket).await;
+    let (others, dies) = claim_while_the_cluster_runs(&wires, &bucket).await;
     drop(dies);
     // Until its death is proven, the node that made the claim may be alive elsewhere.
     bucket.delay.set(Duration::ZERO);
@@ -123,13 +127,13 @@ async fn a_formation_whose_founder_dies_is_in_nobodys_way() {
     let problem = problem.as_str().unwrap().to_owned();
     assert!(problem.contains("start Kagero on n1 again"), "{problem}");
     let back = seed(&wires, &bucket, 21).await;
-    nothing_came_of_it(&wires, &bucket, others, back).await;
+    assert_claim_had_no_effect(&wires, &bucket, others, back).await;
 }
 
-/// The store has the claim, but answers slowly. Another node with more seeds sees the claim, and the claimant without a
-/// cluster.
+/// The store has the claim, but responds slowly. Another node with more seeds sees the claim, and sees that the
+/// claimant has no cluster yet.
 #[actix::test]
-async fn no_node_passes_over_a_claim_that_may_still_begin() {
+async fn no_node_skips_a_claim_whose_epoch_may_still_begin() {
     tokio::time::pause();
     let (wires, bucket) = (Wires::default(), MemoryObjectStore::default());
     let seeds = |of: &[u16]| of.iter().map(|number| peer_address(*number)).collect();
@@ -138,7 +142,7 @@ async fn no_node_passes_over_a_claim_that_may_still_begin() {
         ..options(2)
     };
     bucket.answers_after.set(Duration::from_secs(18));
-    let founder = start(&wires, &bucket, own, 2).await;
+    let claimant = start(&wires, &bucket, own, 2).await;
     eventually("a claim", || claim(&bucket, 0).is_some()).await;
     bucket.answers_after.set(Duration::ZERO);
     let more = Options {
@@ -147,15 +151,15 @@ async fn no_node_passes_over_a_claim_that_may_still_begin() {
     };
     let other = start(&wires, &bucket, more, 1).await;
     sleep(Duration::from_secs(17)).await;
-    assert_eq!((epoch(&founder), epoch(&other)), (None, None));
-    eventually("it begins", || founder.leads()).await;
+    assert_eq!((epoch(&claimant), epoch(&other)), (None, None));
+    eventually("it begins", || claimant.leads()).await;
     eventually("the other joins", || epoch(&other) == Some(0)).await;
     assert_eq!(claim(&bucket, 1), None);
 }
 
-/// A leader calls while the state is being loaded, before anything is claimed.
+/// A leader connects while the state is being loaded, before anything is claimed.
 #[actix::test]
-async fn a_formation_that_loads_claims_nothing() {
+async fn a_bootstrap_interrupted_while_loading_claims_nothing() {
     tokio::time::pause();
     let (wires, bucket) = (Wires::default(), MemoryObjectStore::default());
     let first = seed(&wires, &bucket, 1).await;
@@ -165,7 +169,7 @@ async fn a_formation_that_loads_claims_nothing() {
     let client = first.client(&wires);
     voters(&client, 3).await;
     let written = write(&client, "kept").await;
-    kept_since(&bucket, written).await;
+    wait_for_snapshot(&bucket, written).await;
     drop(first);
     eventually("another leader", || second.leads() || third.leads()).await;
     wires.cut_off.borrow_mut().insert(peer_address(1));
@@ -181,8 +185,12 @@ async fn a_formation_that_loads_claims_nothing() {
     assert_eq!(bucket.names("generations/").len(), 1, "nothing was claimed");
 }
 
-/// A cluster of nodes of which the first has no archive, and dies.
-async fn told_later(wires: &Wires, bucket: &MemoryObjectStore, numbers: [u16; 3]) -> Vec<Host> {
+/// Starts a cluster whose first node has no archive, and then kills that node.
+async fn cluster_with_late_archive(
+    wires: &Wires,
+    bucket: &MemoryObjectStore,
+    numbers: [u16; 3],
+) -> Vec<Host> {
     let own = |number| Options {
         seeds: vec![peer_address(numbers[0])],
         ..options(number)
@@ -213,23 +221,23 @@ async fn event(client: &Client, reason: &str) -> String {
 }
 
 #[actix::test]
-async fn a_cluster_claims_what_it_keeps_and_another_keeps_nothing_there() {
+async fn a_cluster_claims_its_archive_and_another_cluster_cannot_save_there() {
     tokio::time::pause();
     let (wires, far, bucket) = (
         Wires::default(),
         Wires::default(),
         MemoryObjectStore::default(),
     );
-    let hosts = told_later(&wires, &bucket, [1, 2, 3]).await;
+    let hosts = cluster_with_late_archive(&wires, &bucket, [1, 2, 3]).await;
     let client = hosts[0].client(&wires);
     let written = write(&client, "kept").await;
-    kept_since(&bucket, written).await;
+    wait_for_snapshot(&bucket, written).await;
     let of_first = claim(&bucket, 0).unwrap();
     assert_eq!(of_first["purpose"], "keeping");
     let cluster = snapshots(&bucket).pop().unwrap().1.cluster;
     assert_eq!(of_first["cluster"], cluster);
 
-    let others = told_later(&far, &bucket, [7, 8, 9]).await;
+    let others = cluster_with_late_archive(&far, &bucket, [7, 8, 9]).await;
     let client = others[0].client(&far);
     write(&client, "other").await;
     let refused = event(&client, "SnapshotFailed").await;
@@ -247,19 +255,19 @@ async fn a_cluster_claims_what_it_keeps_and_another_keeps_nothing_there() {
     let problem = status(&client).await["snapshots"]["problem"].to_string();
     assert!(problem.contains("one URL holds one cluster"), "{problem}");
     sleep(Duration::from_secs(60)).await;
-    let strangers = snapshots(&bucket)
+    let foreign = snapshots(&bucket)
         .into_iter()
         .filter(|(_, header)| header.cluster != cluster);
-    assert_eq!(strangers.count(), 0);
+    assert_eq!(foreign.count(), 0);
     let id = format!("rosters/{id}/");
     assert_eq!(bucket.names("rosters/").len(), bucket.names(&id).len());
     assert_eq!(bucket.names("generations/").len(), 1);
 
-    // The operator gives the other cluster up.
+    // The operator shuts the other cluster down.
     drop(hosts);
     bucket.objects.borrow_mut().clear();
     let written = write(&client, "own").await;
-    kept_since(&bucket, written).await;
+    wait_for_snapshot(&bucket, written).await;
     assert_ne!(claim(&bucket, 0).unwrap()["cluster"], cluster);
     event(&client, "SnapshotSaved").await;
 }
@@ -305,9 +313,9 @@ async fn a_survivor_that_registered_late_is_asked_too() {
     assert!(!exists(&hosts[0].client(&wires), "late").await);
 }
 
-/// A node that would claim the next epoch asks the claimant too, although the claimant is none of its seeds.
+/// A node that wants to claim the next epoch also asks the claimant, although the claimant is not one of its seeds.
 #[actix::test]
-async fn a_claim_names_its_founder() {
+async fn a_claim_names_its_claimant() {
     tokio::time::pause();
     let (wires, far, bucket) = (
         Wires::default(),
@@ -329,7 +337,7 @@ async fn a_claim_names_its_founder() {
 }
 
 #[actix::test]
-async fn a_lone_voter_keeps_its_state_before_it_ends() {
+async fn a_lone_voter_saves_its_state_before_it_exits() {
     tokio::time::pause();
     let (wires, bucket) = (Wires::default(), MemoryObjectStore::default());
     let alone = Options {
@@ -344,13 +352,13 @@ async fn a_lone_voter_keeps_its_state_before_it_ends() {
     assert!(!host.node.transfer_leadership(Duration::from_secs(1)).await);
     assert!(host.node.is_last_voter());
     assert!(snapshots(&bucket).pop().unwrap().1.revision < written);
-    let patience = Duration::from_secs(5);
-    assert_eq!(host.node.keep_state(patience).await, LastState::Kept);
+    let limit = Duration::from_secs(5);
+    assert_eq!(host.node.keep_state(limit).await, LastState::Kept);
     assert!(snapshots(&bucket).pop().unwrap().1.revision >= written);
     write(&client, "lost").await;
     bucket.delay.set(Duration::from_secs(3));
     let late = LastState::Lost("it took more than 5 s".to_owned());
-    assert_eq!(host.node.keep_state(patience).await, late);
+    assert_eq!(host.node.keep_state(limit).await, late);
 
     let mut hosts = three(&Wires::default(), &MemoryObjectStore::default(), 100).await;
     let leader = hosts.iter().position(Host::leads).unwrap();
@@ -361,7 +369,7 @@ async fn a_lone_voter_keeps_its_state_before_it_ends() {
             .transfer_leadership(Duration::from_secs(1))
             .await
     );
-    assert_eq!(leader.node.keep_state(patience).await, LastState::NotLeader);
+    assert_eq!(leader.node.keep_state(limit).await, LastState::NotLeader);
     let other = Host::start(&Wires::default(), of_one_seed(2), 2).await;
-    assert_eq!(other.node.keep_state(patience).await, LastState::NoArchive);
+    assert_eq!(other.node.keep_state(limit).await, LastState::NoArchive);
 }

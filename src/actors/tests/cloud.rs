@@ -1,4 +1,4 @@
-//! The cloud tells which machines are gone: recovery without an operator, and when it waits.
+//! Tests with a cloud that reports which machines are gone: automatic recovery, and the cases in which it must wait.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -15,20 +15,20 @@ use crate::env::cloud::{Cloud, CloudError, InstanceStatus, Machine, Notice, Powe
 use crate::node::Options;
 
 /// Several times as long as an automatic recovery waits.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A cloud that knows which machines are gone, or that fails.
 #[derive(Clone)]
-struct Registry(Rc<RefCell<Result<BTreeSet<String>, CloudError>>>);
+struct FakeCloud(Rc<RefCell<Result<BTreeSet<String>, CloudError>>>);
 
-impl Default for Registry {
+impl Default for FakeCloud {
     fn default() -> Self {
         Self(Rc::new(RefCell::new(Ok(machine_ids(&[])))))
     }
 }
 
 #[async_trait(?Send)]
-impl Cloud for Registry {
+impl Cloud for FakeCloud {
     async fn notice(&self) -> Result<Option<Notice>, CloudError> {
         Ok(None)
     }
@@ -78,7 +78,7 @@ impl Cloud for Registry {
 /// A node with this cloud, `--auto-recover`, and an object store for its claims.
 async fn node(
     wires: &Wires,
-    cloud: &Registry,
+    cloud: &FakeCloud,
     bucket: &MemoryObjectStore,
     options: Options,
 ) -> Host {
@@ -91,7 +91,7 @@ async fn node(
 /// Three nodes that may vote, with or without `--auto-recover`.
 async fn three(
     wires: &Wires,
-    cloud: &Registry,
+    cloud: &FakeCloud,
     bucket: &MemoryObjectStore,
     auto_recover: bool,
 ) -> Vec<Host> {
@@ -102,7 +102,7 @@ async fn three(
 /// Three nodes that may vote, with these changes to their options.
 async fn three_with(
     wires: &Wires,
-    cloud: &Registry,
+    cloud: &FakeCloud,
     bucket: &MemoryObjectStore,
     change: impl Fn(&mut Options),
 ) -> Vec<Host> {
@@ -140,18 +140,18 @@ async fn last_node_recovers_once_the_cloud_says_that_all_others_are_gone() {
     tokio::time::pause();
     let (wires, cloud, bucket) = (
         Wires::default(),
-        Registry::default(),
+        FakeCloud::default(),
         MemoryObjectStore::default(),
     );
     let mut hosts = three(&wires, &cloud, &bucket, true).await;
     hosts.truncate(1);
-    for word in [
+    for response in [
         Ok(machine_ids(&[])),
         Ok(machine_ids(&[2])),
         Err(CloudError("busy".into())),
     ] {
-        *cloud.0.borrow_mut() = word;
-        sleep(PATIENCE).await;
+        *cloud.0.borrow_mut() = response;
+        sleep(TIMEOUT).await;
         assert_eq!(epoch(&hosts[0]), 0, "somebody may live");
     }
     *cloud.0.borrow_mut() = Ok(machine_ids(&[2, 3]));
@@ -164,7 +164,7 @@ async fn no_recovery_while_a_node_that_may_hear_a_leader_is_silent() {
     tokio::time::pause();
     let (wires, cloud, bucket) = (
         Wires::default(),
-        Registry::default(),
+        FakeCloud::default(),
         MemoryObjectStore::default(),
     );
     let mut hosts = three(&wires, &cloud, &bucket, true).await;
@@ -181,7 +181,7 @@ async fn no_recovery_while_a_node_that_may_hear_a_leader_is_silent() {
     drop(worker);
     hosts.truncate(1);
     *cloud.0.borrow_mut() = Ok(machine_ids(&[2, 3]));
-    sleep(PATIENCE).await;
+    sleep(TIMEOUT).await;
     assert_eq!(epoch(&hosts[0]), 0, "its members may have let others in");
     *cloud.0.borrow_mut() = Ok(machine_ids(&[2, 3, 4]));
     eventually("a new epoch", || epoch(&hosts[0]) == 1).await;
@@ -192,23 +192,22 @@ async fn no_recovery_without_the_flag() {
     tokio::time::pause();
     let (wires, cloud, bucket) = (
         Wires::default(),
-        Registry::default(),
+        FakeCloud::default(),
         MemoryObjectStore::default(),
     );
     let mut hosts = three(&wires, &cloud, &bucket, false).await;
     *cloud.0.borrow_mut() = Ok(machine_ids(&[2, 3]));
     hosts.truncate(1);
-    sleep(PATIENCE).await;
+    sleep(TIMEOUT).await;
     assert_eq!(epoch(&hosts[0]), 0);
 }
 
 #[actix::test]
-async fn a_voter_of_which_the_cloud_says_that_it_is_gone_is_replaced_before_its_silence_proves_it()
-{
+async fn a_voter_that_the_cloud_reports_gone_is_replaced_before_the_timeout() {
     tokio::time::pause();
     let (wires, cloud, bucket) = (
         Wires::default(),
-        Registry::default(),
+        FakeCloud::default(),
         MemoryObjectStore::default(),
     );
     let mut hosts = three(&wires, &cloud, &bucket, false).await;
@@ -217,7 +216,7 @@ async fn a_voter_of_which_the_cloud_says_that_it_is_gone_is_replaced_before_its_
     let fourth = node(&wires, &cloud, &bucket, fourth).await;
     let replica = |host: &Host| host.node.known.borrow().is_some();
     eventually("a standby", || replica(&fourth)).await;
-    sleep(PATIENCE).await;
+    sleep(TIMEOUT).await;
     let lost = usize::from(hosts[0].leads());
     let id = hosts[lost].node.id;
     *cloud.0.borrow_mut() = Ok(machine_ids(&[u16::try_from(lost).unwrap() + 1]));
@@ -252,7 +251,7 @@ async fn remaining_node_starts_the_machines_that_the_cloud_took() {
     tokio::time::pause();
     let (wires, cloud, bucket) = (
         Wires::default(),
-        Registry::default(),
+        FakeCloud::default(),
         MemoryObjectStore::default(),
     );
     let all = Wish { least: 3, most: 3 };
@@ -274,30 +273,30 @@ async fn remaining_node_starts_the_machines_that_the_cloud_took() {
     let follower = usize::from(hosts[0].leads());
     let follower = lose(&mut hosts, follower);
     assert!(!all_run());
-    sleep(PATIENCE).await;
+    sleep(TIMEOUT).await;
     assert!(all_run(), "the leader has started it");
     let leader = usize::from(hosts[1].leads());
     let leader = lose(&mut hosts, leader);
-    sleep(PATIENCE / 2).await;
+    sleep(TIMEOUT / 2).await;
     assert!(!all_run(), "perhaps there is a leader soon");
-    sleep(PATIENCE * 2).await;
+    sleep(TIMEOUT * 2).await;
     assert!(all_run(), "a node without a leader has started it");
     // The machines are there again, so the cluster recovers.
     for number in [follower, leader] {
         let mut options = options(number);
         wish(&mut options);
-        // Another seed, because no process has the id of an earlier one.
+        // Use another random seed, because no process may have the id of an earlier one.
         let mut env = env(&wires, 10 + u64::from(number));
         env.cloud = Rc::new(cloud.clone());
         env.objects = Some(bucket.edge());
         hosts.push(Host::start_in(env, options).await);
     }
     let message = format!("Started machine machine-{leader}\"");
-    let is_told = || {
+    let has_event = || {
         let known = hosts[0].node.known.borrow();
         let view = &known.as_ref().unwrap().view;
         let mut events = view.range("events/kube-system/");
         events.any(|(_, event)| String::from_utf8_lossy(&event.value).contains(&message))
     };
-    eventually("an Event about what was done without a leader", is_told).await;
+    eventually("an Event about what was done without a leader", has_event).await;
 }

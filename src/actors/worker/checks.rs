@@ -1,4 +1,4 @@
-//! Performs probes and lifecycle hooks: commands by the container runtime, the rest by the network.
+//! Runs probes and lifecycle hooks. Commands use the container runtime, and all other checks use the network.
 
 use std::time::Duration;
 
@@ -7,10 +7,10 @@ use crate::env::exec::{Exec, ExecError, ExecOutput, ExecSpec};
 use crate::env::probe::Prober;
 use crate::env::runtime::ContainerRuntime;
 
-/// The most of a command's output that is reported, in bytes (the kubelet's `maxReadLength`).
+/// The maximum number of bytes of a command's output that are reported (the kubelet's `maxReadLength`).
 const OUTPUT_BYTES_MAX: usize = 10 << 10;
 
-/// Asks the container with this runtime's id. It takes no longer than `timeout`.
+/// Runs a check against the container with this runtime id. It takes no longer than `timeout`.
 pub(super) async fn check(
     runtime: &dyn ContainerRuntime,
     prober: &dyn Prober,
@@ -66,16 +66,16 @@ async fn run(runtime: &dyn ContainerRuntime, id: &str, command: &[String]) -> Ve
 }
 
 async fn outcome(mut exec: Exec) -> Verdict {
-    let mut said = Vec::new();
+    let mut captured = Vec::new();
     while let Some(output) = exec.output.recv().await {
         match output {
             ExecOutput::Stdout(piece) | ExecOutput::Stderr(piece) => {
-                let room = OUTPUT_BYTES_MAX - said.len();
-                said.extend_from_slice(&piece[..piece.len().min(room)]);
+                let space_left = OUTPUT_BYTES_MAX - captured.len();
+                captured.extend_from_slice(&piece[..piece.len().min(space_left)]);
             }
             ExecOutput::Ended(Ok(0)) => return Verdict::Succeeded,
             ExecOutput::Ended(Ok(_)) => {
-                return Verdict::Failed(String::from_utf8_lossy(&said).into_owned());
+                return Verdict::Failed(String::from_utf8_lossy(&captured).into_owned());
             }
             ExecOutput::Ended(Err(error)) => return Verdict::Errored(error.to_string()),
         }

@@ -1,111 +1,33 @@
-//! [`Folders`] makes and removes the folders of this node's PersistentVolumes, as a provisioner beside Kubernetes does.
+//! [`Folders`] creates and removes the folders of this node's PersistentVolumes, like an external provisioner in
+//! Kubernetes.
 //!
-//! It reads this node's own copy of the state. What shall be made or removed is decided in `control/volumes`; pods mount
-//! the folders through the agent. The folder of a volume exists before its object, and is gone before the object goes,
-//! so none is forgotten when this process ends in between.
+//! It reads this node's own copy of the state. `control/volumes` decides what to create or remove, and the agent mounts
+//! the folders into pods. A volume's folder is created before its object and removed before its object, so no folder is
+//! forgotten if this process exits in between.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::rc::Rc;
 use std::time::Duration;
 
 use actix::prelude::*;
 use bytes::Bytes;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
-use k8s_openapi::api::storage::v1::StorageClass;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use memchr::memmem;
 
 use super::moves::Moves;
-use crate::actors::protocol::messages::{Consistency, Read, Submit, Watch};
+pub use super::volume_support::Dependencies;
+use super::volume_support::folder_of;
+use crate::actors::protocol::messages::{Consistency, Read, Watch};
+use crate::control::Level;
 use crate::control::volumes::local_path::{self, FolderAction, folder_action, is_ordered_here};
-use crate::control::{EventSource, Level, event};
-use crate::env::clock::Clock;
-use crate::env::entropy::Entropy;
-use crate::env::objects::Objects;
-use crate::env::runtime::ContainerRuntime;
 use crate::resource::cache::storage::{RESTORE, class_name, mark};
-use crate::store::{Record, View};
+use crate::store::Record;
 
-/// The start of the keys of volumes and of claims.
+/// The common key prefix of volumes and claims.
 const PREFIX: &str = "persistentvolume";
 /// Pause before what failed is tried again.
 const AGAIN: Duration = Duration::from_secs(5);
 /// Pause before the state is read again, and while this node is not yet part of a cluster.
 const PAUSE: Duration = Duration::from_millis(500);
-
-/// What the actor needs.
-#[derive(Clone)]
-pub struct Dependencies {
-    /// This node's name.
-    pub node: String,
-    /// Makes and removes the folders.
-    pub runtime: Rc<dyn ContainerRuntime>,
-    /// Has volumes while they are between two nodes.
-    pub objects: Option<Rc<dyn Objects>>,
-    /// Returns the state.
-    pub read: Recipient<Read>,
-    /// Tells of changes.
-    pub watch: Recipient<Watch>,
-    /// Receives the writes.
-    pub submit: Recipient<Submit>,
-    /// The clock for Events.
-    pub clock: Rc<dyn Clock>,
-    /// For the names of Events.
-    pub entropy: Entropy,
-}
-
-impl Dependencies {
-    /// This node's copy of the state, once it has one. `None` if the node stops.
-    pub(super) async fn view(&self) -> Option<View> {
-        loop {
-            match self.read.send(Read(Consistency::AtLeast(0))).await.ok()? {
-                Ok(view) => return Some(view),
-                Err(_) => tokio::time::sleep(PAUSE).await,
-            }
-        }
-    }
-
-    pub(super) async fn class(&self, name: &str) -> Result<StorageClass, String> {
-        let view = self.read.send(Read(Consistency::AtLeast(0))).await;
-        let view = view.ok().and_then(Result::ok);
-        let key = format!("storageclasses.storage.k8s.io//{name}");
-        let record = view.as_ref().and_then(|view| view.get(&key));
-        let record =
-            record.ok_or_else(|| format!("storageclass.storage.k8s.io {name:?} not found"))?;
-        serde_json::from_slice(&record.value).map_err(|error| error.to_string())
-    }
-
-    /// Submits a write. Returns whether it was made: it is no error if the object is gone or somebody else was faster.
-    pub(super) async fn submit(&self, request: crate::resource::Request) -> Result<bool, String> {
-        let replies = self.submit.send(Submit(vec![request])).await;
-        match replies.ok().and_then(|replies| replies.into_iter().next()) {
-            Some(Ok(_)) => Ok(true),
-            Some(Err(status)) if !matches!(status.code, 404 | 409) => Err(status.to_string()),
-            _ => Ok(false),
-        }
-    }
-
-    /// Writes an Event.
-    pub(super) fn tell(
-        &self,
-        kind: &'static str,
-        meta: &ObjectMeta,
-        level: Level,
-        reason: &str,
-        message: &str,
-    ) {
-        let source = EventSource {
-            component: "local-path-provisioner",
-            api_version: "v1",
-            kind,
-            meta,
-        };
-        let message = format!("node {}: {message}", self.node);
-        let (now, mut entropy) = (self.clock.wall(), self.entropy.clone());
-        let event = event(source, level, reason, &message, now, &mut entropy);
-        self.submit.do_send(Submit(vec![event]));
-    }
-}
 
 /// The actor. It has one task, which lasts as long as the node.
 pub struct Folders(pub Dependencies);
@@ -115,29 +37,29 @@ impl Actor for Folders {
 
     fn started(&mut self, ctx: &mut Self::Context) {
         let keeper = Keeper {
-            around: self.0.clone(),
+            deps: self.0.clone(),
             moves: Moves::new(self.0.clone()),
             failed: BTreeMap::new(),
             found: BTreeSet::new(),
         };
-        ctx.spawn(keeper.keep().into_actor(self));
+        ctx.spawn(keeper.run().into_actor(self));
     }
 }
 
 /// The state of the task.
 struct Keeper {
-    around: Dependencies,
+    deps: Dependencies,
     moves: Moves,
-    /// What could not be done, by the object's key, with the error that was told.
+    /// The last reported error for each object that failed, by its key.
     failed: BTreeMap<String, String>,
-    /// The volumes of this node whose folders were looked for since its process began.
+    /// The volumes of this node whose folders have been checked since this process started.
     found: BTreeSet<String>,
 }
 
 impl Keeper {
-    async fn keep(mut self) {
+    async fn run(mut self) {
         loop {
-            let read = self.around.read.send(Read(Consistency::AtLeast(0)));
+            let read = self.deps.read.send(Read(Consistency::AtLeast(0)));
             let Ok(answer) = read.await else {
                 // The node is stopping.
                 return;
@@ -147,15 +69,15 @@ impl Keeper {
                 continue;
             };
             for (key, record) in view.range(PREFIX) {
-                self.look(key, record).await;
+                self.reconcile(key, record).await;
             }
             let watch = Watch {
                 prefix: PREFIX.to_owned(),
                 after: view.revision(),
             };
-            // While it is held, nothing that has changed since can be freed.
+            // A view keeps the old values of everything that has changed since in memory.
             drop(view);
-            let Ok(Ok(mut changes)) = self.around.watch.send(watch).await else {
+            let Ok(Ok(mut changes)) = self.deps.watch.send(watch).await else {
                 tokio::time::sleep(AGAIN).await;
                 continue;
             };
@@ -163,7 +85,7 @@ impl Keeper {
             loop {
                 for event in &batch {
                     if let Some(record) = &event.current {
-                        self.look(&event.key, record).await;
+                        self.reconcile(&event.key, record).await;
                     } else {
                         self.failed.remove(&*event.key);
                         self.found.remove(&*event.key);
@@ -178,7 +100,7 @@ impl Keeper {
                 } else {
                     match tokio::time::timeout(AGAIN, next).await {
                         Ok(Some(events)) => events.to_vec(),
-                        // The state is read again, and with it what failed.
+                        // Read the whole state again, which also retries the failed objects.
                         Ok(None) | Err(_) => break,
                     }
                 };
@@ -187,8 +109,8 @@ impl Keeper {
         }
     }
 
-    /// Does what one object asks of this node.
-    async fn look(&mut self, key: &str, record: &Record) {
+    /// Creates or removes the folder for one claim or volume, if this node is responsible for it.
+    async fn reconcile(&mut self, key: &str, record: &Record) {
         let json = &record.value;
         if !self.names_node(json) {
             return;
@@ -209,32 +131,32 @@ impl Keeper {
                     message,
                     "cannot make or remove the folder of a PersistentVolume"
                 );
-                let told = self.failed.insert(key.to_owned(), message.clone());
-                if told.as_ref() != Some(&message) {
-                    self.complain(json, &message);
+                let previous_error = self.failed.insert(key.to_owned(), message.clone());
+                if previous_error.as_ref() != Some(&message) {
+                    self.report_failure(json, &message);
                 }
             }
         }
     }
 
-    /// Checks, once since the node's process began, whether the folder of a volume still exists: it may be gone with
-    /// the machine's disk. Reports a missing one, and makes an empty one if the volume's class says so.
+    /// Checks, once per process, whether the folder of a volume still exists. It may have been lost with the machine's
+    /// disk. Reports a missing folder, and creates an empty one if the volume's class requests that.
     async fn find_folder(&mut self, record: &Record) {
         let Ok(volume) = serde_json::from_slice::<PersistentVolume>(&record.value) else {
             return;
         };
-        let (Some(anew), Some(folder)) = (
-            local_path::has_folder_here(&volume, &self.around.node),
+        let (Some(recreate), Some(folder)) = (
+            local_path::has_folder_here(&volume, &self.deps.node),
             folder_of(&volume),
         ) else {
             return;
         };
-        if self.around.runtime.has_folder(folder) {
+        if self.deps.runtime.has_folder(folder) {
             return;
         }
-        let (reason, message) = if anew {
+        let (reason, message) = if recreate {
             let size = local_path::enforced_size(&volume);
-            if let Err(error) = self.around.runtime.make_folder(folder, size).await {
+            if let Err(error) = self.deps.runtime.make_folder(folder, size).await {
                 tracing::warn!(folder, %error, "cannot make the folder of a PersistentVolume anew");
                 return;
             }
@@ -249,22 +171,22 @@ impl Keeper {
             )
         };
         let meta = &volume.metadata;
-        self.around
-            .tell("PersistentVolume", meta, Level::Warning, reason, message);
+        self.deps
+            .write_event("PersistentVolume", meta, Level::Warning, reason, message);
     }
 
     /// Whether an object may be for this node. Most are for others, and need not be decoded.
     fn names_node(&self, json: &Bytes) -> bool {
-        let named = format!("\"{}\"", self.around.node);
+        let named = format!("\"{}\"", self.deps.node);
         memmem::find(json, named.as_bytes()).is_some()
     }
 
-    /// Makes the folder that a claim was promised, and then its volume.
+    /// Creates the folder for a claim that was assigned to this node, and then its volume.
     async fn make(&self, json: &Bytes) -> Result<(), String> {
         let Ok(claim) = serde_json::from_slice::<PersistentVolumeClaim>(json) else {
             return Ok(());
         };
-        if !is_ordered_here(&claim, &self.around.node) {
+        if !is_ordered_here(&claim, &self.deps.node) {
             return Ok(());
         }
         let volume = local_path::volume_name(&claim.metadata);
@@ -273,37 +195,37 @@ impl Keeper {
             return Ok(());
         }
         let class = class_name(&claim).unwrap_or_default();
-        let class = self.around.class(class).await?;
+        let class = self.deps.class(class).await?;
         let folder = local_path::folder_name(&volume, &claim.metadata);
         let size = local_path::claimed_size(&claim, &class);
-        let made = self.around.runtime.make_folder(&folder, size).await;
+        let made = self.deps.runtime.make_folder(&folder, size).await;
         let path = made.map_err(|error| error.to_string())?;
-        let volume = local_path::volume(&claim, &class, &self.around.node, &path);
-        self.around.submit(volume).await.map(drop)
+        let volume = local_path::volume(&claim, &class, &self.deps.node, &path);
+        self.deps.submit(volume).await.map(drop)
     }
 
-    /// Removes the folder of a volume that is being deleted, if its policy says so, and lets the volume go.
+    /// Removes the folder of a volume that is being deleted, if its policy says so, and then releases the volume.
     async fn remove(&self, record: &Record) -> Result<(), String> {
         let Ok(mut volume) = serde_json::from_slice::<PersistentVolume>(&record.value) else {
             return Ok(());
         };
         volume.metadata.resource_version = Some(record.mod_revision.to_string());
-        self.moves.look(&volume);
-        let Some(folder_action) = folder_action(&volume, &self.around.node) else {
+        self.moves.reconcile(&volume);
+        let Some(folder_action) = folder_action(&volume, &self.deps.node) else {
             return Ok(());
         };
         if let (FolderAction::Remove, Some(folder)) = (folder_action, folder_of(&volume)) {
-            let removed = self.around.runtime.remove_folder(folder).await;
+            let removed = self.deps.runtime.remove_folder(folder).await;
             removed.map_err(|error| error.to_string())?;
         }
-        self.around
+        self.deps
             .submit(local_path::let_go(&volume))
             .await
             .map(drop)
     }
 
     /// Writes an Event about a volume or a claim.
-    fn complain(&self, json: &Bytes, message: &str) {
+    fn report_failure(&self, json: &Bytes, message: &str) {
         let Ok(object) = serde_json::from_slice::<serde_json::Value>(json) else {
             return;
         };
@@ -316,13 +238,7 @@ impl Keeper {
         } else {
             ("PersistentVolume", "VolumeFailedDelete")
         };
-        self.around
-            .tell(kind, &meta, Level::Warning, reason, message);
+        self.deps
+            .write_event(kind, &meta, Level::Warning, reason, message);
     }
-}
-
-/// The name of a volume's folder.
-pub(super) fn folder_of(volume: &PersistentVolume) -> Option<&str> {
-    let source = volume.spec.as_ref()?.local.as_ref()?;
-    source.path.rsplit('/').next()
 }

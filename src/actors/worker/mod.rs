@@ -2,6 +2,7 @@
 
 pub mod agent;
 mod checks;
+pub mod current_leader;
 pub mod folders;
 pub mod moves;
 mod operations;
@@ -9,3 +10,4 @@ pub mod renewal;
 pub mod routes;
 pub mod session;
 pub mod termination_watcher;
+mod volume_support;

@@ -1,4 +1,4 @@
-//! What a [`StoreService`] takes for a replica, and writes that no leader accepts.
+//! Tests of [`StoreService`]: when a node counts as a replica, and what happens to writes that no leader accepts.
 
 use std::cell::Cell;
 use std::future::poll_fn;
@@ -16,7 +16,7 @@ use crate::actors::raft::peer::{SoftState, StartRaft};
 use crate::actors::testing::host::{contact, env, peer_address};
 use crate::actors::testing::network::Wires;
 use crate::actors::testing::peer::{counted_peer, silent_peer};
-use crate::actors::testing::seed::answer_who;
+use crate::actors::testing::seed::serve_identity;
 use crate::env::network::Listener;
 use crate::raft::{ClusterId, Configuration, PeerId, Role};
 use crate::resource::{Deletion, Options, ResourceName, Verb};
@@ -30,13 +30,13 @@ fn service_of(
     wires: &Wires,
     peer: Addr<RaftPeer>,
 ) -> (Addr<StoreService>, watch::Receiver<Option<ClusterView>>) {
-    let (tell, known) = watch::channel(None);
+    let (publisher, known) = watch::channel(None);
     let rpc_client = RpcClient::new(wires.network()).start();
-    let service = StoreService::new(PeerId(1), tell, peer, rpc_client, &env(wires, 1), 3);
+    let service = StoreService::new(PeerId(1), publisher, peer, rpc_client, &env(wires, 1), 3);
     (service.start(), known)
 }
 
-/// What peer 1 publishes if these are the members and that one leads.
+/// The message that peer 1 publishes with these members and this leader.
 fn published(members: &[u16], leader: Option<u64>) -> Published {
     let contacts = members
         .iter()
@@ -115,14 +115,14 @@ async fn a_watcher_that_is_too_many_bytes_behind_is_dropped() {
             version: 1,
             value: vec![0; BYTES].into(),
         };
-        let mut news = published(&[1, 2], None);
-        news.events = Arc::new(vec![Event {
+        let mut publication = published(&[1, 2], None);
+        publication.events = Arc::new(vec![Event {
             revision,
             key: key.into(),
             previous: None,
             current: Some(record),
         }]);
-        service.send(news).await.unwrap();
+        service.send(publication).await.unwrap();
     };
     let (mut reads, mut stuck, mut quiet) = (
         watch("configmaps/").await,
@@ -156,9 +156,9 @@ async fn a_write_ends_at_its_deadline_though_the_leader_is_known_but_out_of_reac
     assert!(start.elapsed() < Duration::from_secs(12));
 }
 
-/// A node that was deposed without noticing has a state in which much may be missing.
+/// A node that lost leadership without noticing may have a stale state.
 #[actix::test]
-async fn a_leader_that_nobody_confirms_answers_nothing_from_its_own_state() {
+async fn an_unconfirmed_leader_does_not_answer_from_its_own_state() {
     tokio::time::pause();
     let (service, _) = service(&Wires::default());
     let mut leading = published(&[1, 2], Some(1));
@@ -187,7 +187,7 @@ async fn called(leader: &mut Box<dyn Listener>) -> (Greeted, u64, Call) {
 }
 
 #[actix::test]
-async fn a_write_whose_answer_is_lost_is_not_asked_for_again_while_that_leader_may_lead() {
+async fn a_write_with_a_lost_response_is_not_retried_with_the_same_leader() {
     tokio::time::pause();
     let wires = Wires::default();
     let mut leader = wires.network().listen(&contact(2).address).await.unwrap();
@@ -235,7 +235,7 @@ async fn a_later_leader_is_asked_for_the_same_transaction() {
     assert_eq!(made["metadata"]["resourceVersion"], "7");
 }
 
-/// The leader receives transactions and never the request, so only this node reads what could crash its process.
+/// The leader receives only transactions, so a request that could crash a process is parsed on this node alone.
 #[actix::test]
 async fn invalid_request_never_reaches_the_leader() {
     tokio::time::pause();
@@ -269,7 +269,7 @@ impl Clock for JumpingClock {
     }
 }
 
-/// How often other tasks had a turn while the service did this.
+/// Counts how often other tasks ran while `work` was in progress.
 async fn turns_during(work: impl Future<Output = ()>) -> usize {
     let turns = Rc::new(Cell::new(0));
     let counted = turns.clone();
@@ -283,7 +283,7 @@ async fn turns_during(work: impl Future<Output = ()>) -> usize {
     turns.get()
 }
 
-/// Earlier, all requests that came at once were handled before any other task had a turn, Raft included.
+/// Regression test: a burst of requests used to be handled before any other task could run, including Raft.
 #[actix::test]
 async fn other_actors_run_between_the_requests_of_many_clients() {
     const CLIENTS: usize = 90;
@@ -293,8 +293,9 @@ async fn other_actors_run_between_the_requests_of_many_clients() {
         ..env(&wires, 1)
     };
     let rpc_client = RpcClient::new(wires.network()).start();
-    let (tell, _known) = watch::channel(None);
-    let service = StoreService::new(PeerId(1), tell, silent_peer(), rpc_client, &env, 3).start();
+    let (publisher, _known) = watch::channel(None);
+    let service =
+        StoreService::new(PeerId(1), publisher, silent_peer(), rpc_client, &env, 3).start();
     service.send(published(&[1, 2], Some(2))).await.unwrap();
     let senseless = Request {
         verb: Verb::Create(serde_json::json!([])),
@@ -326,10 +327,10 @@ async fn other_actors_run_between_the_requests_of_many_clients() {
     );
 }
 
-/// An object that a selector does not find is not compared: a copy that lags behind would leave acknowledged objects
-/// alive.
+/// No precondition covers an object that the selector did not find. So a stale copy of the state would fail to delete
+/// objects whose creation was acknowledged.
 #[actix::test]
-async fn a_collection_is_deleted_only_by_a_state_that_lacks_nothing() {
+async fn deleting_a_collection_needs_an_up_to_date_state() {
     tokio::time::pause();
     let wires = Wires::default();
     let mut leader = wires.network().listen(&contact(2).address).await.unwrap();
@@ -350,9 +351,9 @@ async fn a_collection_is_deleted_only_by_a_state_that_lacks_nothing() {
             ..Transaction::default()
         },
     });
-    let mut news = published(&[1, 2], Some(2));
-    news.view = store.view();
-    service.send(news).await.unwrap();
+    let mut publication = published(&[1, 2], Some(2));
+    publication.view = store.view();
+    service.send(publication).await.unwrap();
     let mut collection = request();
     collection.resource = ResourceName::new("", "v1", "configmaps");
     collection.namespace = Some("default".into());
@@ -369,17 +370,17 @@ async fn a_collection_is_deleted_only_by_a_state_that_lacks_nothing() {
 }
 
 #[actix::test]
-async fn a_leader_of_an_older_version_is_named() {
+async fn the_error_names_a_leader_of_an_older_version() {
     tokio::time::pause();
     let (service, _) = service(&Wires::default());
-    let mut news = published(&[1, 2], Some(2));
+    let mut publication = published(&[1, 2], Some(2));
     let older = crate::actors::protocol::wire::Contact {
         takes_commits: false,
         ..contact(2)
     };
-    let configuration = Arc::make_mut(&mut news.soft_state.configuration);
+    let configuration = Arc::make_mut(&mut publication.soft_state.configuration);
     configuration.contacts.insert(PeerId(2), older.encode());
-    service.send(news).await.unwrap();
+    service.send(publication).await.unwrap();
     let replies = service.send(Submit(vec![request()])).await.unwrap();
     let refused = replies[0].as_ref().unwrap_err();
     assert_eq!(refused.code, 503);
@@ -424,7 +425,7 @@ fn identity(number: u16, leader: u16, members: &[u16]) -> Identity {
     }
 }
 
-/// None of the node's former members is still one, and all API addresses are equal.
+/// All members that the node knew have been replaced, and all API addresses are equal.
 #[actix::test]
 async fn a_removed_node_learns_it_from_the_leader_that_others_name() {
     tokio::time::pause();
@@ -432,22 +433,22 @@ async fn a_removed_node_learns_it_from_the_leader_that_others_name() {
         ("it was replaced", &[4, 5, 6], true),
         ("it is a member still", &[1, 4, 5], false),
     ];
-    for (what, members, removed) in cases {
+    for (case, members, removed) in cases {
         let wires = Wires::default();
-        answer_who(&wires, identity(2, 4, &[]));
-        answer_who(&wires, identity(4, 4, members));
+        serve_identity(&wires, identity(2, 4, &[]));
+        serve_identity(&wires, identity(4, 4, members));
         let (service, known) = service(&wires);
         service.send(published(&[1, 2, 3], None)).await.unwrap();
         tokio::time::sleep(Duration::from_secs(10)).await;
-        assert_eq!(known.borrow().is_none(), removed, "{what}");
+        assert_eq!(known.borrow().is_none(), removed, "{case}");
     }
 }
 
-/// Otherwise the node would ask every peer that it ever knew, for ever.
+/// Otherwise the node would keep requesting votes from every peer that it ever knew.
 #[actix::test]
 async fn a_removed_node_asks_for_no_votes() {
     tokio::time::pause();
-    let (peer, said) = counted_peer();
+    let (peer, sent) = counted_peer();
     let soft_state = published(&[1, 2, 3], None).soft_state;
     let (cluster, id) = (soft_state.cluster, soft_state.id);
     let configuration = Configuration {
@@ -466,27 +467,27 @@ async fn a_removed_node_asks_for_no_votes() {
         };
         service.send(verdict).await.unwrap();
         tokio::time::sleep(Duration::from_secs(1)).await;
-        let before = said.envelopes.get();
+        let before = sent.envelopes.get();
         tokio::time::sleep(Duration::from_secs(2)).await;
-        assert_eq!(said.envelopes.get() == before, removed);
+        assert_eq!(sent.envelopes.get() == before, removed);
     }
 }
 
 /// A node that does not lead may lag behind.
 #[actix::test]
-async fn a_follower_proves_nothing() {
+async fn a_followers_answer_does_not_prove_a_removal() {
     tokio::time::pause();
     let wires = Wires::default();
-    answer_who(&wires, identity(2, 3, &[]));
+    serve_identity(&wires, identity(2, 3, &[]));
     let (service, known) = service(&wires);
     service.send(published(&[1, 2, 3], None)).await.unwrap();
     tokio::time::sleep(Duration::from_secs(30)).await;
     assert!(known.borrow().is_some());
 }
 
-/// A verdict about the last epoch says nothing about this one.
+/// A removal from the previous epoch does not apply to this one.
 #[actix::test]
-async fn a_late_verdict_does_not_hit_the_next_epoch() {
+async fn a_late_removal_does_not_affect_the_next_epoch() {
     let (service, known) = service(&Wires::default());
     let mut now = published(&[1, 2], None);
     now.soft_state.cluster.epoch = 1;
@@ -508,7 +509,7 @@ async fn a_late_verdict_does_not_hit_the_next_epoch() {
 }
 
 #[test]
-fn every_turn_of_leadership_is_told_once() {
+fn every_change_of_leadership_is_logged_once() {
     let soft_state = |leader, role, leads| SoftState {
         role,
         leads,

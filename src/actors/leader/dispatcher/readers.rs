@@ -1,7 +1,7 @@
-//! Which ConfigMaps, Secrets and claims the pods of each node read, and which of them the node has. Each is sent to a node
-//! once, however many pods read it, and again only when it has changed.
+//! Tracks which ConfigMaps, Secrets and claims the pods of each node read, and which of them the node has received.
+//! Each object is sent to a node once, however many pods read it, and again only when it changes.
 //!
-//! Pure.
+//! This module does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,7 +19,7 @@ use crate::resource::{Cache, ObjectKey};
 pub(super) struct Readers(BTreeMap<Read, BTreeMap<String, usize>>);
 
 impl Readers {
-    /// Adds a pod that is on a node from now on.
+    /// Adds a pod to a node.
     pub(super) fn join(&mut self, node: &str, reads: &BTreeSet<Read>) {
         for read in reads {
             let nodes = self.0.entry(read.clone()).or_default();
@@ -59,23 +59,23 @@ impl Readers {
 
 /// The versions of objects that one node has received, or will when its session opens.
 #[derive(Debug, Default)]
-pub(super) struct Told(BTreeMap<Read, String>);
+pub(super) struct SentObjects(BTreeMap<Read, String>);
 
-impl Told {
+impl SentObjects {
     /// Forgets what the node has received, so the next message to it contains everything again.
     pub(super) fn forget(&mut self) {
         self.0.clear();
     }
 
-    /// Returns those of these objects that the node does not have yet, and records them as sent.
-    pub(super) fn news(
+    /// Returns the given objects that the node does not have yet, and records them as sent.
+    pub(super) fn updates(
         &mut self,
         node: &str,
         reads: BTreeSet<Read>,
         readers: &Readers,
         cache: &Cache,
     ) -> Vec<WireMap> {
-        let mut news = Vec::new();
+        let mut updates = Vec::new();
         for read in reads {
             let found = object(cache, &read).filter(|_| readers.has(node, &read));
             let (version, object) = found.unzip();
@@ -86,9 +86,9 @@ impl Told {
                 Some(version) => drop(self.0.insert(read.clone(), version)),
                 None => drop(self.0.remove(&read)),
             }
-            news.push(WireMap { read, object });
+            updates.push(WireMap { read, object });
         }
-        news
+        updates
     }
 }
 
@@ -114,8 +114,8 @@ fn object(cache: &Cache, read: &Read) -> Option<(String, Bytes)> {
     }
 }
 
-/// Adds the login in a volume's Secret to the volume's attributes. A node must not read other Secrets than those of its pods, so it
-/// cannot ask for this one.
+/// Copies the credentials from a volume's Secret into the volume's attributes. A node may only read the Secrets of its
+/// own pods, so it cannot fetch this one itself.
 fn add_login(volume: &mut PersistentVolume, secret: &Bytes) {
     let Ok(secret) = serde_json::from_slice::<Secret>(secret) else {
         return;
@@ -130,7 +130,7 @@ fn add_login(volume: &mut PersistentVolume, secret: &Bytes) {
             continue;
         }
         if let Ok(value) = String::from_utf8(value.0) {
-            // The driver does the same: many people's Secrets end with a newline.
+            // Trim as the driver does, because Secrets often end with a newline.
             attributes.insert(format!("{LOGIN}{name}"), value.trim().to_owned());
         }
     }
@@ -139,8 +139,8 @@ fn add_login(volume: &mut PersistentVolume, secret: &Bytes) {
 /// The claims whose volumes need this Secret.
 pub(super) fn claims_with(cache: &Cache, secret: &ObjectKey) -> Vec<Read> {
     let volumes = cache.list::<PersistentVolume>().map(|(_, volume)| volume);
-    let those = volumes.filter(|volume| login_secret(volume).as_ref() == Some(secret));
-    let claims = those.filter_map(|volume| {
+    let matching = volumes.filter(|volume| login_secret(volume).as_ref() == Some(secret));
+    let claims = matching.filter_map(|volume| {
         let owner = volume.spec.as_ref()?.claim_ref.as_ref()?;
         let key = ObjectKey::new(owner.namespace.clone()?, owner.name.clone()?);
         Some(Read::Claim(key))
@@ -165,39 +165,39 @@ mod tests {
     use crate::control::world::World;
 
     #[test]
-    fn a_node_is_told_an_object_once_and_again_when_it_has_changed() {
+    fn an_object_is_sent_once_and_again_when_it_has_changed() {
         let key = ObjectKey::new("default", "m");
         let read = Read::ConfigMap(key.clone());
         let reads = BTreeSet::from([read.clone()]);
         let mut readers = Readers::default();
-        let mut told = Told::default();
+        let mut sent = SentObjects::default();
         let mut world = World::new();
         let meta = json!({"name": "m", "namespace": "default"});
         world.create("configmaps", json!({"metadata": meta, "data": {"k": "1"}}));
-        let mut news = |readers: &Readers, world: &World| {
-            let news = told.news("n1", reads.clone(), readers, &world.cache);
-            let news = news.into_iter().map(|map| map.object.is_some());
-            news.collect::<Vec<_>>()
+        let mut updates = |readers: &Readers, world: &World| {
+            let updates = sent.updates("n1", reads.clone(), readers, &world.cache);
+            let updates = updates.into_iter().map(|map| map.object.is_some());
+            updates.collect::<Vec<_>>()
         };
         assert!(
-            news(&readers, &world).is_empty(),
+            updates(&readers, &world).is_empty(),
             "no pod of this node reads it"
         );
         readers.join("n1", &reads);
         readers.join("n1", &reads);
-        assert_eq!(news(&readers, &world), [true]);
-        assert!(news(&readers, &world).is_empty(), "it knows it");
+        assert_eq!(updates(&readers, &world), [true]);
+        assert!(updates(&readers, &world).is_empty(), "it knows it");
         world.patch("configmaps/default/m", json!({"data": {"k": "2"}}));
-        assert_eq!(news(&readers, &world), [true]);
+        assert_eq!(updates(&readers, &world), [true]);
         readers.leave("n1", &reads);
-        assert!(news(&readers, &world).is_empty(), "another pod reads it");
+        assert!(updates(&readers, &world).is_empty(), "another pod reads it");
         readers.leave("n1", &reads);
-        assert_eq!(news(&readers, &world), [false]);
+        assert_eq!(updates(&readers, &world), [false]);
         assert!(readers.0.is_empty(), "nothing stays of pods that are gone");
     }
 
     #[test]
-    fn a_claim_is_told_as_its_volume_once_both_are_bound() {
+    fn a_claim_is_sent_as_its_volume_once_both_are_bound() {
         let mut world = World::new();
         let read = Read::Claim(ObjectKey::new("default", "data"));
         let modes = json!(["ReadWriteOnce"]);
@@ -223,7 +223,7 @@ mod tests {
         };
         let (before, found) = attributes(&world);
         assert_eq!(found, json!({"source": "//s/a"}));
-        // A node gets the volume's Secret with it, also if it was made later.
+        // The node receives the volume's Secret with the volume, even if the Secret was created later.
         world.create("namespaces", json!({"metadata": {"name": "admins"}}));
         let meta = json!({"name": "login", "namespace": "admins"});
         world.create(

@@ -1,10 +1,10 @@
-//! The leader's side of unique pods, of which only one may run at any moment. It acknowledges the replies of nodes,
-//! which gives them leases. It also keeps the controllers on this node from deleting a unique pod that its node may
-//! still run (`protocol/lease.rs`).
+//! The leader's handling of unique pods, which must never run on two machines at once. It acknowledges the nodes'
+//! replies, and each acknowledgement grants a lease. It also prevents the controllers on this node from deleting a
+//! unique pod that its node may still be running (`protocol/lease.rs`).
 //!
-//! Controllers write through this actor: a deletion that does not ask the node waits until it is safe. A client's
-//! deletion with `--force --grace-period=0` does not come through here, because with it the client confirms that the
-//! pod is gone.
+//! Controllers write through this actor, which delays a forced deletion until it is safe. A client's deletion with
+//! `--force --grace-period=0` does not pass through here, because with these flags the client confirms that the pod is
+//! gone.
 
 use std::time::Duration;
 
@@ -12,12 +12,13 @@ use actix::prelude::*;
 use k8s_openapi::api::core::v1::Pod;
 
 use super::{Dispatcher, LeaderState};
+use crate::actors::leader::session::notifications::NodeReplied;
 use crate::actors::leader::session::{Acknowledge, Assign};
 use crate::actors::protocol::errors::{stopping, too_early};
 use crate::actors::protocol::messages::Submit;
 use crate::actors::protocol::node_messages::{WireAssignment, WireMap};
 use crate::actors::raft::peer::ReadIndex;
-use crate::raft::{PeerId, Term};
+use crate::raft::Term;
 use crate::resource::cache::pods::{is_unique, node_name};
 use crate::resource::{Cache, ObjectKey, Reply, Request, Status, Verb};
 
@@ -26,27 +27,12 @@ const CONFIRM_MS_MAX: u64 = 1_000;
 /// Pause before a deletion with an unknown outcome is tried again.
 const RELEASE_AGAIN: Duration = Duration::from_millis(500);
 
-/// A node has replied.
-#[derive(Message)]
-#[rtype(result = "()")]
-pub(in crate::actors) struct ReplyHeard {
-    /// The node.
-    pub(in crate::actors) name: String,
-    /// Its incarnation.
-    pub(in crate::actors) id: PeerId,
-    /// The id of the machine's boot, and the node's address. Only a process with the same ones can see the containers
-    /// that still run there.
-    pub(in crate::actors) home: String,
-    /// The reply's number, as the node counts.
-    pub(in crate::actors) number: u64,
-}
-
-/// A quorum was asked whether this node leads, after these replies had arrived.
+/// The result of asking a quorum whether this node still leads. The replies had arrived before it was asked.
 #[derive(Message)]
 #[rtype(result = "()")]
 struct Confirmed {
     term: Term,
-    heard: Vec<ReplyHeard>,
+    replies: Vec<NodeReplied>,
     leads: bool,
 }
 
@@ -61,7 +47,7 @@ struct ReleaseTried {
 /// A unique pod to delete without asking its node, which has been silent for long enough.
 #[derive(Clone)]
 struct Release {
-    /// The term in which this was decided. The leader of another term has not waited.
+    /// The term in which this was decided. It is valid only in that term, because another leader has not waited.
     term: Term,
     node: String,
     pod: ObjectKey,
@@ -75,15 +61,15 @@ impl LeaderState {
         pods.any(|(_, pod)| pod.is_unique())
     }
 
-    /// Whether no node can have run a pod before it was bound, here, in this term. Its name was free then, because a
-    /// cluster forgets nothing in its first epoch.
+    /// Whether no node can have run this pod before: it was bound by this leader, in this term, in the cluster's first
+    /// epoch. No writes are lost in the first epoch, so the pod's name was really free.
     fn is_fresh(&self, pod: &Pod) -> bool {
         let uid = pod.metadata.uid.as_ref();
         self.cluster.is_some_and(|cluster| cluster.epoch == 0)
             && uid.is_some_and(|uid| !self.inherited.contains(uid))
     }
 
-    /// What a node receives for a pod.
+    /// Builds the assignment that a node receives for a pod.
     pub(super) fn assignment(&self, pod: &Pod) -> WireAssignment {
         let json = serde_json::to_vec(pod).expect("API objects have only string keys");
         WireAssignment {
@@ -96,7 +82,7 @@ impl LeaderState {
 
     /// Sends an assignment to a node. If pods in it wait for a lease, the node is polled at once, not at the next
     /// interval.
-    pub(super) fn tell(
+    pub(super) fn send_assignment(
         &self,
         node: &str,
         full: bool,
@@ -105,9 +91,9 @@ impl LeaderState {
         remove: Vec<String>,
     ) {
         // A node without a session receives everything when it has one.
-        if let Some(line) = self.lines.get(node) {
+        if let Some(handle) = self.sessions.get(node) {
             let poll = !upsert.is_empty() && self.has_unique(node);
-            line.session.do_send(Assign {
+            handle.session.do_send(Assign {
                 full,
                 maps,
                 upsert,
@@ -118,8 +104,8 @@ impl LeaderState {
     }
 }
 
-/// The unique pod that this request deletes at once, and its node, which would not be asked.
-fn unasked(cache: &Cache, request: &Request) -> Option<(ObjectKey, String)> {
+/// If this request deletes a unique pod without waiting for its node, returns the pod and the node.
+fn forced_deletion(cache: &Cache, request: &Request) -> Option<(ObjectKey, String)> {
     let Verb::Delete(deletion) = &request.verb else {
         return None;
     };
@@ -144,27 +130,31 @@ async fn try_once(submit: Recipient<Submit>, request: Request) -> Result<Reply, 
 }
 
 impl Dispatcher {
-    /// Asks a quorum whether this node leads, for all replies that have arrived. There is one such question at a time.
+    /// Asks a quorum whether this node leads, for all replies received so far. Only one such check runs at a time.
     fn confirm(&mut self, ctx: &mut Context<Self>) {
         let Some(leading) = &mut self.leading else {
             return;
         };
-        if leading.confirming || leading.heard.is_empty() {
+        if leading.confirming || leading.replies.is_empty() {
             return;
         }
         leading.confirming = true;
-        let (term, heard) = (leading.term, std::mem::take(&mut leading.heard));
+        let (term, replies) = (leading.term, std::mem::take(&mut leading.replies));
         let (asked, me) = (self.peer.send(ReadIndex), ctx.address());
-        let asking = async move {
+        let confirmation = async move {
             let within = Duration::from_millis(CONFIRM_MS_MAX);
             let answer = tokio::time::timeout(within, asked).await;
             let leads = matches!(answer, Ok(Ok(Ok(_))));
-            me.do_send(Confirmed { term, heard, leads });
+            me.do_send(Confirmed {
+                term,
+                replies,
+                leads,
+            });
         };
-        ctx.spawn(asking.into_actor(self));
+        ctx.spawn(confirmation.into_actor(self));
     }
 
-    /// Finds out whether a deletion succeeded, by trying it again. Its node was given no lease meanwhile.
+    /// Retries a deletion to find out whether it succeeded. The pod's node has not been granted a lease meanwhile.
     fn try_again(&mut self, release: Release, ctx: &mut Context<Self>) {
         let same = |leading: &LeaderState| leading.term == release.term;
         if !self.leading.as_ref().is_some_and(same) {
@@ -179,16 +169,16 @@ impl Dispatcher {
     }
 }
 
-impl Handler<ReplyHeard> for Dispatcher {
+impl Handler<NodeReplied> for Dispatcher {
     type Result = ();
 
-    fn handle(&mut self, heard: ReplyHeard, ctx: &mut Self::Context) {
+    fn handle(&mut self, reply: NodeReplied, ctx: &mut Self::Context) {
         let Some(leading) = &mut self.leading else {
             return;
         };
-        if leading.has_unique(&heard.name) {
-            leading.heard.retain(|before| before.name != heard.name);
-            leading.heard.push(heard);
+        if leading.has_unique(&reply.name) {
+            leading.replies.retain(|before| before.name != reply.name);
+            leading.replies.push(reply);
             self.confirm(ctx);
         }
     }
@@ -205,21 +195,22 @@ impl Handler<Confirmed> for Dispatcher {
         };
         leading.confirming = false;
         if confirmed.leads {
-            for ReplyHeard {
+            for NodeReplied {
                 name,
                 id,
                 home,
                 number,
-            } in confirmed.heard
+            } in confirmed.replies
             {
-                let Some(line) = leading.lines.get(&name).filter(|line| line.id == id) else {
+                let Some(handle) = leading.sessions.get(&name).filter(|handle| handle.id == id)
+                else {
                     continue;
                 };
                 // Everything in this cache was sent to the node before this message.
-                let told = leading.cache.revision();
-                if let Some(grant) = leading.leases.grant(&name, &home, told, now) {
+                let sent = leading.cache.revision();
+                if let Some(grant) = leading.leases.grant(&name, &home, sent, now) {
                     let start = grant.start;
-                    line.session.do_send(Acknowledge { number, start });
+                    handle.session.do_send(Acknowledge { number, start });
                 }
             }
         }
@@ -235,8 +226,8 @@ impl Handler<Submit> for Dispatcher {
         let (mut free, mut replies, mut releases) = (Vec::new(), Vec::new(), Vec::new());
         for (at, request) in requests.into_iter().enumerate() {
             let leading = self.leading.as_mut();
-            let found =
-                leading.and_then(|leading| Some((unasked(&leading.cache, &request)?, leading)));
+            let found = leading
+                .and_then(|leading| Some((forced_deletion(&leading.cache, &request)?, leading)));
             let Some(((pod, node), leading)) = found else {
                 free.push((at, request));
                 continue;
@@ -257,12 +248,12 @@ impl Handler<Submit> for Dispatcher {
         }
         let (submit, me) = (self.submit.clone(), ctx.address());
         Box::pin(async move {
-            let (places, free): (Vec<usize>, Vec<Request>) = free.into_iter().unzip();
+            let (positions, free): (Vec<usize>, Vec<Request>) = free.into_iter().unzip();
             if !free.is_empty() {
                 let count = free.len();
                 let answered = submit.send(Submit(free)).await;
                 let answered = answered.unwrap_or_else(|_| vec![Err(stopping()); count]);
-                replies.extend(places.into_iter().zip(answered));
+                replies.extend(positions.into_iter().zip(answered));
             }
             for (at, release) in releases {
                 let result = try_once(submit.clone(), release.request.clone()).await;
@@ -285,7 +276,7 @@ impl Handler<ReleaseTried> for Dispatcher {
             return;
         };
         let cached = leading.cache.get::<Pod>(&release.pod);
-        let is_it = |pod: &Pod| match &release.request.verb {
+        let is_same_pod = |pod: &Pod| match &release.request.verb {
             Verb::Delete(deletion) => deletion.precondition.uid == pod.metadata.uid,
             _ => false,
         };
@@ -293,7 +284,8 @@ impl Handler<ReleaseTried> for Dispatcher {
             Ok(reply) => leading.leases.end_release(&release.node, reply.revision),
             // The pod was gone already, but this cache does not show it yet.
             Err(status)
-                if matches!(status.code, 404 | 409) && cached.is_some_and(|pod| is_it(pod)) =>
+                if matches!(status.code, 404 | 409)
+                    && cached.is_some_and(|pod| is_same_pod(pod)) =>
             {
                 let result = Err(status);
                 ctx.notify_later(ReleaseTried { release, result }, RELEASE_AGAIN);

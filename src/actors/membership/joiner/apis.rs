@@ -1,8 +1,8 @@
-//! Finds out where the replicas are, for a node without one: where they serve the API, and where other nodes reach them.
+//! Finds the API addresses and peer addresses of the replicas, for a node that has no replica.
 //!
 //! The leader knows all replicas. So this node asks the leader of its last session and all seeds, and then the leaders
-//! that they name. The seeds alone are not enough: each may be a worker by now, or gone for good. The answer is not
-//! cached.
+//! that they name. Asking only the seeds is not enough, because each may be a worker by now or may be gone. The result
+//! is not cached.
 
 use std::collections::BTreeSet;
 
@@ -10,16 +10,16 @@ use actix::prelude::*;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 
-use super::super::formation::ask_who;
+use super::super::formation::ask_identity;
 use super::Joiner;
 use crate::actors::protocol::wire::Identity;
 
-/// Where is the API served? Answered with the first list that a node sends, without this node's own API.
+/// Returns the replicas' API addresses: the first list that a node sends, without this node's own address.
 #[derive(Message)]
 #[rtype(result = "Vec<String>")]
 pub struct FindApis;
 
-/// Where do other nodes reach the replicas?
+/// Returns the replicas' peer addresses.
 #[derive(Message)]
 #[rtype(result = "Vec<String>")]
 pub struct FindReplicas;
@@ -29,7 +29,7 @@ impl Handler<FindApis> for Joiner {
 
     fn handle(&mut self, _: FindApis, _: &mut Self::Context) -> Self::Result {
         let found = self.find_replicas();
-        Box::pin(async move { found.await.map_or_else(Vec::new, |who| who.apis) })
+        Box::pin(async move { found.await.map_or_else(Vec::new, |replica| replica.apis) })
     }
 }
 
@@ -38,7 +38,11 @@ impl Handler<FindReplicas> for Joiner {
 
     fn handle(&mut self, _: FindReplicas, _: &mut Self::Context) -> Self::Result {
         let found = self.find_replicas();
-        Box::pin(async move { found.await.map_or_else(Vec::new, |who| who.replicas) })
+        Box::pin(async move {
+            found
+                .await
+                .map_or_else(Vec::new, |replica| replica.replicas)
+        })
     }
 }
 
@@ -55,7 +59,7 @@ impl Joiner {
         async move {
             let ask = |address: String| {
                 let rpc_client = rpc_client.clone();
-                async move { ask_who(&rpc_client, &address).await }
+                async move { ask_identity(&rpc_client, &address).await }
             };
             let mut answers: FuturesUnordered<_> = known.iter().cloned().map(ask).collect();
             let mut asked = known;

@@ -1,5 +1,5 @@
-//! [`RestorePlanner`] reads and claims the archive for a joiner that would bootstrap a cluster, outside the joiner's
-//! actor. It loads the newest snapshot, asks the nodes that the archive names, and claims an epoch.
+//! [`RestorePlanner`] does the slow steps of a restore outside of the joiner's actor. It loads the newest snapshot,
+//! asks the nodes that the archive lists, and claims an epoch.
 //!
 //! Loading may take minutes, so it comes first. Then the planner asks the nodes that may hold a newer state, the seeds
 //! last. The claim is the last step, so that few claims become void. If the archive does not answer or cannot be read,
@@ -12,7 +12,7 @@ use actix::prelude::*;
 use futures::future::join_all;
 use rand::RngCore;
 
-use super::super::formation::{ask_who, first_configuration};
+use super::super::formation::{ask_identity, first_configuration};
 use super::Introduction;
 use super::survivors::survivor;
 use crate::actors::archive::{
@@ -21,7 +21,7 @@ use crate::actors::archive::{
 };
 use crate::actors::protocol::client::RpcClient;
 use crate::actors::protocol::wire::Identity;
-use crate::actors::raft::peer::archive::StartEpoch;
+use crate::actors::raft::start_epoch::StartEpoch;
 use crate::env::clock::Clock;
 use crate::env::entropy::Entropy;
 use crate::raft::{BOOTSTRAP_INDEX, BOOTSTRAP_TERM, ClusterId};
@@ -74,8 +74,8 @@ impl Loaded {
     /// The latest epoch in the archive.
     fn cluster(&self) -> Option<ClusterId> {
         let claimed = self.latest.as_ref().map(Claim::cluster);
-        let kept = self.found.as_ref().map(|found| found.header.cluster());
-        let known = [claimed, kept].into_iter().flatten();
+        let saved = self.found.as_ref().map(|found| found.header.cluster());
+        let known = [claimed, saved].into_iter().flatten();
         known.max_by_key(|cluster| cluster.epoch)
     }
 }
@@ -140,10 +140,12 @@ impl RestorePlanner {
             }
         }
         let seeds = &self.introduction.seeds;
-        let answers = seeds.iter().map(|seed| ask_who(&self.rpc_client, seed));
+        let answers = seeds
+            .iter()
+            .map(|seed| ask_identity(&self.rpc_client, seed));
         let answers = seeds.iter().cloned().zip(join_all(answers).await);
         Ok(answers
-            .filter_map(|(seed, who)| Some((seed, who?)))
+            .filter_map(|(seed, identity)| Some((seed, identity?)))
             .collect())
     }
 
@@ -156,7 +158,7 @@ impl RestorePlanner {
         let claim = self.next_claim(&loaded, seeds);
         let holder = self.archive.claim(&claim).await?;
         if holder.claimant == claim.claimant && holder != claim {
-            // This is the claim of an earlier attempt, which was given up before the store created it. Other nodes may
+            // This claim is from an earlier attempt, which was abandoned before the store created it. Other nodes may
             // have seen the claim, found this node idle, and claimed the next epoch.
             return Err(RestorePlanError::Changed);
         }
@@ -184,7 +186,10 @@ impl RestorePlanner {
         let contact = &introduction.contact;
         let mut seeds: std::collections::BTreeSet<_> = introduction.seeds.iter().cloned().collect();
         // A later claimant must ask this node too. If this node is a seed, its seed address is in the list already.
-        if !answered.values().any(|who| who.id == introduction.id) {
+        if !answered
+            .values()
+            .any(|identity| identity.id == introduction.id)
+        {
             seeds.insert(contact.address.clone());
         }
         Claim {

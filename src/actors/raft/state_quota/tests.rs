@@ -1,4 +1,4 @@
-//! Writes until the quota is reached, and the writes that are still accepted then.
+//! Tests that fill the state up to the quota, and check which writes are still accepted.
 
 use serde_json::json;
 
@@ -9,11 +9,11 @@ use crate::store::{Command, ProposalId, Store};
 const QUOTA: u64 = QUOTA_BYTES_MIN;
 
 fn contact(name: &str, state_quota: u64) -> Bytes {
-    let said = json!({
+    let fields = json!({
         "name": name, "address": "", "api": "", "machineId": "", "bootId": "", "mayVote": true, "labels": {},
         "stateQuota": state_quota,
     });
-    Bytes::from(said.to_string())
+    Bytes::from(fields.to_string())
 }
 
 fn quota(members: &[(&str, u64)]) -> StateQuota {
@@ -37,10 +37,10 @@ fn of(operation: Operation) -> Transaction {
     }
 }
 
-fn object(going: bool, bytes: usize) -> Bytes {
-    let time = going.then_some("2026-01-01T00:00:00Z");
-    let said = json!({"metadata": {"deletionTimestamp": time}, "data": "x".repeat(bytes)});
-    Bytes::from(said.to_string())
+fn object(terminating: bool, bytes: usize) -> Bytes {
+    let time = terminating.then_some("2026-01-01T00:00:00Z");
+    let fields = json!({"metadata": {"deletionTimestamp": time}, "data": "x".repeat(bytes)});
+    Bytes::from(fields.to_string())
 }
 
 /// A store and its quota.
@@ -93,7 +93,7 @@ fn cluster() -> Cluster {
 }
 
 #[test]
-fn the_smallest_member_that_says_something_decides() {
+fn the_smallest_reported_quota_applies() {
     let smallest = |members: &[(&str, u64)]| quota(members).smallest().cloned();
     let found = smallest(&[("n1", 900), ("n2", 300), ("old", 0)]).unwrap();
     assert_eq!((found.node.as_str(), found.quota), ("n2", 300));
@@ -108,7 +108,7 @@ fn the_smallest_member_that_says_something_decides() {
 }
 
 #[test]
-fn a_state_never_outgrows_its_quota_and_a_deletion_makes_room() {
+fn the_state_stays_within_its_quota_and_a_deletion_frees_space() {
     for bytes in [1_000_000, 20_000, 0] {
         let mut cluster = cluster();
         let taken = cluster.fill("configmaps/a/", bytes);
@@ -128,7 +128,7 @@ fn a_state_never_outgrows_its_quota_and_a_deletion_makes_room() {
 }
 
 #[test]
-fn a_full_cluster_goes_on_living() {
+fn a_full_cluster_keeps_running() {
     let mut cluster = cluster();
     cluster.write(put("nodes/n1", object(false, 100))).unwrap();
     (cluster.write(put("pods/a/p", object(false, 100)))).unwrap();
@@ -143,8 +143,8 @@ fn a_full_cluster_goes_on_living() {
         .unwrap();
     let lease = "leases.coordination.k8s.io/kube-node-lease/n1";
     cluster.write(put(lease, object(false, 500))).unwrap();
-    let word = "events/default/kube-system.17b";
-    cluster.write(put(word, object(false, 500))).unwrap();
+    let alarm_event = "events/default/kube-system.17b";
+    cluster.write(put(alarm_event, object(false, 500))).unwrap();
     // A write that makes an object smaller is accepted, however large the object is.
     let smaller = put("configmaps/a/0", object(false, 99));
     cluster.write(smaller).unwrap();
@@ -152,7 +152,7 @@ fn a_full_cluster_goes_on_living() {
 
 /// A client that only changes existing objects must not stop nodes' heartbeats, nor deletions.
 #[test]
-fn the_reserve_has_an_end_and_leaves_room_for_nodes_and_deletions() {
+fn the_reserve_is_limited_and_keeps_space_for_nodes_and_deletions() {
     let mut cluster = cluster();
     cluster.write(put("nodes/n1", object(false, 100))).unwrap();
     let objects = cluster.fill("configmaps/a/", 10_000);
@@ -192,7 +192,7 @@ fn events_have_a_bound_of_their_own() {
 }
 
 #[test]
-fn a_node_that_is_too_small_says_so() {
+fn a_node_that_is_too_small_logs_an_error() {
     let members = [
         (PeerId(1), contact("n1", 1 << 30)),
         (PeerId(2), contact("n2", QUOTA)),
@@ -201,15 +201,15 @@ fn a_node_that_is_too_small_says_so() {
         contacts: members.into(),
         ..Configuration::default()
     };
-    let says = |id, bytes| complaint(PeerId(id), &configuration, bytes);
-    assert_eq!(says(1, QUOTA + 1), None);
-    assert_eq!(says(2, QUOTA), None);
-    let complaint = says(2, 200 << 20).unwrap();
+    let error_for = |id, bytes| complaint(PeerId(id), &configuration, bytes);
+    assert_eq!(error_for(1, QUOTA + 1), None);
+    assert_eq!(error_for(2, QUOTA), None);
+    let complaint = error_for(2, 200 << 20).unwrap();
     assert!(
         complaint.contains("200 MiB") && complaint.contains("room for 16"),
         "{complaint}"
     );
-    assert_eq!(says(3, 200 << 20), None, "a stranger");
+    assert_eq!(error_for(3, 200 << 20), None, "a stranger");
 }
 
 #[test]
