@@ -17,7 +17,6 @@ pub mod clients;
 pub mod core;
 pub mod history;
 pub mod measure;
-pub mod model;
 pub mod mutants;
 pub mod run;
 pub mod world;

@@ -9,7 +9,6 @@ use clap::error::ErrorKind;
 use clap::{CommandFactory, Parser, Subcommand};
 use commands::{bench_core, core, list, measure, repeat, run};
 use sim::chaos::ChaosArgs;
-use sim::model::cli::ModelArgs;
 use sim::mutants::MutantsArgs;
 
 /// About a tenth of a run's CPU time is allocation; mimalloc halves that.
@@ -29,7 +28,6 @@ Examples:
   sim measure --scenario leader_lost --seeds 100       failover, redundancy, recovery: p50, p99, max (--json)
   sim core --runs 100000                               consensus core and store alone, many short runs
   sim core --seed 7 --runs 1 --trace                   one of them, its timeline on stdout
-  sim model                                            consensus core in a model checker, every order of a few events
   sim chaos --seeds 5                                  real processes on a real network (as root), a minute of faults a seed
 
 Exit codes: 0 all runs held, 1 a run failed, two runs differ or a fault never happened, 2 wrong usage.";
@@ -56,7 +54,6 @@ enum Command {
     Core(core::CoreArgs),
     BenchCore(bench_core::BenchArgs),
     Mutants(MutantsArgs),
-    Model(ModelArgs),
     Chaos(ChaosArgs),
 }
 
@@ -75,7 +72,6 @@ fn main() -> Result<ExitCode> {
         Command::Measure(measure) => measure::measure(&measure)?,
         Command::Core(core) => core::run(&core)?,
         Command::Mutants(mutants) => sim::mutants::run(&mutants)?,
-        Command::Model(model) => sim::model::cli::run(&model)?,
         Command::Chaos(chaos) => sim::chaos::run(&chaos)?,
         Command::BenchCore(bench) => bench_core::run(&bench)?,
     };

@@ -5,7 +5,6 @@
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
-use std::fmt;
 use std::time::Duration;
 
 use rand::Rng;
@@ -218,13 +217,6 @@ impl Raft {
     /// The leader it follows, or itself.
     pub fn leader(&self) -> Option<PeerId> {
         self.leader
-    }
-
-    /// The state that determines the next steps: everything except counters, random numbers and the election deadline.
-    pub fn essence(&self) -> impl fmt::Debug + '_ {
-        let who = (&self.out.term, &self.vote, &self.role, &self.leader);
-        let heard = (&self.leader_heard, &self.forsaken_until, &self.now);
-        (who, heard, &self.log, &self.forwarding, &self.incoming)
     }
 
     /// Its log, read-only.
