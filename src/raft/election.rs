@@ -28,7 +28,10 @@ impl Raft {
     pub(super) fn is_loyal(&self) -> bool {
         self.leader.is_some()
             && (matches!(self.role, RoleState::Leader(_))
-                || self.now.saturating_sub(self.leader_heard) < self.config.election_timeout)
+                || self
+                    .now
+                    .saturating_sub(self.leader_heard + self.leader_pause)
+                    < self.config.election_timeout)
     }
 
     /// Sets the deadline for hearing from a leader: one to two election timeouts from now.

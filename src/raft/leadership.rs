@@ -49,6 +49,8 @@ pub struct Leadership {
     pub first: Index,
     /// When the next heartbeat is due.
     pub heartbeat_at: Duration,
+    /// When it last had other work than heartbeats.
+    pub active_at: Duration,
     /// The number of the newest read round.
     pub round: u64,
     /// Reads that wait for the next round.
@@ -86,6 +88,7 @@ impl Leadership {
             progress,
             first: last + 1,
             heartbeat_at: now,
+            active_at: now,
             round: 0,
             readers: Readers::default(),
             asked: None,

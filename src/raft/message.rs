@@ -99,6 +99,8 @@ pub enum Message {
         /// The read index.
         index: Option<Index>,
     },
+    /// Follows a heartbeat: the leader is idle, and sends the next heartbeat later than usual (`idle.rs`).
+    Idle,
 }
 
 /// One piece of a snapshot.
@@ -157,6 +159,7 @@ mod tests {
                 data: Bytes::from_static(b"abc"),
             }),
             Message::TimeoutNow,
+            Message::Idle,
             Message::ReadReply {
                 batch: 1,
                 index: None,

@@ -5,7 +5,7 @@
 //! joins (src/README.md, "Why it is safe without a disk").
 //!
 //! - `node.rs`: the peer [`Raft`] and its step function. The rules are `impl Raft` blocks in `election.rs`,
-//!   `replication.rs`, `read.rs`, `snapshot.rs`, `membership.rs` and `transfer.rs`.
+//!   `replication.rs`, `read.rs`, `snapshot.rs`, `membership.rs`, `transfer.rs` and `idle.rs`.
 //! - `log.rs`, `progress.rs`, `leadership.rs`, `pending_reads.rs`, `incoming.rs`: the data that the rules work on.
 //!   `quorum.rs` counts votes.
 //! - `membership_plan.rs`: which membership change to propose next. The leader's actor calls it, not the core.
@@ -15,6 +15,7 @@
 //! Followers do not forward proposals (their caller does), and there are no lease reads, because these trust clocks.
 
 mod election;
+mod idle;
 mod incoming;
 mod leadership;
 mod log;

@@ -52,6 +52,8 @@ pub struct Raft {
     pub(super) role: RoleState,
     pub(super) leader: Option<PeerId>,
     pub(super) leader_heard: Duration,
+    /// The pause that the leader announced in its last message (`idle.rs`); zero if it announced none.
+    pub(super) leader_pause: Duration,
     /// Until this time, messages from this term's leader do not restore it as leader, because its process was reported
     /// gone.
     pub(super) forsaken_until: Duration,
@@ -103,6 +105,7 @@ impl Raft {
             role: RoleState::Follower,
             leader: None,
             leader_heard: now,
+            leader_pause: Duration::ZERO,
             forsaken_until: Duration::ZERO,
             deadline: now,
             log,
@@ -123,6 +126,7 @@ impl Raft {
     pub fn step(&mut self, input: Input, now: Duration) -> Ready {
         self.now = self.now.max(now);
         let before = (self.role(), self.leader, self.out.term);
+        self.note_activity(&input);
         match input {
             Input::Tick => self.on_tick(),
             Input::Message(envelope) => self.on_envelope(envelope),
@@ -147,15 +151,16 @@ impl Raft {
         std::mem::take(&mut self.out.ready)
     }
 
-    /// When the caller should next send [`Input::Tick`], at most a heartbeat after the last one. With ticks at this
-    /// time, elections are as fast as their random delays allow; a tick every half heartbeat is just as safe.
+    /// When the caller should next send [`Input::Tick`]: at most a heartbeat after the last one, or an idle heartbeat in
+    /// an idle cluster. Any step may make this time earlier. With ticks at this time, elections are as fast as their
+    /// random delays allow; a tick every half heartbeat is just as safe.
     pub fn deadline(&self) -> Duration {
         let next = match &self.role {
             RoleState::Leader(leadership) => leadership.heartbeat_at,
             _ if self.may_campaign() => self.deadline,
             _ => Duration::MAX,
         };
-        next.min(self.ticked + self.config.heartbeat)
+        next.min(self.ticked + self.tick_interval())
     }
 
     /// The peer's state, for metrics and the membership plan.
@@ -285,6 +290,7 @@ impl Raft {
         self.role = RoleState::Follower;
         self.leader = Some(leader);
         self.leader_heard = self.now;
+        self.leader_pause = Duration::ZERO;
         self.reset_election_timer();
         if self.incoming.as_ref().is_some_and(|i| i.from != leader) {
             self.incoming = None;
@@ -405,6 +411,7 @@ impl Raft {
             Message::ChunkReceived { index, offset } => {
                 self.on_chunk_received(from, index, offset);
             }
+            Message::Idle => self.on_idle(from),
             Message::TimeoutNow => self.on_timeout_now(from),
             Message::Read { batch } => self.on_forwarded_read(from, batch),
             Message::ReadReply { batch, index } => self.on_read_reply(batch, index),

@@ -62,6 +62,8 @@ pub struct Progress {
     pub round_sent: u64,
     /// Time of its last message in this term. Initially: when this leader was elected or added the member.
     pub heard: Duration,
+    /// The end of the last pause that the leader announced to it (`idle.rs`). No message is expected before that.
+    pub paused_until: Duration,
     /// When its process was last reported gone.
     gone: Option<Duration>,
     /// How entries are sent.
@@ -89,6 +91,7 @@ impl Progress {
             round: 0,
             round_sent: 0,
             heard: now,
+            paused_until: Duration::ZERO,
             gone: None,
             state: State::Probe { sent: false },
             inflight: VecDeque::new(),
@@ -101,9 +104,21 @@ impl Progress {
         }
     }
 
-    /// Time since its last message.
+    /// Time since its last message, or since the end of the leader's pause if that is later.
     pub fn silent(&self, now: Duration) -> Duration {
-        now.saturating_sub(self.heard)
+        now.saturating_sub(self.heard.max(self.paused_until))
+    }
+
+    /// True if it has answered recently, and also since the leader's last pause began.
+    pub fn is_responsive(&self, config: &Config, now: Duration) -> bool {
+        matches!(self.state, State::Replicate)
+            && self.heard + config.idle_pause() >= self.paused_until
+            && self.silent(now) < config.election_timeout / 2
+    }
+
+    /// How long the current catch-up round has taken, without the leader's pause.
+    fn round_time(&self, now: Duration) -> Duration {
+        now.saturating_sub(self.catch_up.started.max(self.paused_until))
     }
 
     /// Append messages, and bytes of entries, in flight to it.
@@ -201,7 +216,7 @@ impl Progress {
 
     /// True while the member keeps up: its last and its current round took less than `round_max`, for at least 1 s.
     pub fn caught_up(&self, round_max: Duration, now: Duration) -> bool {
-        now.saturating_sub(self.catch_up.started) < round_max
+        self.round_time(now) < round_max
             && self
                 .catch_up
                 .quick_since
@@ -210,7 +225,7 @@ impl Progress {
 
     /// Ends the series of quick rounds if the current round takes too long.
     pub fn on_tick(&mut self, round_max: Duration, now: Duration) {
-        if now.saturating_sub(self.catch_up.started) >= round_max {
+        if self.round_time(now) >= round_max {
             self.catch_up.quick_since = None;
         }
     }

@@ -68,6 +68,7 @@ impl Raft {
                 line.send_empty();
             }
         });
+        self.pause_if_idle();
     }
 
     fn for_each_member(&mut self, write: impl Fn(&mut MemberSender<'_>)) {

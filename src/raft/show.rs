@@ -60,6 +60,7 @@ fn message(message: &Message) -> String {
             chunk.total
         ),
         Message::ChunkReceived { index, offset } => format!("ChunkReceived {index} {offset}"),
+        Message::Idle => "Idle".into(),
         Message::TimeoutNow => "TimeoutNow".into(),
         Message::Read { batch } => format!("Read #{batch}"),
         Message::ReadReply { batch, index } => match index {

@@ -100,6 +100,11 @@ pub struct Snapshot {
 pub struct Config {
     /// Time between two heartbeats of a leader (default 50 ms).
     pub heartbeat: Duration,
+    /// Time between two heartbeats of an idle leader (default 500 ms). If it is not longer than `heartbeat`, a leader
+    /// never becomes idle. All peers must have the same value.
+    pub idle_heartbeat: Duration,
+    /// A leader becomes idle after this time without requests (default 1 s).
+    pub idle_after: Duration,
     /// A follower waits between one and two of these for a leader (default 500 ms; ≥ 5 heartbeats).
     pub election_timeout: Duration,
     /// Maximum bytes of entries in one append message (default 256 KiB).
@@ -119,10 +124,19 @@ pub struct Config {
     pub log_bytes_kept: usize,
 }
 
+impl Config {
+    /// How much later than usual an idle leader sends its next heartbeat.
+    pub fn idle_pause(&self) -> Duration {
+        self.idle_heartbeat.saturating_sub(self.heartbeat)
+    }
+}
+
 impl Default for Config {
     fn default() -> Self {
         Self {
             heartbeat: Duration::from_millis(50),
+            idle_heartbeat: Duration::from_millis(500),
+            idle_after: Duration::from_secs(1),
             election_timeout: Duration::from_millis(500),
             append_bytes_max: 256 << 10,
             inflight_messages_max: 64,

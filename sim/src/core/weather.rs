@@ -128,15 +128,21 @@ impl Weather {
 
 /// The core's configuration for a run, with limits so small that all are reached.
 pub fn config(rng: &mut StdRng) -> Config {
+    let snapshot_chunk_bytes = *[64, 256, 1_024].choose(rng).expect("not empty");
+    let log_entries_kept = rng.random_range(0..20);
+    // In a quarter of the runs a leader becomes idle whenever two requests are a heartbeat apart.
+    let may_idle = log_entries_kept % 4 == 0;
     Config {
         heartbeat: HEARTBEAT,
+        idle_heartbeat: HEARTBEAT * if may_idle { 5 } else { 1 },
+        idle_after: HEARTBEAT,
         election_timeout: ELECTION_TIMEOUT,
         append_bytes_max: 500,
         inflight_messages_max: 4,
         inflight_bytes_max: 1_500,
         uncommitted_bytes_max: UNCOMMITTED_BYTES_MAX,
-        snapshot_chunk_bytes: *[64, 256, 1_024].choose(rng).expect("not empty"),
-        log_entries_kept: rng.random_range(0..20),
+        snapshot_chunk_bytes,
+        log_entries_kept,
         log_bytes_kept: 2_000,
     }
 }

@@ -338,8 +338,8 @@ pub const MUTANTS: &[Mutant] = &[
         1_000,
         &[(
             NODE,
-            "next.min(self.ticked + self.config.heartbeat)",
-            "next.min(self.now + self.config.heartbeat)",
+            "next.min(self.ticked + self.tick_interval())",
+            "next.min(self.now + self.tick_interval())",
         )],
     ),
     one(

@@ -24,6 +24,7 @@ use crate::actors::protocol::recovery::Promise;
 use crate::env::clock::Clock;
 use crate::env::entropy::Entropy;
 use crate::env::machine::Machine;
+use crate::env::timers;
 use crate::raft::{
     self, Change, ClusterId, Config, Configuration, Envelope, Input, PeerId, Ready, Rejected, Role,
     Status,
@@ -189,6 +190,8 @@ pub struct RaftPeer {
     elections_stopped: bool,
     /// Fires at the core's next deadline.
     timer: Option<SpawnHandle>,
+    /// When the timer fires, on the clock.
+    timer_due: Duration,
     /// Contacts of peers that this node's configuration does not name. Some of them dialled this node: a learner
     /// without a snapshot knows no configuration, but must answer its leader. The others were in the configuration
     /// before this one.
@@ -221,6 +224,7 @@ impl RaftPeer {
             promise: None,
             elections_stopped: false,
             timer: None,
+            timer_due: Duration::ZERO,
             introduced: BTreeMap::new(),
         }
     }
@@ -244,19 +248,32 @@ impl RaftPeer {
         let idle = Duration::from_millis(IDLE_MS);
         let ticking = self.member.as_ref().filter(|_| !self.elections_stopped);
         let wait = ticking.map_or(idle, |member| {
-            member.raft.deadline().saturating_sub(self.clock.now())
+            let wait = member.raft.deadline().saturating_sub(self.clock.now());
+            // An early tick is harmless, but a leader would need a second one for its heartbeat.
+            let leads = member.raft.role() == Role::Leader;
+            if leads { wait } else { timers::delay(wait) }
         });
         if let Some(timer) = self.timer.take() {
             ctx.cancel_future(timer);
         }
         // At least a millisecond, so that the actor does not spin when the clock stands still.
         let wait = wait.max(Duration::from_millis(1));
+        self.timer_due = self.clock.now() + wait;
         self.timer = Some(ctx.run_later(wait, |peer, ctx| {
             if !peer.elections_stopped {
                 peer.step(Input::Tick, ctx);
             }
             peer.set_timer(ctx);
         }));
+    }
+
+    /// Sets the timer again if it would fire too late, because the cluster is no longer idle.
+    fn advance_timer(&mut self, ctx: &mut Context<Self>) {
+        let is_late = self.timer_due > self.clock.now() + self.config.heartbeat
+            && (self.member.as_ref()).is_some_and(|member| member.raft.deadline() < self.timer_due);
+        if is_late && !self.elections_stopped {
+            self.set_timer(ctx);
+        }
     }
 }
 

@@ -49,7 +49,12 @@ impl CheckQuorum {
         if !matches!(step.cause.why, Why::Tick) {
             return Ok(());
         }
-        let bound = step.config.election_timeout + step.config.heartbeat;
+        let mut bound = step.config.election_timeout + step.config.heartbeat;
+        if !step.config.idle_pause().is_zero() {
+            // A member may answer at the start of a pause. Up to half a timeout after that pause, the leader may begin
+            // a second one.
+            bound += 2 * step.config.idle_pause() + step.config.election_timeout / 2;
+        }
         let recent = |at: Duration| step.local.saturating_sub(at) <= bound;
         if recent(leading.since) || recent(leading.configuration.1) {
             return Ok(());

@@ -95,6 +95,7 @@ impl RaftPeer {
             }
         }
         self.perform(all, ticked, ctx);
+        self.advance_timer(ctx);
         self.wake_for_a_leader();
     }
 }

@@ -1,0 +1,74 @@
+//! Slower heartbeats while the cluster is idle. Heartbeats would otherwise take most of an idle node's processor time.
+//!
+//! A leader is idle if it has had no request for `Config::idle_after`, and every member has its whole log and
+//! answers. It then adds [`Message::Idle`] to each heartbeat, and sends the next one after `Config::idle_heartbeat`.
+//! Both sides extend their timeouts by the difference, `Config::idle_pause`. So an idle cluster tolerates the same
+//! delays as a busy one, and notices a silent failure up to one pause later (a leader: two pauses). A closed connection
+//! is noticed at once, as always. Only timers change, so safety is not affected.
+//!
+//! CockroachDB ("quiescence") and TiKV ("hibernate regions") stop heartbeats completely in this case.
+
+use std::time::Duration;
+
+use super::message::Message;
+use super::node::{Raft, RoleState};
+use super::types::{Input, PeerId};
+
+impl Raft {
+    /// Ends a leader's idle time, unless the input is a tick or the reply to a heartbeat.
+    pub(super) fn note_activity(&mut self, input: &Input) {
+        let is_routine = match input {
+            Input::Tick => true,
+            Input::Message(envelope) => matches!(envelope.message, Message::Appended { .. }),
+            _ => false,
+        };
+        if let (false, RoleState::Leader(leadership)) = (is_routine, &mut self.role) {
+            leadership.active_at = self.now;
+            let soon = self.now + self.config.heartbeat;
+            leadership.heartbeat_at = leadership.heartbeat_at.min(soon);
+        }
+    }
+
+    /// Called after a round of heartbeats. If the leader is idle, postpones the next round and announces that.
+    pub(super) fn pause_if_idle(&mut self) {
+        let RoleState::Leader(leadership) = &mut self.role else {
+            return;
+        };
+        let (config, now, last) = (&self.config, self.now, self.log.last());
+        let mut members = leadership.progress.values();
+        let is_idle = !config.idle_pause().is_zero()
+            && now >= leadership.active_at + config.idle_after
+            && self.log.commit() == last
+            && leadership.transfer.is_none()
+            && leadership.reads_waiting() == 0
+            && members.all(|member| member.matched == last && member.is_responsive(config, now));
+        if !is_idle {
+            return;
+        }
+        leadership.heartbeat_at += config.idle_pause();
+        for (peer, progress) in &mut leadership.progress {
+            progress.paused_until = now + config.idle_pause();
+            self.out.send(*peer, Message::Idle);
+        }
+    }
+
+    /// Extends a follower's timeouts until the leader's next message.
+    pub(super) fn on_idle(&mut self, from: PeerId) {
+        self.follow(from);
+        if self.leader == Some(from) {
+            self.leader_pause = self.config.idle_pause();
+            self.deadline += self.leader_pause;
+        }
+    }
+
+    /// The longest time between two ticks.
+    pub(super) fn tick_interval(&self) -> Duration {
+        let pause = match &self.role {
+            // The time of its next heartbeat is its only deadline.
+            RoleState::Leader(_) => self.config.idle_pause(),
+            _ if self.leader.is_some() && self.forwarding.waiting() == 0 => self.leader_pause,
+            _ => Duration::ZERO,
+        };
+        self.config.heartbeat + pause
+    }
+}
