@@ -13,6 +13,7 @@ pub mod ingress;
 pub mod leader;
 pub mod membership;
 pub mod metrics;
+mod periodic;
 pub mod policies;
 pub mod protocol;
 pub mod raft;

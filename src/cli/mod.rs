@@ -44,9 +44,12 @@ use std::future::Future;
 use std::io::{IsTerminal, Write};
 use std::net::Ipv6Addr;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use clap::{CommandFactory, Parser, Subcommand, ValueEnum};
 use clap_complete::Shell;
+
+use crate::env::timers;
 
 /// Exit code of a command that failed.
 const FAILED: u8 = 1;
@@ -222,6 +225,10 @@ pub fn main(arguments: Vec<OsString>) -> ExitCode {
     }
 }
 
+/// A thread for blocking calls ends after this time without work, and returns its part of the allocator's memory. With
+/// tokio's 10 s, the node's periodic checks would take turns on all threads of a past peak and keep them alive.
+const BLOCKING_THREAD_IDLE: Duration = Duration::from_millis(250);
+
 /// Runs a command inside an actix system, and prints its error.
 ///
 /// The command is a task of its own, because the system's first one is polled whenever any task is woken.
@@ -230,7 +237,15 @@ fn in_system(command: impl Future<Output = anyhow::Result<()>> + 'static) -> Exi
         let ended = actix_rt::spawn(command).await;
         ended.unwrap_or_else(|failed| std::panic::resume_unwind(failed.into_panic()))
     };
-    ended(actix_rt::System::new().block_on(command))
+    let system = actix_rt::System::with_tokio_rt(|| {
+        let mut runtime = tokio::runtime::Builder::new_current_thread();
+        let runtime = runtime.enable_all().thread_keep_alive(BLOCKING_THREAD_IDLE);
+        runtime
+            .build()
+            .expect("the system lets a process have an event loop")
+    });
+    timers::align();
+    ended(system.block_on(command))
 }
 
 /// Another process has printed the error, and has ended with this exit code.

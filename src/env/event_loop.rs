@@ -7,12 +7,13 @@
 use std::time::Duration;
 
 use prometheus::{Histogram, HistogramOpts, Registry};
-use tokio::time::{Instant, sleep_until};
+use tokio::time::sleep_until;
 
-/// Time between two measurements. A computation that takes longer than this is always seen, though measured up to this
-/// much too short. Shorter ones are seen by chance. Each measurement wakes the thread: at 10 ms, they took most of the
-/// processor time of a node without work.
-const INTERVAL: Duration = Duration::from_millis(100);
+use super::timers;
+
+/// The time between two measurements. A computation that is long enough to cause an election is always detected, but
+/// may be measured too short by up to this time. Shorter ones are sampled. More measurements would wake an idle node.
+const INTERVAL: Duration = timers::GRID;
 /// Upper bounds in seconds. An election begins after some tenths of a second.
 const BUCKETS: [f64; 11] = [0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 5.0];
 
@@ -20,13 +21,13 @@ const BUCKETS: [f64; 11] = [0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 
 pub(super) fn measure(registry: &Registry) -> Result<(), prometheus::Error> {
     let options = HistogramOpts::new(
         "kagero_event_loop_lag_seconds",
-        "How long a task of this node waited for its turn, measured every 100 ms; above 0.1 s elections may begin",
+        "How long a task of this node waited for its turn, measured every 500 ms; above 0.1 s elections may begin",
     );
     let lag = Histogram::with_opts(options.buckets(BUCKETS.to_vec()))?;
     registry.register(Box::new(lag.clone()))?;
     tokio::task::spawn_local(async move {
         loop {
-            let due = Instant::now() + INTERVAL;
+            let due = timers::deadline(INTERVAL);
             sleep_until(due).await;
             lag.observe(due.elapsed().as_secs_f64());
         }

@@ -34,6 +34,7 @@ pub mod runtime;
 pub mod sealed;
 pub mod signer;
 pub mod tcp;
+pub mod timers;
 pub mod tls;
 mod trees;
 pub mod turns;

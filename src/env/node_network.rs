@@ -20,6 +20,7 @@ use tokio::sync::watch;
 use tracing::warn;
 
 use super::runtime::{Gateway, NetworkError, SandboxError};
+use super::timers;
 use super::volumes::aside;
 use crate::agent::{PortMapping, SandboxSpec};
 
@@ -255,7 +256,7 @@ pub(super) async fn use_pod_range(
 /// Restores rules and the address that other programs have removed.
 pub(super) async fn keep(network: Arc<NodeNetwork>) {
     loop {
-        tokio::time::sleep(REPAIR_INTERVAL).await;
+        timers::sleep(REPAIR_INTERVAL).await;
         let network = Arc::clone(&network);
         match aside(move || network.repair()).await {
             Ok(false) => {}

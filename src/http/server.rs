@@ -20,7 +20,6 @@ use hyper::{Response, header};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::io::AsyncWriteExt;
 use tokio::task::JoinSet;
-use tokio::time::MissedTickBehavior;
 
 use super::adapter::{self, Application};
 use super::app::application;
@@ -33,6 +32,7 @@ use super::upgrade::Upgrade;
 use crate::actors::protocol::messages::Consistency;
 use crate::env::crowd::{Crowd, Place};
 use crate::env::network::{BoxStream, Listener, Remote};
+use crate::env::timers;
 use crate::env::turns::{Turn, Turns};
 use crate::env::workers::contain_future;
 use crate::resource::limits::HEAD_BYTES_MAX;
@@ -77,8 +77,7 @@ pub async fn serve(mut listener: Box<dyn Listener>, state: State) {
     };
     let (application, heads) = (Rc::new(application), Heads::default());
     let mut tasks = JoinSet::new();
-    let mut expire = tokio::time::interval(EXPIRE_INTERVAL);
-    expire.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut expire = pin!(timers::sleep(EXPIRE_INTERVAL));
     loop {
         tokio::select! {
             biased;
@@ -106,19 +105,22 @@ pub async fn serve(mut listener: Box<dyn Listener>, state: State) {
                     tokio::time::sleep(ACCEPT_PAUSE).await;
                 }
             },
-            _ = expire.tick() => if context.rights.is_known()
-                || !context.views.is_empty()
-                || connections.is_any_stalled()
-            {
-                let (context, connections) = (context.clone(), connections.clone());
-                tasks.spawn_local(async move {
-                    // An error means that the node is stopping, or that it is no longer a member.
-                    let newest = context.view(Consistency::AtLeast(0)).await.unwrap_or_default();
-                    context.views.expire(&newest, context.now());
-                    connections.close_outdated(&newest);
-                    context.rights.at(newest);
-                });
-            },
+            () = &mut expire => {
+                expire.set(timers::sleep(EXPIRE_INTERVAL));
+                if context.rights.is_known()
+                    || !context.views.is_empty()
+                    || connections.is_any_stalled()
+                {
+                    let (context, connections) = (context.clone(), connections.clone());
+                    tasks.spawn_local(async move {
+                        // An error means that the node is stopping, or that it is no longer a member.
+                        let newest = context.view(Consistency::AtLeast(0)).await.unwrap_or_default();
+                        context.views.expire(&newest, context.now());
+                        connections.close_outdated(&newest);
+                        context.rights.at(newest);
+                    });
+                }
+            }
         }
     }
 }

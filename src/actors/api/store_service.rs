@@ -15,6 +15,7 @@ use tokio::sync::{Semaphore, mpsc, watch};
 use super::leader_client::LeaderClient;
 use super::leader_client::commit::ProposalIds;
 use crate::actors::membership::removed::is_removed;
+use crate::actors::periodic::every;
 use crate::actors::protocol::client::RpcClient;
 use crate::actors::protocol::messages::{
     ClusterStatus, Consistency, Consult, DescribeCluster, MeasureCluster, Read, SnapshotStatus,
@@ -280,7 +281,7 @@ impl Actor for StoreService {
 
     fn started(&mut self, ctx: &mut Self::Context) {
         ctx.set_mailbox_capacity(1_024);
-        ctx.run_interval(Duration::from_millis(LOOK_MS), Self::look);
+        every(ctx, Duration::from_millis(LOOK_MS), Self::look);
     }
 }
 

@@ -30,7 +30,7 @@ use kagero_ingress::{Guarded, Listeners, Proxy, Rule, Settings, State, Table, bi
 use serde::Deserialize;
 use serde_json::json;
 use tokio::sync::watch;
-use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
+use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep};
 
 use super::metrics::IngressMetrics;
 use super::protocol::messages::Submit;
@@ -40,6 +40,7 @@ use super::services::slices::SlicesOf;
 use crate::control::{EventSource, Level, event};
 use crate::env::clock::Clock;
 use crate::env::entropy::Entropy;
+use crate::env::timers;
 use crate::env::workers::contain_future;
 use crate::raft::PeerId;
 use crate::resource::cache::ingresses::{SERVES, is_ours, serves};
@@ -189,7 +190,7 @@ impl IngressServer {
     /// Serves until the node stops.
     async fn run(mut self) {
         let mut replica = Replica::new(self.neighbours.known.clone());
-        let mut retry = interval(RETRY);
+        let mut retry = interval_at(timers::deadline(RETRY), RETRY);
         retry.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut newest: Option<View> = None;
         loop {

@@ -17,6 +17,7 @@ use super::session::notifications::{NodeReplied, SessionReady};
 use crate::actors::epoch::initial_state::InitialState;
 use crate::actors::membership::last_contact::NodeContact;
 use crate::actors::metrics::ClusterMetrics;
+use crate::actors::periodic::every;
 use crate::actors::protocol::commit::ProposeError;
 use crate::actors::protocol::messages::Submit;
 use crate::actors::protocol::node_messages::WireAssignment;
@@ -437,7 +438,7 @@ impl Actor for Dispatcher {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Self::Context) {
-        ctx.run_interval(count::INTERVAL, |dispatcher, _| dispatcher.count());
+        every(ctx, count::INTERVAL, |dispatcher, _| dispatcher.count());
     }
 }
 

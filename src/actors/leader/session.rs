@@ -20,6 +20,7 @@ use super::node_status::{Machine, UsageMeter};
 use super::usage::PodMeter;
 use crate::actors::membership::last_contact::NodeContact;
 use crate::actors::metrics::ClusterMetrics;
+use crate::actors::periodic::every;
 use crate::actors::protocol::dial::{Connection, DialError, dial_node};
 use crate::actors::protocol::messages::{SUBMIT_REQUESTS_MAX, Submit};
 use crate::actors::protocol::node_messages::{HeldPod, PodReport, WireAssignment, WireMap};
@@ -398,7 +399,7 @@ impl Actor for NodeSession {
 
     fn started(&mut self, ctx: &mut Self::Context) {
         self.dial(ctx);
-        ctx.run_interval(Duration::from_millis(LOOK_MS), Self::look);
+        every(ctx, Duration::from_millis(LOOK_MS), Self::look);
         ctx.run_interval(Duration::from_millis(POLL_MS), |session, _| {
             session.send(ToNode::Poll);
         });

@@ -10,6 +10,7 @@ use actix::prelude::*;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use crate::actors::metrics::{RefusedWrites, StateRoom};
+use crate::actors::periodic::every;
 use crate::actors::protocol::messages::{
     Applied, BecameLeader, LostLeadership, STATE_FULL_PERCENT, Submit,
 };
@@ -123,7 +124,7 @@ impl Handler<BecameLeader> for StateAlarm {
     fn handle(&mut self, _: BecameLeader, ctx: &mut Self::Context) {
         self.refused = self.room.refused();
         self.full = None;
-        let timer = self.timer.replace(ctx.run_interval(LOOK, Self::look));
+        let timer = self.timer.replace(every(ctx, LOOK, Self::look));
         assert!(timer.is_none(), "a node begins to lead once");
     }
 }

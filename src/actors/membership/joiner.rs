@@ -18,6 +18,7 @@ use crate::actors::protocol::wire::{Contact, Identity};
 use crate::actors::raft::peer::StartRaft;
 use crate::env::entropy::Entropy;
 use crate::env::runtime::Gateway;
+use crate::env::timers;
 use crate::raft::{ClusterId, Configuration, PeerId};
 use restore::Restoring;
 
@@ -272,6 +273,18 @@ impl Joiner {
         }
     }
 
+    /// Starts a round now and then periodically. While the leader has a session with this node, a round does nothing,
+    /// so the period is longer.
+    fn repeat_rounds(&mut self, ctx: &mut Context<Self>) {
+        self.round(ctx);
+        let period = if self.registered && self.unlinked_since.is_none() {
+            timers::GRID
+        } else {
+            Duration::from_millis(ROUND_MS)
+        };
+        ctx.run_later(timers::delay(period), Self::repeat_rounds);
+    }
+
     /// Asks the seeds, unless a round is under way or a leader knows this node.
     fn round(&mut self, ctx: &mut Context<Self>) {
         let limit = Duration::from_millis(UNLINKED_MS_MAX);
@@ -459,8 +472,7 @@ impl Actor for Joiner {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Self::Context) {
-        ctx.run_interval(Duration::from_millis(ROUND_MS), Self::round);
-        self.round(ctx);
+        self.repeat_rounds(ctx);
     }
 }
 

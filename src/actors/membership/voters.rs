@@ -27,6 +27,7 @@ use crate::actors::protocol::wire::Contact;
 use crate::actors::raft::peer::transfer::Transfer;
 use crate::actors::raft::peer::{GetStatus, RaftPeer, ReadIndex, Reconfigure};
 use crate::env::cloud::Cloud;
+use crate::env::timers;
 use crate::raft::{self, Candidate, Change, ClusterId, Limits, PeerId, plan_membership};
 use crate::resource::Status;
 use crate::resource::cache::nodes::{eviction, is_ready};
@@ -40,6 +41,8 @@ mod token_limit;
 /// How often the leader checks whether the membership should change: well under the second after which a caught-up
 /// learner may be promoted.
 const LOOK_MS: u64 = 200;
+/// After this time without a write and without a lagging member, the leader checks only every [`timers::GRID`].
+const SETTLED_AFTER: Duration = Duration::from_secs(3);
 /// A node that was heard within this time keeps its name. A process on another machine must wait or choose another
 /// name.
 const NAME_HELD_MS: u64 = 10_000;
@@ -81,6 +84,10 @@ pub struct Membership {
     busy: bool,
     /// Whether to check again as soon as it ends.
     urgent: bool,
+    /// Fires at the next periodic check.
+    timer: Option<SpawnHandle>,
+    /// Until this time, checks are [`LOOK_MS`] apart.
+    unsettled_until: Instant,
     /// Tracks a shutdown that this process announced itself. Announcements from elsewhere are in its Node object.
     shutdown: ShutdownTransfer,
     cloud: InstanceStatuses,
@@ -108,6 +115,8 @@ impl Membership {
             token_limit: TokenLimit::default(),
             busy: false,
             urgent: false,
+            timer: None,
+            unsettled_until: Instant::now(),
             shutdown: ShutdownTransfer::default(),
             cloud: InstanceStatuses::new(cloud),
             last_contact: LastContact::default(),
@@ -213,6 +222,31 @@ impl Membership {
         }
     }
 
+    /// Sets the timer for the next periodic check.
+    fn set_timer(&mut self, ctx: &mut Context<Self>) {
+        let period = if Instant::now() < self.unsettled_until {
+            Duration::from_millis(LOOK_MS)
+        } else {
+            timers::GRID
+        };
+        let timer = ctx.run_later(timers::delay(period), |membership, ctx| {
+            membership.timer = None;
+            membership.look(ctx);
+            membership.set_timer(ctx);
+        });
+        if let Some(earlier) = self.timer.replace(timer) {
+            ctx.cancel_future(earlier);
+        }
+    }
+
+    /// Checks often from now on, for [`SETTLED_AFTER`].
+    fn unsettle(&mut self, ctx: &mut Context<Self>) {
+        let now = Instant::now();
+        if std::mem::replace(&mut self.unsettled_until, now + SETTLED_AFTER) <= now {
+            self.set_timer(ctx);
+        }
+    }
+
     fn look(&mut self, ctx: &mut Context<Self>) {
         if self.view.is_none() || self.busy {
             return;
@@ -246,7 +280,7 @@ impl Actor for Membership {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Self::Context) {
-        ctx.run_interval(Duration::from_millis(LOOK_MS), Self::look);
+        self.set_timer(ctx);
     }
 }
 
@@ -255,6 +289,7 @@ impl Handler<BecameLeader> for Membership {
 
     fn handle(&mut self, BecameLeader { view, .. }: BecameLeader, ctx: &mut Self::Context) {
         self.view = Some(view);
+        self.unsettle(ctx);
         self.nodes = KnownNodes::default();
         self.last_contact = LastContact::default();
         self.busy = false;
@@ -270,6 +305,7 @@ impl Handler<Applied> for Membership {
 
     fn handle(&mut self, Applied { view, events }: Applied, ctx: &mut Self::Context) {
         self.view = Some(view);
+        self.unsettle(ctx);
         if self.announces_own_end(&events) {
             self.check_soon(ctx);
         }
@@ -315,6 +351,9 @@ impl Handler<StatusRead> for Membership {
             return self.finish_check(ctx);
         }
         self.last_contact.on_members(status.configuration.members());
+        if status.progress.values().any(|member| !member.caught_up) {
+            self.unsettle(ctx);
+        }
         let candidates = self.candidates(&status);
         self.cloud.retain(|id| candidates.contains_key(&id));
         self.last_contact.retain(|id| candidates.contains_key(&id));

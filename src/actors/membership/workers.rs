@@ -23,6 +23,7 @@ use crate::env::clock::Clock;
 use crate::env::entropy::Entropy;
 use crate::env::network::{Network, Speaker};
 use crate::env::signer::Signer;
+use crate::env::timers;
 use crate::raft::{Configuration, PeerId};
 use crate::resource::Status;
 use crate::resource::account_token::PodTokens;
@@ -235,7 +236,7 @@ impl WorkerDesk {
             Role::Member => std::future::pending().await,
             Role::Worker => {
                 while self.role(speaker) == role {
-                    tokio::time::sleep(LOOK).await;
+                    timers::sleep(LOOK).await;
                 }
             }
             Role::Stranger => tokio::time::sleep(STRANGER_TIMEOUT).await,

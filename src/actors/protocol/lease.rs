@@ -13,7 +13,7 @@ use std::time::Duration;
 /// acknowledgement) take up to 5 s, and a lease is renewed every 2 s, so a change of leader stops no pod.
 pub(super) const LEASE_MS: u64 = 10_000;
 /// How often a node checks whether a lease has ended.
-pub(crate) const LOOK_MS: u64 = 250;
+pub(crate) const LOOK_MS: u64 = 500;
 /// From the end of a lease until no unique pod runs on the node any more: the check above, SIGKILL, and a busy engine,
 /// which takes most of the time.
 const STOP_MS_MAX: u64 = 3_000;

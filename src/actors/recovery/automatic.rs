@@ -21,6 +21,7 @@ use super::{
 };
 use crate::actors::archive::Listed;
 use crate::actors::membership::cloud;
+use crate::actors::periodic::every;
 use crate::actors::protocol::errors::stopping;
 use crate::actors::protocol::registration::nodes;
 use crate::actors::raft::peer::recovery::GetRaftSummary;
@@ -59,7 +60,7 @@ impl RecoveryCoordinator {
     /// Starts the regular checks.
     pub(super) fn attend(&self, ctx: &mut Context<Self>) {
         let peer = self.around.peer.clone();
-        ctx.run_interval(Duration::from_millis(LOOK_MS), move |_, ctx| {
+        every(ctx, Duration::from_millis(LOOK_MS), move |_, ctx| {
             let (peer, me) = (peer.clone(), ctx.address());
             actix::spawn(async move {
                 // No answer means that the node is stopping.

@@ -13,6 +13,7 @@ use super::desk::{PREFIX, decode};
 use super::{COPY_PAUSE, Registry, on_disk};
 use crate::actors::membership::joiner::apis::FindReplicas;
 use crate::actors::protocol::images::ImageCall;
+use crate::env::timers;
 use crate::resource::Status;
 use crate::store::View;
 
@@ -84,7 +85,7 @@ impl Registry {
     pub async fn keep_copies(self: Rc<Self>) {
         let (mut seen, mut retry) = (None, None);
         loop {
-            sleep(LOOK).await;
+            timers::sleep(LOOK).await;
             let view = self.desk.known.borrow().as_ref().and_then(|known| {
                 let own = &known.soft_state;
                 own.configuration

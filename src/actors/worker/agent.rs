@@ -12,9 +12,10 @@ use tokio::sync::Semaphore;
 use tracing::{debug, error, info, warn};
 
 use super::operations::{is_slow, operate};
+use crate::actors::periodic::every;
 use crate::actors::protocol::lease::LOOK_MS;
 use crate::actors::protocol::node_messages::{
-    AssignPods, AssignRefused, DescribeNode, NodeDescription, PodNotes, PodReport, PodReports,
+    AssignPods, AssignRefused, PodNotes, PodReport, PodReports,
 };
 use crate::agent::{
     Action, Agent, Desired, Input, Inventory, LeaderTerm, MEASURE_EVERY, NodeInfo, Operation,
@@ -47,8 +48,6 @@ const SLOW_OPERATIONS_MAX: usize = 512;
 /// After this time an operation gives up its slot, so that one container that blocks the engine does not keep all
 /// others from starting. A busy engine needs a few seconds for each operation.
 const OVERDUE: Duration = Duration::from_secs(15);
-/// Time limit for the engine to report its version.
-const DESCRIBE_DEADLINE: Duration = Duration::from_secs(5);
 /// The timeout for the engine to report its pods' usage. Metrics are not worth a late reply to the leader.
 const USAGE_DEADLINE: Duration = Duration::from_secs(1);
 /// Time limit for a listing. An engine under load takes seconds. No other listing begins before this one has ended.
@@ -56,6 +55,7 @@ const LIST_DEADLINE: Duration = Duration::from_secs(30);
 
 mod certificates;
 mod decode;
+mod describe;
 mod leases;
 mod policies;
 mod probes;
@@ -136,6 +136,8 @@ pub struct NodeAgent {
     /// Another step is scheduled.
     steps_again: bool,
     listed_at: Duration,
+    /// The earliest time at which a description includes the pods' usage again, on the clock.
+    usage_due: Duration,
     problem: Option<String>,
     book: LeaseBook,
     /// Threads that decode large assignments.
@@ -173,6 +175,7 @@ impl NodeAgent {
             relist_wanted: false,
             steps_again: false,
             listed_at: Duration::ZERO,
+            usage_due: Duration::ZERO,
             problem: None,
             book: LeaseBook::unread(),
             workers: Workers::none(),
@@ -234,10 +237,10 @@ impl Actor for NodeAgent {
             }
         };
         ctx.spawn(watch.into_actor(self));
-        ctx.run_interval(TICK, |agent, ctx| agent.step(Input::Tick, ctx));
-        ctx.run_interval(tokens::LOOK, Self::renew_tokens);
+        every(ctx, TICK, |agent, ctx| agent.step(Input::Tick, ctx));
+        every(ctx, tokens::LOOK, Self::renew_tokens);
         ctx.run_later(MEASURE_EVERY, Self::measure);
-        ctx.run_interval(LEASES_LOOK, Self::look_at_leases);
+        every(ctx, LEASES_LOOK, Self::look_at_leases);
         // Nodes that share an engine (`kagero dev`) do not all list it at the same moment.
         let spread = Duration::from_millis(self.entropy.random_range(0..1_000));
         ctx.run_interval(RELIST_EVERY + spread, Self::list_at_interval);
@@ -376,57 +379,6 @@ impl Handler<RuntimeChanged> for NodeAgent {
 
     fn handle(&mut self, _: RuntimeChanged, ctx: &mut Self::Context) {
         self.list(ctx);
-    }
-}
-
-impl Handler<DescribeNode> for NodeAgent {
-    type Result = ResponseFuture<NodeDescription>;
-
-    fn handle(&mut self, asked: DescribeNode, _: &mut Self::Context) -> Self::Result {
-        let counts = self.agent.counts();
-        let node = self.agent.node();
-        let mut description = NodeDescription {
-            cpu_millis: node.cpu_millis,
-            memory_bytes: node.memory_bytes,
-            disk_bytes: self.agent.disk_bytes(),
-            pods_max: node.pods_max,
-            addresses: node.addresses.clone(),
-            problem: self.problem.clone(),
-            active_pods: counts.active,
-            running_pods: counts.running,
-            unclaimed_pods: counts.unclaimed,
-            machine: self.machine.as_ref().and_then(|machine| machine.usage()),
-            shortages: self.agent.shortages(self.clock.since_boot()),
-            ..NodeDescription::default()
-        };
-        let (runtime, clock) = (Rc::clone(&self.runtime), Rc::clone(&self.clock));
-        Box::pin(async move {
-            let addressed = runtime.use_pod_range(asked.pod_range.as_deref()).await;
-            if let Err(error) = addressed {
-                // This error is more precise than the listing's error, which has the same cause.
-                description.problem = Some(error.to_string());
-            }
-            let version = tokio::time::timeout(DESCRIBE_DEADLINE, runtime.version());
-            let usage = tokio::time::timeout(USAGE_DEADLINE, runtime.usage());
-            let (version, usage) = futures::join!(version, usage);
-            description.wall_ms = Some(clock.wall().as_millisecond());
-            // These are only metrics: an engine that does not report them still runs pods.
-            let usage = usage.ok().and_then(Result::ok);
-            description.usage_missing = usage.is_none();
-            description.usage = usage.unwrap_or_default();
-            match version {
-                Ok(Ok(version)) => {
-                    description.container_runtime_version = version.runtime;
-                    description.kernel_version = version.kernel;
-                    description.os_image = version.os_image;
-                }
-                Ok(Err(error)) => description.problem = Some(error.to_string()),
-                Err(_) => {
-                    description.problem = Some("the container engine does not answer".to_owned());
-                }
-            }
-            description
-        })
     }
 }
 

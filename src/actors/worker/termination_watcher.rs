@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use super::session::Announced;
 use super::session::assigning::IsDrained;
 use crate::actors::membership::leadership_transfer::{Leave, Leaving};
+use crate::actors::periodic::every;
 use crate::env::cloud::{Cloud, CloudError, Notice};
 
 /// How often the cloud is asked. Azure, AWS and GCP all answer locally and ask for no less.
@@ -134,7 +135,7 @@ impl Actor for TerminationWatcher {
 
     fn started(&mut self, ctx: &mut Self::Context) {
         self.poll(ctx);
-        ctx.run_interval(Duration::from_millis(POLL_MS), Self::poll);
+        every(ctx, Duration::from_millis(POLL_MS), Self::poll);
     }
 }
 

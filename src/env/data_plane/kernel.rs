@@ -31,7 +31,7 @@ use crate::env::runtime::Gateway;
 /// The name of the [`Turn`].
 const TURN: &str = "kagero-data-plane";
 /// How often a node tries to get the turn. Only nodes that share a machine wait for it.
-const NEXT_TURN: Duration = Duration::from_millis(100);
+const NEXT_TURN: Duration = Duration::from_millis(500);
 /// How often the rules are checked, because other programs may remove them. Failed changes are retried at the same
 /// interval.
 const REPAIR: Duration = Duration::from_secs(2);

@@ -16,9 +16,10 @@ use bytes::{Buf, BufMut, BytesMut};
 use serde::Serialize;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::sync::Notify;
-use tokio::time::timeout;
+use tokio::time::{timeout, timeout_at};
 
 use super::{BoxStream, ConnectionError, FAREWELL, FRAME_BYTES_MAX, HEADER_BYTES, HEARTBEAT, Pace};
+use crate::env::timers;
 
 /// The most messages in the queue: a burst from one turn of the event loop. If there are more, the peer cannot keep up.
 pub const OUTBOX_MESSAGES_MAX: usize = 4_096;
@@ -286,7 +287,7 @@ async fn write_frames(
     pace: Pace,
 ) -> Result<(), ConnectionError> {
     loop {
-        match timeout(pace.heartbeat, shared.next()).await {
+        match timeout_at(timers::deadline(pace.heartbeat), shared.next()).await {
             Ok(Next::Frames(frames)) => write_all(stream, frames, shared, pace).await?,
             Err(_idle) => write_header(stream, HEARTBEAT, pace).await?,
             Ok(Next::Farewell) => {

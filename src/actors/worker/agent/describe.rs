@@ -1,0 +1,75 @@
+//! Answers the leader's poll with a description of the node: its capacity, its problems, and what its pods use.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use actix::prelude::*;
+use futures::future::OptionFuture;
+
+use super::{NodeAgent, USAGE_DEADLINE};
+use crate::actors::protocol::node_messages::{DescribeNode, NodeDescription};
+
+/// Time limit for the engine to report its version.
+const DESCRIBE_DEADLINE: Duration = Duration::from_secs(5);
+/// The pause between two measurements of the pods' usage, for each running pod. A measurement reads several files for
+/// each container. With up to 20 pods, every poll has one.
+const USAGE_PAUSE_PER_POD: Duration = Duration::from_millis(90);
+/// The longest such pause. With a poll every 2 s, the pods are then measured every 10 s, as the kubelet does.
+const USAGE_PAUSE_MAX: Duration = Duration::from_secs(9);
+
+impl Handler<DescribeNode> for NodeAgent {
+    type Result = ResponseFuture<NodeDescription>;
+
+    fn handle(&mut self, asked: DescribeNode, _: &mut Self::Context) -> Self::Result {
+        let counts = self.agent.counts();
+        let node = self.agent.node();
+        let mut description = NodeDescription {
+            cpu_millis: node.cpu_millis,
+            memory_bytes: node.memory_bytes,
+            disk_bytes: self.agent.disk_bytes(),
+            pods_max: node.pods_max,
+            addresses: node.addresses.clone(),
+            problem: self.problem.clone(),
+            active_pods: counts.active,
+            running_pods: counts.running,
+            unclaimed_pods: counts.unclaimed,
+            machine: self.machine.as_ref().and_then(|machine| machine.usage()),
+            shortages: self.agent.shortages(self.clock.since_boot()),
+            ..NodeDescription::default()
+        };
+        let now = self.clock.now();
+        let measures = now >= self.usage_due;
+        if measures {
+            let pause = USAGE_PAUSE_PER_POD.saturating_mul(counts.running as u32);
+            self.usage_due = now + pause.min(USAGE_PAUSE_MAX);
+        }
+        let (runtime, clock) = (Rc::clone(&self.runtime), Rc::clone(&self.clock));
+        Box::pin(async move {
+            let addressed = runtime.use_pod_range(asked.pod_range.as_deref()).await;
+            if let Err(error) = addressed {
+                // This error is more precise than the listing's error, which has the same cause.
+                description.problem = Some(error.to_string());
+            }
+            let version = tokio::time::timeout(DESCRIBE_DEADLINE, runtime.version());
+            let usage = measures.then(|| tokio::time::timeout(USAGE_DEADLINE, runtime.usage()));
+            let (version, usage) = futures::join!(version, OptionFuture::from(usage));
+            description.wall_ms = Some(clock.wall().as_millisecond());
+            // These are only metrics: an engine that does not report them still runs pods.
+            let usage = usage.and_then(Result::ok).and_then(Result::ok);
+            description.usage_missing = usage.is_none();
+            description.usage = usage.unwrap_or_default();
+            match version {
+                Ok(Ok(version)) => {
+                    description.container_runtime_version = version.runtime;
+                    description.kernel_version = version.kernel;
+                    description.os_image = version.os_image;
+                }
+                Ok(Err(error)) => description.problem = Some(error.to_string()),
+                Err(_) => {
+                    description.problem = Some("the container engine does not answer".to_owned());
+                }
+            }
+            description
+        })
+    }
+}

@@ -1,0 +1,63 @@
+//! Makes the periodic timers of a node fire together.
+//!
+//! On a virtual machine, waking a thread costs about 0.1 ms, which is more than most periodic checks take. So after
+//! [`align`], long timers fire only at multiples of [`GRID`]. The simulation does not call it, because all its nodes
+//! share one thread and have different clocks.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use tokio::time::{Instant, Sleep, sleep_until};
+
+/// The time between two moments at which aligned timers fire.
+pub const GRID: Duration = Duration::from_millis(500);
+
+thread_local! {
+    static ORIGIN: Cell<Option<Instant>> = const { Cell::new(None) };
+}
+
+/// Aligns the timers that this thread sets from now on.
+pub fn align() {
+    ORIGIN.set(Some(Instant::now()));
+}
+
+/// When a timer with this period fires next. That is never later than `period` from now, and less than [`GRID`]
+/// earlier. A period below [`GRID`] is kept exactly.
+pub fn deadline(period: Duration) -> Instant {
+    let exact = Instant::now() + period;
+    let Some(origin) = ORIGIN.get().filter(|_| period >= GRID) else {
+        return exact;
+    };
+    let past_grid = (exact - origin).as_nanos() % GRID.as_nanos();
+    exact - Duration::from_nanos(past_grid as u64)
+}
+
+/// The time from now until [`deadline`].
+pub fn delay(period: Duration) -> Duration {
+    deadline(period).saturating_duration_since(Instant::now())
+}
+
+/// Sleeps until [`deadline`].
+pub fn sleep(period: Duration) -> Sleep {
+    sleep_until(deadline(period))
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::advance;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn long_timers_fire_together_and_never_late() {
+        let millis = Duration::from_millis;
+        assert_eq!(delay(millis(1_200)), millis(1_200), "not aligned yet");
+        align();
+        advance(millis(100)).await;
+        let first = deadline(millis(1_000));
+        assert_eq!(delay(millis(1_000)), millis(900));
+        advance(millis(300)).await;
+        assert_eq!(deadline(millis(1_000)), first);
+        assert_eq!(delay(millis(499)), millis(499));
+    }
+}
