@@ -226,7 +226,7 @@ impl ImageStore {
                     let turn = self.layers.try_download(&registry.url(), &layer.digest);
                     drop(lock);
                     let Some(turn) = turn.map_err(|error| self.failure(error))? else {
-                        sleep(BUSY_LOOK).await;
+                        sleep(BUSY_POLL_INTERVAL).await;
                         continue;
                     };
                     progress.send_modify(|progress| progress.wanted += layer.size);

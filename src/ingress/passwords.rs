@@ -283,7 +283,7 @@ mod tests {
         let users = Users::parse("r", &format!("me:{}", SECRET[3])).unwrap();
         let _turn = users.turn.acquire().await.unwrap();
         let (header, soon) = (basic("you:guess"), std::time::Duration::from_millis(10));
-        let answer = tokio::time::timeout(soon, users.know(Some(&header))).await;
+        let answer = tokio::time::timeout(soon, users.accepts(Some(&header))).await;
         assert!(answer.is_err());
     }
 

@@ -14,7 +14,7 @@ use super::leadership::Leadership;
 use super::message::{Chunk, Message};
 use super::node::{Raft, RoleState};
 use super::progress::{State, Transfer};
-use super::types::{Config, Configuration, Index, PeerId, Snapshot};
+use super::types::{Config, Index, PeerId, Snapshot};
 
 /// If a member is silent for this long, its transfer releases the snapshot's memory.
 const TRANSFER_SILENT_MAX: Duration = Duration::from_secs(10);

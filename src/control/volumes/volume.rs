@@ -129,7 +129,7 @@ fn finalize(
     if is_gone && has_finalizer(meta, FOLDER) && !has_finalizer(meta, VOLUME_PROTECTION) {
         let message = format!("Node {node} is gone; the volume's folder may still be on its disk");
         let event = events.of_volume(volume, Level::Warning, "FolderLeft", &message);
-        outcome.write_with_event(local_path::finalize(volume), event);
+        outcome.write_with_event(local_path::let_go(volume), event);
     }
 }
 
