@@ -193,8 +193,8 @@ pub struct NodeDescription {
     pub unclaimed_pods: usize,
     /// The resource usage of each pod.
     pub usage: Vec<PodUsage>,
-    /// The engine did not report in time what the pods use, so `usage` is meaningless. This is a separate flag because
-    /// leaders of earlier versions expect a list.
+    /// The pods' usage was not measured this time, or not in time, so `usage` is meaningless. This is a separate flag
+    /// because leaders of earlier versions expect a list.
     #[serde(default)]
     pub usage_missing: bool,
     /// The usage of the whole machine; `None` from versions that do not report it, and in the simulation.

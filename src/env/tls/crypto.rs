@@ -2,13 +2,18 @@
 
 use std::sync::Arc;
 
+use rustls::CipherSuite;
 use rustls::crypto::{CryptoProvider, ring};
 
 /// The ring provider, limited to the two fast key exchanges. Newer versions of rustls prefer secp384r1, which takes 2
 /// ms on each side.
 pub(in crate::env) fn provider() -> Arc<CryptoProvider> {
+    // AES-128 comes first, as in Go and in browsers. It is faster than AES-256, and as strong as the key exchange.
+    let mut cipher_suites = ring::DEFAULT_CIPHER_SUITES.to_vec();
+    cipher_suites.sort_by_key(|suite| suite.suite() != CipherSuite::TLS13_AES_128_GCM_SHA256);
     Arc::new(CryptoProvider {
         kx_groups: vec![ring::kx_group::X25519, ring::kx_group::SECP256R1],
+        cipher_suites,
         ..ring::default_provider()
     })
 }
