@@ -254,8 +254,11 @@ mod tests {
     use rand::SeedableRng;
     use rand::rngs::StdRng;
 
-    use super::super::types::{Change, ClusterId, Envelope, Input, Ready, Role, Start};
+    use super::super::types::{
+        Change, ClusterId, Configuration, Envelope, Input, Ready, Role, Start,
+    };
     use super::*;
+    use crate::raft::Configuration;
 
     const CLUSTER: ClusterId = ClusterId { id: 7, epoch: 0 };
     const LEADER: PeerId = PeerId(1);

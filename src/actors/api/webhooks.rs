@@ -207,7 +207,7 @@ impl Webhooks {
             let needed = read.len().saturating_sub(SMALL_BYTES_MAX).div_ceil(1 << 10);
             let has: usize = permits.iter().map(SemaphorePermit::num_permits).sum();
             if needed > has {
-                let more = self.permits.try_acquire_many((needed - has) as u32);
+                let more = self.budget.try_acquire_many((needed - has) as u32);
                 permits.push(more.map_err(|_| {
                     io::Error::other("this node has no room for more long answers")
                 })?);

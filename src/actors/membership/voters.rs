@@ -409,7 +409,7 @@ impl Handler<Admit> for Membership {
             return Box::pin(async { Err(not_leader()) });
         };
         let nodes = &mut self.nodes;
-        let reservation = self.token_limit.reserve(nodes, &view, &asking.contact);
+        let reservation = self.token_limit.reserve(nodes, &view, &request.contact);
         let (peer, submit) = (self.peer.clone(), self.submit.clone());
         let rpc_client = self.rpc_client.clone();
         Box::pin(async move {

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::actors::protocol::lease::LEASE;
-use crate::actors::protocol::node_messages::{LeasePods, WireAssignment};
+use crate::actors::protocol::node_messages::{DescribeNode, LeasePods, WireAssignment};
 use crate::actors::testing::runtime::IdleRuntime;
 use crate::agent::{ContainerRecord, ContainerState, Exit, PodRef, SandboxRecord};
 use crate::env::clock::SystemClock;
