@@ -500,7 +500,7 @@ impl Parts {
         let Some(ingress) = options.ingress else {
             return Ok(());
         };
-        let neighbours = ingress::Neighbours {
+        let neighbours = ingress::Dependencies {
             node: (id, options.name),
             known: self.known.clone(),
             submit: self.store_service.clone().recipient(),

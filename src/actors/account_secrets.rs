@@ -33,10 +33,10 @@ const WRITER: Writer = Writer {
     user: "system:kagero:token-controller",
 };
 const PREFIX: &str = "secrets/";
-/// Time between two looks at all such Secrets: an account may be made after its Secret.
-const LOOK: Duration = Duration::from_secs(5);
+/// How often all token Secrets are checked, because a ServiceAccount may be created after its Secret.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The maximum number of Secrets filled in one batch. Each takes a millisecond on the thread that Raft uses.
-const FILLED_MAX: usize = 16;
+const BATCH_SIZE_MAX: usize = 16;
 
 /// The background task that fills the Secrets.
 pub struct AccountSecrets {
@@ -57,35 +57,35 @@ impl AccountSecrets {
     pub async fn run(self) {
         let mut replica = Replica::new(self.known.clone());
         // The keys of all token Secrets. Most clusters have none.
-        let mut all = BTreeSet::new();
-        let mut due = Instant::now();
+        let mut token_secrets = BTreeSet::new();
+        let mut next_check = Instant::now();
         loop {
-            match tokio::time::timeout_at(due, replica.next()).await {
+            match tokio::time::timeout_at(next_check, replica.next()).await {
                 Ok(None) => return,
                 Ok(Some(news)) => {
-                    if !collect(&news, &mut all) {
+                    if !update_token_secrets(&news, &mut token_secrets) {
                         continue;
                     }
                 }
                 Err(_) => {}
             }
-            due = Instant::now() + LOOK;
+            next_check = Instant::now() + CHECK_INTERVAL;
             let view = self.known.borrow().as_ref().and_then(|known| {
                 let leads = known.soft_state.leads;
-                (leads && !all.is_empty()).then(|| known.view.clone())
+                (leads && !token_secrets.is_empty()).then(|| known.view.clone())
             });
             let Some(view) = view else { continue };
-            let filled = all.iter().filter_map(|key| self.fill(&view, key));
-            let filled: Vec<_> = filled.take(FILLED_MAX).collect();
-            if !filled.is_empty() {
+            let writes = token_secrets.iter().filter_map(|key| self.token_write(&view, key));
+            let writes: Vec<_> = writes.take(BATCH_SIZE_MAX).collect();
+            if !writes.is_empty() {
                 // A rejected write is retried at the next check.
-                let _ = self.submit.send(Submit(filled)).await;
+                let _ = self.submit.send(Submit(writes)).await;
             }
         }
     }
 
     /// Returns the write that stores a token in a Secret, unless it has one signed with the newest cluster secret.
-    fn fill(&self, view: &View, key: &str) -> Option<Request> {
+    fn token_write(&self, view: &View, key: &str) -> Option<Request> {
         let secret: Secret = serde_json::from_slice(&view.get(key)?.value).ok()?;
         let token = secret.data.as_ref().and_then(|data| data.get("token"));
         let token = token.and_then(|token| std::str::from_utf8(&token.0).ok());
@@ -114,7 +114,7 @@ impl AccountSecrets {
 /// The token's claims. `None` while the ServiceAccount does not exist.
 fn claims(
     view: &View,
-    place: &ObjectKey,
+    secret_key: &ObjectKey,
     secret: &Secret,
     now: Timestamp,
     entropy: &mut Entropy,
@@ -124,36 +124,36 @@ fn claims(
     let wanted = Wanted {
         audiences: Vec::new(),
         seconds: SECONDS_MAX,
-        bound: Some(("Secret".to_owned(), place.name.clone(), uid)),
+        bound: Some(("Secret".to_owned(), secret_key.name.clone(), uid)),
     };
-    Claims::new(view, (&place.namespace, account), wanted, now, entropy).ok()
+    Claims::new(view, (&secret_key.namespace, account), wanted, now, entropy).ok()
 }
 
-/// Updates `all`, the keys of the token Secrets. Returns whether any of them is new or has changed.
-fn collect(news: &News, all: &mut BTreeSet<String>) -> bool {
-    let is_for_token = |record: &Record| {
-        let names_type = memmem::find(&record.value, TOKEN_SECRET.as_bytes()).is_some();
-        let secret = names_type.then(|| serde_json::from_slice::<Secret>(&record.value));
+/// Updates `token_secrets`, the keys of the token Secrets. Returns whether any of them is new or has changed.
+fn update_token_secrets(news: &News, token_secrets: &mut BTreeSet<String>) -> bool {
+    let is_token_secret = |record: &Record| {
+        let mentions_type = memmem::find(&record.value, TOKEN_SECRET.as_bytes()).is_some();
+        let secret = mentions_type.then(|| serde_json::from_slice::<Secret>(&record.value));
         secret.is_some_and(|secret| {
             secret.is_ok_and(|secret| secret.type_.as_deref() == Some(TOKEN_SECRET))
         })
     };
     let Some(changes) = news.changes() else {
         let secrets = news.view.range(PREFIX);
-        let secrets = secrets.filter(|(_, record)| is_for_token(record));
-        *all = secrets.map(|(key, _)| key.to_owned()).collect();
-        return !all.is_empty();
+        let secrets = secrets.filter(|(_, record)| is_token_secret(record));
+        *token_secrets = secrets.map(|(key, _)| key.to_owned()).collect();
+        return !token_secrets.is_empty();
     };
     let mut has_new = false;
     for (key, record) in changes.range(PREFIX.to_owned()..) {
         if !key.starts_with(PREFIX) {
             break;
         }
-        if record.as_ref().is_some_and(is_for_token) {
-            all.insert(key.clone());
+        if record.as_ref().is_some_and(is_token_secret) {
+            token_secrets.insert(key.clone());
             has_new = true;
         } else {
-            all.remove(key);
+            token_secrets.remove(key);
         }
     }
     has_new
@@ -195,28 +195,28 @@ mod tests {
         };
         tokio::task::spawn_local(task.run());
         tokio::time::pause();
-        tokio::time::sleep(3 * LOOK).await;
+        tokio::time::sleep(3 * CHECK_INTERVAL).await;
         assert!(writes.try_recv().is_err(), "there is no such account");
 
         let account = json!({"metadata": {"name": "ci", "uid": "u2"}});
-        let place = "serviceaccounts/default/ci";
-        store::write(&mut state, place, Some(&account.to_string()));
+        let account_key = "serviceaccounts/default/ci";
+        store::write(&mut state, account_key, Some(&account.to_string()));
         publish.send_replace(published(&state));
-        let filled = writes.recv().await.unwrap();
-        assert_eq!(filled.name.as_deref(), Some("ci"));
-        let Verb::Patch(_, patch) = filled.verb else {
-            panic!("{:?}", filled.verb)
+        let write = writes.recv().await.unwrap();
+        assert_eq!(write.name.as_deref(), Some("ci"));
+        let Verb::Patch(_, patch) = write.verb else {
+            panic!("{:?}", write.verb)
         };
         let data: Secret = serde_json::from_value(patch.clone()).unwrap();
         let token = String::from_utf8(data.data.unwrap()["token"].0.clone()).unwrap();
         assert_eq!(signers_fingerprint(&token), signer.fingerprint());
 
-        let mut whole = secret;
-        whole["data"] = patch["data"].clone();
-        store::write(&mut state, key, Some(&whole.to_string()));
+        let mut filled_secret = secret;
+        filled_secret["data"] = patch["data"].clone();
+        store::write(&mut state, key, Some(&filled_secret.to_string()));
         publish.send_replace(published(&state));
         while writes.try_recv().is_ok() {}
-        tokio::time::sleep(3 * LOOK).await;
-        assert!(writes.try_recv().is_err(), "it has one");
+        tokio::time::sleep(3 * CHECK_INTERVAL).await;
+        assert!(writes.try_recv().is_err(), "the Secret already has a token");
     }
 }

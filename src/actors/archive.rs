@@ -34,17 +34,17 @@ pub use format::{Header, Name, Unreadable, decode, encode};
 pub use node_list::{Listed, NodeList, NodeListName, listed_nodes};
 
 /// Timeout of listing, claiming and deleting, which move a few KB.
-const SMALL_MS_MAX: u64 = 20_000;
+const SMALL_OBJECT_TIMEOUT_MS: u64 = 20_000;
 /// The timeout for transferring a snapshot. Enough for a few hundred MB at 10 Mbit/s.
-const LARGE_MS_MAX: u64 = 200_000;
+const SNAPSHOT_TIMEOUT_MS: u64 = 200_000;
 /// The size limit for node lists and claims. A list of 5,000 nodes needs a tenth of it; a claim has a few hundred
 /// bytes.
-const SMALL_BYTES_MAX: u64 = 16 << 20;
+const SMALL_OBJECT_BYTES_MAX: u64 = 16 << 20;
 /// The size limit for reading and writing a snapshot. The whole snapshot is held in memory, next to the decoded state.
 const SNAPSHOT_BYTES_MAX: u64 = 4 << 30;
 /// How many snapshots of the present epoch, and of the one before it, are kept: the newest, and two to fall back to
 /// if the newest is damaged.
-const KEPT: usize = 3;
+const SNAPSHOTS_KEPT: usize = 3;
 /// How many earlier epochs keep at least their newest snapshot, in case a restore was a mistake.
 const EPOCHS_KEPT: usize = 3;
 
@@ -150,33 +150,33 @@ impl Archive {
         found.ok_or_else(|| self.damaged(&name, "it was just listed, and is gone"))
     }
 
-    /// Tries to claim an epoch, and returns the winning claim: `wanted`, or an earlier one. In an empty archive it also
+    /// Claims an epoch, and returns the winning claim: `new_claim`, or an earlier one. In an empty archive it also
     /// claims epoch 0, so that only one of several new clusters can use the archive.
-    pub async fn claim(&self, wanted: &Claim) -> Result<Claim, ArchiveError> {
-        if wanted.epoch > 0 && self.claims().await?.latest.is_none() {
+    pub async fn claim(&self, new_claim: &Claim) -> Result<Claim, ArchiveError> {
+        if new_claim.epoch > 0 && self.claims().await?.latest.is_none() {
             let epoch = 0;
             let first = Claim {
                 epoch,
-                ..wanted.clone()
+                ..new_claim.clone()
             };
             let holder = self.create_claim(&first).await?;
-            if holder.cluster != wanted.cluster {
+            if holder.cluster != new_claim.cluster {
                 return Ok(holder);
             }
         }
-        self.create_claim(wanted).await
+        self.create_claim(new_claim).await
     }
 
     /// Creates a claim and reads it back. The read shows which node won if the response to the write was lost, and
     /// usually also if the store ignores the condition "only if absent".
-    async fn create_claim(&self, wanted: &Claim) -> Result<Claim, ArchiveError> {
-        let name = claim::name(wanted.epoch);
-        let created = self.objects.create(&name, vec![wanted.encode()]);
-        let created = self.within(SMALL_MS_MAX, "write", &name, created).await;
+    async fn create_claim(&self, new_claim: &Claim) -> Result<Claim, ArchiveError> {
+        let name = claim::name(new_claim.epoch);
+        let created = self.objects.create(&name, vec![new_claim.encode()]);
+        let created = self.with_timeout(SMALL_OBJECT_TIMEOUT_MS, "write", &name, created).await;
         match (self.read_claim(&name).await, created) {
             (Ok(Some(found)), _) => Ok(found),
             // The store answered that it created the object.
-            (Err(_), Ok(true)) => Ok(wanted.clone()),
+            (Err(_), Ok(true)) => Ok(new_claim.clone()),
             (Ok(None), Ok(_)) => Err(self.damaged(&name, "it was just written, and is gone")),
             (Ok(None) | Err(_), Err(error)) | (Err(error), Ok(false)) => Err(error),
         }
@@ -186,12 +186,12 @@ impl Archive {
     pub async fn make_void(&self, claim: &Claim) -> Result<(), ArchiveError> {
         let name = claim::void_name(claim.epoch);
         let created = self.objects.create(&name, vec![claim.encode()]);
-        self.within(SMALL_MS_MAX, "write", &name, created).await?;
+        self.with_timeout(SMALL_OBJECT_TIMEOUT_MS, "write", &name, created).await?;
         Ok(())
     }
 
     /// Whether the archive holds a snapshot or a node list of this epoch or a later one.
-    pub async fn is_kept(&self, epoch: u64) -> Result<bool, ArchiveError> {
+    pub async fn has_data_since(&self, epoch: u64) -> Result<bool, ArchiveError> {
         let snapshots = self.snapshots().await?;
         let node_lists = self.node_lists(node_list::FOLDER).await?;
         let saved = snapshots.iter().map(|name| name.epoch);
@@ -210,8 +210,8 @@ impl Archive {
             return Ok(None);
         };
         let path = name.path();
-        let read = self.objects.read(&path, SMALL_BYTES_MAX);
-        let bytes = self.within(SMALL_MS_MAX, "read", &path, read).await?;
+        let read = self.objects.read(&path, SMALL_OBJECT_BYTES_MAX);
+        let bytes = self.with_timeout(SMALL_OBJECT_TIMEOUT_MS, "read", &path, read).await?;
         // The leader may have just replaced it with the next one. The caller tries again.
         let bytes = bytes.ok_or_else(|| self.damaged(&path, "it was just listed, and is gone"))?;
         let node_list = NodeList::decode(&bytes);
@@ -225,7 +225,7 @@ impl Archive {
         let name = node_list.name();
         let path = name.path();
         let created = self.objects.create(&path, vec![node_list.encode()]);
-        self.within(SMALL_MS_MAX, "write", &path, created).await?;
+        self.with_timeout(SMALL_OBJECT_TIMEOUT_MS, "write", &path, created).await?;
         let all = self
             .node_lists(&node_list::folder(node_list.cluster))
             .await?;
@@ -243,11 +243,11 @@ impl Archive {
     ) -> Result<Option<FoundSnapshot>, ArchiveError> {
         let mut skipped = Vec::new();
         let names = self.snapshots().await?;
-        self.one_cluster(claimed, &names)?;
+        self.ensure_one_cluster(claimed, &names)?;
         for name in names.into_iter().rev() {
             let path = name.path();
             let read = self.objects.read(&path, SNAPSHOT_BYTES_MAX);
-            let read = match self.within(LARGE_MS_MAX, "read", &path, read).await {
+            let read = match self.with_timeout(SNAPSHOT_TIMEOUT_MS, "read", &path, read).await {
                 // The snapshot was written without the cluster's secret, or the secret has been replaced since.
                 Err(ArchiveError::Objects(error)) if error.operation == OPEN => {
                     tracing::error!(%error, "a snapshot cannot be used");
@@ -259,7 +259,7 @@ impl Archive {
             let problem = match read {
                 // The leader may have just removed it.
                 None => "it is gone".to_owned(),
-                Some(bytes) => match open(&name, &bytes) {
+                Some(bytes) => match decode_snapshot(&name, &bytes) {
                     Ok((header, store)) => {
                         let name = path;
                         return Ok(Some(FoundSnapshot {
@@ -296,7 +296,7 @@ impl Archive {
             }));
         }
         let created = self.objects.create(&path, object);
-        self.within(LARGE_MS_MAX, "write", &path, created).await?;
+        self.with_timeout(SNAPSHOT_TIMEOUT_MS, "write", &path, created).await?;
         Ok(())
     }
 
@@ -305,20 +305,20 @@ impl Archive {
     pub async fn prune(&self, cluster: ClusterId) -> Result<usize, ArchiveError> {
         let mut names = self.snapshots().await?;
         names.retain(|name| name.cluster == cluster.id && name.epoch <= cluster.epoch);
-        let superfluous = superfluous(&names);
-        for name in &superfluous {
+        let obsolete = obsolete_snapshots(&names);
+        for name in &obsolete {
             self.delete(&name.path()).await?;
         }
-        Ok(superfluous.len())
+        Ok(obsolete.len())
     }
 
     async fn delete(&self, path: &str) -> Result<(), ArchiveError> {
         let deleted = self.objects.delete(path);
-        self.within(SMALL_MS_MAX, "delete", path, deleted).await
+        self.with_timeout(SMALL_OBJECT_TIMEOUT_MS, "delete", path, deleted).await
     }
 
     /// Fails if the objects belong to more than one cluster.
-    fn one_cluster(&self, claimed: Option<u64>, names: &[Name]) -> Result<(), ArchiveError> {
+    fn ensure_one_cluster(&self, claimed: Option<u64>, names: &[Name]) -> Result<(), ArchiveError> {
         let saved = names.iter().map(|name| name.cluster);
         let clusters: BTreeSet<u64> = saved.chain(claimed).collect();
         if clusters.len() <= 1 {
@@ -348,12 +348,12 @@ impl Archive {
 
     async fn list(&self, folder: &str) -> Result<Vec<String>, ArchiveError> {
         let listed = self.objects.list(folder);
-        self.within(SMALL_MS_MAX, "list", folder, listed).await
+        self.with_timeout(SMALL_OBJECT_TIMEOUT_MS, "list", folder, listed).await
     }
 
     async fn read_claim(&self, name: &str) -> Result<Option<Claim>, ArchiveError> {
-        let read = self.objects.read(name, SMALL_BYTES_MAX);
-        let Some(bytes) = self.within(SMALL_MS_MAX, "read", name, read).await? else {
+        let read = self.objects.read(name, SMALL_OBJECT_BYTES_MAX);
+        let Some(bytes) = self.with_timeout(SMALL_OBJECT_TIMEOUT_MS, "read", name, read).await? else {
             return Ok(None);
         };
         Claim::decode(&bytes)
@@ -369,26 +369,26 @@ impl Archive {
         }
     }
 
-    async fn within<T>(
+    async fn with_timeout<T>(
         &self,
         millis: u64,
         operation: &'static str,
         name: &str,
-        done: impl Future<Output = Result<T, ObjectsError>>,
+        future: impl Future<Output = Result<T, ObjectsError>>,
     ) -> Result<T, ArchiveError> {
         let within = Duration::from_millis(millis);
-        let late = |_| ArchiveError::Late {
+        let timeout_error = |_| ArchiveError::Late {
             store: self.url().to_owned(),
             operation,
             name: name.to_owned(),
             within,
         };
-        Ok(timeout(within, done).await.map_err(late)??)
+        Ok(timeout(within, future).await.map_err(timeout_error)??)
     }
 }
 
 /// Reads a snapshot, and checks that its content matches its name.
-fn open(name: &Name, bytes: &Bytes) -> Result<(Header, Store), Unreadable> {
+fn decode_snapshot(name: &Name, bytes: &Bytes) -> Result<(Header, Store), Unreadable> {
     let (header, body) = decode(bytes)?;
     if header.name() != *name {
         return Err(Unreadable::Misnamed);
@@ -401,21 +401,21 @@ fn open(name: &Name, bytes: &Bytes) -> Result<(Header, Store), Unreadable> {
 }
 
 /// Selects from a sorted list the snapshots that are no longer needed.
-fn superfluous(names: &[Name]) -> Vec<Name> {
+fn obsolete_snapshots(names: &[Name]) -> Vec<Name> {
     let mut epochs: Vec<&[Name]> = names.chunk_by(|a, b| a.epoch == b.epoch).collect();
-    let Some(present) = epochs.pop() else {
+    let Some(current) = epochs.pop() else {
         return Vec::new();
     };
-    let mut superfluous = Vec::new();
+    let mut obsolete = Vec::new();
     let all_but_last =
         |names: &[Name], keep_count| names[..names.len().saturating_sub(keep_count)].to_vec();
     for (age, earlier) in epochs.iter().rev().enumerate() {
         let keep_count = match age {
-            0 => KEPT,
+            0 => SNAPSHOTS_KEPT,
             _ => usize::from(age < EPOCHS_KEPT),
         };
-        superfluous.extend(all_but_last(earlier, keep_count));
+        obsolete.extend(all_but_last(earlier, keep_count));
     }
-    superfluous.extend(all_but_last(present, KEPT));
-    superfluous
+    obsolete.extend(all_but_last(current, SNAPSHOTS_KEPT));
+    obsolete
 }

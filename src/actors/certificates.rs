@@ -28,15 +28,15 @@ const WRITER: Writer = Writer {
     user: "system:kagero:certificate-signer",
 };
 /// The longest validity of a certificate, and the default.
-const SECONDS_MAX: u64 = 365 * 24 * 3_600;
+const VALIDITY_SECONDS_MAX: u64 = 365 * 24 * 3_600;
 /// How far a certificate is backdated, because other machines' clocks may be slow.
 const BACKDATE: Duration = Duration::from_secs(300);
 /// How often the leader looks for open requests, even if nothing has changed.
-const LOOK: Duration = Duration::from_secs(5);
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The maximum number of requests signed in one batch. Each takes a millisecond on the thread that Raft uses.
-const ANSWERS_MAX: usize = 16;
+const BATCH_SIZE_MAX: usize = 16;
 /// The usages that a user's certificate may have.
-const USES: [&str; 3] = ["client auth", "digital signature", "key encipherment"];
+const ALLOWED_USAGES: [&str; 3] = ["client auth", "digital signature", "key encipherment"];
 
 /// The background task that signs the requests.
 pub struct CertificateSigner {
@@ -58,38 +58,38 @@ impl CertificateSigner {
         let mut replica = Replica::new(self.known.clone());
         let prefix = "certificatesigningrequests.certificates.k8s.io";
         let mut requests = Objects::<CertificateSigningRequest>::new(prefix);
-        let mut waiting = BTreeSet::new();
+        let mut pending = BTreeSet::new();
         loop {
-            match tokio::time::timeout(LOOK, replica.next()).await {
+            match tokio::time::timeout(CHECK_INTERVAL, replica.next()).await {
                 Ok(None) => return,
-                Ok(Some(news)) => waiting.extend(requests.update(&news)),
+                Ok(Some(news)) => pending.extend(requests.update(&news)),
                 Err(_) => {}
             }
-            waiting.retain(|key| requests.get(key).is_some_and(|request| is_due(request)));
-            let known = self
+            pending.retain(|key| requests.get(key).is_some_and(|request| needs_signing(request)));
+            let leads = self
                 .known
                 .borrow()
                 .as_ref()
                 .map(|known| known.soft_state.leads);
-            if known != Some(true) || waiting.is_empty() {
+            if leads != Some(true) || pending.is_empty() {
                 continue;
             }
-            let answers = waiting.iter().filter_map(|key| {
-                let status = self.answer(requests.get(key)?)?;
-                Some(Self::write(key, requests.get(key)?, status))
+            let writes = pending.iter().filter_map(|key| {
+                let status = self.new_status(requests.get(key)?)?;
+                Some(Self::status_write(key, requests.get(key)?, status))
             });
-            let answers: Vec<_> = answers.take(ANSWERS_MAX).collect();
+            let writes: Vec<_> = writes.take(BATCH_SIZE_MAX).collect();
             // A refused write is tried again if the next state shows that it is still needed.
-            let _ = self.submit.send(Submit(answers)).await;
+            let _ = self.submit.send(Submit(writes)).await;
         }
     }
 
     /// The new status of a request: a certificate, or the reason for failure. `None` if the cluster has no secret.
-    fn answer(&self, request: &CertificateSigningRequest) -> Option<Value> {
+    fn new_status(&self, request: &CertificateSigningRequest) -> Option<Value> {
         let secret = self.network.secret()?;
         let now = self.clock.wall();
         let authorities = Authorities::new(&secret, Realm::Api);
-        match grant(&authorities, request, now.into(), self.entropy.bytes()) {
+        match issue_certificate(&authorities, request, now.into(), self.entropy.bytes()) {
             Ok(pem) => {
                 let certificate = k8s_openapi::ByteString(pem.into_bytes());
                 Some(json!({"status": {"certificate": certificate}}))
@@ -106,7 +106,7 @@ impl CertificateSigner {
         }
     }
 
-    fn write(
+    fn status_write(
         key: &ObjectKey,
         request: &CertificateSigningRequest,
         mut status: Value,
@@ -122,33 +122,33 @@ impl CertificateSigner {
 }
 
 /// Whether the request is approved, is for this signer, and has not been answered yet.
-fn is_due(request: &CertificateSigningRequest) -> bool {
+fn needs_signing(request: &CertificateSigningRequest) -> bool {
     let Some(status) = &request.status else {
         return false;
     };
-    let has = |kind: &str| {
+    let has_condition = |kind: &str| {
         status
             .conditions
             .iter()
             .flatten()
-            .any(|one| one.type_ == kind)
+            .any(|condition| condition.type_ == kind)
     };
     request.spec.signer_name == CLIENT_SIGNER
         && status.certificate.is_none()
-        && has("Approved")
-        && !has("Denied")
-        && !has("Failed")
+        && has_condition("Approved")
+        && !has_condition("Denied")
+        && !has_condition("Failed")
 }
 
 /// Returns the certificate in PEM, or the reason why it is not issued.
-fn grant(
+fn issue_certificate(
     authorities: &Authorities,
-    asked: &CertificateSigningRequest,
+    csr: &CertificateSigningRequest,
     now: SystemTime,
     entropy: [u8; 32],
 ) -> Result<String, String> {
     let request =
-        CertificateRequest::parse(&asked.spec.request.0).map_err(|error| error.to_string())?;
+        CertificateRequest::parse(&csr.spec.request.0).map_err(|error| error.to_string())?;
     if request.user.is_empty() {
         return Err("the request names no user: its subject needs a common name".to_owned());
     }
@@ -168,22 +168,22 @@ fn grant(
             "no request makes members of {group}: use `kagero kubeconfig` with the cluster's secret"
         ));
     }
-    let uses = asked.spec.usages.as_deref().unwrap_or_default();
-    if !uses.iter().any(|one| one == USES[0])
-        || !uses.iter().all(|one| USES.contains(&one.as_str()))
+    let usages = csr.spec.usages.as_deref().unwrap_or_default();
+    if !usages.iter().any(|usage| usage == ALLOWED_USAGES[0])
+        || !usages.iter().all(|usage| ALLOWED_USAGES.contains(&usage.as_str()))
     {
         return Err(format!(
             "usages must have {:?}, and else only {:?}",
-            USES[0],
-            &USES[1..]
+            ALLOWED_USAGES[0],
+            &ALLOWED_USAGES[1..]
         ));
     }
-    let seconds = asked
+    let seconds = csr
         .spec
         .expiration_seconds
         .and_then(|seconds| u64::try_from(seconds).ok());
-    let life = Duration::from_secs(seconds.unwrap_or(SECONDS_MAX).min(SECONDS_MAX));
-    let chain = authorities.grant(&request, (now - BACKDATE, now + life), entropy);
+    let validity = Duration::from_secs(seconds.unwrap_or(VALIDITY_SECONDS_MAX).min(VALIDITY_SECONDS_MAX));
+    let chain = authorities.grant(&request, (now - BACKDATE, now + validity), entropy);
     let chain = chain.map_err(|error| format!("the request cannot be signed: {error}"))?;
     Ok(chain.iter().map(|der| certificate_pem(der)).collect())
 }
@@ -204,14 +204,14 @@ mod tests {
     #[actix::test]
     async fn only_the_leader_signs() {
         let mut state = Store::new();
-        let mut asked = request("/O=dev/O=ops/CN=alice", &["client auth"]);
+        let mut csr = request("/O=dev/O=ops/CN=alice", &["client auth"]);
         let approved = json!({"conditions": [{"type": "Approved", "status": "True"}]});
-        asked.status = serde_json::from_value(approved).unwrap();
-        let asked = serde_json::to_string(&asked).unwrap();
+        csr.status = serde_json::from_value(approved).unwrap();
+        let csr = serde_json::to_string(&csr).unwrap();
         let key = "certificatesigningrequests.certificates.k8s.io//alice";
-        store::write(&mut state, key, Some(&asked));
-        let follows = store::published(&state, PeerId(1), Role::Follower);
-        let (publish, known) = watch::channel(Some(follows));
+        store::write(&mut state, key, Some(&csr));
+        let follower_view = store::published(&state, PeerId(1), Role::Follower);
+        let (publish, known) = watch::channel(Some(follower_view));
         let (sender, mut writes) = mpsc::unbounded_channel();
         let signer = CertificateSigner {
             known,
@@ -222,7 +222,7 @@ mod tests {
         };
         tokio::task::spawn_local(signer.run());
         tokio::time::pause();
-        tokio::time::sleep(3 * LOOK).await;
+        tokio::time::sleep(3 * CHECK_INTERVAL).await;
         assert!(writes.try_recv().is_err());
         publish.send_replace(Some(store::published(&state, PeerId(1), Role::Leader)));
         let signed = writes.recv().await.unwrap();
@@ -250,14 +250,14 @@ mod tests {
         let secret = ClusterSecret::parse("one 0123456789abcdefghijklmnopqrstuv").unwrap();
         let authorities = Authorities::new(&secret, Realm::Api);
         let now = SystemTime::UNIX_EPOCH + Duration::from_secs(1_809_302_400);
-        let grant = |subject: &str, usages: &[&str]| {
-            super::grant(&authorities, &request(subject, usages), now, [1; 32])
+        let issue = |subject: &str, usages: &[&str]| {
+            super::issue_certificate(&authorities, &request(subject, usages), now, [1; 32])
         };
-        let pem = grant("/O=dev/O=ops/CN=alice", &["client auth"]).unwrap();
+        let pem = issue("/O=dev/O=ops/CN=alice", &["client auth"]).unwrap();
         assert!(pem.starts_with("-----BEGIN CERTIFICATE-----\n"), "{pem}");
-        let refused = grant("/O=dev/O=ops/CN=alice", &["server auth"]).unwrap_err();
+        let refused = issue("/O=dev/O=ops/CN=alice", &["server auth"]).unwrap_err();
         assert!(refused.starts_with("usages must have"), "{refused}");
-        let refused = grant("/O=system:masters/CN=mallory", &["client auth"]).unwrap_err();
+        let refused = issue("/O=system:masters/CN=mallory", &["client auth"]).unwrap_err();
         assert!(
             refused.starts_with("no request makes members of system:masters"),
             "{refused}"
@@ -266,16 +266,16 @@ mod tests {
 
     #[test]
     fn only_approved_and_unanswered_requests_are_signed() {
-        let of = |types: &[&str]| {
+        let needs_signing_with = |types: &[&str]| {
             let mut request = request("", &[]);
             let conditions: Value = types
                 .iter()
                 .map(|kind| json!({"type": kind, "status": "True"}))
                 .collect();
             request.status = serde_json::from_value(json!({ "conditions": conditions })).unwrap();
-            is_due(&request)
+            needs_signing(&request)
         };
-        assert!(of(&["Approved"]));
-        assert!(!of(&[]) && !of(&["Denied"]) && !of(&["Approved", "Failed"]));
+        assert!(needs_signing_with(&["Approved"]));
+        assert!(!needs_signing_with(&[]) && !needs_signing_with(&["Denied"]) && !needs_signing_with(&["Approved", "Failed"]));
     }
 }

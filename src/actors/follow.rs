@@ -43,18 +43,18 @@ const POLICIES: &str = "networkpolicies.networking.k8s.io/";
 const NAMESPACES: &str = "namespaces/";
 const PODS: &str = "pods/";
 /// Time between two messages to one follower. Thousands may follow.
-const PAUSE: Duration = Duration::from_millis(50);
+const SEND_INTERVAL: Duration = Duration::from_millis(50);
 /// The size in bytes at which a part is full. It is far below the size limit of a frame.
-const PART_BYTES: usize = 1 << 20;
+const PART_BYTES_MAX: usize = 1 << 20;
 /// The number of objects at which a part is full. Trimming this many pods takes a few milliseconds on the thread that
 /// Raft uses.
-const PART_OBJECTS: usize = 256;
+const PART_OBJECTS_MAX: usize = 256;
 /// How often a member checks whether it still hears a leader, and so has the newest state.
-const LOOK: Duration = Duration::from_secs(10);
+const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// Pause before the next member is asked.
-const REST: Duration = Duration::from_millis(500);
+const RECONNECT_DELAY: Duration = Duration::from_millis(500);
 /// An epoch that no cluster reaches, so that a follower's revisions always differ from a replica's.
-const EPOCH: u64 = 1 << 23;
+const MIRROR_EPOCH: u64 = 1 << 23;
 
 /// Streams all changes to a node until it disconnects, or until this member loses contact with the leader.
 pub(super) async fn serve_follower(
@@ -68,31 +68,31 @@ pub(super) async fn serve_follower(
         let soft_state = known.as_ref().map(|known| &known.soft_state);
         soft_state.is_some_and(|soft_state| soft_state.leader.is_some())
     };
-    let outdated = async {
+    let leader_lost = async {
         while hears_leader(&known) {
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(LEADER_CHECK_INTERVAL).await;
         }
     };
     tokio::select! {
         () = send_changes(Replica::new(known.clone()), outbox, &queue) => {}
-        () = outdated => {}
+        () = leader_lost => {}
         // A follower sends nothing more, so the connection has ended.
         _ = inbox.next() => {}
     }
 }
 
 async fn send_changes(mut replica: Replica, outbox: &Outbox<FromListener>, queue: &CallQueue) {
-    let mut with_policies = false;
+    let mut had_policies = false;
     while let Some(news) = replica.next().await {
         let has_policies = news.view.range(POLICIES).next().is_some();
-        let is_other = std::mem::replace(&mut with_policies, has_policies) != has_policies;
-        let changes = news.changes().filter(|_| !is_other);
+        let needs_full_state = std::mem::replace(&mut had_policies, has_policies) != has_policies;
+        let changes = news.changes().filter(|_| !needs_full_state);
         let is_sent = if let Some(changes) = changes {
             let changes = changes.iter().filter_map(|(key, record)| {
                 let value = record.as_ref().map(|record| &record.value);
                 for_follower(key, value, has_policies)
             });
-            send(outbox, parts(false, changes), None).await
+            send(outbox, split_into_parts(false, changes), None).await
         } else {
             let kinds = KINDS.into_iter().chain([POLICIES, NAMESPACES, PODS]);
             let all = kinds.flat_map(|kind| news.view.range(kind));
@@ -100,12 +100,12 @@ async fn send_changes(mut replica: Replica, outbox: &Outbox<FromListener>, queue
                 .filter_map(|(key, record)| for_follower(key, Some(&record.value), has_policies));
             // A worker may ask for the whole state on hundreds of connections at once.
             queue.wait().await;
-            send(outbox, parts(true, all), Some(queue)).await
+            send(outbox, split_into_parts(true, all), Some(queue)).await
         };
         if !is_sent {
             return;
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(SEND_INTERVAL).await;
     }
 }
 
@@ -135,22 +135,22 @@ fn for_follower(
     value: Option<&Bytes>,
     has_policies: bool,
 ) -> Option<(String, Option<Bytes>)> {
-    let is_of = |kinds: &[&str]| kinds.iter().any(|kind| key.starts_with(kind));
-    if is_of(&KINDS) || (has_policies && is_of(&[POLICIES, NAMESPACES])) {
+    let has_prefix = |kinds: &[&str]| kinds.iter().any(|kind| key.starts_with(kind));
+    if has_prefix(&KINDS) || (has_policies && has_prefix(&[POLICIES, NAMESPACES])) {
         return Some((key.to_owned(), value.cloned()));
     }
     let is_pod = has_policies && key.starts_with(PODS);
-    is_pod.then(|| (key.to_owned(), value.map(|pod| outline(pod))))
+    is_pod.then(|| (key.to_owned(), value.map(|pod| trim_pod(pod))))
 }
 
 /// The fields of a pod that NetworkPolicies need: its labels, addresses and ports.
-fn outline(pod: &[u8]) -> Bytes {
+fn trim_pod(pod: &[u8]) -> Bytes {
     let pod: Value = serde_json::from_slice(pod).unwrap_or_default();
     let containers = pod["spec"]["containers"].as_array().into_iter().flatten();
     let ports: Vec<_> = containers
         .map(|container| json!({ "ports": container["ports"] }))
         .collect();
-    let mut outline = json!({ "metadata": { "labels": pod["metadata"]["labels"] },
+    let mut trimmed = json!({ "metadata": { "labels": pod["metadata"]["labels"] },
         "spec": {
             "nodeName": pod["spec"]["nodeName"],
             "hostNetwork": pod["spec"]["hostNetwork"],
@@ -160,26 +160,26 @@ fn outline(pod: &[u8]) -> Bytes {
     });
     let addresses = &pod["status"]["podIPs"];
     if addresses.get(1).is_some() {
-        outline["status"]["podIPs"] = addresses.clone();
+        trimmed["status"]["podIPs"] = addresses.clone();
     }
-    outline.to_string().into()
+    trimmed.to_string().into()
 }
 
 /// Splits changes into parts. Returns no parts if nothing has changed.
-fn parts(
-    is_all: bool,
+fn split_into_parts(
+    is_full_state: bool,
     changes: impl Iterator<Item = (String, Option<Bytes>)>,
 ) -> impl Iterator<Item = NewsPart> {
     let mut changes = changes.peekable();
-    let mut begins = is_all;
-    let mut is_complete = !is_all && changes.peek().is_none();
+    let mut begins = is_full_state;
+    let mut is_complete = !is_full_state && changes.peek().is_none();
     std::iter::from_fn(move || {
         if is_complete {
             return None;
         }
         let (mut part, mut bytes) = (Vec::new(), 0);
-        while bytes < PART_BYTES
-            && part.len() < PART_OBJECTS
+        while bytes < PART_BYTES_MAX
+            && part.len() < PART_OBJECTS_MAX
             && let Some((key, value)) = changes.next()
         {
             bytes += key.len() + value.as_ref().map_or(0, Bytes::len);
@@ -236,7 +236,7 @@ impl Follower {
                     }
                 }
             }
-            tokio::time::sleep(REST).await;
+            tokio::time::sleep(RECONNECT_DELAY).await;
         }
     }
 }
@@ -248,7 +248,7 @@ async fn follow(
     mirror: &mut Mirror,
     publisher: &watch::Sender<Option<View>>,
 ) {
-    mirror.parts.clear();
+    mirror.pending_changes.clear();
     let Ok((outbox, mut inbox)) = dial(network, address, None).await else {
         return;
     };
@@ -256,7 +256,7 @@ async fn follow(
         return;
     }
     while let Some(Ok(FromListener::News(part))) = inbox.next().await {
-        if mirror.take(part) {
+        if mirror.add_part(part) {
             publisher.send_replace(Some(mirror.store.view()));
         }
     }
@@ -268,27 +268,27 @@ async fn follow(
 struct Mirror {
     store: Store,
     /// The changes of a message that has arrived only in part, by key.
-    parts: BTreeMap<String, Option<Bytes>>,
+    pending_changes: BTreeMap<String, Option<Bytes>>,
     /// Whether that message contains the whole state, and not only changes.
-    is_all: bool,
+    is_full_state: bool,
 }
 
 impl Mirror {
     /// Adds a part of a message. True if it was the last part, so that the state is complete again.
-    fn take(&mut self, part: NewsPart) -> bool {
+    fn add_part(&mut self, part: NewsPart) -> bool {
         if part.begins {
-            self.parts.clear();
-            self.is_all = true;
+            self.pending_changes.clear();
+            self.is_full_state = true;
         }
-        self.parts.extend(part.changes);
+        self.pending_changes.extend(part.changes);
         if !part.ends {
             return false;
         }
         let view = self.store.view();
-        let mut changes = std::mem::take(&mut self.parts);
-        if std::mem::take(&mut self.is_all) {
-            let gone: BTreeSet<_> = view.range("").map(|(key, _)| key.to_owned()).collect();
-            for key in gone {
+        let mut changes = std::mem::take(&mut self.pending_changes);
+        if std::mem::take(&mut self.is_full_state) {
+            let old_keys: BTreeSet<_> = view.range("").map(|(key, _)| key.to_owned()).collect();
+            for key in old_keys {
                 changes.entry(key).or_insert(None);
             }
         }
@@ -301,7 +301,7 @@ impl Mirror {
                 None => Operation::Delete { key },
             })
             .collect();
-        self.store.begin_epoch(EPOCH, &operations);
+        self.store.begin_epoch(MIRROR_EPOCH, &operations);
         true
     }
 }
@@ -323,29 +323,29 @@ mod tests {
     fn a_new_members_state_replaces_the_mirror_and_unchanged_objects_stay() {
         let mut mirror = Mirror::default();
         let all = [update("nodes//a", Some("1")), update("nodes//b", Some("1"))];
-        for part in parts(true, all.into_iter()) {
-            assert!(mirror.take(part));
+        for part in split_into_parts(true, all.into_iter()) {
+            assert!(mirror.add_part(part));
         }
         let revision = |mirror: &Mirror| mirror.store.view().get("nodes//a").unwrap().mod_revision;
         let before = revision(&mirror);
-        assert!(before >= EPOCH << 40);
-        for part in parts(false, [update("nodes//b", None)].into_iter()) {
-            assert!(mirror.take(part));
+        assert!(before >= MIRROR_EPOCH << 40);
+        for part in split_into_parts(false, [update("nodes//b", None)].into_iter()) {
+            assert!(mirror.add_part(part));
         }
         assert_eq!(keys(&mirror), ["nodes//a"]);
         // Another member sends its whole state, in two parts.
-        let large = "x".repeat(PART_BYTES);
+        let large = "x".repeat(PART_BYTES_MAX);
         let all = [
             update("nodes//a", Some("1")),
             update("nodes//c", Some(&large)),
             update("nodes//d", Some("1")),
         ];
-        let again = parts(true, all.into_iter());
-        let complete: Vec<_> = again.map(|part| mirror.take(part)).collect();
+        let again = split_into_parts(true, all.into_iter());
+        let complete: Vec<_> = again.map(|part| mirror.add_part(part)).collect();
         assert_eq!(complete, [false, true]);
         assert_eq!(keys(&mirror), ["nodes//a", "nodes//c", "nodes//d"]);
         assert_eq!(revision(&mirror), before);
-        assert!(parts(false, std::iter::empty()).next().is_none());
+        assert!(split_into_parts(false, std::iter::empty()).next().is_none());
     }
 
     #[test]
@@ -360,17 +360,17 @@ mod tests {
         });
         let pod = Bytes::from(pod.to_string());
         assert_eq!(for_follower("pods/a/db", Some(&pod), false), None);
-        let (_, outline) = for_follower("pods/a/db", Some(&pod), true).unwrap();
-        let outline = String::from_utf8(outline.unwrap().to_vec()).unwrap();
+        let (_, trimmed) = for_follower("pods/a/db", Some(&pod), true).unwrap();
+        let trimmed = String::from_utf8(trimmed.unwrap().to_vec()).unwrap();
         assert!(
-            outline.contains("5432")
-                && outline.contains("10.42.0.7")
-                && outline.contains("fd42::7")
-                && !outline.contains("private")
+            trimmed.contains("5432")
+                && trimmed.contains("10.42.0.7")
+                && trimmed.contains("fd42::7")
+                && !trimmed.contains("private")
         );
         for kind in crate::resource::kinds::registry::kinds() {
             let key = kind.key(Some("a"), "b");
-            let may_see = [
+            let visible_kinds = [
                 "clustertrustbundles",
                 "endpointslices",
                 "namespaces",
@@ -380,8 +380,8 @@ mod tests {
                 "runtimeclasses",
                 "services",
             ];
-            let sees = for_follower(&key, Some(&pod), true).is_some();
-            assert_eq!(sees, may_see.contains(&kind.plural), "{key}");
+            let is_visible = for_follower(&key, Some(&pod), true).is_some();
+            assert_eq!(is_visible, visible_kinds.contains(&kind.plural), "{key}");
         }
     }
 }

@@ -255,7 +255,7 @@ impl Dependencies {
         let Some(archive_owner) = &self.archive_owner else {
             return Ok(());
         };
-        let looked = archive_owner.next_recovery(plan);
+        let looked = archive_owner.next_recovery_epoch(plan);
         let bound = Duration::from_millis(ARCHIVE_MS_MAX);
         plan.epoch = timeout(bound, looked).await.map_err(slow)??;
         Ok(())

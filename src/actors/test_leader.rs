@@ -12,7 +12,7 @@ use rand::rngs::StdRng;
 use serde_json::Value;
 use tokio::sync::oneshot;
 
-use super::epoch::initial_state::{EndedEpoch, remember};
+use super::epoch::initial_state::{EndedEpoch, initial_state_writes};
 use super::leader::informer::{
     CacheBegan, CacheChanged, CacheEnded, CacheGrew, CacheReader, Informer,
 };
@@ -317,7 +317,7 @@ impl Handle {
                 tail: &[],
                 state: &view,
             };
-            let operations = remember(&ending);
+            let operations = initial_state_writes(&ending);
             leader.store.begin_epoch(1, &operations);
         })
         .await;

@@ -32,7 +32,7 @@ use super::metrics::Label;
 use super::proxy;
 use super::query::Query;
 use super::rights::{self, WhileAllowed};
-use crate::actors::api::extension::{address, connect};
+use crate::actors::api::extension::{set_request_headers, connect};
 use crate::resource::Status;
 use crate::resource::discovery::extensions::Extension;
 use crate::resource::rbac::User;
@@ -144,7 +144,7 @@ async fn send(
     user: &User,
     mut request: hyper::Request<Full<Bytes>>,
 ) -> io::Result<hyper::Response<Incoming>> {
-    address(request.headers_mut(), extension, user)?;
+    set_request_headers(request.headers_mut(), extension, user)?;
     let state = &context.state;
     let own = state.signer.proof(context.wall().into(), &state.entropy)?;
     let servers = state.admission.webhooks();

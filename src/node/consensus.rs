@@ -86,8 +86,8 @@ impl Consensus {
                 keepers::archive_owner(env, options, (id, contact), &rpc_client, &peer);
             let store_service =
                 StoreService::new(id, sender, peer.clone(), rpc_client.clone(), env, voters);
-            let store_service = store_service.telling_of(kept_status, objects.usage());
-            let store_service = store_service.allowing(options.pod_security).start();
+            let store_service = store_service.with_status_sources(kept_status, objects.usage());
+            let store_service = store_service.with_security(options.pod_security).start();
             let outside = Outside::start(env, &store_service);
             let submit = LeaderOnly::new(store_service.clone()).start().recipient();
             let (asked, write, cloud) = (rpc_client.clone(), submit.clone(), env.cloud.clone());
@@ -205,8 +205,8 @@ fn informer(
         clock.clone(),
         entropy.clone(),
     )
-    .measuring(usage, outside_metrics)
-    .admitting(admission, known.clone());
+    .with_metrics(usage, outside_metrics)
+    .with_admission(admission, known.clone());
     // Separate threads, so that these actors do not wait behind clients' requests.
     let own_workers = workers.apart();
     let controllers = controllers.with_workers(own_workers.clone()).start();

@@ -145,7 +145,7 @@ pub(super) fn snapshots(
         entropy: env.entropy.clone(),
         metrics,
         interval: options.snapshot_interval,
-        told,
+        status_sender: told,
     })
     .start();
     let members = vec![LeaderMember::of(&node_lists), LeaderMember::of(&snapshots)];

@@ -66,20 +66,20 @@ impl Admission {
         Self { submit, ..self }
     }
 
-    /// Calls the webhooks for a write, and submits it. `turn` waits for a permit to plan the write. The permit is held
+    /// Calls the webhooks for a write, and submits it. `acquire_permit` returns a permit, which is held
     /// during planning, but not during webhook calls.
     pub async fn write<T>(
         &self,
         request: Request,
-        turn: impl AsyncFn() -> Result<T, Status>,
+        acquire_permit: impl AsyncFn() -> Result<T, Status>,
     ) -> Result<Reply, Status> {
         let deadline = Instant::now() + WEBHOOKS_TIMEOUT;
         let mut request = Arc::new(request);
         let mut consistency = Consistency::AtLeast(0);
         for _ in 0..SUBMITS_MAX {
-            self.call_webhooks(&mut request, consistency, deadline, &turn)
+            self.call_webhooks(&mut request, consistency, deadline, &acquire_permit)
                 .await?;
-            let _turn = turn().await?;
+            let _permit = acquire_permit().await?;
             let replies = self.submit.send(Submit(vec![Request::clone(&request)]));
             let replies = replies.await;
             let reply = replies.map_err(|_| stopping())?.pop();
@@ -95,8 +95,8 @@ impl Admission {
     /// Asks the webhooks whether a client may connect to a pod, as `kubectl exec` does. Nothing is written.
     pub async fn permit(&self, request: Request) -> Result<(), Status> {
         let deadline = Instant::now() + WEBHOOKS_TIMEOUT;
-        let (mut request, now) = (Arc::new(request), Consistency::AtLeast(0));
-        self.call_webhooks(&mut request, now, deadline, &async || Ok(()))
+        let (mut request, consistency) = (Arc::new(request), Consistency::AtLeast(0));
+        self.call_webhooks(&mut request, consistency, deadline, &async || Ok(()))
             .await
     }
 
@@ -106,20 +106,20 @@ impl Admission {
         request: &mut Arc<Request>,
         consistency: Consistency,
         deadline: Instant,
-        turn: &impl AsyncFn() -> Result<T, Status>,
+        acquire_permit: &impl AsyncFn() -> Result<T, Status>,
     ) -> Result<(), Status> {
         if request.options.heard.is_none() {
-            let heard = Answers::new(self.clock.wall(), self.entropy.clone().next_u64());
-            Arc::make_mut(request).options.heard = Some(Arc::new(heard));
+            let responses = Answers::new(self.clock.wall(), self.entropy.clone().next_u64());
+            Arc::make_mut(request).options.heard = Some(Arc::new(responses));
         }
         loop {
-            let open = {
-                let _turn = turn().await?;
+            let consulted = {
+                let _permit = acquire_permit().await?;
                 self.consult
                     .send(Consult(request.clone(), consistency))
                     .await
             };
-            let (questions, view) = open.map_err(|_| stopping())??;
+            let (questions, view) = consulted.map_err(|_| stopping())??;
             if questions.is_empty() {
                 return Ok(());
             }
@@ -134,10 +134,10 @@ impl Admission {
                 let reason = format!("the admission webhooks did not answer within {seconds} s");
                 return Err(Status::timeout(reason));
             };
-            let heard = &mut Arc::make_mut(request).options.heard;
-            if let Some(heard) = heard.as_mut().map(Arc::make_mut) {
+            let responses = &mut Arc::make_mut(request).options.heard;
+            if let Some(responses) = responses.as_mut().map(Arc::make_mut) {
                 for (question, answer) in answers {
-                    heard.add(question, answer);
+                    responses.add(question, answer);
                 }
             }
         }

@@ -18,47 +18,47 @@ fn host(server: &Extension) -> String {
     format!("{name}.{namespace}.svc")
 }
 
-/// Connects to an extension API server. `own` is the certificate that allows this node to pass on user identities.
+/// Connects to an extension API server. `client_certificate` allows this node to pass on user identities.
 pub async fn connect(
     servers: &Webhooks,
     view: &View,
     server: &Extension,
-    own: Option<&Pair>,
+    client_certificate: Option<&Pair>,
 ) -> io::Result<BoxStream> {
     let (namespace, name) = &server.service;
     let port = server.port.to_string();
     let stream = servers.open(view, namespace, name, &port).await?;
     let authorities = server.authorities.as_deref();
     servers
-        .secure(stream, authorities, own, &host(server))
+        .secure(stream, authorities, client_certificate, &host(server))
         .await
 }
 
 /// Sets the headers that name the target server and the requesting user, as Kubernetes does.
-pub fn address(headers: &mut HeaderMap, server: &Extension, user: &User) -> io::Result<()> {
-    headers.insert(HOST, value(&host(server))?);
-    name_user(headers, user)
+pub fn set_request_headers(headers: &mut HeaderMap, server: &Extension, user: &User) -> io::Result<()> {
+    headers.insert(HOST, header_value(&host(server))?);
+    set_user_headers(headers, user)
 }
 
-fn name_user(headers: &mut HeaderMap, user: &User) -> io::Result<()> {
-    headers.insert("x-remote-user", value(&user.name)?);
+fn set_user_headers(headers: &mut HeaderMap, user: &User) -> io::Result<()> {
+    headers.insert("x-remote-user", header_value(&user.name)?);
     if !user.uid.is_empty() {
-        headers.insert("x-remote-uid", value(&user.uid)?);
+        headers.insert("x-remote-uid", header_value(&user.uid)?);
     }
     for group in &user.groups {
-        headers.append("x-remote-group", value(group)?);
+        headers.append("x-remote-group", header_value(group)?);
     }
     for (name, values) in &user.extra {
         let name = format!("x-remote-extra-{}", escaped(name));
         let name = HeaderName::try_from(name).map_err(io::Error::other)?;
-        for one in values {
-            headers.append(name.clone(), value(one)?);
+        for extra_value in values {
+            headers.append(name.clone(), header_value(extra_value)?);
         }
     }
     Ok(())
 }
 
-fn value(text: &str) -> io::Result<HeaderValue> {
+fn header_value(text: &str) -> io::Result<HeaderValue> {
     HeaderValue::from_str(text).map_err(io::Error::other)
 }
 
@@ -83,10 +83,10 @@ mod tests {
         let mut user = User::new("ann", &["cooks", "system:authenticated"]);
         let pod = ("example.com/pod name".to_owned(), vec!["a".to_owned()]);
         user.extra.extend([pod]);
-        name_user(&mut headers, &user).unwrap();
+        set_user_headers(&mut headers, &user).unwrap();
         assert_eq!(headers.get_all("x-remote-group").iter().count(), 2);
         assert_eq!(headers["x-remote-extra-example.com%2fpod%20name"], "a");
         user.name = "ann\r\nx-remote-group: system:masters".to_owned();
-        name_user(&mut headers, &user).unwrap_err();
+        set_user_headers(&mut headers, &user).unwrap_err();
     }
 }

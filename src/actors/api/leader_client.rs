@@ -33,13 +33,13 @@ mod consult;
 mod write;
 
 /// A write succeeds or fails within this time.
-const SUBMIT_MS_MAX: u64 = 10_000;
+const SUBMIT_TIMEOUT_MS: u64 = 10_000;
 /// A read succeeds or fails within this time. Kubernetes itself waits 3 s for a future resourceVersion.
-const READ_MS_MAX: u64 = 3_000;
+const READ_TIMEOUT_MS: u64 = 3_000;
 /// The timeout of one attempt at a ReadIndex or a forwarded call. After a timeout the leader is looked up again.
-const ATTEMPT_MS_MAX: u64 = 1_000;
+const ATTEMPT_TIMEOUT_MS: u64 = 1_000;
 /// Pause before the next attempt, unless the Raft peer publishes something earlier.
-const LOOK_AGAIN_MS: u64 = 50;
+const RETRY_DELAY_MS: u64 = 50;
 
 /// What a task needs to reach the leader.
 #[derive(Clone)]
@@ -64,26 +64,26 @@ pub(super) struct LeaderClient {
 /// Where the leader is.
 #[expect(
     clippy::large_enum_variant,
-    reason = "it lives as long as one question"
+    reason = "the value is short-lived"
 )]
 enum Leader {
     Here,
     At(Contact),
 }
 
-fn after(millis: u64) -> Instant {
+fn deadline_in(millis: u64) -> Instant {
     Instant::now() + Duration::from_millis(millis)
 }
 
 impl LeaderClient {
     /// The newest state of this node, once it has reached `revision`.
     pub(super) async fn read_at_least(mut self, revision: Revision) -> Result<View, Status> {
-        let reached = |known: &Option<ClusterView>| {
+        let has_reached = |known: &Option<ClusterView>| {
             known
                 .as_ref()
                 .is_some_and(|known| known.view.revision() >= revision)
         };
-        match timeout_at(after(READ_MS_MAX), self.known.wait_for(reached)).await {
+        match timeout_at(deadline_in(READ_TIMEOUT_MS), self.known.wait_for(has_reached)).await {
             Ok(Ok(known)) => Ok(known
                 .as_ref()
                 .expect("the condition just held")
@@ -99,10 +99,10 @@ impl LeaderClient {
 
     /// A view that contains every write that was acknowledged before the call.
     pub(super) async fn read_linearizable(mut self) -> Result<View, Status> {
-        let deadline = after(READ_MS_MAX);
+        let deadline = deadline_in(READ_TIMEOUT_MS);
         loop {
-            let attempt = deadline.min(after(ATTEMPT_MS_MAX));
-            if let Ok(Ok(Ok(view))) = timeout_at(attempt, self.peer.send(ReadIndex)).await {
+            let attempt_deadline = deadline.min(deadline_in(ATTEMPT_TIMEOUT_MS));
+            if let Ok(Ok(Ok(view))) = timeout_at(attempt_deadline, self.peer.send(ReadIndex)).await {
                 // Watchers must have received every change up to a view before any client sees that view.
                 return self.read_at_least(view.revision()).await;
             }
@@ -122,11 +122,11 @@ impl LeaderClient {
     ) -> Result<Vec<Event>, Status> {
         // The peer reads up to 16,384 changes for one call. It handles its other messages between two calls.
         // A request stays in this queue even if its client has disconnected, so the queue is kept short.
-        let waits = self.history_queue.try_acquire();
-        let _waits = waits.map_err(|_| {
+        let queue_slot = self.history_queue.try_acquire();
+        let _queue_slot = queue_slot.map_err(|_| {
             Status::too_many_requests("too many watches are being opened on this node", 1)
         })?;
-        let _turn = self.history.acquire().await;
+        let _permit = self.history.acquire().await;
         let history = self.peer.send(GetHistory { prefix, after }).await;
         let history = history.map_err(|_| stopping())?;
         let mut events = history.map_err(|compacted| expired(after, compacted))?;
@@ -136,8 +136,8 @@ impl LeaderClient {
 
     /// Describes the cluster. If another node is the leader, forwards the request to it.
     pub(super) async fn describe(self) -> Result<ClusterStatus, Status> {
-        let here = self.clone();
-        let here = async || here.clone().describe_here().await;
+        let client = self.clone();
+        let here = async || client.clone().describe_here().await;
         self.ask_leader(Call::Describe, here, |answer| match answer {
             Answer::Described(status) => Ok(status),
             other => Err(unexpected(&other)),
@@ -150,21 +150,21 @@ impl LeaderClient {
         mut self,
         call: Call,
         here: impl AsyncFn() -> Result<T, Status>,
-        read: impl Fn(Answer) -> Result<T, Status>,
+        parse_answer: impl Fn(Answer) -> Result<T, Status>,
     ) -> Result<T, Status> {
-        let deadline = after(READ_MS_MAX);
+        let deadline = deadline_in(READ_TIMEOUT_MS);
         loop {
-            let answered = match self.leader(None, deadline).await?.1 {
+            let attempt = match self.wait_for_leader(None, deadline).await?.1 {
                 Leader::Here => Attempt::Done(here().await),
                 Leader::At(leader) => {
                     let answer = self.forward(leader.address, call.clone(), deadline);
-                    answer.await.map(&read)
+                    answer.await.map(&parse_answer)
                 }
             };
-            match answered {
-                Attempt::Done(answered) => return answered,
-                Attempt::Elsewhere if Instant::now() >= deadline => return Err(no_leader()),
-                Attempt::Elsewhere => self.wait_before_retry(deadline).await,
+            match attempt {
+                Attempt::Done(result) => return result,
+                Attempt::NotLeader if Instant::now() >= deadline => return Err(no_leader()),
+                Attempt::NotLeader => self.wait_before_retry(deadline).await,
             }
         }
     }
@@ -189,8 +189,8 @@ impl LeaderClient {
 
     /// Returns the current resource usage of all nodes and pods. Forwards the request if another node is the leader.
     pub(super) async fn measure(self) -> Result<ClusterUsage, Status> {
-        let here = self.clone();
-        let here = async || here.measure_here();
+        let client = self.clone();
+        let here = async || client.measure_here();
         self.ask_leader(Call::Measure, here, |answer| match answer {
             Answer::Measured(nodes) => {
                 let nodes = nodes.into_iter();
@@ -211,12 +211,12 @@ impl LeaderClient {
     }
 
     /// Waits until a leader is known. If a term is given, waits for the leader of a later term.
-    async fn leader(
+    async fn wait_for_leader(
         &mut self,
         later_than: Option<Term>,
         deadline: Instant,
     ) -> Result<(Term, Leader), Status> {
-        let lead = |known: &ClusterView| {
+        let leader_of = |known: &ClusterView| {
             let soft_state = &known.soft_state;
             let leader = match soft_state.leader {
                 _ if later_than.is_some_and(|term| soft_state.term <= term) => None,
@@ -226,19 +226,19 @@ impl LeaderClient {
             };
             leader.map(|leader| (soft_state.term, leader))
         };
-        let found = self
+        let leader_known = self
             .known
-            .wait_for(|known| known.as_ref().is_some_and(|known| lead(known).is_some()));
-        match timeout_at(deadline, found).await {
+            .wait_for(|known| known.as_ref().is_some_and(|known| leader_of(known).is_some()));
+        match timeout_at(deadline, leader_known).await {
             Ok(Ok(known)) => Ok(known
                 .as_ref()
-                .and_then(lead)
+                .and_then(leader_of)
                 .expect("the condition just held")),
             _ => Err(no_leader()),
         }
     }
 
-    /// Sends a call to the leader at an address; `Elsewhere` if the leader certainly did nothing.
+    /// Sends a call to the leader at an address; `NotLeader` if the leader certainly did nothing.
     async fn forward(&self, address: String, call: Call, deadline: Instant) -> Attempt<Answer> {
         match self
             .rpc_client
@@ -250,21 +250,21 @@ impl LeaderClient {
             .await
         {
             Ok(Ok(answer)) => Attempt::Done(Ok(answer)),
-            Ok(Err(RpcError::Refused(status))) if is_not_leader(&status) => Attempt::Elsewhere,
+            Ok(Err(RpcError::Refused(status))) if is_not_leader(&status) => Attempt::NotLeader,
             Ok(Err(RpcError::Refused(status))) => Attempt::Done(Err(status)),
             Ok(Err(error @ RpcError::TooLarge { .. })) => {
                 Attempt::Done(Err(Status::too_large(error.to_string())))
             }
-            Ok(Err(RpcError::NotSent(_))) => Attempt::Elsewhere,
+            Ok(Err(RpcError::NotSent(_))) => Attempt::NotLeader,
             Ok(Err(RpcError::Lost(_))) | Err(_) => Attempt::Done(Err(outcome_unknown())),
         }
     }
 
-    /// Waits until the Raft peer publishes something, at most [`LOOK_AGAIN_MS`], before another attempt.
+    /// Waits until the Raft peer publishes something, at most [`RETRY_DELAY_MS`], before another attempt.
     async fn wait_before_retry(&mut self, deadline: Instant) {
-        let soon = deadline.min(after(LOOK_AGAIN_MS));
+        let retry_at = deadline.min(deadline_in(RETRY_DELAY_MS));
         // In both cases the caller tries again, until its own deadline.
-        let _ = timeout_at(soon, self.known.changed()).await;
+        let _ = timeout_at(retry_at, self.known.changed()).await;
     }
 }
 
@@ -273,14 +273,14 @@ enum Attempt<T> {
     /// The operation succeeded or failed permanently.
     Done(Result<T, Status>),
     /// Nothing was done, because the node that was asked is not the leader.
-    Elsewhere,
+    NotLeader,
 }
 
 impl<T> Attempt<T> {
     fn map<U>(self, f: impl FnOnce(T) -> Result<U, Status>) -> Attempt<U> {
         match self {
             Self::Done(done) => Attempt::Done(done.and_then(f)),
-            Self::Elsewhere => Attempt::Elsewhere,
+            Self::NotLeader => Attempt::NotLeader,
         }
     }
 }

@@ -15,7 +15,7 @@ use crate::actors::protocol::messages::Submit;
 use crate::resource::{Reply, Status};
 
 /// The number of requests that are planned together. Planning them takes a few milliseconds.
-const PART_REQUESTS: usize = 16;
+const BATCH_SIZE_MAX: usize = 16;
 
 /// The actor. It answers every request of a [`Submit`] with `NotLeader` unless this node leads.
 pub struct LeaderOnly {
@@ -41,10 +41,10 @@ impl Handler<Submit> for LeaderOnly {
         Box::pin(async move {
             let mut replies = Vec::with_capacity(requests.len());
             while !requests.is_empty() {
-                let rest = requests.split_off(requests.len().min(PART_REQUESTS));
-                let part = std::mem::replace(&mut requests, rest);
-                let count = part.len();
-                let submitted = service.send(SubmitHere(part)).await;
+                let rest = requests.split_off(requests.len().min(BATCH_SIZE_MAX));
+                let batch = std::mem::replace(&mut requests, rest);
+                let count = batch.len();
+                let submitted = service.send(SubmitHere(batch)).await;
                 replies.extend(submitted.unwrap_or_else(|_| vec![Err(stopping()); count]));
             }
             replies

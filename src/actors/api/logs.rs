@@ -22,9 +22,9 @@ use crate::env::network::Network;
 use crate::resource::Status;
 
 /// The timeout for the pod's node to open the log. It only expires if the container engine hangs.
-const OPEN_MS_MAX: u64 = 10_000;
+const OPEN_TIMEOUT_MS: u64 = 10_000;
 /// The maximum number of chunks in flight to one client. At this limit, the sending node waits for the client.
-const PIECES_MAX: usize = 16;
+const CHUNKS_IN_FLIGHT_MAX: usize = 16;
 
 /// The actor that answers [`OpenLog`], and [`OpenStream`](crate::actors::protocol::streams::OpenStream).
 pub struct Logs {
@@ -70,55 +70,55 @@ async fn open_log(
         let first = inbox.next().await;
         Ok::<_, Status>((outbox, inbox, first))
     };
-    let opened = timeout(Duration::from_millis(OPEN_MS_MAX), opening).await;
+    let opened = timeout(Duration::from_millis(OPEN_TIMEOUT_MS), opening).await;
     let (outbox, inbox, first) = opened.map_err(|_| unreachable("no answer".to_owned()))??;
-    let (pieces, stream) = mpsc::channel(PIECES_MAX);
+    let (chunks, stream) = mpsc::channel(CHUNKS_IN_FLIGHT_MAX);
     match first {
         Some(Ok(FromListener::LogEnded(Some(status)))) => return Err(status),
         Some(Ok(FromListener::LogEnded(None))) => return Ok(stream),
-        Some(Ok(FromListener::Log(piece))) if piece.is_empty() => {}
+        Some(Ok(FromListener::Log(chunk))) if chunk.is_empty() => {}
         Some(Ok(_)) => return Err(unreachable("an unexpected frame".to_owned())),
         Some(Err(error)) => return Err(unreachable(error.to_string())),
         None => return Err(unreachable("connection closed".to_owned())),
     }
-    tokio::task::spawn_local(pump(outbox, inbox, pieces));
+    tokio::task::spawn_local(forward_chunks(outbox, inbox, chunks));
     Ok(stream)
 }
 
 /// Forwards chunks until the log ends or the client disconnects. It keeps reading the connection even while the client
 /// reads nothing: a client may pause for hours, but a connection that is not read counts as dead.
-async fn pump(
+async fn forward_chunks(
     outbox: Outbox<FromDialler>,
     mut inbox: Inbox<FromListener>,
-    pieces: mpsc::Sender<Result<Bytes, Status>>,
+    chunks: mpsc::Sender<Result<Bytes, Status>>,
 ) {
-    let mut waiting = VecDeque::new();
+    let mut queued = VecDeque::new();
     let mut ended = None;
-    while ended.is_none() || !waiting.is_empty() {
+    while ended.is_none() || !queued.is_empty() {
         tokio::select! {
             biased;
-            () = pieces.closed() => return,
-            Ok(permit) = pieces.reserve(), if !waiting.is_empty() => {
-                permit.send(Ok(waiting.pop_front().expect("it is not empty")));
+            () = chunks.closed() => return,
+            Ok(permit) = chunks.reserve(), if !queued.is_empty() => {
+                permit.send(Ok(queued.pop_front().expect("the queue is not empty")));
                 // If sending fails, the connection is broken, and the next read from the inbox reports that.
                 drop(outbox.send(&FromDialler::LogTaken(1)));
             }
             frame = inbox.next(), if ended.is_none() => match frame {
-                Some(Ok(FromListener::Log(piece))) if waiting.len() < PIECES_MAX => {
-                    waiting.push_back(piece);
+                Some(Ok(FromListener::Log(chunk))) if queued.len() < CHUNKS_IN_FLIGHT_MAX => {
+                    queued.push_back(chunk);
                 }
-                frame => ended = Some(reason(frame)),
+                frame => ended = Some(end_status(frame)),
             },
         }
     }
     if let Some(Some(status)) = ended {
         // The client may have disconnected.
-        let _ = pieces.send(Err(status)).await;
+        let _ = chunks.send(Err(status)).await;
     }
 }
 
 /// Why a log ended; `None` if it was complete.
-fn reason(frame: Option<Result<FromListener, ConnectionError>>) -> Option<Status> {
+fn end_status(frame: Option<Result<FromListener, ConnectionError>>) -> Option<Status> {
     match frame {
         Some(Ok(FromListener::LogEnded(status))) => status,
         Some(Ok(_)) => Some(Status::internal("the log broke off: an unexpected frame")),
@@ -167,7 +167,7 @@ pub(crate) async fn answer_log(
         opened = agent.send(read) => opened,
     };
     let ended = match opened {
-        Ok(Ok(stream)) => match send_pieces(stream, outbox, inbox).await {
+        Ok(Ok(stream)) => match send_chunks(stream, outbox, inbox).await {
             Some(ended) => ended,
             None => return tracing::debug!(path, "the log's reader disconnected"),
         },
@@ -179,14 +179,14 @@ pub(crate) async fn answer_log(
     }
 }
 
-/// Sends chunks, with at most [`PIECES_MAX`] unacknowledged. Returns `None` if the reader has disconnected.
-async fn send_pieces(
+/// Sends chunks, with at most [`CHUNKS_IN_FLIGHT_MAX`] unacknowledged. Returns `None` if the reader has disconnected.
+async fn send_chunks(
     mut stream: LogStream,
     outbox: &Outbox<FromListener>,
     inbox: &mut Inbox<FromDialler>,
 ) -> Option<Option<Status>> {
     outbox.send(&FromListener::Log(Bytes::new())).ok()?;
-    let mut credits = PIECES_MAX;
+    let mut credits = CHUNKS_IN_FLIGHT_MAX;
     loop {
         tokio::select! {
             biased;
@@ -194,12 +194,12 @@ async fn send_pieces(
                 Some(Ok(FromDialler::LogTaken(taken))) => credits += taken,
                 _ => return None,
             },
-            piece = stream.recv(), if credits > 0 => match piece {
+            chunk = stream.recv(), if credits > 0 => match chunk {
                 // An empty chunk signals that the log is open, so it must not be sent again.
-                Some(Ok(piece)) if piece.is_empty() => {}
-                Some(Ok(piece)) => {
+                Some(Ok(chunk)) if chunk.is_empty() => {}
+                Some(Ok(chunk)) => {
                     credits -= 1;
-                    outbox.send(&FromListener::Log(piece)).ok()?;
+                    outbox.send(&FromListener::Log(chunk)).ok()?;
                 }
                 Some(Err(status)) => return Some(Some(status)),
                 None => return Some(None),

@@ -14,15 +14,15 @@ use crate::store::View;
 
 /// The size of the buffer between the pod's connection and the caller, in bytes.
 const PIPE_BYTES: usize = 64 << 10;
-const PIECE_BYTES_MAX: usize = 16 << 10;
+const CHUNK_BYTES_MAX: usize = 16 << 10;
 
 /// Where a program listens.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Listening {
+pub enum Backend {
     /// In a pod.
     Pod(OpenStream),
     /// At `host:port`, outside of the cluster's pods.
-    At(String),
+    Address(String),
 }
 
 /// Builds the message that opens a stream to `target` in a pod. Fails if the pod has no node.
@@ -44,17 +44,17 @@ pub fn open(pod: &Value, target: StreamTarget) -> Result<OpenStream, Status> {
 
 /// A pod's port as a stream of bytes.
 pub fn into_stream(exec: Exec) -> DuplexStream {
-    let (near, far) = duplex(PIPE_BYTES);
-    let (mut asked, mut answered) = split(far);
+    let (caller_end, pod_end) = duplex(PIPE_BYTES);
+    let (mut from_caller, mut to_caller) = split(pod_end);
     let Exec {
         stdin, mut output, ..
     } = exec;
-    let feed = async move {
-        let mut piece = vec![0; PIECE_BYTES_MAX];
-        while let Ok(read @ 1..) = asked.read(&mut piece).await {
+    let copy_input = async move {
+        let mut chunk = vec![0; CHUNK_BYTES_MAX];
+        while let Ok(read @ 1..) = from_caller.read(&mut chunk).await {
             let Some(stdin) = &stdin else { return };
             if stdin
-                .send(Bytes::copy_from_slice(&piece[..read]))
+                .send(Bytes::copy_from_slice(&chunk[..read]))
                 .await
                 .is_err()
             {
@@ -65,21 +65,21 @@ pub fn into_stream(exec: Exec) -> DuplexStream {
     };
     let copy_output = async move {
         while let Some(ExecOutput::Stdout(bytes)) = output.recv().await {
-            if answered.write_all(&bytes).await.is_err() {
+            if to_caller.write_all(&bytes).await.is_err() {
                 return;
             }
         }
         // The other end may be gone already.
-        let _ = answered.shutdown().await;
+        let _ = to_caller.shutdown().await;
     };
     tokio::task::spawn_local(async move {
         tokio::select! {
             biased;
             () = copy_output => {}
-            () = feed => {}
+            () = copy_input => {}
         }
     });
-    near
+    caller_end
 }
 
 /// Reads an object.
@@ -97,33 +97,33 @@ pub(crate) fn number(port: &Value) -> Option<u16> {
     u16::try_from(port.as_u64()?).ok()
 }
 
-/// Returns a ready endpoint of a Service port. The port is given by its name or number. `turn` is a counter that
+/// Returns a ready endpoint of a Service port. The port is given by its name or number. `counter` is a number that
 /// selects one of several endpoints.
-pub fn behind(
+pub fn service_endpoint(
     view: &View,
     namespace: &str,
     name: &str,
     port: &str,
-    turn: usize,
-) -> Result<Listening, Status> {
+    counter: usize,
+) -> Result<Backend, Status> {
     let kind = registry::find("", "v1", "services").expect("services are served");
     let service = find(view, kind, namespace, name)?;
     if let Some(host) = service["spec"]["externalName"].as_str() {
         // Such a Service needs no list of ports.
-        return Ok(Listening::At(format!("{host}:{port}")));
+        return Ok(Backend::Address(format!("{host}:{port}")));
     }
     let ports = items(&service["spec"]["ports"]);
-    let found = match (port.parse::<u64>(), ports) {
+    let port_name = match (port.parse::<u64>(), ports) {
         (Ok(number), _) => {
-            let found = ports.iter().find(|port| port["port"] == number);
-            let none = || format!("no service port {number} found for service {name:?}");
-            found.ok_or_else(|| Status::unavailable(none()))?["name"].as_str()
+            let service_port = ports.iter().find(|port| port["port"] == number);
+            let not_found = || format!("no service port {number} found for service {name:?}");
+            service_port.ok_or_else(|| Status::unavailable(not_found()))?["name"].as_str()
         }
         (Err(_), [only]) if port.is_empty() => only["name"].as_str(),
         _ => Some(port),
     };
-    let port = found.unwrap_or_default();
-    let mut found = Vec::new();
+    let port = port_name.unwrap_or_default();
+    let mut ready_endpoints = Vec::new();
     for (_, record) in view.range(&format!("endpointslices.discovery.k8s.io/{namespace}/")) {
         let Ok(slice) = serde_json::from_slice::<Value>(&record.value) else {
             continue;
@@ -132,25 +132,25 @@ pub fn behind(
             continue;
         }
         let mut ports = items(&slice["ports"]).iter();
-        let own = ports.find(|own| own["name"].as_str().unwrap_or_default() == port);
-        let Some(own) = own.and_then(|own| number(&own["port"])) else {
+        let slice_port = ports.find(|slice_port| slice_port["name"].as_str().unwrap_or_default() == port);
+        let Some(slice_port) = slice_port.and_then(|slice_port| number(&slice_port["port"])) else {
             continue;
         };
         let endpoints = items(&slice["endpoints"]).iter();
-        let ready = endpoints.filter(|one| one["conditions"]["ready"] != false);
-        found.extend(ready.map(|one| (one.clone(), own)));
+        let ready = endpoints.filter(|endpoint| endpoint["conditions"]["ready"] != false);
+        ready_endpoints.extend(ready.map(|endpoint| (endpoint.clone(), slice_port)));
     }
-    if found.is_empty() {
+    if ready_endpoints.is_empty() {
         let reason = format!("no endpoints available for service {name:?}");
         return Err(Status::unavailable(reason));
     }
-    let (endpoint, port) = found.swap_remove(turn % found.len());
+    let (endpoint, port) = ready_endpoints.swap_remove(counter % ready_endpoints.len());
     let target = &endpoint["targetRef"];
     if target["kind"] == "Pod" {
         let pods = registry::find("", "v1", "pods").expect("pods are served");
         let name = target["name"].as_str().unwrap_or_default();
         let pod = find(view, pods, namespace, name)?;
-        return Ok(Listening::Pod(open(&pod, StreamTarget::Port(port))?));
+        return Ok(Backend::Pod(open(&pod, StreamTarget::Port(port))?));
     }
     let address = endpoint["addresses"][0].as_str().unwrap_or_default();
     let host = if address.contains(':') {
@@ -158,5 +158,5 @@ pub fn behind(
     } else {
         address.to_owned()
     };
-    Ok(Listening::At(format!("{host}:{port}")))
+    Ok(Backend::Address(format!("{host}:{port}")))
 }

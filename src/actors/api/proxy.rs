@@ -23,10 +23,10 @@ use crate::env::network::{BoxStream, Listener, Network, Remote};
 use crate::raft::ClusterId;
 
 /// A replica that cannot be reached within this time is skipped.
-const CONNECT_MS_MAX: u64 = 1_000;
+const CONNECT_TIMEOUT_MS: u64 = 1_000;
 
 /// How long a client may stay connected after the server has sent everything.
-const END_MS_MAX: u64 = 5_000;
+const CLOSE_TIMEOUT_MS: u64 = 5_000;
 
 /// The maximum number of forwarded clients, equal to the API's own limit. A further client evicts one of them.
 const CLIENTS_MAX: usize = 4_096;
@@ -77,8 +77,8 @@ impl Listener for ApiProxy {
             if self.known.borrow().is_some() || self.cluster.borrow().is_none() {
                 return Ok((stream, peer));
             }
-            let passing = forward(stream, self.joiner.clone(), self.network.clone());
-            tokio::task::spawn_local(self.slots.admit(peer.address.ip(), passing));
+            let forwarding = forward(stream, self.joiner.clone(), self.network.clone());
+            tokio::task::spawn_local(self.slots.admit(peer.address.ip(), forwarding));
         }
     }
 }
@@ -88,7 +88,7 @@ async fn forward(mut client: BoxStream, joiner: Addr<Joiner>, network: Rc<dyn Ne
     // No answer means that the node is stopping.
     for api in joiner.send(FindApis).await.unwrap_or_default() {
         let connected = timeout(
-            Duration::from_millis(CONNECT_MS_MAX),
+            Duration::from_millis(CONNECT_TIMEOUT_MS),
             network.connect_client(&api),
         )
         .await;
@@ -103,29 +103,29 @@ async fn forward(mut client: BoxStream, joiner: Addr<Joiner>, network: Rc<dyn Ne
     tracing::warn!("no replica's API can be reached; disconnected a client");
 }
 
-/// Copies in both directions until the server has sent everything. The client then has [`END_MS_MAX`] to read the rest
-/// and close, because a client that never closes must not occupy a slot forever.
+/// Copies both ways until the server has sent everything. The client then has [`CLOSE_TIMEOUT_MS`] to finish
+/// reading and close. A client that never closes must not occupy a slot forever.
 async fn copy_both(client: &mut BoxStream, server: &mut BoxStream) -> io::Result<()> {
     let (mut from_client, mut to_client) = tokio::io::split(client);
     let (mut from_server, mut to_server) = tokio::io::split(server);
-    let asked = async {
+    let upload = async {
         tokio::io::copy(&mut from_client, &mut to_server).await?;
         to_server.shutdown().await
     };
-    let answered = async {
+    let download = async {
         tokio::io::copy(&mut from_server, &mut to_client).await?;
         to_client.shutdown().await
     };
-    let (mut asked, mut answered) = (std::pin::pin!(asked), std::pin::pin!(answered));
+    let (mut upload, mut download) = (std::pin::pin!(upload), std::pin::pin!(download));
     tokio::select! {
-        answered = &mut answered => {
-            answered?;
-            let closed = timeout(Duration::from_millis(END_MS_MAX), asked).await;
+        download = &mut download => {
+            download?;
+            let closed = timeout(Duration::from_millis(CLOSE_TIMEOUT_MS), upload).await;
             closed.unwrap_or(Ok(()))
         }
-        asked = &mut asked => {
-            asked?;
-            answered.await
+        upload = &mut upload => {
+            upload?;
+            download.await
         }
     }
 }
@@ -139,20 +139,20 @@ mod tests {
     #[actix::test]
     async fn a_client_that_never_closes_is_dropped_after_the_server_closes() {
         tokio::time::pause();
-        let (mut outside, client) = duplex(64);
-        let (server, mut inside) = duplex(64);
+        let (mut client_end, client) = duplex(64);
+        let (server, mut server_end) = duplex(64);
         let (mut client, mut server): (BoxStream, BoxStream) = (Box::new(client), Box::new(server));
-        let passing =
+        let forwarding =
             tokio::task::spawn_local(async move { copy_both(&mut client, &mut server).await });
-        outside.write_all(b"ask").await.unwrap();
+        client_end.write_all(b"ask").await.unwrap();
         let mut request_bytes = [0; 3];
-        inside.read_exact(&mut request_bytes).await.unwrap();
-        inside.write_all(b"answer").await.unwrap();
-        drop(inside);
+        server_end.read_exact(&mut request_bytes).await.unwrap();
+        server_end.write_all(b"answer").await.unwrap();
+        drop(server_end);
         let mut response = String::new();
-        outside.read_to_string(&mut response).await.unwrap();
+        client_end.read_to_string(&mut response).await.unwrap();
         assert_eq!((&request_bytes, response.as_str()), (b"ask", "answer"));
-        passing.await.unwrap().unwrap();
-        outside.write_all(b"more").await.unwrap_err();
+        forwarding.await.unwrap().unwrap();
+        client_end.write_all(b"more").await.unwrap_err();
     }
 }

@@ -50,8 +50,8 @@ pub(super) fn describe_members(
 
 fn describe_member(status: &Status, id: PeerId, contact: Option<Contact>) -> MemberStatus {
     let progress = status.progress.get(&id);
-    let itself = id == status.id;
-    let matched = if itself {
+    let is_self = id == status.id;
+    let matched = if is_self {
         status.last
     } else {
         progress.map_or(0, |p| p.matched)

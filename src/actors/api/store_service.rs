@@ -37,9 +37,9 @@ use crate::resource::{PodSecurity, Reply, Request, Status};
 use crate::store::{Event, Revision, View};
 
 /// A replica that has known no leader for this long asks whether it is still a member. Longer than any election.
-const LEADERLESS_MS_MAX: u64 = 5_000;
+const LEADERLESS_TIMEOUT_MS: u64 = 5_000;
 /// How often a replica checks that.
-const LOOK_MS: u64 = 1_000;
+const MEMBERSHIP_CHECK_INTERVAL_MS: u64 = 1_000;
 /// The most watches that wait for earlier changes at once. Each is served in less than 1 ms.
 const HISTORY_QUEUE_MAX: usize = 2_048;
 
@@ -66,7 +66,7 @@ pub struct GetClusterView;
 /// Other nodes have answered whether this node was removed from the cluster.
 #[derive(Message)]
 #[rtype(result = "()")]
-struct RemovalAsked {
+struct RemovalChecked {
     /// The cluster that the question was about.
     cluster: ClusterId,
     id: PeerId,
@@ -79,32 +79,32 @@ struct Watcher {
     batches: mpsc::Sender<Arc<Vec<Event>>>,
     /// The offset of each queued batch in the stream of all changes, in bytes since the node started, oldest first.
     /// Offsets of batches that the watcher has received are removed when the next batch is queued.
-    waiting: VecDeque<u64>,
+    queued_offsets: VecDeque<u64>,
 }
 
 impl Watcher {
-    /// Whether the watcher has disconnected, or is too far behind the offset `now`.
-    fn is_lost(&mut self, now: u64) -> bool {
-        let waiting = self.batches.max_capacity() - self.batches.capacity();
-        let taken = self.waiting.len().saturating_sub(waiting);
-        self.waiting.drain(..taken);
-        let oldest = self.waiting.front();
-        let behind = oldest.is_some_and(|oldest| now - oldest > WATCH_BACKLOG_BYTES_MAX);
-        behind || self.batches.is_closed()
+    /// Whether the watcher has disconnected, or is too far behind the offset `end_offset`.
+    fn should_drop(&mut self, end_offset: u64) -> bool {
+        let queued = self.batches.max_capacity() - self.batches.capacity();
+        let received = self.queued_offsets.len().saturating_sub(queued);
+        self.queued_offsets.drain(..received);
+        let oldest = self.queued_offsets.front();
+        let is_behind = oldest.is_some_and(|oldest| end_offset - oldest > WATCH_BACKLOG_BYTES_MAX);
+        is_behind || self.batches.is_closed()
     }
 }
 
 /// The changes of keys that start with `prefix`.
 fn batch_of(events: &Arc<Vec<Event>>, prefix: &str) -> Arc<Vec<Event>> {
-    let wanted = |event: &&Event| event.key.starts_with(prefix);
-    if events.iter().all(|event| wanted(&event)) {
+    let has_prefix = |event: &&Event| event.key.starts_with(prefix);
+    if events.iter().all(|event| has_prefix(&event)) {
         return events.clone();
     }
-    Arc::new(events.iter().filter(wanted).cloned().collect())
+    Arc::new(events.iter().filter(has_prefix).cloned().collect())
 }
 
 /// Bytes that a change keeps in memory: the old and the new value.
-fn bytes(event: &Event) -> u64 {
+fn event_bytes(event: &Event) -> u64 {
     let records = [&event.previous, &event.current].into_iter().flatten();
     let values: usize = records.map(|record| record.value.len()).sum();
     (size_of::<Event>() + event.key.len() + values) as u64
@@ -173,7 +173,7 @@ impl StoreService {
 
     /// Also reports the state of the backup, and the usage of all nodes and pods.
     #[must_use]
-    pub fn telling_of(
+    pub fn with_status_sources(
         mut self,
         backup_status: watch::Receiver<Option<SnapshotStatus>>,
         usage: watch::Receiver<ClusterUsage>,
@@ -184,13 +184,13 @@ impl StoreService {
 
     /// Sets the PodSecurity level of namespaces that have no label for it.
     #[must_use]
-    pub fn allowing(mut self, pod_security: PodSecurity) -> Self {
+    pub fn with_security(mut self, pod_security: PodSecurity) -> Self {
         self.pod_security = pod_security;
         self
     }
 
-    /// Asks whether this node is still a member, if it has known no leader for [`LEADERLESS_MS_MAX`].
-    fn look(&mut self, ctx: &mut Context<Self>) {
+    /// Asks whether this node is still a member, if it has known no leader for [`LEADERLESS_TIMEOUT_MS`].
+    fn check_membership(&mut self, ctx: &mut Context<Self>) {
         let now = self.clock.now();
         let known = self.known.borrow().clone();
         let Some(known) = known.filter(|known| known.soft_state.leader.is_none()) else {
@@ -198,7 +198,7 @@ impl StoreService {
             return;
         };
         let since = *self.leaderless_since.get_or_insert(now);
-        if now.saturating_sub(since) < Duration::from_millis(LEADERLESS_MS_MAX) {
+        if now.saturating_sub(since) < Duration::from_millis(LEADERLESS_TIMEOUT_MS) {
             return;
         }
         self.leaderless_since = None;
@@ -206,7 +206,7 @@ impl StoreService {
         let check = async move {
             let (cluster, id) = (known.soft_state.cluster, known.soft_state.id);
             let removed = is_removed(known, rpc_client).await;
-            me.do_send(RemovalAsked {
+            me.do_send(RemovalChecked {
                 cluster,
                 id,
                 removed,
@@ -241,7 +241,7 @@ impl StoreService {
         self.watchers.push(Watcher {
             prefix,
             batches,
-            waiting: VecDeque::new(),
+            queued_offsets: VecDeque::new(),
         });
         let revision = self
             .known
@@ -253,13 +253,13 @@ impl StoreService {
 
     /// Sends each watcher the changes that it asked for, and drops those that are too slow or gone.
     fn notify(&mut self, events: &Arc<Vec<Event>>) {
-        let before = self.changed_bytes;
-        self.changed_bytes += events.iter().map(bytes).sum::<u64>();
-        let now = self.changed_bytes;
+        let start_offset = self.changed_bytes;
+        self.changed_bytes += events.iter().map(event_bytes).sum::<u64>();
+        let end_offset = self.changed_bytes;
         // Thousands of watchers may have the same prefix. They share one batch.
         let mut batches = BTreeMap::<String, Arc<Vec<Event>>>::new();
         self.watchers.retain_mut(|watcher| {
-            if watcher.is_lost(now) {
+            if watcher.should_drop(end_offset) {
                 return false;
             }
             if !batches.contains_key(&watcher.prefix) {
@@ -270,7 +270,7 @@ impl StoreService {
             if batch.is_empty() {
                 return true;
             }
-            watcher.waiting.push_back(before);
+            watcher.queued_offsets.push_back(start_offset);
             watcher.batches.try_send(batch).is_ok()
         });
     }
@@ -281,25 +281,25 @@ impl Actor for StoreService {
 
     fn started(&mut self, ctx: &mut Self::Context) {
         ctx.set_mailbox_capacity(1_024);
-        every(ctx, Duration::from_millis(LOOK_MS), Self::look);
+        every(ctx, Duration::from_millis(MEMBERSHIP_CHECK_INTERVAL_MS), Self::check_membership);
     }
 }
 
-impl Handler<RemovalAsked> for StoreService {
+impl Handler<RemovalChecked> for StoreService {
     type Result = ();
 
-    fn handle(&mut self, asked: RemovalAsked, _: &mut Self::Context) {
+    fn handle(&mut self, checked: RemovalChecked, _: &mut Self::Context) {
         // A node that was removed from one epoch may be a member of the next, which may have begun meanwhile.
-        let still = |known: &ClusterView| {
+        let is_same_membership = |known: &ClusterView| {
             let now = &known.soft_state;
-            now.leader.is_none() && (now.cluster, now.id) == (asked.cluster, asked.id)
+            now.leader.is_none() && (now.cluster, now.id) == (checked.cluster, checked.id)
         };
-        if !asked.removed || !self.known.borrow().as_ref().is_some_and(still) {
+        if !checked.removed || !self.known.borrow().as_ref().is_some_and(is_same_membership) {
             return;
         }
         tracing::info!("this node was removed from the cluster; dropped its replica");
         self.removed = true;
-        self.peer.do_send(StopElections(asked.cluster));
+        self.peer.do_send(StopElections(checked.cluster));
         // Watching clients list again, and are then forwarded to a replica.
         self.watchers.clear();
         self.known.send_replace(None);
@@ -348,22 +348,22 @@ impl Handler<Published> for StoreService {
 /// Log lines for an operator about a change of leadership.
 fn leadership_events(before: Option<&SoftState>, now: &SoftState) -> Vec<String> {
     let mut lines = Vec::new();
-    let did = |predicate: fn(&SoftState) -> bool| before.is_some_and(predicate);
-    if did(|soft_state| soft_state.leads) && !now.leads {
+    let was = |predicate: fn(&SoftState) -> bool| before.is_some_and(predicate);
+    if was(|soft_state| soft_state.leads) && !now.leads {
         lines.push("lost leadership".to_owned());
     }
-    let stands =
+    let is_candidate =
         |soft_state: &SoftState| matches!(soft_state.role, Role::PreCandidate | Role::Candidate);
-    if stands(now) && !did(stands) {
+    if is_candidate(now) && !was(is_candidate) {
         lines.push("no leader heard; standing for election".to_owned());
     }
-    if now.leads && !did(|soft_state| soft_state.leads) {
+    if now.leads && !was(|soft_state| soft_state.leads) {
         lines.push("became leader".to_owned());
     }
-    let followed = before.and_then(|soft_state| soft_state.leader);
+    let previous_leader = before.and_then(|soft_state| soft_state.leader);
     if let Some(leader) = now
         .leader
-        .filter(|id| *id != now.id && followed != Some(*id))
+        .filter(|id| *id != now.id && previous_leader != Some(*id))
     {
         let contact = now.configuration.contacts.get(&leader);
         let contact = contact.and_then(|bytes| Contact::decode(bytes).ok());

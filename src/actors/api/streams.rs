@@ -26,7 +26,7 @@ use crate::env::frames::{Inbox, Outbox};
 use crate::resource::Status;
 
 /// The timeout for the pod's node to connect. It only expires if the container engine hangs.
-const OPEN_MS_MAX: u64 = 20_000;
+const OPEN_TIMEOUT_MS: u64 = 20_000;
 
 impl Handler<OpenStream> for Logs {
     type Result = LocalBoxFuture<'static, Result<Exec, Status>>;
@@ -43,12 +43,12 @@ impl Handler<OpenStream> for Logs {
                     dial_node(network.as_ref(), &address, &open.node, token.as_deref()).await;
                 let ((outbox, mut inbox), _) =
                     dialled.map_err(|error| unreachable(error.to_string()))?;
-                let asked = outbox.send(&FromDialler::Stream(ToPod::Open(open.clone())));
-                asked.map_err(|error| unreachable(error.to_string()))?;
+                let sent = outbox.send(&FromDialler::Stream(ToPod::Open(open.clone())));
+                sent.map_err(|error| unreachable(error.to_string()))?;
                 let first = inbox.next().await;
                 Ok::<_, Status>((outbox, inbox, first))
             };
-            let opened = timeout(Duration::from_millis(OPEN_MS_MAX), opening).await;
+            let opened = timeout(Duration::from_millis(OPEN_TIMEOUT_MS), opening).await;
             let (outbox, inbox, first) =
                 opened.map_err(|_| unreachable("no answer".to_owned()))??;
             match first {
@@ -95,9 +95,9 @@ struct ClientEnd {
 }
 
 /// Receives the next chunk, or `None` at the end. Waits forever if there is no channel.
-async fn next(pieces: &mut Option<mpsc::Receiver<Bytes>>) -> Option<Bytes> {
-    match pieces {
-        Some(pieces) => pieces.recv().await,
+async fn next_chunk(chunks: &mut Option<mpsc::Receiver<Bytes>>) -> Option<Bytes> {
+    match chunks {
+        Some(chunks) => chunks.recv().await,
         None => std::future::pending().await,
     }
 }
@@ -114,24 +114,24 @@ impl ClientEnd {
     /// Relays chunks in both directions until the stream ends or the client disconnects. If a frame cannot be sent, the
     /// connection is broken, and the next read from the inbox reports that.
     async fn pump(mut self, outbox: Outbox<FromDialler>, mut inbox: Inbox<FromListener>) {
-        let mut waiting: VecDeque<ExecOutput> = VecDeque::new();
+        let mut queued: VecDeque<ExecOutput> = VecDeque::new();
         let mut credits = STREAM_PIECES_MAX;
         let mut has_ended = false;
-        while !has_ended || !waiting.is_empty() {
+        while !has_ended || !queued.is_empty() {
             tokio::select! {
                 biased;
                 () = self.outputs.closed() => return,
-                Ok(permit) = self.outputs.reserve(), if !waiting.is_empty() => {
-                    permit.send(waiting.pop_front().expect("it is not empty"));
+                Ok(permit) = self.outputs.reserve(), if !queued.is_empty() => {
+                    permit.send(queued.pop_front().expect("the queue is not empty"));
                     drop(outbox.send(&FromDialler::Stream(ToPod::Taken(1))));
                 }
                 frame = inbox.next(), if !has_ended => match frame {
                     Some(Ok(FromListener::Stream(FromPod::Taken(taken)))) => credits += taken,
                     Some(Ok(FromListener::Stream(FromPod::Output(output))))
-                        if waiting.len() < STREAM_PIECES_MAX =>
+                        if queued.len() < STREAM_PIECES_MAX =>
                     {
                         has_ended = matches!(output, ExecOutput::Ended(_));
-                        waiting.push_back(output);
+                        queued.push_back(output);
                     }
                     other => {
                         let reason = match other {
@@ -140,14 +140,14 @@ impl ClientEnd {
                             None => "connection closed".to_owned(),
                         };
                         let text = format!("the connection to the pod's node broke off: {reason}");
-                        waiting.push_back(ExecOutput::Ended(Err(ExecError::Engine(text))));
+                        queued.push_back(ExecOutput::Ended(Err(ExecError::Engine(text))));
                         has_ended = true;
                     }
                 },
-                piece = next(&mut self.inputs), if credits > 0 && !has_ended => {
-                    let frame = if let Some(piece) = piece {
+                chunk = next_chunk(&mut self.inputs), if credits > 0 && !has_ended => {
+                    let frame = if let Some(chunk) = chunk {
                         credits -= 1;
-                        ToPod::Input(piece)
+                        ToPod::Input(chunk)
                     } else {
                         self.inputs = None;
                         ToPod::InputEnded
@@ -193,17 +193,17 @@ pub(crate) async fn serve_stream(
 struct PodEnd {
     exec: Exec,
     /// Input that the pod has not read yet.
-    waiting: VecDeque<Bytes>,
+    queued: VecDeque<Bytes>,
     /// No more input will come.
-    ends: bool,
+    has_input_ended: bool,
 }
 
 impl PodEnd {
     fn new(exec: Exec) -> Self {
         Self {
             exec,
-            waiting: VecDeque::new(),
-            ends: false,
+            queued: VecDeque::new(),
+            has_input_ended: false,
         }
     }
 
@@ -220,11 +220,11 @@ impl PodEnd {
         })?;
         let mut credits = STREAM_PIECES_MAX;
         loop {
-            if self.ends && self.waiting.is_empty() {
+            if self.has_input_ended && self.queued.is_empty() {
                 self.exec.stdin = None;
             }
             let stdin = self.exec.stdin.clone();
-            let has_input = !self.waiting.is_empty();
+            let has_input = !self.queued.is_empty();
             tokio::select! {
                 biased;
                 frame = inbox.next() => match frame {
@@ -233,8 +233,8 @@ impl PodEnd {
                     }
                     _ => return None,
                 },
-                is_taken = write_next_chunk(stdin, &mut self.waiting), if has_input => {
-                    if !is_taken {
+                is_written = write_next_chunk(stdin, &mut self.queued), if has_input => {
+                    if !is_written {
                         // The command has closed its input. The client is not notified, and may still send the rest.
                         self.exec.stdin = None;
                     }
@@ -258,10 +258,10 @@ impl PodEnd {
     /// Handles a frame from the client's node. Returns `None` if that node exceeds the flow control limit.
     fn on_frame(&mut self, frame: ToPod, credits: &mut usize) -> Option<()> {
         match frame {
-            ToPod::Input(piece) if self.waiting.len() < STREAM_PIECES_MAX => {
-                self.waiting.push_back(piece);
+            ToPod::Input(chunk) if self.queued.len() < STREAM_PIECES_MAX => {
+                self.queued.push_back(chunk);
             }
-            ToPod::InputEnded => self.ends = true,
+            ToPod::InputEnded => self.has_input_ended = true,
             ToPod::Size(size) => {
                 if let Some(sizes) = &self.exec.size {
                     sizes.send_replace(size);
@@ -277,16 +277,16 @@ impl PodEnd {
 /// Writes the first queued chunk to `stdin`. If `stdin` is closed, drops the chunk and returns false.
 async fn write_next_chunk(
     stdin: Option<mpsc::Sender<Bytes>>,
-    waiting: &mut VecDeque<Bytes>,
+    queued: &mut VecDeque<Bytes>,
 ) -> bool {
     let permit = match &stdin {
         Some(stdin) => stdin.reserve().await.ok(),
         None => None,
     };
-    let piece = waiting.pop_front();
-    match (permit, piece) {
-        (Some(permit), Some(piece)) => {
-            permit.send(piece);
+    let chunk = queued.pop_front();
+    match (permit, chunk) {
+        (Some(permit), Some(chunk)) => {
+            permit.send(chunk);
             true
         }
         _ => false,

@@ -21,7 +21,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::timeout;
 use url::Url;
 
-use super::ports::{Listening, behind, into_stream};
+use super::ports::{Backend, service_endpoint, into_stream};
 use crate::actors::protocol::errors::stopping;
 use crate::actors::protocol::streams::OpenStream;
 use crate::env::network::{BoxStream, Network};
@@ -33,7 +33,7 @@ use crate::store::View;
 /// The maximum size of a response, in bytes. Enough for a patch that replaces the largest object, as base64 in JSON.
 const ANSWER_BYTES_MAX: usize = 3 << 20;
 /// Responses up to this size, in bytes, do not count towards [`BUDGET_KIB`].
-const SMALL_BYTES_MAX: usize = 16 << 10;
+const UNBUDGETED_BYTES_MAX: usize = 16 << 10;
 /// The memory that all larger responses may use together, in KiB.
 const BUDGET_KIB: usize = 32 << 10;
 
@@ -90,25 +90,25 @@ impl Webhooks {
             .header(USER_AGENT, "kagero-admission")
             .body(Full::new(Bytes::from(body)))
             .map_err(io::Error::other)?;
-        self.converse(stream, request).await
+        self.request_json(stream, request).await
     }
 
     /// Sends a request over a connection, and reads the JSON of its answer.
-    pub async fn converse(
+    pub async fn request_json(
         &self,
         stream: BoxStream,
         request: hyper::Request<Full<Bytes>>,
     ) -> io::Result<Value> {
-        let shaken = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await;
-        let (mut sender, connection) = shaken.map_err(io::Error::other)?;
-        let asked = async {
+        let handshake_result = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await;
+        let (mut sender, connection) = handshake_result.map_err(io::Error::other)?;
+        let response_json = async {
             let answer = sender.send_request(request).await;
             let answer = answer.map_err(io::Error::other)?;
             if answer.status() != hyper::StatusCode::OK {
                 let status = answer.status();
                 return Err(io::Error::other(format!("the server answered {status}")));
             }
-            let (body, _permits) = self.read(answer.into_body()).await?;
+            let (body, _permits) = self.read_body(answer.into_body()).await?;
             let bytes = body.len();
             let parse = move || serde_json::from_slice(&body);
             let parsed = self.workers.run(bytes, parse).await;
@@ -117,7 +117,7 @@ impl Webhooks {
         };
         tokio::select! {
             biased;
-            answered = asked => answered,
+            answered = response_json => answered,
             Err(error) = connection => Err(io::Error::other(error)),
         }
     }
@@ -130,46 +130,46 @@ impl Webhooks {
         name: &str,
         port: &str,
     ) -> io::Result<BoxStream> {
-        let turn = self.calls.get();
-        self.calls.set(turn.wrapping_add(1));
-        let found = behind(view, namespace, name, port, turn);
-        self.reach(found.map_err(io::Error::other)?).await
+        let counter = self.calls.get();
+        self.calls.set(counter.wrapping_add(1));
+        let backend = service_endpoint(view, namespace, name, port, counter);
+        self.connect_backend(backend.map_err(io::Error::other)?).await
     }
 
     /// Opens TLS with a server whose certificate is signed by one of `authorities` (PEM). Without them, the
-    /// server is not verified. `own` is the client certificate.
+    /// server is not verified.
     pub async fn secure(
         &self,
         stream: BoxStream,
         authorities: Option<&[u8]>,
-        own: Option<&Pair>,
+        client_identity: Option<&Pair>,
         host: &str,
     ) -> io::Result<BoxStream> {
         let Some(authorities) = authorities else {
-            let own = own.map(|own| {
-                let chain = own.chain.iter().cloned().map(CertificateDer::from);
-                let key = PrivatePkcs8KeyDer::from(own.key.clone());
+            let client_identity = client_identity.map(|client_identity| {
+                let chain = client_identity.chain.iter().cloned().map(CertificateDer::from);
+                let key = PrivatePkcs8KeyDer::from(client_identity.key.clone());
                 (chain.collect(), key.into())
             });
-            return Ok(Box::new(kagero_ingress::trust_anybody(stream, own).await?));
+            return Ok(Box::new(kagero_ingress::trust_anybody(stream, client_identity).await?));
         };
-        let own = own.map(|own| {
-            let chain: String = own.chain.iter().map(|der| certificate_pem(der)).collect();
-            (chain, key_pem(&own.key))
+        let client_identity = client_identity.map(|client_identity| {
+            let chain: String = client_identity.chain.iter().map(|der| certificate_pem(der)).collect();
+            (chain, key_pem(&client_identity.key))
         });
-        let own = own
+        let client_identity = client_identity
             .as_ref()
             .map(|(chain, key)| (chain.as_bytes(), key.as_bytes()));
-        let user = User::new(self.network.clone(), authorities, own, host)?;
+        let user = User::new(self.network.clone(), authorities, client_identity, host)?;
         user.secure(stream).await
     }
 
     /// A connection without TLS.
     async fn connect(&self, view: &View, server: &Address, url: &Url) -> io::Result<BoxStream> {
-        let listening = match server {
+        let backend = match server {
             Address::Url(_) => {
                 let port = url.port_or_known_default().unwrap_or_default();
-                Listening::At(format!("{}:{port}", url.host_str().unwrap_or_default()))
+                Backend::Address(format!("{}:{port}", url.host_str().unwrap_or_default()))
             }
             Address::Service {
                 namespace,
@@ -178,13 +178,13 @@ impl Webhooks {
                 ..
             } => return self.open(view, namespace, name, &port.to_string()).await,
         };
-        self.reach(listening).await
+        self.connect_backend(backend).await
     }
 
-    async fn reach(&self, listening: Listening) -> io::Result<BoxStream> {
-        match listening {
-            Listening::At(address) => self.network.connect_client(&address).await,
-            Listening::Pod(open) => {
+    async fn connect_backend(&self, backend: Backend) -> io::Result<BoxStream> {
+        match backend {
+            Backend::Address(address) => self.network.connect_client(&address).await,
+            Backend::Pod(open) => {
                 let opened = self.streams.send(open).await;
                 let opened = opened.unwrap_or_else(|_| Err(stopping()));
                 Ok(Box::new(into_stream(opened.map_err(io::Error::other)?)))
@@ -193,26 +193,26 @@ impl Webhooks {
     }
 
     /// Reads a response. Fails if it is too large, or if all responses together use too much memory.
-    async fn read(&self, mut body: Incoming) -> io::Result<(Bytes, Vec<SemaphorePermit<'_>>)> {
-        let (mut read, mut permits) = (BytesMut::new(), Vec::new());
+    async fn read_body(&self, mut body: Incoming) -> io::Result<(Bytes, Vec<SemaphorePermit<'_>>)> {
+        let (mut buffer, mut permits) = (BytesMut::new(), Vec::new());
         while let Some(frame) = body.frame().await {
-            let Ok(piece) = frame.map_err(io::Error::other)?.into_data() else {
+            let Ok(chunk) = frame.map_err(io::Error::other)?.into_data() else {
                 continue;
             };
-            if read.len() + piece.len() > ANSWER_BYTES_MAX {
+            if buffer.len() + chunk.len() > ANSWER_BYTES_MAX {
                 let reason = format!("the answer has more than {ANSWER_BYTES_MAX} bytes");
                 return Err(io::Error::other(reason));
             }
-            read.extend_from_slice(&piece);
-            let needed = read.len().saturating_sub(SMALL_BYTES_MAX).div_ceil(1 << 10);
-            let has: usize = permits.iter().map(SemaphorePermit::num_permits).sum();
-            if needed > has {
-                let more = self.permits.try_acquire_many((needed - has) as u32);
+            buffer.extend_from_slice(&chunk);
+            let needed = buffer.len().saturating_sub(UNBUDGETED_BYTES_MAX).div_ceil(1 << 10);
+            let held: usize = permits.iter().map(SemaphorePermit::num_permits).sum();
+            if needed > held {
+                let more = self.budget.try_acquire_many((needed - held) as u32);
                 permits.push(more.map_err(|_| {
                     io::Error::other("this node has no room for more long answers")
                 })?);
             }
         }
-        Ok((read.freeze(), permits))
+        Ok((buffer.freeze(), permits))
     }
 }

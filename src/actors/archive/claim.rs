@@ -35,9 +35,9 @@ use crate::raft::{ClusterId, PeerId, RecoveryReport};
 /// Folder of the claims.
 pub(super) const FOLDER: &str = "generations/";
 /// Suffix of a claim's object.
-const CLAIM: &str = ".json";
+const CLAIM_SUFFIX: &str = ".json";
 /// Suffix of the object that makes a claim void. It sorts after the claim.
-const VOID: &str = ".void.json";
+const VOID_SUFFIX: &str = ".void.json";
 
 /// How an epoch begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -103,7 +103,7 @@ pub enum ClaimRefused {
          cluster was restored from a snapshot. If that failed, start Kagero on {node} again, which proves \
          it, or remove the object {object}; then try again"
     )]
-    GoneOn {
+    Superseded {
         /// The epoch.
         epoch: u64,
         /// The name of the node that claimed it.
@@ -133,12 +133,12 @@ pub enum ClaimRefused {
 
 /// The object name of an epoch's claim.
 pub(super) fn name(epoch: u64) -> String {
-    format!("{FOLDER}{epoch:020}{CLAIM}")
+    format!("{FOLDER}{epoch:020}{CLAIM_SUFFIX}")
 }
 
 /// The object name that makes an epoch's claim void.
 pub(super) fn void_name(epoch: u64) -> String {
-    format!("{FOLDER}{epoch:020}{VOID}")
+    format!("{FOLDER}{epoch:020}{VOID_SUFFIX}")
 }
 
 /// All epochs that were ever claimed.
@@ -158,7 +158,7 @@ impl EpochClaims {
             let stems = stems.filter_map(|stem| stem.strip_suffix(suffix));
             stems.filter_map(|stem| stem.parse().ok()).collect()
         };
-        let (claimed, void) = (numbers(CLAIM), numbers(VOID));
+        let (claimed, void) = (numbers(CLAIM_SUFFIX), numbers(VOID_SUFFIX));
         Self {
             latest: claimed.last().copied(),
             valid: claimed.difference(&void).copied().collect(),
@@ -191,12 +191,12 @@ impl Claim {
         serde_json::from_slice(bytes)
     }
 
-    /// Whether a node at address `own` may bootstrap a cluster after this claim. The caller has checked that the node
+    /// Whether a node at `own_address` may bootstrap a cluster after this claim. The caller has checked that the node
     /// and all its `seeds` hold no state. If these include all seeds of the claim, the claim's cluster is gone, because
     /// a live cluster can be found at its seeds.
-    pub fn may_be_followed(&self, seeds: &[String], own: &str) -> Result<(), ClaimRefused> {
-        let asked = |seed: &String| seeds.contains(seed) || seed == own;
-        if self.seeds.iter().all(asked) {
+    pub fn may_be_followed(&self, seeds: &[String], own_address: &str) -> Result<(), ClaimRefused> {
+        let was_queried = |seed: &String| seeds.contains(seed) || seed == own_address;
+        if self.seeds.iter().all(was_queried) {
             return Ok(());
         }
         let all: Vec<&str> = self.seeds.iter().map(String::as_str).collect();
@@ -211,7 +211,7 @@ impl Claim {
     /// Whether this claim belongs to a recovery that never began its epoch. That is so if the node that made it is
     /// among the survivors that are about to promise a later epoch. If that node had begun the claimed epoch, it would
     /// belong to it; and after the promise it cannot begin an earlier epoch.
-    pub fn is_broken_off(&self, survivors: &BTreeSet<PeerId>) -> bool {
+    pub fn is_aborted_recovery(&self, survivors: &BTreeSet<PeerId>) -> bool {
         self.purpose == Purpose::Recovery && survivors.contains(&self.claimant)
     }
 
@@ -227,38 +227,38 @@ impl Claim {
     /// Whether the epoch never began and never will.
     ///
     /// `reports` must include the reports from the claim's [addresses](Self::addresses), keyed by the queried address.
-    /// `left` is true if the archive holds any data of this epoch or a later one.
-    pub fn never_begun(&self, reports: &BTreeMap<String, RecoveryReport>, left: bool) -> bool {
+    /// `has_archived_data` is true if the archive holds any data of this epoch or a later one.
+    pub fn never_begun(&self, reports: &BTreeMap<String, RecoveryReport>, has_archived_data: bool) -> bool {
         let summaries = || {
             reports
                 .values()
                 .filter_map(|report| Some((report, report.summary.as_ref()?)))
         };
-        let carries_on =
+        let continues_epoch =
             |cluster: ClusterId| cluster.id == self.cluster && cluster.epoch >= self.epoch;
-        if self.purpose == Purpose::Keeping || summaries().any(|(_, a)| carries_on(a.cluster)) {
+        if self.purpose == Purpose::Keeping || summaries().any(|(_, a)| continues_epoch(a.cluster)) {
             return false;
         }
         // The node that claimed a recovery belongs to the previous epoch until it begins the next.
-        let forms = self.purpose == Purpose::Formation;
-        let gave_up = forms && summaries().any(|(report, _)| report.id == self.claimant);
+        let is_bootstrap = self.purpose == Purpose::Formation;
+        let gave_up = is_bootstrap && summaries().any(|(report, _)| report.id == self.claimant);
         let is_successor = |report: &RecoveryReport| {
             let process = &report.process;
-            let same = process.name == self.node && process.machine == self.machine;
-            same && process.address == self.address && report.id != self.claimant
+            let is_same_machine = process.name == self.node && process.machine == self.machine;
+            is_same_machine && process.address == self.address && report.id != self.claimant
         };
-        let alive = reports.values().any(|report| report.id == self.claimant);
-        let dead = !alive && !self.address.is_empty() && reports.values().any(is_successor);
+        let is_alive = reports.values().any(|report| report.id == self.claimant);
+        let is_dead = !is_alive && !self.address.is_empty() && reports.values().any(is_successor);
         // Each seed must answer from a different process, because an attacker could route two requests to the same one.
         let answered = self.seeds.iter().filter_map(|seed| reports.get(seed));
         let answered: BTreeSet<PeerId> = answered.map(|report| report.id).collect();
         let all_answered = answered.len() == self.seeds.len();
-        gave_up || dead && all_answered && !left
+        gave_up || is_dead && all_answered && !has_archived_data
     }
 
     /// The error for a cluster that wants to save to the archive or recover, but finds this later claim.
-    pub fn gone_on(&self) -> ClaimRefused {
-        ClaimRefused::GoneOn {
+    pub fn superseded_error(&self) -> ClaimRefused {
+        ClaimRefused::Superseded {
             epoch: self.epoch,
             node: self.node.clone(),
             time: self.time.clone(),
@@ -360,15 +360,15 @@ mod tests {
         let some = seeds(&["a:1", "c:1"]);
         let refused = claim.may_be_followed(&some, "c:1").unwrap_err();
         assert!(refused.to_string().contains("a:1, b:1"), "{refused}");
-        assert_eq!(claim.may_be_followed(&some, "b:1"), Ok(()), "it is itself");
+        assert_eq!(claim.may_be_followed(&some, "b:1"), Ok(()), "the own address counts as a seed");
     }
 
     #[test]
     fn a_recovery_skips_only_its_own_aborted_attempt() {
         let (alive, others) = ([PeerId(1)].into(), [PeerId(2)].into());
-        assert!(claim(3, Purpose::Recovery).is_broken_off(&alive));
-        assert!(!claim(3, Purpose::Recovery).is_broken_off(&others));
-        assert!(!claim(3, Purpose::Formation).is_broken_off(&alive));
+        assert!(claim(3, Purpose::Recovery).is_aborted_recovery(&alive));
+        assert!(!claim(3, Purpose::Recovery).is_aborted_recovery(&others));
+        assert!(!claim(3, Purpose::Formation).is_aborted_recovery(&alive));
     }
 
     /// The process that made the claim, the next process on its machine, and the process at the claim's other seed.
@@ -377,43 +377,43 @@ mod tests {
     const SEED: u64 = 2;
 
     /// Whether a claim of epoch 3 is void after these answers of its first and second seed.
-    fn void(
+    fn is_void(
         purpose: Purpose,
         first: Option<(u64, Option<u64>)>,
         second: Option<(u64, Option<u64>)>,
-        left: bool,
+        has_archived_data: bool,
     ) -> bool {
-        let first = first.map(|(id, of)| report_of("a:1", id, of));
-        let second = second.map(|(id, of)| report_of("b:1", id, of));
+        let first = first.map(|(id, epoch)| report_of("a:1", id, epoch));
+        let second = second.map(|(id, epoch)| report_of("b:1", id, epoch));
         let reports = first.into_iter().chain(second).collect();
-        claim(3, purpose).never_begun(&reports, left)
+        claim(3, purpose).never_begun(&reports, has_archived_data)
     }
 
     #[test]
     fn a_claim_is_void_once_its_claimant_belongs_elsewhere() {
         use Purpose::{Formation, Recovery};
-        let (free, joined, began) = (None, Some(2), Some(3));
-        let claimant = |of| Some((CLAIMANT, of));
-        assert!(void(Formation, claimant(joined), None, false));
+        let (unjoined, joined, began) = (None, Some(2), Some(3));
+        let claimant = |epoch| Some((CLAIMANT, epoch));
+        assert!(is_void(Formation, claimant(joined), None, false));
         assert!(
-            void(Formation, claimant(joined), None, true),
-            "it left what another wrote"
+            is_void(Formation, claimant(joined), None, true),
+            "another node wrote the archived data"
         );
-        assert!(!void(Formation, None, None, false), "nobody answers");
-        assert!(!void(
+        assert!(!is_void(Formation, None, None, false), "nobody answers");
+        assert!(!is_void(
             Formation,
-            claimant(free),
+            claimant(unjoined),
             Some((SEED, joined)),
             false
         ));
-        assert!(!void(Formation, claimant(began), None, false));
-        assert!(!void(
+        assert!(!is_void(Formation, claimant(began), None, false));
+        assert!(!is_void(
             Formation,
             claimant(joined),
             Some((SEED, began)),
             false
         ));
-        let may_begin_yet = void(Recovery, claimant(joined), Some((SEED, joined)), false);
+        let may_begin_yet = is_void(Recovery, claimant(joined), Some((SEED, joined)), false);
         assert!(!may_begin_yet);
     }
 
@@ -422,26 +422,26 @@ mod tests {
         use Purpose::{Formation, Keeping, Recovery};
         let (earlier, later) = (Some(2), Some(4));
         let died = Some((SUCCESSOR, None));
-        let seed = |of| Some((SEED, of));
-        assert!(void(Formation, died, seed(earlier), false));
-        assert!(void(Recovery, died, seed(None), false));
+        let seed = |epoch| Some((SEED, epoch));
+        assert!(is_void(Formation, died, seed(earlier), false));
+        assert!(is_void(Recovery, died, seed(None), false));
         assert!(
-            !void(Keeping, died, seed(earlier), false),
-            "it had begun before"
+            !is_void(Keeping, died, seed(earlier), false),
+            "the epoch began before the claim"
         );
         assert!(
-            !void(Formation, died, seed(earlier), true),
-            "it left something"
+            !is_void(Formation, died, seed(earlier), true),
+            "the archive has data of the epoch"
         );
-        assert!(!void(Formation, died, None, false), "its seed is silent");
-        assert!(!void(Formation, died, died, false), "one answers for both");
+        assert!(!is_void(Formation, died, None, false), "a seed does not answer");
+        assert!(!is_void(Formation, died, died, false), "one process answers for both seeds");
         assert!(
-            !void(Formation, died, seed(later), false),
-            "its seed goes on"
+            !is_void(Formation, died, seed(later), false),
+            "a seed is in a later epoch"
         );
         assert!(
-            !void(Formation, died, Some((CLAIMANT, None)), false),
-            "it moved"
+            !is_void(Formation, died, Some((CLAIMANT, None)), false),
+            "the claimant is alive at another address"
         );
     }
 }

@@ -57,7 +57,7 @@ pub struct Name {
 pub enum Unreadable {
     /// Too short for a header.
     #[error("it is truncated or not a snapshot")]
-    CutOff,
+    Truncated,
     /// Damaged.
     #[error("its checksum does not match")]
     Checksum,
@@ -137,29 +137,29 @@ pub fn encode(header: &Header, body: Bytes) -> Vec<Bytes> {
     let mut head = BytesMut::with_capacity(LENGTH_BYTES + header.len());
     head.put_u32_le(length);
     head.put_slice(&header);
-    let seal = seal(&header, &body).to_le_bytes();
-    vec![head.freeze(), body, Bytes::copy_from_slice(&seal)]
+    let trailer = trailer_checksum(&header, &body).to_le_bytes();
+    vec![head.freeze(), body, Bytes::copy_from_slice(&trailer)]
 }
 
 /// The checksum over the header and the body's own checksum.
-fn seal(header: &[u8], body: &[u8]) -> u64 {
-    let own = &body[body.len().saturating_sub(CHECKSUM_BYTES)..];
-    checksum(&[header, own].concat())
+fn trailer_checksum(header: &[u8], body: &[u8]) -> u64 {
+    let body_checksum = &body[body.len().saturating_sub(CHECKSUM_BYTES)..];
+    checksum(&[header, body_checksum].concat())
 }
 
 /// Reads what [`encode`] wrote. The store reads and checks the body.
 pub fn decode(bytes: &Bytes) -> Result<(Header, Bytes), Unreadable> {
     let mut rest = bytes.clone();
     if rest.len() < LENGTH_BYTES + CHECKSUM_BYTES {
-        return Err(Unreadable::CutOff);
+        return Err(Unreadable::Truncated);
     }
     let expected = rest.split_off(rest.len() - CHECKSUM_BYTES).get_u64_le();
     let length = rest.get_u32_le() as usize;
     if rest.len() < length {
-        return Err(Unreadable::CutOff);
+        return Err(Unreadable::Truncated);
     }
     let header = rest.split_to(length);
-    if seal(&header, &rest) != expected {
+    if trailer_checksum(&header, &rest) != expected {
         return Err(Unreadable::Checksum);
     }
     Ok((serde_json::from_slice(&header)?, rest))
@@ -201,19 +201,19 @@ mod tests {
     #[test]
     fn damaged_snapshot_is_refused() {
         let body = Store::new().snapshot().encode();
-        let whole = Bytes::from(encode(&header(), body).concat());
-        let (read, body) = decode(&whole).unwrap();
+        let intact = Bytes::from(encode(&header(), body).concat());
+        let (read, body) = decode(&intact).unwrap();
         assert_eq!(read, header());
         Store::restore(&body).unwrap();
         let read = |bytes: Vec<u8>| -> Result<Store, Unreadable> {
             let (_, body) = decode(&bytes.into())?;
             Ok(Store::restore(&body)?)
         };
-        for at in 0..whole.len() {
-            let mut damaged = whole.to_vec();
+        for at in 0..intact.len() {
+            let mut damaged = intact.to_vec();
             damaged[at] ^= 0x10;
-            assert!(read(damaged).is_err(), "byte {at} of {}", whole.len());
-            assert!(read(whole[..at].to_vec()).is_err(), "cut off at {at}");
+            assert!(read(damaged).is_err(), "byte {at} of {}", intact.len());
+            assert!(read(intact[..at].to_vec()).is_err(), "cut off at {at}");
         }
     }
 }

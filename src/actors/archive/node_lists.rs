@@ -22,9 +22,9 @@ use crate::store::{Event, Record};
 /// Shortest time between two writes, so that many nodes that join at once cost one or two writes. Each write comes
 /// with more requests (is the archive still this cluster's, which node lists are there, remove the last one): five or
 /// six in all. So a cluster whose nodes change all the time makes six requests a second.
-const PAUSE_MS: u64 = 1_000;
+const WRITE_INTERVAL_MS: u64 = 1_000;
 /// After a failure the pause is doubled each time, up to this.
-const AGAIN_MS_MAX: u64 = 30_000;
+const RETRY_DELAY_MS_MAX: u64 = 30_000;
 
 /// The actor. Invariant: a timer is set only while this node leads.
 pub struct NodeLists {
@@ -32,21 +32,21 @@ pub struct NodeLists {
     metrics: SnapshotMetrics,
     leads: bool,
     /// Nodes may have changed since the last write began.
-    changed: bool,
-    busy: bool,
+    has_changes: bool,
+    is_writing: bool,
     timer: Option<SpawnHandle>,
     /// When the last write began.
-    began: Option<Instant>,
+    last_write_at: Option<Instant>,
     /// The nodes in the newest list that was certainly written.
-    kept: Option<BTreeMap<String, Listed>>,
+    saved_nodes: Option<BTreeMap<String, Listed>>,
     /// Failures since the last success.
-    failed: u32,
+    failures: u32,
 }
 
 /// The result of a write: the nodes that were written, or `None` if this node was no longer the leader.
 #[derive(Message)]
 #[rtype(result = "()")]
-struct NodeListTried(Result<Option<BTreeMap<String, Listed>>, NotOwner>);
+struct WriteFinished(Result<Option<BTreeMap<String, Listed>>, NotOwner>);
 
 impl NodeLists {
     /// An idle actor.
@@ -55,47 +55,47 @@ impl NodeLists {
             archive_owner,
             metrics,
             leads: false,
-            changed: false,
-            busy: false,
+            has_changes: false,
+            is_writing: false,
             timer: None,
-            began: None,
-            kept: None,
-            failed: 0,
+            last_write_at: None,
+            saved_nodes: None,
+            failures: 0,
         }
     }
 
     /// Writes the list now, or when the pause is over.
-    fn hasten(&mut self, ctx: &mut Context<Self>) {
-        if !self.leads || !self.changed || self.busy || self.timer.is_some() {
+    fn schedule_write(&mut self, ctx: &mut Context<Self>) {
+        if !self.leads || !self.has_changes || self.is_writing || self.timer.is_some() {
             return;
         }
         let wait = self
-            .began
-            .map(|began| self.pause().saturating_sub(began.elapsed()));
+            .last_write_at
+            .map(|last_write_at| self.write_delay().saturating_sub(last_write_at.elapsed()));
         match wait.filter(|wait| !wait.is_zero()) {
             None => self.write(ctx),
             Some(wait) => {
                 self.timer = Some(ctx.run_later(wait, |node_lists, ctx| {
                     node_lists.timer = None;
-                    node_lists.hasten(ctx);
+                    node_lists.schedule_write(ctx);
                 }));
             }
         }
     }
 
-    fn pause(&self) -> Duration {
-        let doubled = 1_u64.checked_shl(self.failed).unwrap_or(u64::MAX);
-        let millis = PAUSE_MS.saturating_mul(doubled).min(AGAIN_MS_MAX);
+    fn write_delay(&self) -> Duration {
+        let factor = 1_u64.checked_shl(self.failures).unwrap_or(u64::MAX);
+        let millis = WRITE_INTERVAL_MS.saturating_mul(factor).min(RETRY_DELAY_MS_MAX);
         Duration::from_millis(millis)
     }
 
     fn write(&mut self, ctx: &mut Context<Self>) {
-        self.busy = true;
-        self.changed = false;
-        self.began = Some(Instant::now());
-        let (archive_owner, kept) = (self.archive_owner.clone(), self.kept.clone());
+        self.is_writing = true;
+        self.has_changes = false;
+        self.last_write_at = Some(Instant::now());
+        let (archive_owner, saved_nodes) = (self.archive_owner.clone(), self.saved_nodes.clone());
         let me = ctx.address();
-        let writing = async move { me.do_send(NodeListTried(write(&archive_owner, kept).await)) };
+        let writing = async move { me.do_send(WriteFinished(write(&archive_owner, saved_nodes).await)) };
         ctx.spawn(writing.into_actor(self));
     }
 }
@@ -103,7 +103,7 @@ impl NodeLists {
 /// Writes the list, unless the archive already has the same one.
 async fn write(
     archive_owner: &ArchiveOwner,
-    kept: Option<BTreeMap<String, Listed>>,
+    saved_nodes: Option<BTreeMap<String, Listed>>,
 ) -> Result<Option<BTreeMap<String, Listed>>, NotOwner> {
     // No answer means that the node is stopping.
     let Ok(Some(taken)) = archive_owner.peer.send(TakeSnapshot).await else {
@@ -117,10 +117,10 @@ async fn write(
         contacts,
     } = taken;
     let nodes = listed_nodes(snapshot.view(), contacts.iter());
-    if kept.as_ref() == Some(&nodes) {
-        return Ok(kept);
+    if saved_nodes.as_ref() == Some(&nodes) {
+        return Ok(saved_nodes);
     }
-    archive_owner.secure(cluster).await?;
+    archive_owner.ensure_ownership(cluster).await?;
     let node_list = NodeList {
         cluster: cluster.id,
         epoch: cluster.epoch,
@@ -135,7 +135,7 @@ async fn write(
 
 /// Whether a node was added, removed, or registered by another process. Most writes are other changes to nodes.
 fn changes_nodes(events: &[Event]) -> bool {
-    let read = |record: &Option<Record>| {
+    let registration = |record: &Option<Record>| {
         let node: Node = serde_json::from_slice(&record.as_ref()?.value).ok()?;
         let (id, contact) = registered(&node)?;
         Some((id, contact.address))
@@ -143,7 +143,7 @@ fn changes_nodes(events: &[Event]) -> bool {
     let mut nodes = events
         .iter()
         .filter(|event| event.key.starts_with("nodes/"));
-    nodes.any(|event| read(&event.previous) != read(&event.current))
+    nodes.any(|event| registration(&event.previous) != registration(&event.current))
 }
 
 impl Actor for NodeLists {
@@ -155,9 +155,9 @@ impl Handler<BecameLeader> for NodeLists {
 
     fn handle(&mut self, _: BecameLeader, ctx: &mut Self::Context) {
         self.leads = true;
-        self.changed = true;
-        self.kept = None;
-        self.hasten(ctx);
+        self.has_changes = true;
+        self.saved_nodes = None;
+        self.schedule_write(ctx);
     }
 }
 
@@ -166,8 +166,8 @@ impl Handler<Applied> for NodeLists {
 
     fn handle(&mut self, Applied { events, .. }: Applied, ctx: &mut Self::Context) {
         if changes_nodes(&events) {
-            self.changed = true;
-            self.hasten(ctx);
+            self.has_changes = true;
+            self.schedule_write(ctx);
         }
     }
 }
@@ -177,31 +177,31 @@ impl Handler<LostLeadership> for NodeLists {
 
     fn handle(&mut self, _: LostLeadership, ctx: &mut Self::Context) {
         self.leads = false;
-        self.failed = 0;
+        self.failures = 0;
         if let Some(timer) = self.timer.take() {
             ctx.cancel_future(timer);
         }
     }
 }
 
-impl Handler<NodeListTried> for NodeLists {
+impl Handler<WriteFinished> for NodeLists {
     type Result = ();
 
-    fn handle(&mut self, NodeListTried(result): NodeListTried, ctx: &mut Self::Context) {
-        self.busy = false;
+    fn handle(&mut self, WriteFinished(result): WriteFinished, ctx: &mut Self::Context) {
+        self.is_writing = false;
         match result {
-            Ok(kept) => {
-                self.kept = kept;
-                self.failed = 0;
+            Ok(saved_nodes) => {
+                self.saved_nodes = saved_nodes;
+                self.failures = 0;
             }
             Err(error) => {
-                self.failed = self.failed.saturating_add(1);
-                self.changed = true;
+                self.failures = self.failures.saturating_add(1);
+                self.has_changes = true;
                 self.metrics.node_list_failed();
                 // This is only a warning: if the store fails, saving the snapshot fails as well and writes an event.
-                tracing::warn!(%error, times = self.failed, "saving the node list failed");
+                tracing::warn!(%error, times = self.failures, "saving the node list failed");
             }
         }
-        self.hasten(ctx);
+        self.schedule_write(ctx);
     }
 }

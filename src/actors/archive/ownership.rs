@@ -23,7 +23,7 @@ use crate::resource::Status;
 use crate::resource::request::time;
 
 /// A node that does not answer within this time counts as silent. Twice the timeout for dialling.
-const ANSWER_MS_MAX: u64 = 2_000;
+const REPORT_TIMEOUT_MS: u64 = 2_000;
 
 /// Why this node may not save to the archive.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -57,15 +57,15 @@ pub struct ArchiveOwner {
 
 impl ArchiveOwner {
     /// Makes sure that the archive belongs to this cluster, and that the cluster's present epoch is claimed.
-    pub async fn secure(&self, cluster: ClusterId) -> Result<(), NotOwner> {
+    pub async fn ensure_ownership(&self, cluster: ClusterId) -> Result<(), NotOwner> {
         let claims = self.archive.claims().await?;
         for epoch in claims.after(cluster.epoch) {
             let claim = self.archive.claim_of(epoch).await?;
-            ours(&claim, cluster)?;
+            ensure_same_cluster(&claim, cluster)?;
             if !self.never_begun(&claim).await? {
                 // Another cluster has continued from this archive. This cluster's state is not part of that one's
                 // history.
-                return Err(claim.gone_on().into());
+                return Err(claim.superseded_error().into());
             }
             self.archive.make_void(&claim).await?;
             let (epoch, node) = (claim.epoch, &claim.node);
@@ -74,31 +74,31 @@ impl ArchiveOwner {
         let earlier = claims.valid.iter().rev();
         let mut earlier = earlier.filter(|epoch| **epoch <= cluster.epoch);
         if let Some(epoch) = earlier.next() {
-            ours(&self.archive.claim_of(*epoch).await?, cluster)?;
+            ensure_same_cluster(&self.archive.claim_of(*epoch).await?, cluster)?;
             if *epoch == cluster.epoch {
                 return Ok(());
             }
         }
-        let holder = self.archive.claim(&self.keeping(cluster)).await?;
-        Ok(ours(&holder, cluster)?)
+        let holder = self.archive.claim(&self.keeping_claim(cluster)).await?;
+        Ok(ensure_same_cluster(&holder, cluster)?)
     }
 
     /// The epoch that a planned recovery may claim: the planned one, or a later one if earlier attempts failed. If the
     /// archive belongs to another cluster, its claims are ignored, because this cluster is never restored from it.
-    pub async fn next_recovery(&self, plan: &RecoveryPlan) -> Result<u64, Status> {
-        let unasked =
+    pub async fn next_recovery_epoch(&self, plan: &RecoveryPlan) -> Result<u64, Status> {
+        let unavailable_error =
             |error: ArchiveError| Status::unavailable(format!("no recovery was started: {error}"));
-        let claims = self.archive.claims().await.map_err(unasked)?;
+        let claims = self.archive.claims().await.map_err(unavailable_error)?;
         let survivors = plan.survivors().map(|(id, ..)| id).collect();
         for epoch in claims.after(plan.from.epoch) {
-            let claim = self.archive.claim_of(epoch).await.map_err(unasked)?;
+            let claim = self.archive.claim_of(epoch).await.map_err(unavailable_error)?;
             if claim.cluster != plan.from.id {
                 return Ok(plan.epoch);
             }
-            let nothing = claim.is_broken_off(&survivors)
-                || self.never_begun(&claim).await.map_err(unasked)?;
-            if !nothing {
-                return Err(Status::new(409, "Conflict", claim.gone_on().to_string()));
+            let is_void = claim.is_aborted_recovery(&survivors)
+                || self.never_begun(&claim).await.map_err(unavailable_error)?;
+            if !is_void {
+                return Err(Status::new(409, "Conflict", claim.superseded_error().to_string()));
             }
         }
         let next = claims.latest.map_or(0, |latest| latest + 1);
@@ -107,20 +107,20 @@ impl ArchiveOwner {
 
     /// Claims the epoch of a recovery. Does nothing if the archive belongs to another cluster, because this cluster is
     /// never restored from it.
-    pub async fn claim_recovery(&self, wanted: &Claim) -> Result<(), NotOwner> {
+    pub async fn claim_recovery(&self, new_claim: &Claim) -> Result<(), NotOwner> {
         if let Some(latest) = self.archive.claims().await?.latest {
             let latest = self.archive.claim_of(latest).await?;
-            if let Err(error) = ours(&latest, wanted.cluster()) {
+            if let Err(error) = ensure_same_cluster(&latest, new_claim.cluster()) {
                 tracing::warn!(%error, "did not claim the recovery's epoch: the archive is another cluster's");
                 return Ok(());
             }
         }
-        let holder = self.archive.claim(wanted).await?;
-        let won = holder.claimant == wanted.claimant && holder.purpose == wanted.purpose;
-        if won || holder.cluster != wanted.cluster {
+        let holder = self.archive.claim(new_claim).await?;
+        let won = holder.claimant == new_claim.claimant && holder.purpose == new_claim.purpose;
+        if won || holder.cluster != new_claim.cluster {
             return Ok(());
         }
-        Err(holder.gone_on().into())
+        Err(holder.superseded_error().into())
     }
 
     /// Whether the epoch of a claim certainly never began and never will. Asks the claim's seeds and the node that
@@ -128,16 +128,16 @@ impl ArchiveOwner {
     pub async fn never_begun(&self, claim: &Claim) -> Result<bool, ArchiveError> {
         // Ask the nodes first, then the archive: in the other order an epoch that begins in between would be missed.
         let reports = self.collect_reports(claim).await;
-        let left = self.archive.is_kept(claim.epoch).await?;
-        Ok(claim.never_begun(&reports, left))
+        let has_archived_data = self.archive.has_data_since(claim.epoch).await?;
+        Ok(claim.never_begun(&reports, has_archived_data))
     }
 
     async fn collect_reports(&self, claim: &Claim) -> BTreeMap<String, RecoveryReport> {
-        let own = &self.contact.address;
+        let own_address = &self.contact.address;
         let mut reports = BTreeMap::new();
         let mut addresses = claim.addresses();
         // No answer means that the node is stopping.
-        if addresses.remove(own)
+        if addresses.remove(own_address)
             && let Ok(summary) = self.peer.send(GetRaftSummary).await
         {
             let report = RecoveryReport {
@@ -145,30 +145,30 @@ impl ArchiveOwner {
                 process: ProcessInfo {
                     name: self.contact.name.clone(),
                     machine: self.contact.machine_id.clone(),
-                    address: own.clone(),
+                    address: own_address.clone(),
                 },
                 contact: self.contact.encode(),
                 recovers: false,
                 summary,
             };
-            reports.insert(own.clone(), report);
+            reports.insert(own_address.clone(), report);
         }
-        let asked = addresses.into_iter().map(async |address| {
-            let question = client::RpcRequest {
+        let queries = addresses.into_iter().map(async |address| {
+            let request = client::RpcRequest {
                 address: address.clone(),
                 call: Call::GetRecoveryReport,
-                deadline: Instant::now() + Duration::from_millis(ANSWER_MS_MAX),
+                deadline: Instant::now() + Duration::from_millis(REPORT_TIMEOUT_MS),
             };
-            match self.rpc_client.send(question).await {
+            match self.rpc_client.send(request).await {
                 Ok(Ok(Answer::Testified(report))) => Some((address, report)),
                 _ => None,
             }
         });
-        reports.extend(join_all(asked).await.into_iter().flatten());
+        reports.extend(join_all(queries).await.into_iter().flatten());
         reports
     }
 
-    fn keeping(&self, cluster: ClusterId) -> Claim {
+    fn keeping_claim(&self, cluster: ClusterId) -> Claim {
         Claim {
             cluster: cluster.id,
             epoch: cluster.epoch,
@@ -183,7 +183,7 @@ impl ArchiveOwner {
     }
 }
 
-fn ours(claim: &Claim, cluster: ClusterId) -> Result<(), ClaimRefused> {
+fn ensure_same_cluster(claim: &Claim, cluster: ClusterId) -> Result<(), ClaimRefused> {
     if claim.cluster == cluster.id {
         return Ok(());
     }

@@ -41,9 +41,9 @@ pub(crate) fn describe(
     let header = &found.header;
     // The clock of the leader that took it may have been ahead of this one.
     let age_ms = now.as_millisecond().saturating_sub(header.time_ms).max(0);
-    let taken = Timestamp::from_millisecond(header.time_ms).unwrap_or_default();
+    let taken_at = Timestamp::from_millisecond(header.time_ms).unwrap_or_default();
     record.source = format!("{url}/{}", found.name);
-    record.snapshot_time = time::text(taken);
+    record.snapshot_time = time::text(taken_at);
     record.age_seconds = (age_ms / MILLIS_PER_SECOND).unsigned_abs();
     record.from_epoch = header.epoch;
     record.last_term = header.term;

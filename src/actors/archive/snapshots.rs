@@ -30,13 +30,13 @@ use crate::store::Revision;
 
 /// A new leader takes its first snapshot after this time. This saves a bootstrapped, restored or taken-over state
 /// soon, without flooding the store while leaders change again and again.
-const FIRST_MS: u64 = 5_000;
+const FIRST_SNAPSHOT_DELAY_MS: u64 = 5_000;
 /// Pause after a failure, doubled each time.
-const AGAIN_MS: u64 = 1_000;
+const RETRY_DELAY_MS: u64 = 1_000;
 /// The longest pause.
-const AGAIN_MS_MAX: u64 = 60_000;
+const RETRY_DELAY_MS_MAX: u64 = 60_000;
 /// A namespace that exists in every cluster. Events about the whole cluster refer to it.
-const ABOUT: &str = "kube-system";
+const EVENT_NAMESPACE: &str = "kube-system";
 
 /// Metrics of the archive.
 #[derive(Clone)]
@@ -103,7 +103,7 @@ pub struct Dependencies {
     /// Time from the start of one snapshot to the start of the next.
     pub interval: Duration,
     /// Publishes the status while this node leads.
-    pub told: watch::Sender<Option<SnapshotStatus>>,
+    pub status_sender: watch::Sender<Option<SnapshotStatus>>,
 }
 
 /// Asks for an immediate save, because this process is about to exit and no other node takes over. The reply is whether
@@ -115,15 +115,15 @@ pub struct SaveNow;
 
 /// The actor. Invariant: while this node leads, either a timer is set or a save is under way, never both.
 pub struct Snapshots {
-    around: Dependencies,
+    deps: Dependencies,
     /// The term in which this node leads.
-    leading: Option<u64>,
+    leader_term: Option<u64>,
     timer: Option<SpawnHandle>,
-    busy: bool,
+    is_saving: bool,
     /// The newest revision of this epoch that was certainly saved.
     saved: Option<Revision>,
     /// Failures since the last success.
-    failed: u32,
+    consecutive_failures: u32,
     /// The fingerprint of the secret that encrypted the last snapshot.
     sealed_with: Option<String>,
 }
@@ -141,43 +141,43 @@ enum Outcome {
 /// A save ended.
 #[derive(Message)]
 #[rtype(result = "()")]
-struct SaveTried {
+struct SaveFinished {
     began: Instant,
     /// When it began, on the wall clock.
-    at: Timestamp,
+    wall_time: Timestamp,
     result: Result<Outcome, NotOwner>,
 }
 
 impl Snapshots {
     /// An idle actor.
-    pub fn new(around: Dependencies) -> Self {
+    pub fn new(deps: Dependencies) -> Self {
         Self {
-            around,
-            leading: None,
+            deps,
+            leader_term: None,
             timer: None,
-            busy: false,
+            is_saving: false,
             saved: None,
-            failed: 0,
+            consecutive_failures: 0,
             sealed_with: None,
         }
     }
 
-    fn arm(&mut self, after: Duration, ctx: &mut Context<Self>) {
+    fn set_timer(&mut self, delay: Duration, ctx: &mut Context<Self>) {
         if let Some(timer) = self.timer.take() {
             ctx.cancel_future(timer);
         }
-        self.timer = Some(ctx.run_later(after, |snapshots, ctx| {
+        self.timer = Some(ctx.run_later(delay, |snapshots, ctx| {
             snapshots.timer = None;
             snapshots.save(ctx);
         }));
     }
 
     fn save(&mut self, ctx: &mut Context<Self>) {
-        if self.busy || self.leading.is_none() {
+        if self.is_saving || self.leader_term.is_none() {
             return;
         }
-        self.busy = true;
-        let sealed_with = self.around.archive_owner.archive.sealed_with();
+        self.is_saving = true;
+        let sealed_with = self.deps.archive_owner.archive.sealed_with();
         let before = std::mem::replace(&mut self.sealed_with, sealed_with);
         if before.is_some() && before != self.sealed_with {
             // This Event changes the state. So another snapshot follows, which is encrypted with the new secret.
@@ -185,47 +185,47 @@ impl Snapshots {
                 "the cluster's secret was replaced: snapshots are encrypted with the new one";
             self.write_event(Level::Normal, "SecretReplaced", message);
         }
-        let saving = self.saving();
+        let job = self.save_job();
         let me = ctx.address();
-        let (began, at) = (Instant::now(), saving.at);
-        let saving = async move {
-            let result = saving.save().await;
-            me.do_send(SaveTried { began, at, result });
+        let (began, wall_time) = (Instant::now(), job.wall_time);
+        let job = async move {
+            let result = job.save().await;
+            me.do_send(SaveFinished { began, wall_time, result });
         };
-        ctx.spawn(saving.into_actor(self));
+        ctx.spawn(job.into_actor(self));
     }
 
-    fn saving(&self) -> Saving {
-        Saving {
-            archive_owner: self.around.archive_owner.clone(),
-            at: self.around.clock.wall(),
+    fn save_job(&self) -> SaveJob {
+        SaveJob {
+            archive_owner: self.deps.archive_owner.clone(),
+            wall_time: self.deps.clock.wall(),
             saved: self.saved,
         }
     }
 
     /// Publishes a changed status.
     fn publish_status(&self, change: impl FnOnce(&mut SnapshotStatus)) {
-        let mut status = self.around.told.borrow().clone().unwrap_or_default();
-        self.around
+        let mut status = self.deps.status_sender.borrow().clone().unwrap_or_default();
+        self.deps
             .archive_owner
             .archive
             .url()
             .clone_into(&mut status.store);
         change(&mut status);
-        self.around.told.send_replace(Some(status));
+        self.deps.status_sender.send_replace(Some(status));
     }
 
     /// The pause after the last failure.
-    fn pause(&self) -> Duration {
-        let doubled = 1_u64.checked_shl(self.failed.saturating_sub(1));
-        let millis = AGAIN_MS.saturating_mul(doubled.unwrap_or(u64::MAX));
-        Duration::from_millis(millis.min(AGAIN_MS_MAX)).min(self.around.interval)
+    fn retry_delay(&self) -> Duration {
+        let factor = 1_u64.checked_shl(self.consecutive_failures.saturating_sub(1));
+        let millis = RETRY_DELAY_MS.saturating_mul(factor.unwrap_or(u64::MAX));
+        Duration::from_millis(millis.min(RETRY_DELAY_MS_MAX)).min(self.deps.interval)
     }
 
     /// Writes an event, shown by `kubectl get events -A`. If the write fails, the log and the metrics still show it.
     fn write_event(&mut self, level: Level, reason: &str, message: &str) {
         let meta = ObjectMeta {
-            name: Some(ABOUT.to_owned()),
+            name: Some(EVENT_NAMESPACE.to_owned()),
             ..ObjectMeta::default()
         };
         let source = EventSource {
@@ -234,54 +234,54 @@ impl Snapshots {
             kind: "Namespace",
             meta: &meta,
         };
-        let (now, entropy) = (self.around.clock.wall(), &mut self.around.entropy);
+        let (now, entropy) = (self.deps.clock.wall(), &mut self.deps.entropy);
         let event = event(source, level, reason, message, now, entropy);
-        self.around.submit.do_send(Submit(vec![event]));
+        self.deps.submit.do_send(Submit(vec![event]));
     }
 
     fn on_failure(&mut self, error: &NotOwner) {
-        self.around.metrics.failures.inc();
+        self.deps.metrics.failures.inc();
         let refused = matches!(error, NotOwner::ClaimRefused(_));
-        self.around.metrics.refused.set(i64::from(refused));
+        self.deps.metrics.refused.set(i64::from(refused));
         self.publish_status(|status| status.problem = error.to_string());
-        self.failed = self.failed.saturating_add(1);
-        tracing::warn!(%error, times = self.failed, "saving a snapshot failed");
-        if self.failed == 1 {
+        self.consecutive_failures = self.consecutive_failures.saturating_add(1);
+        tracing::warn!(%error, times = self.consecutive_failures, "saving a snapshot failed");
+        if self.consecutive_failures == 1 {
             self.write_event(Level::Warning, "SnapshotFailed", &error.to_string());
         }
     }
 
-    fn on_success(&mut self, outcome: &Outcome, at: Timestamp) {
-        self.around.metrics.fresh.set(at.as_second());
-        self.around.metrics.refused.set(0);
+    fn on_success(&mut self, outcome: &Outcome, wall_time: Timestamp) {
+        self.deps.metrics.fresh.set(wall_time.as_second());
+        self.deps.metrics.refused.set(0);
         self.publish_status(|status| {
             status.problem.clear();
-            status.time = time::text(at);
+            status.time = time::text(wall_time);
             if let Outcome::Saved { revision, .. } = outcome {
                 status.revision = *revision;
             }
         });
-        let metrics = &self.around.metrics;
+        let metrics = &self.deps.metrics;
         if let Outcome::Saved { revision, bytes } = outcome {
             metrics.saved.inc();
             metrics.bytes.set(*bytes as i64);
             self.saved = Some(*revision);
             tracing::debug!(revision, bytes, "saved a snapshot");
         }
-        if std::mem::take(&mut self.failed) > 0 {
+        if std::mem::take(&mut self.consecutive_failures) > 0 {
             self.write_event(Level::Normal, "SnapshotSaved", "snapshots are saved again");
         }
     }
 }
 
 /// One save, which runs outside the actor.
-struct Saving {
+struct SaveJob {
     archive_owner: ArchiveOwner,
-    at: Timestamp,
+    wall_time: Timestamp,
     saved: Option<Revision>,
 }
 
-impl Saving {
+impl SaveJob {
     async fn save(self) -> Result<Outcome, NotOwner> {
         // No answer means that the node is stopping.
         let Ok(Some(taken)) = self.archive_owner.peer.send(TakeSnapshot).await else {
@@ -298,14 +298,14 @@ impl Saving {
         if self.saved == Some(revision) {
             return Ok(Outcome::Unchanged);
         }
-        self.archive_owner.secure(cluster).await?;
+        self.archive_owner.ensure_ownership(cluster).await?;
         let header = Header {
             cluster: cluster.id,
             epoch: cluster.epoch,
             term,
             index,
             revision,
-            time_ms: self.at.as_millisecond(),
+            time_ms: self.wall_time.as_millisecond(),
             node: self.archive_owner.contact.name.clone(),
         };
         let view = snapshot.view().clone();
@@ -318,7 +318,7 @@ impl Saving {
             Err(error) => tracing::warn!(%error, "removing older snapshots failed"),
         }
         let archive = &self.archive_owner.archive;
-        match archive.prune_volumes(&view, self.at).await {
+        match archive.prune_volumes(&view, self.wall_time).await {
             Ok(removed) => tracing::trace!(removed, "removed volumes that have arrived"),
             Err(error) => tracing::warn!(%error, "removing volumes that have arrived failed"),
         }
@@ -334,12 +334,12 @@ impl Handler<BecameLeader> for Snapshots {
     type Result = ();
 
     fn handle(&mut self, BecameLeader { term, .. }: BecameLeader, ctx: &mut Self::Context) {
-        self.leading = Some(term);
+        self.leader_term = Some(term);
         self.saved = None;
         self.publish_status(|_| {});
-        if !self.busy {
-            let first = Duration::from_millis(FIRST_MS);
-            self.arm(first.min(self.around.interval), ctx);
+        if !self.is_saving {
+            let first = Duration::from_millis(FIRST_SNAPSHOT_DELAY_MS);
+            self.set_timer(first.min(self.deps.interval), ctx);
         }
     }
 }
@@ -347,7 +347,7 @@ impl Handler<BecameLeader> for Snapshots {
 impl Handler<Applied> for Snapshots {
     type Result = ();
 
-    /// [`Saving::save`] compares revisions, so changes need no handling here.
+    /// [`SaveJob::save`] compares revisions, so changes need no handling here.
     fn handle(&mut self, _: Applied, _: &mut Self::Context) {}
 }
 
@@ -355,11 +355,11 @@ impl Handler<LostLeadership> for Snapshots {
     type Result = ();
 
     fn handle(&mut self, _: LostLeadership, ctx: &mut Self::Context) {
-        self.leading = None;
-        self.failed = 0;
-        self.around.metrics.fresh.set(0);
-        self.around.metrics.refused.set(0);
-        self.around.told.send_replace(None);
+        self.leader_term = None;
+        self.consecutive_failures = 0;
+        self.deps.metrics.fresh.set(0);
+        self.deps.metrics.refused.set(0);
+        self.deps.status_sender.send_replace(None);
         if let Some(timer) = self.timer.take() {
             ctx.cancel_future(timer);
         }
@@ -370,34 +370,34 @@ impl Handler<SaveNow> for Snapshots {
     type Result = ResponseFuture<Result<bool, NotOwner>>;
 
     fn handle(&mut self, _: SaveNow, _: &mut Self::Context) -> Self::Result {
-        let saving = self.saving();
+        let job = self.save_job();
         Box::pin(async move {
-            let outcome = saving.save().await?;
+            let outcome = job.save().await?;
             Ok(!matches!(outcome, Outcome::NotLeader))
         })
     }
 }
 
-impl Handler<SaveTried> for Snapshots {
+impl Handler<SaveFinished> for Snapshots {
     type Result = ();
 
-    fn handle(&mut self, tried: SaveTried, ctx: &mut Self::Context) {
-        self.busy = false;
-        if self.leading.is_none() {
+    fn handle(&mut self, finished: SaveFinished, ctx: &mut Self::Context) {
+        self.is_saving = false;
+        if self.leader_term.is_none() {
             return;
         }
-        let SaveTried { began, at, result } = tried;
+        let SaveFinished { began, wall_time, result } = finished;
         let wait = match result {
             Err(error) => {
                 self.on_failure(&error);
-                self.pause()
+                self.retry_delay()
             }
-            Ok(Outcome::NotLeader) => self.around.interval,
+            Ok(Outcome::NotLeader) => self.deps.interval,
             Ok(outcome) => {
-                self.on_success(&outcome, at);
-                self.around.interval.saturating_sub(began.elapsed())
+                self.on_success(&outcome, wall_time);
+                self.deps.interval.saturating_sub(began.elapsed())
             }
         };
-        self.arm(wait, ctx);
+        self.set_timer(wait, ctx);
     }
 }

@@ -69,17 +69,17 @@ fn newest_snapshots_of_two_epochs_are_kept_and_one_of_each_earlier_epoch() {
         .into_iter()
         .flat_map(|epoch| (1..=5).map(move |index| name(epoch, index)))
         .collect();
-    let superfluous = superfluous(&names);
+    let obsolete = obsolete_snapshots(&names);
     let kept: Vec<_> = names
         .iter()
-        .filter(|name| !superfluous.contains(name))
+        .filter(|name| !obsolete.contains(name))
         .collect();
     let kept: Vec<_> = kept.iter().map(|name| (name.epoch, name.index)).collect();
     let newest = |epoch| (3..=5).map(move |index| (epoch, index));
     let earlier = [(3, 5), (4, 5)].into_iter();
-    let kept_now: Vec<_> = earlier.chain(newest(5)).chain(newest(6)).collect();
-    assert_eq!(kept, kept_now);
-    assert_eq!(super::superfluous(&[]), []);
+    let expected: Vec<_> = earlier.chain(newest(5)).chain(newest(6)).collect();
+    assert_eq!(kept, expected);
+    assert_eq!(super::obsolete_snapshots(&[]), []);
 }
 
 #[tokio::test]
@@ -90,12 +90,12 @@ async fn an_epoch_is_claimed_once() {
     assert_eq!(
         archive.claim(&claim(2)).await,
         Ok(claim(1)),
-        "the first one's"
+        "the first claim wins"
     );
-    assert_eq!(archive.claim(&claim(1)).await, Ok(claim(1)), "again");
+    assert_eq!(archive.claim(&claim(1)).await, Ok(claim(1)), "claiming is idempotent");
     assert_eq!(archive.claim_of(3).await, Ok(claim(1)));
     let valid = archive.claims().await.unwrap().valid;
-    assert_eq!(valid, [0, 3], "and the first of all");
+    assert_eq!(valid, [0, 3], "epoch 0 is claimed too");
 
     // A claim of another cluster, which begins with a later epoch and has not seen the first claim.
     let other = Claim {
@@ -129,10 +129,10 @@ async fn a_claim_whose_answer_was_lost_is_read_back() {
     bucket.unreadable.set(true);
     assert!(archive.claim(&claim(1)).await.is_err());
     bucket.objects.borrow_mut().clear();
-    assert!(archive.claim(&claim(1)).await.is_err(), "nobody knows");
+    assert!(archive.claim(&claim(1)).await.is_err(), "the winner is unknown");
     bucket.objects.borrow_mut().clear();
     bucket.loses_answers.set(false);
-    assert_eq!(archive.claim(&claim(2)).await, Ok(claim(2)), "it was told");
+    assert_eq!(archive.claim(&claim(2)).await, Ok(claim(2)), "the store confirmed the write");
 }
 
 #[tokio::test]
@@ -148,26 +148,26 @@ async fn only_the_own_clusters_snapshots_are_removed() {
         ..header(9, 1)
     };
     archive.save(&header, Bytes::new()).await.unwrap();
-    let own = |epoch| ClusterId { id: 7, epoch };
+    let cluster_at = |epoch| ClusterId { id: 7, epoch };
     assert_eq!(
-        archive.prune(own(1)).await,
+        archive.prune(cluster_at(1)).await,
         Ok(2),
-        "the later epoch's are not its own"
+        "snapshots of later epochs are kept"
     );
     assert_eq!(
-        archive.prune(own(2)).await,
+        archive.prune(cluster_at(2)).await,
         Ok(2),
-        "the one before has three"
+        "the previous epoch keeps three snapshots"
     );
-    assert_eq!(archive.prune(own(2)).await, Ok(0));
+    assert_eq!(archive.prune(cluster_at(2)).await, Ok(0));
     assert_eq!(bucket.names("snapshots/").len(), 3 + 3 + 1);
     for epoch in 3..=5 {
         save(&archive, epoch, 6, 1).await;
     }
     assert_eq!(
-        archive.prune(own(5)).await,
+        archive.prune(cluster_at(5)).await,
         Ok(3 + 2),
-        "all of 1, all but one of 2"
+        "epoch 1 loses all snapshots, and epoch 2 all but one"
     );
     assert_eq!(bucket.names("snapshots/").len(), 1 + 3 + 1);
 }
@@ -221,8 +221,8 @@ async fn only_the_newest_node_list_is_kept() {
         archive.newest_node_list(8).await,
         Ok(Some(node_list(8, 4, 1)))
     );
-    assert_eq!(archive.is_kept(4).await, Ok(true));
-    assert_eq!(archive.is_kept(5).await, Ok(false));
+    assert_eq!(archive.has_data_since(4).await, Ok(true));
+    assert_eq!(archive.has_data_since(5).await, Ok(false));
     bucket.damage(&node_list(7, 2, 3).name().path());
     let damaged = archive.newest_node_list(7).await.unwrap_err().to_string();
     assert!(damaged.contains("cannot be read"), "{damaged}");

@@ -14,34 +14,34 @@ use crate::resource::cache::storage::{LEAVING, RESTORE, mark};
 use crate::store::View;
 
 /// Objects younger than this are always kept, because a deposed leader may not know yet that they are needed.
-const YOUNG_SECONDS: u64 = 600;
+const MIN_RETENTION_SECONDS: u64 = 600;
 /// How long the object of a deleted claim is kept, in case the deletion was a mistake.
-const GONE_SECONDS: u64 = 24 * 3_600;
+const DELETED_RETENTION_SECONDS: u64 = 24 * 3_600;
 /// How long an object is kept if the state shows the claim's volume somewhere else. After the loss of all machines, the
 /// restored snapshot may be older than the move, and then this object is the only copy.
-const UNKNOWN_SECONDS: u64 = 30 * 24 * 3_600;
+const UNKNOWN_RETENTION_SECONDS: u64 = 30 * 24 * 3_600;
 
 /// The volume moves that the cluster's state records.
 #[derive(Default)]
-struct Moved {
+struct VolumeMoves {
     /// The UIDs of all claims, each with its last completed move.
     claims: BTreeMap<String, Option<u64>>,
     /// The claims and marks of moves that are under way.
-    needed: BTreeSet<(String, u64)>,
+    in_progress: BTreeSet<(String, u64)>,
 }
 
-impl Moved {
+impl VolumeMoves {
     /// `None` if a claim or a volume cannot be read.
     fn of(view: &View) -> Option<Self> {
-        let mut moved = Self::default();
+        let mut moves = Self::default();
         for (_, record) in view.range("persistentvolumeclaims/") {
             let claim: PersistentVolumeClaim = serde_json::from_slice(&record.value).ok()?;
             let uid = claim.metadata.uid.clone().unwrap_or_default();
             let restored = mark(&claim.metadata, RESTORE);
-            moved
-                .needed
+            moves
+                .in_progress
                 .extend(restored.map(|mark| (uid.clone(), mark)));
-            moved.claims.insert(uid, None);
+            moves.claims.insert(uid, None);
         }
         for (_, record) in view.range("persistentvolumes/") {
             let volume: PersistentVolume = serde_json::from_slice(&record.value).ok()?;
@@ -50,22 +50,22 @@ impl Moved {
                 continue;
             };
             let leaving = mark(&volume.metadata, LEAVING);
-            moved.needed.extend(leaving.map(|mark| (uid.clone(), mark)));
-            if let Some(arrived) = moved.claims.get_mut(&uid) {
+            moves.in_progress.extend(leaving.map(|mark| (uid.clone(), mark)));
+            if let Some(arrived) = moves.claims.get_mut(&uid) {
                 *arrived = mark(&volume.metadata, RESTORE);
             }
         }
-        Some(moved)
+        Some(moves)
     }
 
     /// Whether the object of this claim and move is no longer needed, `age` seconds after the move began.
-    fn is_over(&self, claim: &str, mark: u64, age: u64) -> bool {
-        let after = match self.claims.get(claim) {
-            None => GONE_SECONDS,
-            Some(Some(arrived)) if *arrived >= mark => YOUNG_SECONDS,
-            Some(_) => UNKNOWN_SECONDS,
+    fn is_obsolete(&self, claim: &str, mark: u64, age: u64) -> bool {
+        let retention = match self.claims.get(claim) {
+            None => DELETED_RETENTION_SECONDS,
+            Some(Some(arrived)) if *arrived >= mark => MIN_RETENTION_SECONDS,
+            Some(_) => UNKNOWN_RETENTION_SECONDS,
         };
-        age > after && !self.needed.contains(&(claim.to_owned(), mark))
+        age > retention && !self.in_progress.contains(&(claim.to_owned(), mark))
     }
 }
 
@@ -75,26 +75,26 @@ impl Archive {
         let Some(folder) = saved_volumes(view) else {
             return Ok(0);
         };
-        let mut superfluous = self.list(&folder).await?;
-        if superfluous.is_empty() {
+        let mut obsolete = self.list(&folder).await?;
+        if obsolete.is_empty() {
             return Ok(0);
         }
-        let Some(moved) = Moved::of(view) else {
+        let Some(moves) = VolumeMoves::of(view) else {
             return Ok(0);
         };
         let now = u64::try_from(now.as_second()).unwrap_or_default();
-        superfluous.retain(|name| {
+        obsolete.retain(|name| {
             let parts = name.strip_prefix(&folder);
             let parts = parts.and_then(|parts| parts.split_once('/'));
             parts.is_some_and(|(claim, mark)| {
                 let mark = mark.parse::<u64>();
-                mark.is_ok_and(|mark| moved.is_over(claim, mark, now.saturating_sub(mark)))
+                mark.is_ok_and(|mark| moves.is_obsolete(claim, mark, now.saturating_sub(mark)))
             })
         });
-        for name in &superfluous {
+        for name in &obsolete {
             self.delete(name).await?;
         }
-        Ok(superfluous.len())
+        Ok(obsolete.len())
     }
 }
 

@@ -16,12 +16,12 @@ use crate::store::{Event, Operation, Record, Revision, View};
 
 /// Key prefix, followed by a node's name. The value has the UIDs of the pods that were bound to that node when an epoch
 /// began. The empty name stands for the unbound pods. This is not an API object.
-const KNOWN: &str = "kagero-known-pods/";
+const KNOWN_PODS_PREFIX: &str = "kagero-known-pods/";
 
 /// Key prefix, followed by an epoch. The value is the last revision of the previous epoch that the initial state
 /// certainly contains. It is written at the epoch's first revision and never changed. This is not an API object. The
 /// key says "generation" because all released versions use that word for an epoch here.
-const BEGAN: &str = "kagero-generation-began/";
+const EPOCH_START_PREFIX: &str = "kagero-generation-began/";
 
 /// How an epoch ended, and what the next one begins with.
 pub(crate) struct EndedEpoch<'a> {
@@ -38,18 +38,18 @@ pub(crate) struct EndedEpoch<'a> {
 
 /// The writes that record which pods the new epoch's initial state contains, together with the records of earlier
 /// epochs.
-pub(crate) fn remember(ending: &EndedEpoch<'_>) -> Vec<Operation> {
+pub(crate) fn initial_state_writes(ended: &EndedEpoch<'_>) -> Vec<Operation> {
     let mut known: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
-    for (node, uids) in known_pods(ending.state) {
+    for (node, uids) in known_pods(ended.state) {
         known.entry(node).or_default().extend(uids_of(&uids));
     }
-    let stored = ending.state.range("pods/");
-    let deleted = ending.tail.iter().filter(|event| event.current.is_none());
+    let stored = ended.state.range("pods/");
+    let deleted = ended.tail.iter().filter(|event| event.current.is_none());
     let deleted = deleted.filter_map(|event| Some((&*event.key, event.previous.as_ref()?)));
     let deleted = deleted.filter(|(key, _)| key.starts_with("pods/"));
     for (key, record) in stored.chain(deleted) {
-        match serde_json::from_slice::<Bound>(&record.value) {
-            Ok(Bound { metadata, spec }) => {
+        match serde_json::from_slice::<PodBinding>(&record.value) {
+            Ok(PodBinding { metadata, spec }) => {
                 let node = spec.node_name.unwrap_or_default();
                 known.entry(node).or_default().insert(metadata.uid);
             }
@@ -57,16 +57,16 @@ pub(crate) fn remember(ending: &EndedEpoch<'_>) -> Vec<Operation> {
         }
     }
     let put = |(node, uids): (String, BTreeSet<String>)| Operation::Put {
-        key: format!("{KNOWN}{node}"),
+        key: format!("{KNOWN_PODS_PREFIX}{node}"),
         value: serde_json::to_vec(&uids)
             .expect("strings serialise into memory")
             .into(),
     };
-    let began = Operation::Put {
-        key: format!("{BEGAN}{}", ending.epoch),
-        value: ending.committed.to_string().into(),
+    let epoch_start = Operation::Put {
+        key: format!("{EPOCH_START_PREFIX}{}", ended.epoch),
+        value: ended.committed.to_string().into(),
     };
-    known.into_iter().map(put).chain([began]).collect()
+    known.into_iter().map(put).chain([epoch_start]).collect()
 }
 
 /// What all epochs so far recorded about their initial states.
@@ -75,20 +75,20 @@ pub(crate) struct InitialState {
     /// Pod UIDs by node, encoded.
     pods: BTreeMap<String, Bytes>,
     /// Ranges of revisions in which a recovery may have lost changes; both ends are exclusive.
-    lost: Vec<(Revision, Revision)>,
+    lost_ranges: Vec<(Revision, Revision)>,
 }
 
 /// The part of [`InitialState`] that concerns one node.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct KnownPods {
     uids: BTreeSet<String>,
-    lost: Vec<(Revision, Revision)>,
+    lost_ranges: Vec<(Revision, Revision)>,
 }
 
 impl InitialState {
-    /// Reads what [`remember`] wrote. An epoch that did not begin with a recovery wrote nothing.
+    /// Reads what [`initial_state_writes`] wrote. An epoch that did not begin with a recovery wrote nothing.
     pub(crate) fn of(view: &View) -> Self {
-        let began = view.range(BEGAN).filter_map(|(key, record)| {
+        let ranges = view.range(EPOCH_START_PREFIX).filter_map(|(key, record)| {
             let committed = std::str::from_utf8(&record.value).ok()?.parse().ok();
             if committed.is_none() {
                 tracing::error!(
@@ -100,16 +100,16 @@ impl InitialState {
         });
         Self {
             pods: known_pods(view),
-            lost: began.collect(),
+            lost_ranges: ranges.collect(),
         }
     }
 
     /// The records for a node's pods. They include unbound pods, which may have been bound to this node since.
     pub(crate) fn of_node(&self, node: &str) -> KnownPods {
-        let lists = [node, ""].into_iter().filter_map(|at| self.pods.get(at));
+        let lists = [node, ""].into_iter().filter_map(|node_name| self.pods.get(node_name));
         KnownPods {
             uids: lists.flat_map(uids_of).collect(),
-            lost: self.lost.clone(),
+            lost_ranges: self.lost_ranges.clone(),
         }
     }
 
@@ -122,10 +122,10 @@ impl InitialState {
 impl KnownPods {
     /// Whether a pod that the store does not have was lost with the majority, given the last version that its node
     /// received. Otherwise it was deleted.
-    pub(crate) fn lost(&self, uid: &str, pod: &Pod) -> bool {
+    pub(crate) fn was_lost(&self, uid: &str, pod: &Pod) -> bool {
         let received = revision(pod);
-        let within = |(kept, began): &(Revision, Revision)| *kept < received && received < *began;
-        self.lost.iter().any(within) && !self.uids.contains(uid)
+        let is_in_range = |(committed, epoch_start): &(Revision, Revision)| *committed < received && received < *epoch_start;
+        self.lost_ranges.iter().any(is_in_range) && !self.uids.contains(uid)
     }
 }
 
@@ -136,21 +136,21 @@ pub(crate) fn revision(pod: &Pod) -> Revision {
 }
 
 fn known_pods(view: &View) -> BTreeMap<String, Bytes> {
-    let records = view.range(KNOWN);
+    let records = view.range(KNOWN_PODS_PREFIX);
     let entry = |(key, record): (&str, &Record)| {
-        let node = key.strip_prefix(KNOWN).unwrap_or_default();
+        let node = key.strip_prefix(KNOWN_PODS_PREFIX).unwrap_or_default();
         (node.to_owned(), record.value.clone())
     };
     records.map(entry).collect()
 }
 
 fn uids_of(known: &Bytes) -> BTreeSet<String> {
-    serde_json::from_slice(known).expect("written by `remember`")
+    serde_json::from_slice(known).expect("written by `initial_state_writes`")
 }
 
 /// The fields of a pod that tell where it is bound.
 #[derive(Deserialize)]
-struct Bound {
+struct PodBinding {
     metadata: Uid,
     #[serde(default)]
     spec: PodSpecView,
@@ -209,22 +209,22 @@ mod tests {
     }
 
     fn begin(store: &mut Store, epoch: u64, committed: Revision, tail: &[Event]) {
-        let ending = EndedEpoch {
+        let ended = EndedEpoch {
             epoch,
             committed,
             tail,
             state: &store.view(),
         };
-        let operations = remember(&ending);
+        let operations = initial_state_writes(&ended);
         store.begin_epoch(epoch, &operations);
     }
 
     /// Whether the pod was lost, if n1 last received it at revision `received`.
-    fn lost(store: &Store, uid: &str, received: Revision) -> bool {
+    fn was_lost(store: &Store, uid: &str, received: Revision) -> bool {
         let mut pod = Pod::default();
         pod.metadata.resource_version = Some(received.to_string());
-        let founding = InitialState::of(&store.view());
-        founding.of_node("n1").lost(uid, &pod)
+        let initial = InitialState::of(&store.view());
+        initial.of_node("n1").was_lost(uid, &pod)
     }
 
     #[test]
@@ -236,7 +236,7 @@ mod tests {
         apply(&mut store, put("unbound", None));
         apply(&mut store, put("elsewhere", Some("n2")));
         let end = store.revision();
-        assert!(!lost(&store, "new", end + 1), "no epoch ended");
+        assert!(!was_lost(&store, "new", end + 1), "no epoch ended");
         begin(&mut store, 1, end, &[]);
         let first = 1 << 40;
         let cases = [
@@ -250,16 +250,16 @@ mod tests {
             ("new", 0, false),
         ];
         for (uid, received, expected) in cases {
-            assert_eq!(lost(&store, uid, received), expected, "{uid} at {received}");
+            assert_eq!(was_lost(&store, uid, received), expected, "{uid} at {received}");
         }
         // Later epochs know these pods too, even if this epoch deletes them.
         apply(&mut store, delete("known"));
         let end_of_first = store.revision();
         begin(&mut store, 3, end_of_first, &[]);
-        assert!(!lost(&store, "known", end + 1));
-        assert!(lost(&store, "new", end + 1));
-        assert!(!lost(&store, "new", end_of_first));
-        assert!(lost(&store, "of the epoch that died young", 2 << 40));
+        assert!(!was_lost(&store, "known", end + 1));
+        assert!(was_lost(&store, "new", end + 1));
+        assert!(!was_lost(&store, "new", end_of_first));
+        assert!(was_lost(&store, "of the epoch that died young", 2 << 40));
     }
 
     /// Other nodes may have committed different changes at the revisions of the tail.
@@ -273,9 +273,9 @@ mod tests {
         tail.extend(apply(&mut store, put("late", Some("n1"))));
         begin(&mut store, 1, committed, &tail);
         for (uid, expected) in [("brief", false), ("late", false), ("another", true)] {
-            assert_eq!(lost(&store, uid, committed + 1), expected, "{uid}");
+            assert_eq!(was_lost(&store, uid, committed + 1), expected, "{uid}");
         }
-        assert!(!lost(&store, "early", committed));
+        assert!(!was_lost(&store, "early", committed));
     }
 
     #[test]

@@ -16,7 +16,7 @@ use crate::store::{Operation, View};
 /// Namespace of the records.
 const NAMESPACE: &str = "kube-system";
 /// The key of the record as JSON.
-const RECORD: &str = "record.json";
+const RECORD_KEY: &str = "record.json";
 
 /// One way for an epoch to begin.
 #[derive(Clone, Copy, Debug)]
@@ -33,7 +33,7 @@ impl Kind {
     ) -> Vec<Operation> {
         let text = serde_json::to_string_pretty(record).expect("a record has only string keys");
         let time = data["time"].clone();
-        data[RECORD] = text.into();
+        data[RECORD_KEY] = text.into();
         let object = json!({
             "apiVersion": "v1",
             "kind": "ConfigMap",
@@ -56,7 +56,7 @@ impl Kind {
     pub(crate) fn find<R: DeserializeOwned>(self, view: &View, epoch: u64) -> Option<R> {
         let value = &view.get(&self.key(epoch))?.value;
         let object: Value = serde_json::from_slice(value).ok()?;
-        serde_json::from_str(object["data"][RECORD].as_str()?).ok()
+        serde_json::from_str(object["data"][RECORD_KEY].as_str()?).ok()
     }
 
     fn name(self, epoch: u64) -> String {
@@ -64,7 +64,7 @@ impl Kind {
     }
 
     fn key(self, epoch: u64) -> String {
-        let config_maps = registry::find("", "v1", "configmaps").expect("it is in the registry");
+        let config_maps = registry::find("", "v1", "configmaps").expect("ConfigMaps are registered");
         config_maps.key(Some(NAMESPACE), &self.name(epoch))
     }
 }

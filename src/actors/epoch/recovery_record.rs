@@ -15,7 +15,7 @@ const RECOVERY: Kind = Kind("recovery");
 /// Describes a plan; `coordinator` is the node that carries it out.
 pub(crate) fn describe(plan: &RecoveryPlan, coordinator: &str) -> RecoveryRecord {
     let winner = plan.members[&plan.winner].process.name.clone();
-    let mut members: Vec<_> = plan.members.iter().map(member).collect();
+    let mut members: Vec<_> = plan.members.iter().map(describe_member).collect();
     members.sort_by(|a, b| (&a.name, &a.incarnation).cmp(&(&b.name, &b.incarnation)));
     let commits = plan.survivors().map(|(_, _, summary)| summary.commit);
     RecoveryRecord {
@@ -32,17 +32,17 @@ pub(crate) fn describe(plan: &RecoveryPlan, coordinator: &str) -> RecoveryRecord
     }
 }
 
-fn member((id, fated): (&PeerId, &MemberReport)) -> RecoveryMember {
-    let (dead, last_term, last_index) = match &fated.fate {
+fn describe_member((id, report): (&PeerId, &MemberReport)) -> RecoveryMember {
+    let (dead, last_term, last_index) = match &report.fate {
         MemberState::Dead(evidence) => (evidence.to_string(), 0, 0),
         MemberState::Survives(summary) => {
             (String::new(), summary.position.term, summary.position.index)
         }
     };
     RecoveryMember {
-        name: fated.process.name.clone(),
+        name: report.process.name.clone(),
         incarnation: id.to_string(),
-        role: if fated.votes { "voter" } else { "standby" }.to_owned(),
+        role: if report.votes { "voter" } else { "standby" }.to_owned(),
         dead,
         last_term,
         last_index,
@@ -115,20 +115,20 @@ mod tests {
         });
         let superseded = MemberState::Dead(Evidence::Superseded { by: PeerId(22) });
         let operator = MemberState::Dead(Evidence::Operator);
-        let fated = |number: u64, fate| {
+        let member_with = |number: u64, fate| {
             let process = ProcessInfo {
                 name: format!("n{number}"),
                 ..ProcessInfo::default()
             };
             let votes = true;
             let contact = Bytes::new();
-            let fated = MemberReport {
+            let report = MemberReport {
                 process,
                 contact,
                 votes,
                 fate,
             };
-            (PeerId(number), fated)
+            (PeerId(number), report)
         };
         RecoveryPlan {
             from,
@@ -136,7 +136,7 @@ mod tests {
             winner: PeerId(1),
             position,
             term: 6,
-            members: BTreeMap::from([fated(1, survivor), fated(2, superseded), fated(3, operator)]),
+            members: BTreeMap::from([member_with(1, survivor), member_with(2, superseded), member_with(3, operator)]),
         }
     }
 

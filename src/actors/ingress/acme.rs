@@ -21,7 +21,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::certificates::secrets_of;
 use super::validity::validity;
-use super::{COMPONENT, Neighbours};
+use super::{COMPONENT, Dependencies};
 use crate::actors::protocol::messages::Submit;
 use crate::actors::replica::{Objects, Replica};
 use crate::control::{EventSource, Level, event};
@@ -31,21 +31,21 @@ use crate::store::{Revision, View};
 use order::{Issued, OrderError};
 
 /// How often the leader looks for certificates that are due.
-const LOOK: Duration = Duration::from_secs(5);
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Longest time for one order. The servers take seconds.
-const ORDER_MAX: Duration = Duration::from_secs(180);
+const ORDER_TIMEOUT: Duration = Duration::from_secs(180);
 /// Pause after a failed order, doubled with each further one up to the longest. Let's Encrypt allows five failures an
 /// hour for a host.
-const PAUSE: Duration = Duration::from_secs(120);
-const PAUSE_MAX: Duration = Duration::from_secs(6 * 3_600);
+const RETRY_DELAY: Duration = Duration::from_secs(120);
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(6 * 3_600);
 /// A certificate is renewed when less than its lifetime divided by this number is left.
-const LEFT_MIN: i32 = 3;
+const RENEWAL_DIVISOR: i32 = 3;
 /// The annotation on Secrets that were created here. Its value is the time of the next renewal, in RFC 3339.
-const RENEW: &str = "kagero.dev/renew-certificate-at";
+const RENEW_AT_ANNOTATION: &str = "kagero.dev/renew-certificate-at";
 /// The namespace and the names of the objects that the whole cluster needs.
 const NAMESPACE: &str = "kube-system";
-const CHALLENGES: &str = "kagero-acme-challenges";
-const ACCOUNT: &str = "kagero-acme-account";
+const CHALLENGES_CONFIG_MAP: &str = "kagero-acme-challenges";
+const ACCOUNT_SECRET: &str = "kagero-acme-account";
 const WRITER: Writer = Writer {
     user: "system:kagero:acme",
 };
@@ -61,7 +61,7 @@ pub struct AcmeOptions {
 
 /// A certificate to order.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Due {
+struct DueCertificate {
     secret: ObjectKey,
     hosts: BTreeSet<String>,
     /// The Ingress that gets the Events about the order.
@@ -77,7 +77,7 @@ pub(super) fn challenges(view: &View) -> (Revision, BTreeMap<String, String>) {
         #[serde(default)]
         data: BTreeMap<String, String>,
     }
-    let Some(record) = view.get(&format!("configmaps/{NAMESPACE}/{CHALLENGES}")) else {
+    let Some(record) = view.get(&format!("configmaps/{NAMESPACE}/{CHALLENGES_CONFIG_MAP}")) else {
         return (0, BTreeMap::new());
     };
     let tokens = serde_json::from_slice(&record.value).unwrap_or(Tokens {
@@ -87,27 +87,27 @@ pub(super) fn challenges(view: &View) -> (Revision, BTreeMap<String, String>) {
 }
 
 /// When a Secret must be renewed; `None` if it was not ordered here.
-fn renewal(secret: &[u8]) -> Option<Timestamp> {
+fn renewal_time(secret: &[u8]) -> Option<Timestamp> {
     #[derive(Deserialize)]
     struct Ordered {
         metadata: ObjectMeta,
     }
     let secret: Ordered = serde_json::from_slice(secret).ok()?;
-    secret.metadata.annotations?.get(RENEW)?.parse().ok()
+    secret.metadata.annotations?.get(RENEW_AT_ANNOTATION)?.parse().ok()
 }
 
 /// The certificates that these Ingresses lack, or that expire soon.
-fn due<'a>(
+fn due_certificates<'a>(
     ingresses: impl Iterator<Item = (&'a ObjectKey, &'a Ingress)>,
     view: &View,
     now: Timestamp,
-) -> Vec<Due> {
-    let mut all = BTreeMap::<ObjectKey, Due>::new();
+) -> Vec<DueCertificate> {
+    let mut all = BTreeMap::<ObjectKey, DueCertificate>::new();
     for (ingress, object) in ingresses {
         for (secret, hosts) in secrets_of(ingress, object) {
             // A wildcard name needs a DNS challenge, which is not supported.
             let hosts = hosts.into_iter().filter(|host| !host.starts_with('*'));
-            let due = all.entry(secret.clone()).or_insert_with(|| Due {
+            let due = all.entry(secret.clone()).or_insert_with(|| DueCertificate {
                 secret,
                 hosts: BTreeSet::new(),
                 ingress: ingress.clone(),
@@ -116,46 +116,46 @@ fn due<'a>(
             due.hosts.extend(hosts);
         }
     }
-    let is_due = |mut due: Due| {
+    let keep_if_due = |mut due: DueCertificate| {
         let key = format!("secrets/{}/{}", due.secret.namespace, due.secret.name);
         if let Some(record) = view.get(&key) {
             due.is_renewal = true;
-            renewal(&record.value).filter(|at| *at <= now)?;
+            renewal_time(&record.value).filter(|at| *at <= now)?;
         }
         (!due.hosts.is_empty()).then_some(due)
     };
-    all.into_values().filter_map(is_due).collect()
+    all.into_values().filter_map(keep_if_due).collect()
 }
 
 /// Orders certificates while this node leads.
 pub(super) struct Certifier {
     options: AcmeOptions,
-    neighbours: Neighbours,
+    deps: Dependencies,
     ingresses: Objects<Ingress>,
     classes: Objects<IngressClass>,
     /// For each Secret whose orders failed: the number of failures, and the earliest time of the next order.
-    failed: BTreeMap<ObjectKey, (u32, Instant)>,
+    backoffs: BTreeMap<ObjectKey, (u32, Instant)>,
 }
 
 impl Certifier {
     /// A certifier that begins to work with [`Self::run`].
-    pub(super) fn new(options: AcmeOptions, neighbours: Neighbours) -> Self {
+    pub(super) fn new(options: AcmeOptions, deps: Dependencies) -> Self {
         Self {
             options,
-            neighbours,
+            deps,
             ingresses: Objects::new("ingresses.networking.k8s.io"),
             classes: Objects::new("ingressclasses.networking.k8s.io"),
-            failed: BTreeMap::new(),
+            backoffs: BTreeMap::new(),
         }
     }
 
     /// Works until the node stops.
     pub(super) async fn run(mut self) {
-        let mut replica = Replica::new(self.neighbours.known.clone());
+        let mut replica = Replica::new(self.deps.known.clone());
         let mut newest = None;
         loop {
             // Even without changes, a certificate may need a renewal.
-            match timeout(LOOK, replica.next()).await {
+            match timeout(CHECK_INTERVAL, replica.next()).await {
                 Ok(None) => return,
                 Ok(Some(news)) => {
                     self.ingresses.update_in_turns(&news).await;
@@ -164,55 +164,55 @@ impl Certifier {
                 }
                 Err(_) => {}
             }
-            let known = self.neighbours.known.borrow().clone();
+            let known = self.deps.known.borrow().clone();
             let leads = known.is_some_and(|known| known.soft_state.leads);
             let Some(view) = newest.as_ref().filter(|_| leads) else {
                 continue;
             };
-            if let Some(next) = self.next(view) {
+            if let Some(next) = self.next_due(view) {
                 self.order(next, view).await;
             }
-            // What a write changes must be seen before the next look.
+            // Give the replica time to apply the writes before the next check.
             sleep(Duration::from_secs(1)).await;
         }
     }
 
-    fn next(&mut self, view: &View) -> Option<Due> {
-        let find = |class: &str| {
+    fn next_due(&mut self, view: &View) -> Option<DueCertificate> {
+        let find_class = |class: &str| {
             let class = self.classes.get(&ObjectKey::new("", class));
             class.map(AsRef::as_ref)
         };
-        let ours = self
+        let served = self
             .ingresses
             .iter()
-            .filter(|(_, ingress)| is_ours(ingress, find));
-        let ours = ours.map(|(key, ingress)| (key, &**ingress));
-        let due = due(ours, view, self.neighbours.clock.wall());
-        self.failed
+            .filter(|(_, ingress)| is_ours(ingress, find_class));
+        let served = served.map(|(key, ingress)| (key, &**ingress));
+        let due = due_certificates(served, view, self.deps.clock.wall());
+        self.backoffs
             .retain(|secret, _| due.iter().any(|due| due.secret == *secret));
         let now = Instant::now();
-        let may_begin = |due: &Due| {
-            self.failed
+        let may_begin = |due: &DueCertificate| {
+            self.backoffs
                 .get(&due.secret)
                 .is_none_or(|(_, at)| *at <= now)
         };
         due.into_iter().find(may_begin)
     }
 
-    async fn order(&mut self, due: Due, view: &View) {
+    async fn order(&mut self, due: DueCertificate, view: &View) {
         let hosts = due.hosts.iter().cloned().collect::<Vec<_>>().join(", ");
         tracing::info!(secret = %due.secret, hosts, "ordering a certificate");
-        let submit = self.neighbours.submit.clone();
+        let submit = self.deps.submit.clone();
         let ordering = order::order(&self.options, &due.hosts, view, &submit);
-        let late = |_| Err(OrderError::Late(ORDER_MAX));
-        let issued = timeout(ORDER_MAX, ordering).await.unwrap_or_else(late);
+        let timed_out = |_| Err(OrderError::Timeout(ORDER_TIMEOUT));
+        let issued = timeout(ORDER_TIMEOUT, ordering).await.unwrap_or_else(timed_out);
         let stored = match issued {
-            Ok(issued) => store(&due, &issued, &submit).await,
+            Ok(issued) => store_certificate(&due, &issued, &submit).await,
             Err(error) => Err(error),
         };
         match stored {
             Ok(()) => {
-                self.failed.remove(&due.secret);
+                self.backoffs.remove(&due.secret);
                 let message = format!(
                     "Got a certificate for {hosts}; it is in Secret {}",
                     due.secret
@@ -220,15 +220,15 @@ impl Certifier {
                 self.write_event(&due.ingress, Level::Normal, "CertificateIssued", &message);
             }
             Err(error) => {
-                let (times, _) = self
-                    .failed
+                let (failures, _) = self
+                    .backoffs
                     .get(&due.secret)
                     .copied()
                     .unwrap_or((0, Instant::now()));
-                let pause = PAUSE.saturating_mul(1 << times.min(10)).min(PAUSE_MAX);
-                self.failed
-                    .insert(due.secret.clone(), (times + 1, Instant::now() + pause));
-                let minutes = pause.as_secs() / 60;
+                let delay = RETRY_DELAY.saturating_mul(1 << failures.min(10)).min(RETRY_DELAY_MAX);
+                self.backoffs
+                    .insert(due.secret.clone(), (failures + 1, Instant::now() + delay));
+                let minutes = delay.as_secs() / 60;
                 let message = format!(
                     "No certificate for {hosts}: {error}. The next attempt is in {minutes} min"
                 );
@@ -251,32 +251,32 @@ impl Certifier {
             kind: "Ingress",
             meta: &ingress.metadata,
         };
-        let now = self.neighbours.clock.wall();
+        let now = self.deps.clock.wall();
         let event = event(
             source,
             level,
             reason,
             message,
             now,
-            &mut self.neighbours.entropy,
+            &mut self.deps.entropy,
         );
-        self.neighbours.submit.do_send(Submit(vec![event]));
+        self.deps.submit.do_send(Submit(vec![event]));
     }
 }
 
 /// Writes a certificate to its Secret.
-async fn store(due: &Due, issued: &Issued, submit: &Recipient<Submit>) -> Result<(), OrderError> {
+async fn store_certificate(due: &DueCertificate, issued: &Issued, submit: &Recipient<Submit>) -> Result<(), OrderError> {
     let certificate = CertificateDer::from_pem_slice(issued.chain.as_bytes()).ok();
     let validity = certificate
         .as_ref()
         .and_then(|certificate| validity(certificate));
-    let (first, last) = validity.ok_or(OrderError::Unreadable)?;
-    let renew = last - last.duration_since(first) / LEFT_MIN;
-    let metadata = json!({"name": due.secret.name, "annotations": {RENEW: renew.to_string()}});
-    let texts = json!({"tls.crt": issued.chain, "tls.key": issued.key});
+    let (not_before, not_after) = validity.ok_or(OrderError::Unreadable)?;
+    let renew_at = not_after - not_after.duration_since(not_before) / RENEWAL_DIVISOR;
+    let metadata = json!({"name": due.secret.name, "annotations": {RENEW_AT_ANNOTATION: renew_at.to_string()}});
+    let string_data = json!({"tls.crt": issued.chain, "tls.key": issued.key});
     let secret = json!({
         "apiVersion": "v1", "kind": "Secret", "metadata": metadata,
-        "type": "kubernetes.io/tls", "stringData": texts,
+        "type": "kubernetes.io/tls", "stringData": string_data,
     });
     let request = if due.is_renewal {
         patch("secrets", &due.secret, secret)
@@ -308,10 +308,10 @@ mod tests {
     use crate::store::Store;
 
     #[test]
-    fn certificates_are_due_that_are_missing_or_end_soon() {
+    fn missing_or_expiring_certificates_are_due() {
         let mut store = Store::new();
         let mut put = |name: &str, renew: Option<&str>| {
-            let annotations = renew.map(|renew| json!({ RENEW: renew }));
+            let annotations = renew.map(|renew| json!({ RENEW_AT_ANNOTATION: renew }));
             let secret = json!({"metadata": {"name": name, "annotations": annotations}});
             let key = format!("secrets/default/{name}");
             store::write(&mut store, &key, Some(&secret.to_string()));
@@ -333,7 +333,7 @@ mod tests {
         let ingress: Ingress = serde_json::from_value(ingress).unwrap();
         let key = ObjectKey::new("default", "web");
         let now = "2026-02-01T00:00:00Z".parse().unwrap();
-        let due = due(std::iter::once((&key, &ingress)), &store.view(), now);
+        let due = due_certificates(std::iter::once((&key, &ingress)), &store.view(), now);
         let found: Vec<_> = due
             .iter()
             .map(|due| {

@@ -12,15 +12,15 @@ use crate::resource::validate::ingress::{NGINX, keeps_out};
 
 /// The default timeout for a backend that sends no data. nginx uses a minute, which is too short for reports and long
 /// polls.
-const SILENCE_MAX: Duration = Duration::from_secs(300);
+const DEFAULT_READ_TIMEOUT: Duration = Duration::from_secs(300);
 /// The longest time that an Ingress may set: a day, in seconds. A much larger number would overflow the clock.
-const SILENCE_SECONDS_MAX: u64 = 86_400;
+const READ_TIMEOUT_SECONDS_MAX: u64 = 86_400;
 
 /// The settings that an Ingress' annotations contain.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct AnnotationSettings {
     pub(super) protocol: Option<Protocol>,
-    pub(super) silence_max: Duration,
+    pub(super) read_timeout: Duration,
     pub(super) body_bytes_max: Option<u64>,
     pub(super) tls: Tls,
     pub(super) allowed_from: Option<AddressRanges>,
@@ -32,7 +32,7 @@ pub(super) struct AnnotationSettings {
     pub(super) has_patterns: bool,
     pub(super) rewrite: Option<String>,
     /// If set, all requests are refused with this reason.
-    pub(super) closed: Option<String>,
+    pub(super) closed_reason: Option<String>,
 }
 
 /// The users and passwords for basic authentication.
@@ -41,7 +41,7 @@ pub(super) struct Passwords {
     /// The name of a Secret in the Ingress' namespace.
     pub(super) secret: String,
     /// Whether the Secret has one key per user; otherwise its key `auth` is a file of `htpasswd`.
-    pub(super) has_keys: bool,
+    pub(super) has_key_per_user: bool,
     /// The text that browsers show when they ask for the password.
     pub(super) realm: String,
 }
@@ -71,15 +71,15 @@ pub(super) fn read(annotations: Option<&BTreeMap<String, String>>) -> Annotation
     let get = |name: &str| Some(annotations?.get(&format!("{NGINX}{name}"))?.trim());
     let is_true = |name: &str| get(name) == Some("true");
     let text = |name: &str| get(name).filter(|text| !text.is_empty()).map(str::to_owned);
-    let mut closed = annotations.and_then(unserved_guard);
-    let mut wrong = |name: &str| {
-        let why = || format!("closed: the value of the annotation {NGINX}{name} cannot be read");
-        closed.get_or_insert_with(why);
+    let mut closed_reason = annotations.and_then(unsupported_restriction);
+    let mut reject_invalid = |name: &str| {
+        let reason = || format!("closed: the value of the annotation {NGINX}{name} cannot be read");
+        closed_reason.get_or_insert_with(reason);
     };
     let mut ranges = |name: &str| {
         let ranges = AddressRanges::parse(&text(name)?);
         if ranges.is_none() {
-            wrong(name);
+            reject_invalid(name);
         }
         ranges
     };
@@ -88,12 +88,12 @@ pub(super) fn read(annotations: Option<&BTreeMap<String, String>>) -> Annotation
         ranges("allowlist-source-range").or_else(|| ranges("whitelist-source-range"));
     let denied_from = ranges("denylist-source-range");
     if !matches!(get("auth-type"), None | Some("basic" | "")) {
-        wrong("auth-type");
+        reject_invalid("auth-type");
     }
     let secret = text("auth-secret").or_else(|| text("auth-type").map(|_| String::new()));
     let passwords = secret.map(|secret| Passwords {
         secret,
-        has_keys: get("auth-secret-type") == Some("auth-map"),
+        has_key_per_user: get("auth-secret-type") == Some("auth-map"),
         realm: text("auth-realm").unwrap_or_else(|| "Authentication Required".to_owned()),
     });
     let external_auth = text("auth-url").map(|url| ExternalAuthSettings {
@@ -104,7 +104,7 @@ pub(super) fn read(annotations: Option<&BTreeMap<String, String>>) -> Annotation
     let protocol = text("backend-protocol").and_then(|text| {
         let protocol = protocol(&text);
         if protocol.is_none() {
-            wrong("backend-protocol");
+            reject_invalid("backend-protocol");
         }
         protocol
     });
@@ -118,11 +118,11 @@ pub(super) fn read(annotations: Option<&BTreeMap<String, String>>) -> Annotation
     let rewrite = text("rewrite-target");
     AnnotationSettings {
         protocol,
-        silence_max: seconds.map_or(SILENCE_MAX, |seconds: u64| {
-            Duration::from_secs(seconds.min(SILENCE_SECONDS_MAX))
+        read_timeout: seconds.map_or(DEFAULT_READ_TIMEOUT, |seconds: u64| {
+            Duration::from_secs(seconds.min(READ_TIMEOUT_SECONDS_MAX))
         }),
         body_bytes_max: get("proxy-body-size")
-            .and_then(bytes)
+            .and_then(parse_size)
             .filter(|bytes| *bytes > 0),
         tls,
         allowed_from,
@@ -132,12 +132,12 @@ pub(super) fn read(annotations: Option<&BTreeMap<String, String>>) -> Annotation
         host: text("upstream-vhost"),
         has_patterns: is_true("use-regex") || rewrite.is_some(),
         rewrite,
-        closed,
+        closed_reason,
     }
 }
 
 /// The reason to refuse all requests, if an annotation restricts access in a way that Kagero does not support.
-fn unserved_guard(annotations: &BTreeMap<String, String>) -> Option<String> {
+fn unsupported_restriction(annotations: &BTreeMap<String, String>) -> Option<String> {
     let (name, _) = annotations.iter().find(|(name, value)| {
         let name = name.strip_prefix(NGINX);
         name.is_some_and(|name| keeps_out(name, value))
@@ -158,16 +158,16 @@ fn protocol(text: &str) -> Option<Protocol> {
 }
 
 /// nginx' sizes: `512k`, `8m`, `1g`, or bytes.
-fn bytes(text: &str) -> Option<u64> {
+fn parse_size(text: &str) -> Option<u64> {
     let text = text.to_ascii_lowercase();
-    let unit = match text.chars().next_back()? {
+    let shift = match text.chars().next_back()? {
         'k' => 10,
         'm' => 20,
         'g' => 30,
         _ => 0,
     };
     let number: u64 = text.trim_end_matches(['k', 'm', 'g']).parse().ok()?;
-    number.checked_mul(1 << unit)
+    number.checked_mul(1 << shift)
 }
 
 #[cfg(test)]
@@ -175,7 +175,7 @@ mod tests {
     use super::*;
     use crate::resource::validate::ingress::NGINX_SERVED;
 
-    fn of(pairs: &[(&str, &str)]) -> AnnotationSettings {
+    fn settings_of(pairs: &[(&str, &str)]) -> AnnotationSettings {
         let pairs = pairs.iter();
         let pairs = pairs.map(|(name, value)| (format!("{NGINX}{name}"), (*value).to_owned()));
         read(Some(&pairs.collect()))
@@ -210,16 +210,16 @@ mod tests {
                 "auth-signin" | "auth-response-headers" => ("auth-url", "http://auth/"),
                 _ => ("", ""),
             };
-            let settings = of(&[(name, value), other]);
-            assert_ne!(settings, of(&[other]), "{name}");
-            assert_eq!(settings.closed, None, "{name}");
+            let settings = settings_of(&[(name, value), other]);
+            assert_ne!(settings, settings_of(&[other]), "{name}");
+            assert_eq!(settings.closed_reason, None, "{name}");
         }
         assert_eq!(
-            of(&[("proxy-body-size", "8m")]).body_bytes_max,
+            settings_of(&[("proxy-body-size", "8m")]).body_bytes_max,
             Some(8 << 20)
         );
-        assert_eq!(of(&[("proxy-body-size", "0")]).body_bytes_max, None);
-        assert_eq!(of(&[("proxy-read-timeout", "7")]).silence_max.as_secs(), 7);
+        assert_eq!(settings_of(&[("proxy-body-size", "0")]).body_bytes_max, None);
+        assert_eq!(settings_of(&[("proxy-read-timeout", "7")]).read_timeout.as_secs(), 7);
     }
 
     #[test]
@@ -231,9 +231,9 @@ mod tests {
             ("whitelist-source-range", "home"),
             ("backend-protocol", "FCGI"),
         ] {
-            let why = of(&[(name, value)]).closed.unwrap();
-            assert!(why.contains(name), "{why}");
+            let reason = settings_of(&[(name, value)]).closed_reason.unwrap();
+            assert!(reason.contains(name), "{reason}");
         }
-        assert_eq!(of(&[("enable-global-auth", "false")]).closed, None);
+        assert_eq!(settings_of(&[("enable-global-auth", "false")]).closed_reason, None);
     }
 }

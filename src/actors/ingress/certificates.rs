@@ -9,21 +9,21 @@ use kagero_ingress::{CertificateError, Certificates, parse};
 use rustls::sign::CertifiedKey;
 use serde::Deserialize;
 
-use super::PIECE;
-use super::routes::in_order;
+use super::RULES_PER_YIELD;
+use super::routes::oldest_first;
 use super::secrets::{revision, store_key};
 use crate::resource::ObjectKey;
 use crate::store::{Revision, View};
 
 /// The part of a TLS Secret that matters here.
 #[derive(Deserialize)]
-struct Pair {
+struct TlsSecret {
     #[serde(default)]
     data: BTreeMap<String, ByteString>,
 }
 
 /// The key pair parsed from a Secret, and the Secret's revision (0 if the Secret does not exist).
-struct Read {
+struct CachedKey {
     revision: Revision,
     key: Option<Arc<CertifiedKey>>,
 }
@@ -31,8 +31,8 @@ struct Read {
 /// The Secrets that Ingresses name.
 pub(super) struct Secrets {
     /// The self-signed certificate for all hosts that have none of their own.
-    other: Arc<CertifiedKey>,
-    read: BTreeMap<ObjectKey, Read>,
+    default_certificate: Arc<CertifiedKey>,
+    cache: BTreeMap<ObjectKey, CachedKey>,
 }
 
 /// A Secret that does not contain a certificate and its key.
@@ -41,7 +41,7 @@ pub(super) struct Unusable {
     pub(super) secret: ObjectKey,
     /// An Ingress that names it.
     pub(super) ingress: ObjectKey,
-    pub(super) why: String,
+    pub(super) reason: String,
 }
 
 /// The Secrets that an Ingress names, and the hosts that each is for.
@@ -50,12 +50,12 @@ pub(super) fn secrets_of(key: &ObjectKey, ingress: &Ingress) -> Vec<(ObjectKey, 
         return Vec::new();
     };
     let rules = spec.rules.iter().flatten();
-    let all: Vec<&String> = rules.filter_map(|rule| rule.host.as_ref()).collect();
+    let rule_hosts: Vec<&String> = rules.filter_map(|rule| rule.host.as_ref()).collect();
     let tls = spec.tls.iter().flatten().filter_map(|tls| {
         let name = tls.secret_name.as_ref().filter(|name| !name.is_empty())?;
-        let own = tls.hosts.iter().flatten();
-        let own: Vec<&String> = own.collect();
-        let hosts = if own.is_empty() { &all } else { &own };
+        let tls_hosts = tls.hosts.iter().flatten();
+        let tls_hosts: Vec<&String> = tls_hosts.collect();
+        let hosts = if tls_hosts.is_empty() { &rule_hosts } else { &tls_hosts };
         let hosts = hosts.iter().map(|host| host.to_ascii_lowercase());
         Some((ObjectKey::new(&key.namespace, name), hosts.collect()))
     });
@@ -66,15 +66,15 @@ impl Secrets {
     /// Creates an empty cache.
     pub(super) fn new() -> Result<Self, CertificateError> {
         Ok(Self {
-            other: kagero_ingress::self_signed()?,
-            read: BTreeMap::new(),
+            default_certificate: kagero_ingress::self_signed()?,
+            cache: BTreeMap::new(),
         })
     }
 
     /// Whether a Secret has changed since it was read.
     pub(super) fn have_changed(&self, view: &View) -> bool {
-        let mut read = self.read.iter();
-        read.any(|(key, read)| revision(view, key) != read.revision)
+        let mut entries = self.cache.iter();
+        entries.any(|(key, entry)| revision(view, key) != entry.revision)
     }
 
     /// Returns the certificates for these Ingresses, and the Secrets that were newly found to be unusable. Yields
@@ -85,43 +85,43 @@ impl Secrets {
         ingresses: impl Iterator<Item = (&'a ObjectKey, &'a Arc<Ingress>)>,
     ) -> (Certificates, Vec<Unusable>) {
         let (mut hosts, mut unusable) = (BTreeMap::new(), Vec::new());
-        let mut before = std::mem::take(&mut self.read);
-        let mut since_pause = 0;
+        let mut old_cache = std::mem::take(&mut self.cache);
+        let mut since_yield = 0;
         // The oldest Ingress comes first, so that a newer one cannot replace the certificate of its host.
-        for (ingress, object) in in_order(ingresses.collect()) {
+        for (ingress, object) in oldest_first(ingresses.collect()) {
             for (secret, names) in secrets_of(ingress, object) {
-                since_pause += 1 + names.len();
-                if since_pause >= PIECE {
-                    since_pause = 0;
+                since_yield += 1 + names.len();
+                if since_yield >= RULES_PER_YIELD {
+                    since_yield = 0;
                     tokio::task::yield_now().await;
                 }
-                let now = revision(view, &secret);
-                let known = before.remove(&secret).filter(|read| read.revision == now);
-                let read = self.read.entry(secret.clone()).or_insert_with(|| {
-                    known.unwrap_or_else(|| {
+                let current_revision = revision(view, &secret);
+                let cached = old_cache.remove(&secret).filter(|entry| entry.revision == current_revision);
+                let entry = self.cache.entry(secret.clone()).or_insert_with(|| {
+                    cached.unwrap_or_else(|| {
                         let key = match load(view, &secret) {
                             Ok(key) => key,
-                            Err(why) => {
+                            Err(reason) => {
                                 let (secret, ingress) = (secret.clone(), ingress.clone());
                                 unusable.push(Unusable {
                                     secret,
                                     ingress,
-                                    why,
+                                    reason,
                                 });
                                 None
                             }
                         };
-                        Read { revision: now, key }
+                        CachedKey { revision: current_revision, key }
                     })
                 });
-                if let Some(key) = &read.key {
+                if let Some(key) = &entry.key {
                     for name in names {
                         hosts.entry(name).or_insert_with(|| key.clone());
                     }
                 }
             }
         }
-        (Certificates::new(hosts, self.other.clone()), unusable)
+        (Certificates::new(hosts, self.default_certificate.clone()), unusable)
     }
 }
 
@@ -130,12 +130,12 @@ fn load(view: &View, secret: &ObjectKey) -> Result<Option<Arc<CertifiedKey>>, St
     let Some(record) = view.get(&store_key(secret)) else {
         return Ok(None);
     };
-    let pair: Pair = serde_json::from_slice(&record.value).map_err(|error| error.to_string())?;
-    let part = |name: &str| {
-        let part = pair.data.get(name).map(|bytes| bytes.0.as_slice());
-        part.ok_or_else(|| format!("it has no {name}"))
+    let tls_secret: TlsSecret = serde_json::from_slice(&record.value).map_err(|error| error.to_string())?;
+    let field = |name: &str| {
+        let field = tls_secret.data.get(name).map(|bytes| bytes.0.as_slice());
+        field.ok_or_else(|| format!("it has no {name}"))
     };
-    let key = parse(part("tls.crt")?, part("tls.key")?);
+    let key = parse(field("tls.crt")?, field("tls.key")?);
     key.map(Some).map_err(|error| error.to_string())
 }
 
@@ -155,20 +155,20 @@ mod tests {
 
     #[test]
     fn the_oldest_ingress_takes_precedence() {
-        let made = |name: &str, time: &str| {
+        let created_at = |name: &str, time: &str| {
             let spec = json!({"tls": [{"hosts": ["a"], "secretName": "cert"}]});
             let object = json!({"metadata": {"creationTimestamp": time}, "spec": spec});
             let ingress: Ingress = serde_json::from_value(object).unwrap();
             (ObjectKey::new("default", name), Arc::new(ingress))
         };
         let both = [
-            made("new", "2026-02-01T00:00:00Z"),
-            made("old", "2026-01-01T00:00:00Z"),
+            created_at("new", "2026-02-01T00:00:00Z"),
+            created_at("old", "2026-01-01T00:00:00Z"),
         ];
         let (mut store, mut secrets) = (Store::new(), Secrets::new().unwrap());
         put(&mut store, &json!({}));
         let view = store.view();
-        let found = secrets.certificates(&view, both.iter().map(|(key, one)| (key, one)));
+        let found = secrets.certificates(&view, both.iter().map(|(key, ingress)| (key, ingress)));
         let (_, unusable) = found.now_or_never().unwrap();
         assert_eq!(unusable[0].ingress.name, "old");
     }
@@ -188,7 +188,7 @@ mod tests {
         assert_eq!(hosts, [["a"], ["b"]]);
 
         let (mut store, mut secrets) = (Store::new(), Secrets::new().unwrap());
-        let mut told = |store: &Store| {
+        let mut refresh = |store: &Store| {
             let changed = secrets.have_changed(&store.view());
             let ingresses = std::iter::once((&key, &ingress));
             let view = store.view();
@@ -198,19 +198,19 @@ mod tests {
                 changed,
                 unusable
                     .into_iter()
-                    .map(|unusable| unusable.why)
+                    .map(|unusable| unusable.reason)
                     .collect::<Vec<_>>(),
             )
         };
-        assert_eq!(told(&store), (false, vec![]), "absent is not wrong");
+        assert_eq!(refresh(&store), (false, vec![]), "a missing Secret is no error");
         put(&mut store, &json!({"data": {"tls.crt": "eA=="}}));
-        assert_eq!(told(&store), (true, vec!["it has no tls.key".to_owned()]));
-        assert_eq!(told(&store), (false, vec![]));
+        assert_eq!(refresh(&store), (true, vec!["it has no tls.key".to_owned()]));
+        assert_eq!(refresh(&store), (false, vec![]));
         put(
             &mut store,
             &json!({"data": {"tls.crt": "eA==", "tls.key": "eA=="}}),
         );
-        let (changed, why) = told(&store);
-        assert!(changed && why[0].contains("no certificate"), "{why:?}");
+        let (changed, reason) = refresh(&store);
+        assert!(changed && reason[0].contains("no certificate"), "{reason:?}");
     }
 }

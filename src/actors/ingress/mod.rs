@@ -48,28 +48,28 @@ use crate::resource::cache::nodes::INCARNATION;
 use crate::resource::{ObjectKey, Request, Writer};
 use crate::store::{Revision, View};
 use certificates::{Secrets, Unusable};
-use passwords::{Found, UserLists};
+use passwords::{UsersResult, UserLists};
 use routes::Rules;
 
 /// How often a busy port is tried again, and a lost write is repeated.
-const RETRY: Duration = Duration::from_secs(2);
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 /// How long a port may be busy before an Event reports it. Another node on this machine may be about to announce that
 /// it serves Ingresses.
-const TAKEN_MAX: Duration = Duration::from_secs(10);
-/// Longest pause between two tables of rules.
-const REST_MAX: Duration = Duration::from_secs(1);
-/// Rules that are made without a pause. This takes some milliseconds.
-const PIECE: usize = 1_000;
+const PORT_BUSY_REPORT_DELAY: Duration = Duration::from_secs(10);
+/// The longest pause between two rebuilds of the routing table.
+const REBUILD_DELAY_MAX: Duration = Duration::from_secs(1);
+/// The number of rules built before yielding to other tasks. Building them takes a few milliseconds.
+const RULES_PER_YIELD: usize = 1_000;
 /// The maximum number of proxy threads. One thread handles tens of thousands of requests per second.
 const THREADS_MAX: usize = 4;
 /// The maximum number of client connections.
 const CONNECTIONS_MAX: usize = 10_000;
 /// The connection limit is at most the limit of open files divided by this number. The proxy may use a quarter of the
 /// files, and each connection may need two. The API server gets half of the files.
-const FILES_SHARE: u64 = 8;
+const FILES_DIVISOR: u64 = 8;
 /// The connection limit is at most the process's memory limit divided by this number. A connection with an unfinished
 /// request takes about half of this size, and the node must survive a flood of such connections.
-const MEMORY_BYTES_EACH: u64 = 512 << 10;
+const MEMORY_BYTES_PER_CONNECTION: u64 = 512 << 10;
 const WRITER: Writer = Writer {
     user: "system:kagero:ingress-server",
 };
@@ -89,7 +89,7 @@ pub struct IngressOptions {
 
 /// The parts of the node that the Ingress server uses.
 #[derive(Clone)]
-pub struct Neighbours {
+pub struct Dependencies {
     /// The node's incarnation and name.
     pub node: (PeerId, String),
     /// The node's replica.
@@ -108,17 +108,17 @@ pub struct Neighbours {
 /// the limits of the process.
 pub fn start(
     options: IngressOptions,
-    neighbours: &Neighbours,
+    deps: &Dependencies,
     open_files_max: Option<u64>,
     memory_bytes: u64,
 ) {
     if let Some(acme) = options.acme.clone() {
-        let certifier = acme::Certifier::new(acme, neighbours.clone());
+        let certifier = acme::Certifier::new(acme, deps.clone());
         tokio::task::spawn_local(certifier.run());
     }
-    let share = open_files_max.map_or(CONNECTIONS_MAX, |files| (files / FILES_SHARE) as usize);
-    let share = share.min((memory_bytes / MEMORY_BYTES_EACH) as usize);
-    match IngressServer::new(options, neighbours.clone(), share.min(CONNECTIONS_MAX)) {
+    let connections_max = open_files_max.map_or(CONNECTIONS_MAX, |files| (files / FILES_DIVISOR) as usize);
+    let connections_max = connections_max.min((memory_bytes / MEMORY_BYTES_PER_CONNECTION) as usize);
+    match IngressServer::new(options, deps.clone(), connections_max.min(CONNECTIONS_MAX)) {
         Ok(server) => drop(tokio::task::spawn_local(server.run())),
         Err(error) => tracing::error!(%error, "cannot serve Ingresses"),
     }
@@ -128,23 +128,23 @@ pub fn start(
 struct IngressServer {
     options: IngressOptions,
     connections_max: usize,
-    neighbours: Neighbours,
+    deps: Dependencies,
     ingresses: Objects<Ingress>,
     classes: Objects<IngressClass>,
     services: Objects<Service>,
     slices: Objects<EndpointSlice>,
     slices_of: SlicesOf,
     /// The Services that the served Ingresses route to.
-    used: BTreeSet<ObjectKey>,
+    used_services: BTreeSet<ObjectKey>,
     secrets: Secrets,
     users: UserLists,
     /// The revision of the ACME challenge responses that the proxy has.
-    challenges: Revision,
+    challenges_revision: Revision,
     proxy: Option<Proxy>,
     /// Since when the ports cannot be used, and whether an Event has reported it.
-    taken: Option<(Instant, bool)>,
+    ports_busy: Option<(Instant, bool)>,
     /// The revision of the Node object for which this node last wrote whether it serves Ingresses.
-    announced: Revision,
+    announced_revision: Revision,
 }
 
 /// The annotations of this node's own Node.
@@ -165,50 +165,50 @@ impl IngressServer {
     /// A server that begins to work with [`Self::run`].
     fn new(
         options: IngressOptions,
-        neighbours: Neighbours,
+        deps: Dependencies,
         connections_max: usize,
     ) -> Result<Self, kagero_ingress::CertificateError> {
         Ok(Self {
             options,
             connections_max,
-            neighbours,
+            deps,
             ingresses: Objects::new("ingresses.networking.k8s.io"),
             classes: Objects::new("ingressclasses.networking.k8s.io"),
             services: Objects::new("services"),
             slices: Objects::new("endpointslices.discovery.k8s.io"),
             slices_of: SlicesOf::default(),
-            used: BTreeSet::new(),
+            used_services: BTreeSet::new(),
             secrets: Secrets::new()?,
             users: UserLists::default(),
-            challenges: 0,
+            challenges_revision: 0,
             proxy: None,
-            taken: None,
-            announced: 0,
+            ports_busy: None,
+            announced_revision: 0,
         })
     }
 
     /// Serves until the node stops.
     async fn run(mut self) {
-        let mut replica = Replica::new(self.neighbours.known.clone());
-        let mut retry = interval_at(timers::deadline(RETRY), RETRY);
+        let mut replica = Replica::new(self.deps.known.clone());
+        let mut retry = interval_at(timers::deadline(RETRY_INTERVAL), RETRY_INTERVAL);
         retry.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut newest: Option<View> = None;
         loop {
             tokio::select! {
                 news = replica.next() => {
                     let Some(news) = news else { return };
-                    if self.take(&news).await {
+                    if self.apply_changes(&news).await {
                         let began = Instant::now();
-                        self.serve(&news.view).await;
-                        // If pods come and go all the time, a large table may not take more than half of the thread's.
-                        sleep(began.elapsed().min(REST_MAX)).await;
+                        self.update_proxy(&news.view).await;
+                        // Even if pods change all the time, rebuilding may use at most half of the thread's time.
+                        sleep(began.elapsed().min(REBUILD_DELAY_MAX)).await;
                     }
                     newest = Some(news.view);
                 }
                 _ = retry.tick() => {
-                    self.announced = 0;
-                    if let Some(view) = newest.as_ref().filter(|_| self.taken.is_some()) {
-                        self.serve(view).await;
+                    self.announced_revision = 0;
+                    if let Some(view) = newest.as_ref().filter(|_| self.ports_busy.is_some()) {
+                        self.update_proxy(view).await;
                     }
                 }
             }
@@ -219,20 +219,20 @@ impl IngressServer {
     }
 
     /// Applies the changes of the state. Returns whether they affect the proxy.
-    async fn take(&mut self, news: &News) -> bool {
-        let mut concerns = !self.ingresses.update_in_turns(news).await.is_empty();
-        concerns |= !self.classes.update(news).is_empty();
+    async fn apply_changes(&mut self, news: &News) -> bool {
+        let mut affects_proxy = !self.ingresses.update_in_turns(news).await.is_empty();
+        affects_proxy |= !self.classes.update(news).is_empty();
         let mut services = self.services.update_in_turns(news).await;
         for key in self.slices.update_in_turns(news).await {
             let slice = self.slices.get(&key);
             let service = slice.and_then(|slice| routes::service_of(slice));
             services.extend(self.slices_of.assign(&key, service));
         }
-        concerns
+        affects_proxy
             || self.secrets.have_changed(&news.view)
             || self.users.have_changed(&news.view)
-            || acme::challenges(&news.view).0 != self.challenges
-            || !self.used.is_disjoint(&services)
+            || acme::challenges(&news.view).0 != self.challenges_revision
+            || !self.used_services.is_disjoint(&services)
     }
 
     /// Builds the rules of these Ingresses, and lists the Services that they route to. There may be hundreds of
@@ -241,61 +241,61 @@ impl IngressServer {
         &self,
         ingresses: Vec<(&ObjectKey, &Arc<Ingress>)>,
     ) -> (Vec<Rule>, BTreeSet<ObjectKey>) {
-        let (mut rules, mut used) = (Rules::new(self), BTreeSet::new());
-        let mut pause_at = PIECE;
-        for (key, ingress) in routes::in_order(ingresses) {
-            used.extend(routes::backends(key, ingress, self));
+        let (mut rules, mut used_services) = (Rules::new(self), BTreeSet::new());
+        let mut yield_at = RULES_PER_YIELD;
+        for (key, ingress) in routes::oldest_first(ingresses) {
+            used_services.extend(routes::backends(key, ingress, self));
             rules.add(key, ingress);
-            if rules.len() >= pause_at {
-                pause_at = rules.len() + PIECE;
+            if rules.len() >= yield_at {
+                yield_at = rules.len() + RULES_PER_YIELD;
                 tokio::task::yield_now().await;
             }
         }
-        (rules.all(), used)
+        (rules.into_rules(), used_services)
     }
 
     /// Gives the proxy the newest state, and starts or stops the proxy.
-    async fn serve(&mut self, view: &View) {
+    async fn update_proxy(&mut self, view: &View) {
         let classes = &self.classes;
-        let find = |class: &str| classes.get(&ObjectKey::new("", class)).map(AsRef::as_ref);
-        let ours = self
+        let find_class = |class: &str| classes.get(&ObjectKey::new("", class)).map(AsRef::as_ref);
+        let served = self
             .ingresses
             .iter()
-            .filter(|(_, ingress)| is_ours(ingress, find));
-        let ours: Vec<_> = ours.collect();
-        if ours.is_empty() {
+            .filter(|(_, ingress)| is_ours(ingress, find_class));
+        let served: Vec<_> = served.collect();
+        if served.is_empty() {
             if self.proxy.take().is_some() {
                 tracing::info!("there is no Ingress any more; the ports are free");
             }
-            self.taken = None;
-            self.used.clear();
+            self.ports_busy = None;
+            self.used_services.clear();
             return;
         }
-        let wanted = ours.iter().filter_map(|(key, ingress)| {
+        let password_settings = served.iter().filter_map(|(key, ingress)| {
             let settings = annotations::read(ingress.metadata.annotations.as_ref());
             Some((key.namespace.clone(), settings.passwords?))
         });
-        self.users.read(view, wanted);
-        let (rules, used) = self.rules(ours.clone()).await;
-        self.used = used;
+        self.users.read(view, password_settings);
+        let (rules, used_services) = self.rules(served.clone()).await;
+        self.used_services = used_services;
         #[expect(
             clippy::disallowed_methods,
             reason = "no simulation has an Ingress, and strangers' patterns may take a second to read"
         )]
         let table = tokio::task::spawn_blocking(move || Table::new(rules)).await;
-        let Ok((table, broken)) = table else {
+        let Ok((table, invalid_patterns)) = table else {
             return tracing::error!("Ingresses cannot be read; the earlier ones stay");
         };
-        for pattern in broken {
+        for pattern in invalid_patterns {
             tracing::warn!(
                 pattern,
                 "an Ingress has a path that cannot be used as a regular expression"
             );
         }
         let (revision, challenges) = acme::challenges(view);
-        let certificates = self.secrets.certificates(view, ours.into_iter());
+        let certificates = self.secrets.certificates(view, served.into_iter());
         let (certificates, unusable) = certificates.await;
-        self.challenges = revision;
+        self.challenges_revision = revision;
         let state = State {
             table,
             certificates,
@@ -303,12 +303,12 @@ impl IngressServer {
         };
         match &self.proxy {
             Some(proxy) => proxy.set(state),
-            None => self.start(state, view),
+            None => self.start_proxy(state, view),
         }
         self.report_unusable_secrets(&unusable);
     }
 
-    fn start(&mut self, state: State, view: &View) {
+    fn start_proxy(&mut self, state: State, view: &View) {
         let listen = |addresses: &[SocketAddr]| {
             let mut tried = addresses.iter().map(|address| (address, bind(*address)));
             let first = tried.next().expect("an option has an address");
@@ -330,7 +330,7 @@ impl IngressServer {
             threads: threads.min(THREADS_MAX),
             connections_max: self.connections_max,
             guard,
-            observer: Arc::new(self.neighbours.metrics.clone()),
+            observer: Arc::new(self.deps.metrics.clone()),
         };
         let started = listeners.and_then(|listeners| {
             let proxy = Proxy::start(&listeners, state, settings);
@@ -341,55 +341,55 @@ impl IngressServer {
                 let (http, https) = (self.options.http[0], self.options.https[0]);
                 tracing::info!(%http, %https, "serving Ingresses");
                 self.proxy = Some(proxy);
-                self.taken = None;
+                self.ports_busy = None;
             }
-            Err(why) => self.on_taken(&why, view),
+            Err(reason) => self.on_ports_busy(&reason, view),
         }
     }
 
     /// Reports once that the ports cannot be used, unless another node on this machine serves Ingresses.
-    fn on_taken(&mut self, why: &str, view: &View) {
-        if self.taken.is_some_and(|(_, told)| told) {
+    fn on_ports_busy(&mut self, reason: &str, view: &View) {
+        if self.ports_busy.is_some_and(|(_, is_reported)| is_reported) {
             return;
         }
-        let own = self.own_node(view);
-        let host = own.as_ref().and_then(host_of);
+        let own_meta = self.own_node(view);
+        let host = own_meta.as_ref().and_then(host_of);
         let others = view.range("nodes/");
         let mut others =
             others.filter_map(|(_, record)| serde_json::from_slice(&record.value).ok());
         if others.any(|node: OwnNode| serves(&node.metadata) && host_of(&node.metadata) == host) {
             // Restart the wait, so that when that node exits, the next one has the full time to take over and announce
             // it.
-            self.taken = Some((Instant::now(), false));
+            self.ports_busy = Some((Instant::now(), false));
             return;
         }
-        let (since, told) = self.taken.get_or_insert((Instant::now(), false));
-        if since.elapsed() < TAKEN_MAX {
+        let (since, is_reported) = self.ports_busy.get_or_insert((Instant::now(), false));
+        if since.elapsed() < PORT_BUSY_REPORT_DELAY {
             return;
         }
-        *told = true;
+        *is_reported = true;
         tracing::warn!(
-            why,
+            reason,
             "cannot serve Ingresses; the ports are tried again (see --ingress)"
         );
-        if let Some(meta) = own {
-            let message = format!("Ingresses are not served on this node: cannot listen at {why}");
+        if let Some(meta) = own_meta {
+            let message = format!("Ingresses are not served on this node: cannot listen at {reason}");
             self.write_event("Node", "v1", &meta, "IngressPortTaken", &message);
         }
     }
 
     /// Records in this node's Node object whether it serves Ingresses, if the stored value differs.
     fn announce(&mut self, view: &View) {
-        let key = format!("nodes//{}", self.neighbours.node.1);
+        let key = format!("nodes//{}", self.deps.node.1);
         let revision = view.get(&key).map_or(0, |record| record.mod_revision);
-        if revision == self.announced {
+        if revision == self.announced_revision {
             return;
         }
-        self.announced = revision;
+        self.announced_revision = revision;
         let Some(meta) = self.own_node(view) else {
             return;
         };
-        let id = self.neighbours.node.0.to_string();
+        let id = self.deps.node.0.to_string();
         let get = |name: &str| meta.annotations.as_ref()?.get(name);
         // Another process may have the name now, or this one is not registered yet.
         if get(INCARNATION) != Some(&id) || serves(&meta) == self.proxy.is_some() {
@@ -397,29 +397,29 @@ impl IngressServer {
         }
         let value = self.proxy.as_ref().map(|_| id);
         let patch = json!({"metadata": {"annotations": {SERVES: value}}});
-        let key = ObjectKey::new("", &self.neighbours.node.1);
+        let key = ObjectKey::new("", &self.deps.node.1);
         self.write(WRITER.patch::<Node>(&key, patch));
     }
 
     fn own_node(&self, view: &View) -> Option<ObjectMeta> {
-        let record = view.get(&format!("nodes//{}", self.neighbours.node.1))?;
+        let record = view.get(&format!("nodes//{}", self.deps.node.1))?;
         let node: OwnNode = serde_json::from_slice(&record.value).ok()?;
         Some(node.metadata)
     }
 
     /// Only the leader reports Secrets that cannot be used, because all nodes see the same ones.
     fn report_unusable_secrets(&mut self, unusable: &[Unusable]) {
-        let known = self.neighbours.known.borrow();
+        let known = self.deps.known.borrow();
         let leads = known.as_ref().is_some_and(|known| known.soft_state.leads);
         drop(known);
         for Unusable {
             secret,
             ingress,
-            why,
+            reason,
         } in unusable.iter().filter(|_| leads)
         {
             let message =
-                format!("Secret {secret} does not contain a certificate and its key: {why}");
+                format!("Secret {secret} does not contain a certificate and its key: {reason}");
             tracing::warn!(%ingress, message);
             let Some(meta) = self
                 .ingresses
@@ -452,15 +452,15 @@ impl IngressServer {
             kind,
             meta,
         };
-        let now = self.neighbours.clock.wall();
-        let entropy = &mut self.neighbours.entropy;
+        let now = self.deps.clock.wall();
+        let entropy = &mut self.deps.entropy;
         let event = event(source, Level::Warning, reason, message, now, entropy);
         self.write(event);
     }
 
-    /// Submits a write. A lost write is repeated after [`RETRY`], but a lost Event is not.
+    /// Submits a write. A lost write is repeated after [`RETRY_INTERVAL`], but a lost Event is not.
     fn write(&self, request: Request) {
-        self.neighbours.submit.do_send(Submit(vec![request]));
+        self.deps.submit.do_send(Submit(vec![request]));
     }
 }
 
@@ -476,7 +476,7 @@ impl routes::Services for IngressServer {
             .collect()
     }
 
-    fn users(&self, namespace: &str, passwords: &annotations::Passwords) -> Found {
+    fn users(&self, namespace: &str, passwords: &annotations::Passwords) -> UsersResult {
         self.users.get(namespace, passwords)
     }
 }

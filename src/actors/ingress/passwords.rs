@@ -13,45 +13,45 @@ use crate::resource::ObjectKey;
 use crate::store::{Revision, View};
 
 /// The key of a Secret that has a file of `htpasswd`.
-const FILE: &str = "auth";
+const HTPASSWD_KEY: &str = "auth";
 
 /// The part of a Secret that matters here.
 #[derive(Deserialize)]
-struct Contents {
+struct SecretData {
     #[serde(default)]
     data: BTreeMap<String, ByteString>,
 }
 
 /// An Ingress's namespace and its password settings.
-type Wanted = (String, Passwords);
+type ListKey = (String, Passwords);
 /// Users, or why there are none.
-pub(super) type Found = Result<Arc<Users>, String>;
+pub(super) type UsersResult = Result<Arc<Users>, String>;
 
 /// The users of all Ingresses, each list with the revision of its Secret (0 if the Secret does not exist).
 #[derive(Default)]
-pub(super) struct UserLists(BTreeMap<Wanted, (Revision, Found)>);
+pub(super) struct UserLists(BTreeMap<ListKey, (Revision, UsersResult)>);
 
 impl UserLists {
     /// Whether a Secret has changed since it was read.
     pub(super) fn have_changed(&self, view: &View) -> bool {
         let mut read = self.0.iter();
-        read.any(|(wanted, (before, _))| {
-            secret(wanted).map_or(0, |secret| revision(view, &secret)) != *before
+        read.any(|(list_key, (before, _))| {
+            secret(list_key).map_or(0, |secret| revision(view, &secret)) != *before
         })
     }
 
     /// Reads the user lists that are needed now, and drops all others.
-    pub(super) fn read(&mut self, view: &View, wanted: impl Iterator<Item = Wanted>) {
+    pub(super) fn read(&mut self, view: &View, list_keys: impl Iterator<Item = ListKey>) {
         let mut before = std::mem::take(&mut self.0);
-        for wanted in wanted {
-            let secret = secret(&wanted);
-            let now = secret.as_ref().map_or(0, |secret| revision(view, secret));
-            let known = before.remove(&wanted).filter(|(read, _)| *read == now);
-            self.0.entry(wanted).or_insert_with_key(|wanted| {
-                known.unwrap_or_else(|| {
+        for list_key in list_keys {
+            let secret = secret(&list_key);
+            let current_revision = secret.as_ref().map_or(0, |secret| revision(view, secret));
+            let cached = before.remove(&list_key).filter(|(read, _)| *read == current_revision);
+            self.0.entry(list_key).or_insert_with_key(|list_key| {
+                cached.unwrap_or_else(|| {
                     (
-                        now,
-                        secret.and_then(|secret| load(view, &secret, &wanted.1)),
+                        current_revision,
+                        secret.and_then(|secret| load(view, &secret, &list_key.1)),
                     )
                 })
             });
@@ -59,7 +59,7 @@ impl UserLists {
     }
 
     /// The users that were read.
-    pub(super) fn get(&self, namespace: &str, passwords: &Passwords) -> Found {
+    pub(super) fn get(&self, namespace: &str, passwords: &Passwords) -> UsersResult {
         let found = self.0.get(&(namespace.to_owned(), passwords.clone()));
         found.map_or_else(
             || Err("not read yet".to_owned()),
@@ -69,11 +69,11 @@ impl UserLists {
 }
 
 /// The Secret's key. As in ingress-nginx, an Ingress may not use a Secret of another namespace.
-fn secret((namespace, passwords): &Wanted) -> Result<ObjectKey, String> {
-    let own = format!("{namespace}/");
+fn secret((namespace, passwords): &ListKey) -> Result<ObjectKey, String> {
+    let namespace_prefix = format!("{namespace}/");
     let name = passwords
         .secret
-        .strip_prefix(&own)
+        .strip_prefix(&namespace_prefix)
         .unwrap_or(&passwords.secret);
     if name.is_empty() {
         return Err("the annotation auth-secret is missing".to_owned());
@@ -84,27 +84,27 @@ fn secret((namespace, passwords): &Wanted) -> Result<ObjectKey, String> {
     Ok(ObjectKey::new(namespace, name))
 }
 
-fn load(view: &View, secret: &ObjectKey, wanted: &Passwords) -> Found {
-    let wrong = |why: String| format!("Secret {secret}: {why}");
+fn load(view: &View, secret: &ObjectKey, passwords: &Passwords) -> UsersResult {
+    let secret_error = |reason: String| format!("Secret {secret}: {reason}");
     let record = view.get(&store_key(secret));
     let record = record.ok_or_else(|| format!("there is no Secret {secret}"))?;
-    let contents: Contents =
-        serde_json::from_slice(&record.value).map_err(|error| wrong(error.to_string()))?;
+    let contents: SecretData =
+        serde_json::from_slice(&record.value).map_err(|error| secret_error(error.to_string()))?;
     let text = |bytes: &ByteString| String::from_utf8_lossy(&bytes.0).into_owned();
-    let users = if wanted.has_keys {
+    let users = if passwords.has_key_per_user {
         let users = contents.data.iter();
         Users::new(
-            &wanted.realm,
+            &passwords.realm,
             users
                 .map(|(name, hash)| (name.clone(), text(hash)))
                 .collect(),
         )
     } else {
-        let file = contents.data.get(FILE);
-        let file = file.ok_or_else(|| wrong(format!("it has no key {FILE}")))?;
-        Users::parse(&wanted.realm, &text(file))
+        let file = contents.data.get(HTPASSWD_KEY);
+        let file = file.ok_or_else(|| secret_error(format!("it has no key {HTPASSWD_KEY}")))?;
+        Users::parse(&passwords.realm, &text(file))
     };
-    users.map(Arc::new).map_err(wrong)
+    users.map(Arc::new).map_err(secret_error)
 }
 
 #[cfg(test)]
@@ -118,26 +118,26 @@ mod tests {
     #[test]
     fn users_are_in_a_secret_of_the_same_namespace() {
         let (mut store, mut lists) = (Store::new(), UserLists::default());
-        let wanted = |secret: &str, has_keys| Passwords {
+        let settings = |secret: &str, has_key_per_user| Passwords {
             secret: secret.to_owned(),
-            has_keys,
+            has_key_per_user,
             realm: "r".to_owned(),
         };
         let all = [
-            wanted("users", false),
-            wanted("a/users", true),
-            wanted("b/users", false),
-            wanted("", false),
+            settings("users", false),
+            settings("a/users", true),
+            settings("b/users", false),
+            settings("", false),
         ];
-        let mut told = |store: &Store| {
+        let mut refresh = |store: &Store| {
             let changed = lists.have_changed(&store.view());
             lists.read(
                 &store.view(),
-                all.iter().map(|one| ("a".to_owned(), one.clone())),
+                all.iter().map(|passwords| ("a".to_owned(), passwords.clone())),
             );
             let found = all
                 .iter()
-                .map(|one| lists.get("a", one).err().unwrap_or_default());
+                .map(|passwords| lists.get("a", passwords).err().unwrap_or_default());
             (changed, found.collect::<Vec<_>>())
         };
         let missing = "there is no Secret a/users";
@@ -146,7 +146,7 @@ mod tests {
             "the annotation auth-secret is missing",
         ];
         assert_eq!(
-            told(&store),
+            refresh(&store),
             (
                 false,
                 [&[missing, missing][..], &others[..]]
@@ -159,12 +159,12 @@ mod tests {
         // `me:{SHA}…`, and a user `auth` whose password has an unknown form.
         let secret = json!({"data": {"auth": "bWU6e1NIQX01ZW42RzZNZXpScm9UM1hLcWtkUE9tWS9CZlE9"}});
         write(&mut store, "secrets/a/users", Some(&secret.to_string()));
-        let (changed, found) = told(&store);
+        let (changed, found) = refresh(&store);
         assert!(changed && found[0].is_empty(), "{found:?}");
         assert!(
             found[1].contains("Secret a/users: the password of auth"),
             "{found:?}"
         );
-        assert!(!told(&store).0);
+        assert!(!refresh(&store).0);
     }
 }

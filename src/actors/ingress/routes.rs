@@ -12,13 +12,13 @@ use k8s_openapi::api::networking::v1::{HTTPIngressPath, Ingress, IngressBackend}
 use kagero_ingress::{ExternalAuth, PathMatch, Protocol, Route, Rule, Users, is_outside};
 
 use super::annotations::{self, AnnotationSettings, Passwords, Tls};
-use super::passwords::Found;
+use super::passwords::UsersResult;
 use crate::agent::CLUSTER_DOMAIN;
 use crate::resource::ObjectKey;
 use crate::resource::cache::SERVICE_NAME;
 
 /// The timeout for the external authentication server.
-const AUTH_SERVER_MAX: Duration = Duration::from_secs(30);
+const AUTH_SERVER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Looks up Services, their endpoints, and the users for basic authentication.
 pub(super) trait Services {
@@ -27,7 +27,7 @@ pub(super) trait Services {
     /// Its EndpointSlices.
     fn slices(&self, key: &ObjectKey) -> Vec<Arc<EndpointSlice>>;
     /// The users for an Ingress in this namespace with these password settings.
-    fn users(&self, namespace: &str, passwords: &Passwords) -> Found;
+    fn users(&self, namespace: &str, passwords: &Passwords) -> UsersResult;
 }
 
 /// The name of the Service that an EndpointSlice belongs to.
@@ -51,26 +51,26 @@ pub(super) fn backends(
     let default = spec.and_then(|spec| spec.default_backend.as_ref());
     let all = paths.map(|path| &path.backend).chain(default);
     let names = all.filter_map(|backend| Some(&backend.service.as_ref()?.name));
-    let mut found: BTreeSet<_> = names
+    let mut service_keys: BTreeSet<_> = names
         .map(|name| ObjectKey::new(&key.namespace, name))
         .collect();
-    let aliases = found.iter().filter_map(|service| {
+    let aliases = service_keys.iter().filter_map(|service| {
         let service = services.service(service)?;
-        of_cluster(service.spec.as_ref()?.external_name.as_ref()?)
+        service_of_dns_name(service.spec.as_ref()?.external_name.as_ref()?)
     });
     let aliases: Vec<_> = aliases.collect();
-    found.extend(aliases);
+    service_keys.extend(aliases);
     let external_auth = annotations::read(ingress.metadata.annotations.as_ref()).external_auth;
     let external_auth = external_auth.and_then(|external_auth| {
         let (_, rest) = external_auth.url.split_once("://")?;
-        of_cluster(rest.split(['/', ':', '?']).next()?)
+        service_of_dns_name(rest.split(['/', ':', '?']).next()?)
     });
-    found.extend(external_auth);
-    found
+    service_keys.extend(external_auth);
+    service_keys
 }
 
 /// The Service that a name stands for in this cluster: `web.default.svc`, or with the cluster's domain.
-fn of_cluster(name: &str) -> Option<ObjectKey> {
+fn service_of_dns_name(name: &str) -> Option<ObjectKey> {
     let name = name.trim_end_matches('.');
     let name = name
         .strip_suffix(CLUSTER_DOMAIN)
@@ -80,7 +80,7 @@ fn of_cluster(name: &str) -> Option<ObjectKey> {
 }
 
 /// Sorts Ingresses for [`Rules`]: oldest first, so that a new Ingress cannot take over the paths of an existing one.
-pub(super) fn in_order<'a>(
+pub(super) fn oldest_first<'a>(
     mut ingresses: Vec<(&'a ObjectKey, &'a Arc<Ingress>)>,
 ) -> Vec<(&'a ObjectKey, &'a Arc<Ingress>)> {
     ingresses.sort_by_key(|(key, ingress)| {
@@ -97,8 +97,8 @@ type EndpointsOfPorts = BTreeMap<(ObjectKey, String), Arc<[String]>>;
 /// thread.
 pub(super) struct Rules<'a> {
     services: &'a dyn Services,
-    of_paths: Vec<Rule>,
-    defaults: Vec<Rule>,
+    path_rules: Vec<Rule>,
+    default_rules: Vec<Rule>,
     /// All paths that lead to a port share its endpoints.
     endpoints: RefCell<EndpointsOfPorts>,
 }
@@ -108,33 +108,33 @@ impl<'a> Rules<'a> {
     pub(super) fn new(services: &'a dyn Services) -> Self {
         Self {
             services,
-            of_paths: Vec::new(),
-            defaults: Vec::new(),
+            path_rules: Vec::new(),
+            default_rules: Vec::new(),
             endpoints: RefCell::default(),
         }
     }
 
     /// The number of rules.
     pub(super) fn len(&self) -> usize {
-        self.of_paths.len() + self.defaults.len()
+        self.path_rules.len() + self.default_rules.len()
     }
 
     /// All rules.
-    pub(super) fn all(mut self) -> Vec<Rule> {
+    pub(super) fn into_rules(mut self) -> Vec<Rule> {
         // Equal rules keep their order, so a default backend gets only the requests that no other rule matches.
-        self.of_paths.append(&mut self.defaults);
-        self.of_paths
+        self.path_rules.append(&mut self.default_rules);
+        self.path_rules
     }
 
     /// Adds the rules of an Ingress.
     pub(super) fn add(&mut self, key: &ObjectKey, ingress: &Ingress) {
         let Some(spec) = &ingress.spec else { return };
         let mut settings = annotations::read(ingress.metadata.annotations.as_ref());
-        let guards = self.guards(key, &settings).unwrap_or_else(|why| {
-            settings.closed.get_or_insert(format!("closed: {why}"));
-            Guards::default()
+        let access_control = self.access_control(key, &settings).unwrap_or_else(|reason| {
+            settings.closed_reason.get_or_insert(format!("closed: {reason}"));
+            AccessControl::default()
         });
-        let certified: BTreeSet<String> = spec
+        let tls_hosts: BTreeSet<String> = spec
             .tls
             .iter()
             .flatten()
@@ -143,7 +143,7 @@ impl<'a> Rules<'a> {
             .collect();
         let needs_tls = |host: &str| match settings.tls {
             Tls::Optional => false,
-            Tls::Redirect => certified.contains(host),
+            Tls::Redirect => tls_hosts.contains(host),
             Tls::Force => true,
         };
         let mut hosts = BTreeSet::from([String::new()]);
@@ -151,9 +151,9 @@ impl<'a> Rules<'a> {
             let host = rule.host.clone().unwrap_or_default().to_ascii_lowercase();
             for path in rule.http.iter().flat_map(|http| &http.paths) {
                 let route = self.route(key, &path.backend, &settings);
-                let route = guards.before(route, needs_tls(&host));
+                let route = access_control.apply_to(route, needs_tls(&host));
                 let (path, rewrite) = path_match(path, &settings);
-                self.of_paths.push(Rule {
+                self.path_rules.push(Rule {
                     host: host.clone(),
                     path,
                     rewrite,
@@ -167,8 +167,8 @@ impl<'a> Rules<'a> {
         };
         for host in hosts {
             let route = self.route(key, backend, &settings);
-            let route = guards.before(route, needs_tls(&host));
-            self.defaults.push(Rule {
+            let route = access_control.apply_to(route, needs_tls(&host));
+            self.default_rules.push(Rule {
                 host,
                 path: PathMatch::Prefix("/".to_owned()),
                 rewrite: None,
@@ -178,27 +178,27 @@ impl<'a> Rules<'a> {
     }
 
     /// Builds the access restrictions of an Ingress. The error names the setting that cannot be used.
-    fn guards(&self, ingress: &ObjectKey, settings: &AnnotationSettings) -> Result<Guards, String> {
+    fn access_control(&self, ingress: &ObjectKey, settings: &AnnotationSettings) -> Result<AccessControl, String> {
         let users = settings.passwords.as_ref();
         let users = users.map(|passwords| self.services.users(&ingress.namespace, passwords));
-        let external_auth = settings.external_auth.as_ref().map(|wanted| {
-            let server = |scheme: &str, host: &str| self.auth_server(scheme, host);
+        let external_auth = settings.external_auth.as_ref().map(|auth| {
+            let server = |scheme: &str, host: &str| self.auth_server_route(scheme, host);
             let external_auth = ExternalAuth::new(
-                &wanted.url,
-                wanted.sign_in.as_deref(),
-                &wanted.answer_headers,
+                &auth.url,
+                auth.sign_in.as_deref(),
+                &auth.answer_headers,
                 server,
             );
             external_auth.ok_or("the address of an auth-… annotation cannot be used")
         });
-        Ok(Guards {
+        Ok(AccessControl {
             users: users.transpose()?,
             external_auth: external_auth.transpose()?.map(Arc::new),
         })
     }
 
     /// The route to the external authentication server at `host` or `host:port`.
-    fn auth_server(&self, scheme: &str, host: &str) -> Option<Route> {
+    fn auth_server_route(&self, scheme: &str, host: &str) -> Option<Route> {
         let (protocol, default) = match scheme {
             "https" => (Protocol::Https, 443),
             _ => (Protocol::Http, 80),
@@ -209,21 +209,21 @@ impl<'a> Rules<'a> {
         };
         Some(Route {
             name: host.to_owned(),
-            endpoints: self.by_name(name, port).ok()?,
+            endpoints: self.endpoints_by_name(name, port).ok()?,
             protocol,
-            silence_max: AUTH_SERVER_MAX,
+            silence_max: AUTH_SERVER_TIMEOUT,
             ..Route::default()
         })
     }
 
     /// The backend addresses for a DNS name and port. The name may be inside or outside of the cluster.
-    fn by_name(&self, name: &str, port: i32) -> Result<Arc<[String]>, String> {
-        let Some(key) = of_cluster(name) else {
-            let is_near = name
+    fn endpoints_by_name(&self, name: &str, port: i32) -> Result<Arc<[String]>, String> {
+        let Some(key) = service_of_dns_name(name) else {
+            let is_local_address = name
                 .parse::<IpAddr>()
                 .is_ok_and(|address| !is_outside(address));
-            let is_of_name = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);
-            if is_near || name.is_empty() || !name.bytes().all(is_of_name) {
+            let is_name_byte = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);
+            if is_local_address || name.is_empty() || !name.bytes().all(is_name_byte) {
                 return Err(format!(
                     "it stands for {name:?}, which does not name another machine"
                 ));
@@ -236,29 +236,29 @@ impl<'a> Rules<'a> {
             .and_then(|service| service.spec.as_ref()?.ports.as_ref());
         let ports =
             ports.ok_or_else(|| format!("it stands for Service {key}, which is not there"))?;
-        let port = ports.iter().find(|own| own.port == port);
+        let port = ports.iter().find(|service_port| service_port.port == port);
         let port = port.ok_or_else(|| format!("Service {key} has no such port"))?;
         Ok(self.endpoints(&key, port))
     }
 
     fn endpoints(&self, service: &ObjectKey, port: &ServicePort) -> Arc<[String]> {
         let port = port.name.clone().unwrap_or_default();
-        let mut known = self.endpoints.borrow_mut();
-        let found = known.entry((service.clone(), port));
-        let find = |(service, port): &(ObjectKey, String)| {
+        let mut cache = self.endpoints.borrow_mut();
+        let entry = cache.entry((service.clone(), port));
+        let compute = |(service, port): &(ObjectKey, String)| {
             let mut slices = self.services.slices(service);
             // A pod appears in one slice per IP family of its Service. Only the first family is used.
-            let own = self.services.service(service);
-            let first = own
+            let object = self.services.service(service);
+            let first_family = object
                 .as_ref()
-                .and_then(|own| own.spec.as_ref()?.ip_families.as_ref()?.first());
-            let is_first = |slice: &Arc<EndpointSlice>| Some(&slice.address_type) == first;
-            if slices.iter().any(is_first) {
-                slices.retain(is_first);
+                .and_then(|object| object.spec.as_ref()?.ip_families.as_ref()?.first());
+            let is_first_family = |slice: &Arc<EndpointSlice>| Some(&slice.address_type) == first_family;
+            if slices.iter().any(is_first_family) {
+                slices.retain(is_first_family);
             }
             endpoints(&slices, port)
         };
-        found.or_insert_with_key(find).clone()
+        entry.or_insert_with_key(compute).clone()
     }
 
     fn route(
@@ -271,15 +271,15 @@ impl<'a> Rules<'a> {
             name: format!("Ingress {ingress}"),
             host: settings.host.clone(),
             protocol: settings.protocol.unwrap_or_default(),
-            silence_max: settings.silence_max,
+            silence_max: settings.read_timeout,
             body_bytes_max: settings.body_bytes_max,
             allowed_from: settings.allowed_from.clone(),
             denied_from: settings.denied_from.clone(),
-            closed: settings.closed.clone(),
+            closed: settings.closed_reason.clone(),
             ..Route::default()
         };
-        if let Err(why) = self.find_endpoints(ingress, backend, settings, &mut route) {
-            route.closed.get_or_insert(why);
+        if let Err(reason) = self.find_endpoints(ingress, backend, settings, &mut route) {
+            route.closed.get_or_insert(reason);
         }
         route
     }
@@ -292,37 +292,37 @@ impl<'a> Rules<'a> {
         settings: &AnnotationSettings,
         route: &mut Route,
     ) -> Result<(), String> {
-        let to = backend.service.as_ref();
-        let to = to.ok_or("this Ingress leads to a resource that is not a Service")?;
-        let key = ObjectKey::new(&ingress.namespace, &to.name);
+        let reference = backend.service.as_ref();
+        let reference = reference.ok_or("this Ingress leads to a resource that is not a Service")?;
+        let key = ObjectKey::new(&ingress.namespace, &reference.name);
         route.name = format!("Service {key}");
         let service = self.services.service(&key);
         let spec = service.as_ref().and_then(|service| service.spec.as_ref());
         let spec = spec.ok_or_else(|| format!("there is no {}", route.name))?;
-        let wanted = to.port.as_ref();
-        let name = wanted.and_then(|port| port.name.as_deref());
-        let number = wanted.and_then(|port| port.number);
+        let backend_port = reference.port.as_ref();
+        let name = backend_port.and_then(|port| port.name.as_deref());
+        let number = backend_port.and_then(|port| port.number);
         let port = spec.ports.iter().flatten().find(|port| match name {
             Some(name) => port.name.as_deref() == Some(name),
             None => Some(port.port) == number,
         });
-        let is_name = spec.type_.as_deref() == Some("ExternalName");
+        let is_external_name = spec.type_.as_deref() == Some("ExternalName");
         // An `ExternalName` Service may have no ports. Then the port number from the Ingress is used.
-        let number = port.map(|port| port.port).or(number.filter(|_| is_name));
+        let number = port.map(|port| port.port).or(number.filter(|_| is_external_name));
         let number = number.ok_or_else(|| format!("{} has no such port", route.name))?;
         if settings.protocol.is_none() {
             let protocol = port.and_then(|port| port.app_protocol.as_deref());
             route.protocol = match protocol {
                 Some("https") => Protocol::Https,
                 Some("grpc" | "kubernetes.io/h2c") => Protocol::Grpc,
-                None if is_name && number == 443 => Protocol::Https,
+                None if is_external_name && number == 443 => Protocol::Https,
                 _ => Protocol::Http,
             };
         }
-        if is_name {
+        if is_external_name {
             let target = spec.external_name.as_deref().unwrap_or_default();
-            let found = self.by_name(target, number);
-            route.endpoints = found.map_err(|why| format!("{}: {why}", route.name))?;
+            let found = self.endpoints_by_name(target, number);
+            route.endpoints = found.map_err(|reason| format!("{}: {reason}", route.name))?;
         } else if let Some(port) = port {
             route.endpoints = self.endpoints(&key, port);
         }
@@ -332,13 +332,13 @@ impl<'a> Rules<'a> {
 
 /// The access restrictions for all paths of an Ingress.
 #[derive(Default)]
-struct Guards {
+struct AccessControl {
     users: Option<Arc<Users>>,
     external_auth: Option<Arc<ExternalAuth>>,
 }
 
-impl Guards {
-    fn before(&self, route: Route, needs_tls: bool) -> Route {
+impl AccessControl {
+    fn apply_to(&self, route: Route, needs_tls: bool) -> Route {
         Route {
             needs_tls,
             users: self.users.clone(),
@@ -368,10 +368,10 @@ fn path_match(
 
 /// The addresses of a port's ready endpoints. If there are none, those of terminating endpoints that still serve.
 fn endpoints(slices: &[Arc<EndpointSlice>], port: &str) -> Arc<[String]> {
-    let (mut ready, mut ending) = (BTreeSet::new(), BTreeSet::new());
+    let (mut ready, mut terminating) = (BTreeSet::new(), BTreeSet::new());
     for slice in slices {
         let ports = slice.ports.iter().flatten();
-        let mut ports = ports.filter(|own| own.name.as_deref().unwrap_or_default() == port);
+        let mut ports = ports.filter(|slice_port| slice_port.name.as_deref().unwrap_or_default() == port);
         let Some(port) = ports.next().and_then(|port| u16::try_from(port.port?).ok()) else {
             continue;
         };
@@ -381,7 +381,7 @@ fn endpoints(slices: &[Arc<EndpointSlice>], port: &str) -> Arc<[String]> {
             let is_serving = conditions.and_then(|c| c.serving).unwrap_or(is_ready);
             let list = match (is_ready, is_serving) {
                 (true, _) => &mut ready,
-                (false, true) => &mut ending,
+                (false, true) => &mut terminating,
                 (false, false) => continue,
             };
             // All addresses of an endpoint are the same pod.
@@ -391,7 +391,7 @@ fn endpoints(slices: &[Arc<EndpointSlice>], port: &str) -> Arc<[String]> {
             }
         }
     }
-    let chosen = if ready.is_empty() { ending } else { ready };
+    let chosen = if ready.is_empty() { terminating } else { ready };
     chosen.iter().map(ToString::to_string).collect()
 }
 

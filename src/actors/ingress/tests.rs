@@ -52,7 +52,7 @@ impl TestNode {
     async fn start(http: SocketAddr) -> Self {
         let (known, reader) = watch::channel(None);
         let (sender, writes) = mpsc::unbounded_channel();
-        let neighbours = Neighbours {
+        let deps = Dependencies {
             node: (PeerId(10), "n1".to_owned()),
             known: reader,
             submit: Writes(sender).start().recipient(),
@@ -65,7 +65,7 @@ impl TestNode {
             https: vec![free_port().await],
             acme: None,
         };
-        start(options, &neighbours, None, 1 << 30);
+        start(options, &deps, None, 1 << 30);
         Self {
             store: Store::new(),
             known,
@@ -102,7 +102,7 @@ impl TestNode {
     }
 
     /// Repeats a request until the response contains this text.
-    async fn answers(&self, text: &str) {
+    async fn wait_for_response(&self, text: &str) {
         loop {
             let answer = get(self.http).await.unwrap_or_default();
             if answer.contains(text) {
@@ -142,9 +142,9 @@ async fn backend(text: &'static str) -> SocketAddr {
 #[actix::test]
 async fn a_node_serves_the_ingresses_in_its_replica() {
     let mut node = TestNode::start(free_port().await).await;
-    let own =
+    let node_object =
         json!({"metadata": {"name": "n1", "annotations": {INCARNATION: PeerId(10).to_string()}}});
-    node.set("nodes//n1", Some(&own));
+    node.set("nodes//n1", Some(&node_object));
     node.set("secrets/default/broken", Some(&json!({"data": {}})));
     tokio::time::sleep(Duration::from_millis(50)).await;
     assert!(
@@ -153,14 +153,14 @@ async fn a_node_serves_the_ingresses_in_its_replica() {
     );
 
     node.publish(backend("first").await);
-    node.answers("first").await;
+    node.wait_for_response("first").await;
     node.publish(backend("second").await);
-    node.answers("second").await;
-    let (mut told, mut announced) = (false, false);
-    while !(told && announced) {
+    node.wait_for_response("second").await;
+    let (mut has_event, mut announced) = (false, false);
+    while !(has_event && announced) {
         let write = node.writes.recv().await.unwrap();
         match write.verb {
-            Verb::Create(event) => told |= event["reason"] == "BadCertificate",
+            Verb::Create(event) => has_event |= event["reason"] == "BadCertificate",
             Verb::Patch(_, patch) => {
                 let serves = &patch["metadata"]["annotations"][SERVES];
                 announced |= *serves == PeerId(10).to_string();
@@ -179,5 +179,5 @@ async fn a_taken_port_is_taken_over_when_it_is_free() {
     node.publish(backend("mine").await);
     tokio::time::sleep(Duration::from_millis(100)).await;
     drop(other);
-    node.answers("mine").await;
+    node.wait_for_response("mine").await;
 }

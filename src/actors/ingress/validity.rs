@@ -22,9 +22,9 @@ pub(super) fn validity(certificate: &[u8]) -> Option<(Timestamp, Timestamp)> {
     let (_, _, rest) = element(rest)?; // algorithm
     let (_, _, rest) = element(rest)?; // issuer
     let (tag, validity, _) = element(rest)?;
-    let (first_tag, first, rest) = element(validity).filter(|_| tag == SEQUENCE)?;
-    let (last_tag, last, _) = element(rest)?;
-    Some((time(first_tag, first)?, time(last_tag, last)?))
+    let (not_before_tag, not_before, rest) = element(validity).filter(|_| tag == SEQUENCE)?;
+    let (not_after_tag, not_after, _) = element(rest)?;
+    Some((time(not_before_tag, not_before)?, time(not_after_tag, not_after)?))
 }
 
 /// The tag and the content of the first element, and what follows it.

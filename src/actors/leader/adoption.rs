@@ -23,7 +23,7 @@ use crate::resource::{Cache, ObjectKey};
 use crate::store::{Compare, Operation, Revision, Transaction};
 
 /// Annotation of an adopted pod: the epoch that adopted it.
-const ADOPTED: &str = "kagero.dev/adopted-in-epoch";
+const ADOPTED_ANNOTATION: &str = "kagero.dev/adopted-in-epoch";
 
 /// A pod to be written again.
 #[derive(Clone, Debug)]
@@ -58,14 +58,14 @@ pub(super) fn adoptions(
     held: &[HeldPod],
     known: &KnownPods,
 ) -> Vec<Adoption> {
-    let read = |held: &HeldPod| match adoption(cache, node, epoch, held, known) {
+    let try_adoption = |held: &HeldPod| match adoption(cache, node, epoch, held, known) {
         Ok(adoption) => adoption,
         Err(error) => {
             tracing::error!(node, uid = held.uid, %error, "a pod that a node holds cannot be read");
             None
         }
     };
-    held.iter().filter_map(read).collect()
+    held.iter().filter_map(try_adoption).collect()
 }
 
 fn adoption(
@@ -94,7 +94,7 @@ fn adoption(
     let mut pod = match stored {
         // Only its binding was lost.
         Some(stored) if !pods::is_bound(stored) => (**stored).clone(),
-        None if known.lost(&held.uid, &assigned) => assigned,
+        None if known.was_lost(&held.uid, &assigned) => assigned,
         Some(_) | None => return Ok(None),
     };
     pod.status = Some(status);
@@ -102,14 +102,14 @@ fn adoption(
         return Ok(None);
     }
     let annotations = pod.metadata.annotations.get_or_insert_default();
-    annotations.insert(ADOPTED.to_owned(), epoch.to_string());
+    annotations.insert(ADOPTED_ANNOTATION.to_owned(), epoch.to_string());
     pod.spec.get_or_insert_default().node_name = Some(node.to_owned());
-    keep_living_owners(cache, &key.namespace, &mut pod);
+    remove_dead_owners(cache, &key.namespace, &mut pod);
     let expected = stored.map_or(0, |stored| revision(stored));
     let mut object = serde_json::to_value(&pod)?;
     carrier::unpack(&mut object);
     Ok(Some(Adoption {
-        transaction: write("pods", Some(&key.namespace), &key.name, &object, expected),
+        transaction: put_if_unchanged("pods", Some(&key.namespace), &key.name, &object, expected),
         lost: if stored.is_some() {
             "binding"
         } else {
@@ -127,10 +127,10 @@ pub(super) fn namespaces(
     now: &str,
     entropy: &mut dyn RngCore,
 ) -> Vec<Transaction> {
-    let mut wanted: Vec<&str> = adoptions.iter().map(|a| a.key.namespace.as_str()).collect();
-    wanted.sort_unstable();
-    wanted.dedup();
-    wanted.retain(|name| cache.get::<Namespace>(&ObjectKey::new("", *name)).is_none());
+    let mut missing: Vec<&str> = adoptions.iter().map(|a| a.key.namespace.as_str()).collect();
+    missing.sort_unstable();
+    missing.dedup();
+    missing.retain(|name| cache.get::<Namespace>(&ObjectKey::new("", *name)).is_none());
     let mut namespace = |name: &str| {
         let object = json!({
             "apiVersion": "v1",
@@ -144,27 +144,27 @@ pub(super) fn namespaces(
             "spec": { "finalizers": ["kubernetes"] },
             "status": { "phase": "Active" },
         });
-        write("namespaces", None, name, &object, 0)
+        put_if_unchanged("namespaces", None, name, &object, 0)
     };
-    wanted.into_iter().map(&mut namespace).collect()
+    missing.into_iter().map(&mut namespace).collect()
 }
 
 /// Removes references to owners that are gone: if all owners of a pod are gone, garbage collection deletes it.
-fn keep_living_owners(cache: &Cache, namespace: &str, pod: &mut Pod) {
+fn remove_dead_owners(cache: &Cache, namespace: &str, pod: &mut Pod) {
     let mut references = pod.metadata.owner_references.take().unwrap_or_default();
     references.retain(|reference| owner(cache, namespace, reference) != Owner::Gone);
     pod.metadata.owner_references = (!references.is_empty()).then_some(references);
 }
 
 /// Writes an object unchanged, UID included, if its key has this modification revision (0: if the key is free).
-fn write(
+fn put_if_unchanged(
     plural: &str,
     namespace: Option<&str>,
     name: &str,
     object: &Value,
     expected: Revision,
 ) -> Transaction {
-    let kind = registry::find("", "v1", plural).expect("it is in the registry");
+    let kind = registry::find("", "v1", plural).expect("the kind is registered");
     let key = kind.key(namespace, name);
     Transaction {
         compare: vec![Compare {
@@ -181,13 +181,13 @@ fn write(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::actors::epoch::initial_state::{EndedEpoch, InitialState, remember};
+    use crate::actors::epoch::initial_state::{EndedEpoch, InitialState, initial_state_writes};
     use crate::env::entropy::Entropy;
     use crate::store::{Command, Outcome, ProposalId, Store};
 
     const NODE: &str = "n1";
     /// The last revision of epoch 0 that survived into epoch 1.
-    const KEPT: Revision = 10;
+    const LAST_KEPT_REVISION: Revision = 10;
 
     /// A pod as its node received it, at a revision that did not survive into the next epoch.
     fn pod(name: &str, owner: Option<&str>) -> Value {
@@ -238,13 +238,13 @@ mod tests {
             operations.push(put(&format!("pods/default/{name}"), pod));
         }
         store.begin_epoch(0, &operations);
-        let ending = EndedEpoch {
+        let ended = EndedEpoch {
             epoch: 1,
-            committed: KEPT,
+            committed: LAST_KEPT_REVISION,
             tail: &[],
             state: &store.view(),
         };
-        let operations = remember(&ending);
+        let operations = initial_state_writes(&ended);
         store.begin_epoch(1, &operations);
         store
     }
@@ -285,7 +285,7 @@ mod tests {
         let pod = cache.get::<Pod>(&adopted[0].key).unwrap();
         assert_eq!(pod.metadata.uid.as_deref(), Some("uid-lost"));
         assert_eq!(pods::phase(pod), "Running");
-        assert_eq!(pod.metadata.annotations.as_ref().unwrap()[ADOPTED], "1");
+        assert_eq!(pod.metadata.annotations.as_ref().unwrap()[ADOPTED_ANNOTATION], "1");
     }
 
     #[test]
@@ -294,14 +294,14 @@ mod tests {
         terminating["metadata"]["deletionTimestamp"] = json!("2026-01-01T00:00:00Z");
         let mut elsewhere = pod("elsewhere", None);
         elsewhere["spec"]["nodeName"] = json!("n2");
-        let left = [
+        let skipped = [
             held_pod(&pod("known", None), "Running"),
             held_pod(&pod("ended", None), "Succeeded"),
             held_pod(&pod("failed", None), "Failed"),
             held_pod(&terminating, "Running"),
             held_pod(&elsewhere, "Running"),
         ];
-        assert!(adopt(&left).is_empty());
+        assert!(adopt(&skipped).is_empty());
     }
 
     /// The pod was deleted while its node was away, before the recovery or after. The store does not have it, but it
@@ -309,7 +309,7 @@ mod tests {
     #[test]
     fn deleted_pod_is_not_adopted() {
         let mut early = pod("early", None);
-        early["metadata"]["resourceVersion"] = json!(KEPT.to_string());
+        early["metadata"]["resourceVersion"] = json!(LAST_KEPT_REVISION.to_string());
         let mut unbound = pod("unbound", None);
         unbound["spec"]["nodeName"] = Value::Null;
         let mut store = store(&[pod("known", None), unbound]);
@@ -321,11 +321,11 @@ mod tests {
             };
             apply(&mut store, deletion);
         }
-        let mut back: Vec<_> = ["known", "unbound", "lost"]
+        let mut reported: Vec<_> = ["known", "unbound", "lost"]
             .map(|name| held_pod(&pod(name, None), "Running"))
             .into();
-        back.push(held_pod(&early, "Running"));
-        let adopted = adopt_into(&store, &back);
+        reported.push(held_pod(&early, "Running"));
+        let adopted = adopt_into(&store, &reported);
         let names: Vec<_> = adopted.iter().map(|a| a.key.name.as_str()).collect();
         assert_eq!(names, ["lost"]);
     }
@@ -360,8 +360,8 @@ mod tests {
         annotations["metadata"]["annotations"] = json!("x");
         let mut metadata = pod("metadata", None);
         metadata["metadata"] = json!([]);
-        let held = [annotations, metadata, json!(7)].map(|senseless| HeldPod {
-            pod: senseless.to_string().into(),
+        let held = [annotations, metadata, json!(7)].map(|invalid| HeldPod {
+            pod: invalid.to_string().into(),
             ..held_pod(&pod("annotations", None), "Running")
         });
         assert!(adopt(&held).is_empty());

@@ -9,17 +9,17 @@ use serde_json::{Value, json};
 use crate::actors::metrics::ClusterMetrics;
 
 /// A larger difference between the clocks is reported. Token validation tolerates twice this difference.
-const OFF_SECONDS: u64 = 30;
+const SKEW_REPORT_SECONDS: u64 = 30;
 /// The report is cleared when the difference falls below this value, so that it does not flap at the limit.
-const RIGHT_SECONDS: u64 = 20;
+const SKEW_CLEAR_SECONDS: u64 = 20;
 
 /// The result of the recent comparisons with one node's clock.
 #[derive(Default)]
 pub(super) struct ClockWatch {
     /// The last measurement was over the limit.
-    was_over: bool,
+    was_over_limit: bool,
     /// Whether the clock is wrong. `None` until that is known.
-    is_off: Option<bool>,
+    is_skewed: Option<bool>,
 }
 
 impl ClockWatch {
@@ -32,30 +32,30 @@ impl ClockWatch {
         metrics: &ClusterMetrics,
     ) {
         let seconds_ahead = reported_ms.saturating_sub(now.as_millisecond()) / 1_000;
-        let limit = if self.is_off == Some(true) {
-            RIGHT_SECONDS
+        let limit = if self.is_skewed == Some(true) {
+            SKEW_CLEAR_SECONDS
         } else {
-            OFF_SECONDS
+            SKEW_REPORT_SECONDS
         };
-        let is_over = seconds_ahead.unsigned_abs() > limit;
-        let was_over = std::mem::replace(&mut self.was_over, is_over);
-        if is_over && !was_over {
+        let is_over_limit = seconds_ahead.unsigned_abs() > limit;
+        let was_over_limit = std::mem::replace(&mut self.was_over_limit, is_over_limit);
+        if is_over_limit && !was_over_limit {
             // A single message may be late, because one of the machines was paused.
             return;
         }
         metrics.clocks.with_label_values(&[node]).set(seconds_ahead);
-        let was_off = self.is_off.replace(is_over) == Some(true);
-        if is_over && !was_off {
-            tracing::warn!(node, seconds_ahead, "{}", advice());
-        } else if was_off && !is_over {
+        let was_skewed = self.is_skewed.replace(is_over_limit) == Some(true);
+        if is_over_limit && !was_skewed {
+            tracing::warn!(node, seconds_ahead, "{}", skew_message());
+        } else if was_skewed && !is_over_limit {
             tracing::info!(node, "the node's clock agrees with the leader's again");
         }
     }
 
     /// The Node's condition. It does not contain the difference, because every change of it would cause a write.
     pub(super) fn condition(&self) -> Option<Value> {
-        let (status, reason, message) = if self.is_off? {
-            ("True", "ClocksDiffer", advice())
+        let (status, reason, message) = if self.is_skewed? {
+            ("True", "ClocksDiffer", skew_message())
         } else {
             (
                 "False",
@@ -67,9 +67,9 @@ impl ClockWatch {
     }
 }
 
-fn advice() -> String {
+fn skew_message() -> String {
     format!(
-        "the clocks of this node and of the leader differ by more than {OFF_SECONDS} s, so tokens may be refused: run \
+        "the clocks of this node and of the leader differ by more than {SKEW_REPORT_SECONDS} s, so tokens may be refused: run \
          `timedatectl set-ntp true` on both"
     )
 }
@@ -85,7 +85,7 @@ mod tests {
         let metrics = ClusterMetrics::new(&Registry::new()).unwrap();
         let now = Timestamp::from_second(1_000_000).unwrap();
         let mut watch = ClockWatch::default();
-        for (ahead, status, shown) in [
+        for (ahead, status, gauge) in [
             (86_400, None, 0),
             (86_400, Some("True"), 86_400),
             (29, Some("True"), 29),
@@ -98,10 +98,10 @@ mod tests {
             watch.compare("n", (now.as_second() + ahead) * 1_000, now, &metrics);
             let condition = watch.condition().unwrap_or_default();
             assert_eq!(condition["status"].as_str(), status, "{ahead}");
-            assert_eq!(metrics.clocks.with_label_values(&["n"]).get(), shown);
+            assert_eq!(metrics.clocks.with_label_values(&["n"]).get(), gauge);
         }
         // A worker may report any value.
         watch.compare("n", i64::MIN, now, &metrics);
-        assert_eq!(watch.is_off, Some(true));
+        assert_eq!(watch.is_skewed, Some(true));
     }
 }

@@ -40,22 +40,22 @@ use churn::PodChurn;
 use pace::{Pace, Work};
 use rand::RngCore;
 use reconciling::{Reconciled, Round, RoundEnded, work_bytes};
-use writing::Admitting;
+use writing::AdmissionClient;
 
 /// The maximum number of keys reconciled in one round.
 const KEYS_PER_ROUND_MAX: usize = 256;
 const _: () = assert!(OUTCOME_WRITES_MAX == SUBMIT_REQUESTS_MAX);
 /// The time budget per turn for mapping changes to keys. The searches for dependents and for adopters each have a
 /// separate budget of the same size.
-const ASKING_MAX: Duration = Duration::from_millis(3);
+const MAPPING_BUDGET: Duration = Duration::from_millis(3);
 /// The maximum number of submits in flight. A few hide the latency of a commit; more would only wait in a queue.
 const SUBMITS_IN_FLIGHT_MAX: usize = 4;
 /// How often expired events are looked for; events live for an hour.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
 /// Pause before the next sweep if there may be more expired Events, so that other writes get their turn.
-const SWEEP_PAUSE: Duration = Duration::from_millis(100);
+const SWEEP_DELAY: Duration = Duration::from_millis(100);
 /// Shortest wait of the timer, so that the actor does not spin when the clock stands still.
-const TIMER_MIN: Duration = Duration::from_millis(1);
+const TIMER_DELAY_MIN: Duration = Duration::from_millis(1);
 
 /// Asks the controllers which keys one change affects. Returns false if no change was left.
 type MapStep =
@@ -87,7 +87,7 @@ pub struct ControllerHost {
     /// The metrics that extension API servers provide for autoscalers.
     outside_metrics: watch::Receiver<OutsideMetrics>,
     /// Calls admission webhooks. `None` if webhooks are not used.
-    admission: Option<Admitting>,
+    admission: Option<AdmissionClient>,
 }
 
 /// What exists only while this node leads.
@@ -112,7 +112,7 @@ struct LeaderState {
     /// Whether a round is under way.
     reconciling: bool,
     /// Keys that did not fit into the time budget of the last round.
-    left: VecDeque<(usize, ObjectKey)>,
+    leftover_keys: VecDeque<(usize, ObjectKey)>,
     in_flight: usize,
     /// The number of keys that wait for admission webhooks.
     admitting_keys: usize,
@@ -127,7 +127,7 @@ struct LeaderState {
 impl LeaderState {
     /// Finishes a key once the cache contains its writes. After expensive work the key stays busy for a while.
     fn finish(&mut self, work: Work, now: Duration) {
-        if let Some(work) = self.pace.rest(work, now) {
+        if let Some(work) = self.pace.pause_if_expensive(work, now) {
             self.queues[work.controller].done(&work.key);
         }
     }
@@ -160,7 +160,7 @@ impl ControllerHost {
 
     /// Gives the controllers the resource usage of pods and the metrics from extension API servers.
     #[must_use]
-    pub fn measuring(
+    pub fn with_metrics(
         self,
         usage: watch::Receiver<ClusterUsage>,
         outside_metrics: watch::Receiver<OutsideMetrics>,
@@ -181,12 +181,12 @@ impl ControllerHost {
     /// Starts reconciling the keys that are due, and sets the timer for the others.
     fn turn(&mut self, ctx: &mut Context<Self>) {
         self.map_changes(ctx);
-        self.ask(PendingChanges::follow);
+        self.run_steps(PendingChanges::queue_dependents);
         let now = self.clock.now();
         self.sweep_events(now, ctx);
-        self.wake(now);
+        self.resume_paused_keys(now);
         self.reconcile(now, ctx);
-        self.ask(PendingChanges::seek_adopters);
+        self.run_steps(PendingChanges::queue_adopters);
         self.set_timer(now, ctx);
     }
 
@@ -198,25 +198,25 @@ impl ControllerHost {
         let bytes = work_bytes(&leading.cache);
         let bytes = leading.effort.bytes(bytes, self.clock.now());
         if bytes < LONG_BYTES_MIN {
-            return self.ask(PendingChanges::ask);
+            return self.run_steps(PendingChanges::map_next);
         }
-        let questions = leading
+        let job = leading
             .pending_changes
-            .questions(&self.controllers, &leading.cache);
-        let Some(questions) = questions else { return };
+            .take_job(&self.controllers, &leading.cache);
+        let Some(job) = job else { return };
         let (workers, leadership, me) = (self.workers.clone(), self.leadership, ctx.address());
-        let ask = async move {
-            let answers = workers.run(bytes, move || questions.ask()).await;
+        let mapping = async move {
+            let mapped = workers.run(bytes, move || job.run()).await;
             me.do_send(ChangesMapped {
                 leadership,
-                answers: answers.unwrap_or_default(),
+                mapped: mapped.unwrap_or_default(),
             });
         };
-        ctx.spawn(ask.into_actor(self));
+        ctx.spawn(mapping.into_actor(self));
     }
 
-    /// Asks the controllers for keys, until there is nothing left to ask about or [`ASKING_MAX`] has passed.
-    fn ask(&mut self, next: MapStep) {
+    /// Asks the controllers for keys, until there is nothing left to ask about or [`MAPPING_BUDGET`] has passed.
+    fn run_steps(&mut self, next: MapStep) {
         let Some(leading) = &mut self.leading else {
             return;
         };
@@ -229,7 +229,7 @@ impl ControllerHost {
         } = leading;
         let began = self.clock.now();
         let took = || self.clock.now().saturating_sub(began);
-        while next(pending_changes, &self.controllers, cache, queues) && took() < ASKING_MAX {}
+        while next(pending_changes, &self.controllers, cache, queues) && took() < MAPPING_BUDGET {}
         effort.note(took(), began);
     }
 
@@ -241,10 +241,10 @@ impl ControllerHost {
             return None;
         }
         for _ in 0..leading.queues.len() {
-            let at = leading.next_controller;
-            leading.next_controller = (at + 1) % leading.queues.len();
-            if let Some(key) = leading.queues[at].take(now) {
-                return Some((at, key));
+            let controller = leading.next_controller;
+            leading.next_controller = (controller + 1) % leading.queues.len();
+            if let Some(key) = leading.queues[controller].take(now) {
+                return Some((controller, key));
             }
         }
         None
@@ -258,7 +258,7 @@ impl ControllerHost {
         let Some(leading) = self.leading.as_mut().filter(may_begin) else {
             return;
         };
-        let left = std::mem::take(&mut leading.left);
+        let leftover_keys = std::mem::take(&mut leading.leftover_keys);
         let mut keys = VecDeque::new();
         while keys.len() < KEYS_PER_ROUND_MAX
             && let Some(next) = self.next_key(now)
@@ -266,7 +266,7 @@ impl ControllerHost {
             keys.push_back(next);
         }
         // A few hundred keys may take a minute. Newly due keys go first, so that they do not wait for all of them.
-        keys.extend(left);
+        keys.extend(leftover_keys);
         let Some(leading) = self.leading.as_mut().filter(|_| !keys.is_empty()) else {
             return;
         };
@@ -286,18 +286,18 @@ impl ControllerHost {
         let run = async move {
             // A panic is caught for each key separately, so no key is lost.
             let ended = workers.run(bytes, move || round.run()).await;
-            let (done, left) = ended.unwrap_or_default();
+            let (done, leftover_keys) = ended.unwrap_or_default();
             me.do_send(RoundEnded {
                 leadership,
                 done,
-                left,
+                leftover_keys,
             });
         };
         ctx.spawn(run.into_actor(self));
     }
 
     /// Handles the result of reconciling a key. Returns `None` if there is nothing to submit.
-    fn take(&mut self, reconciled: Reconciled, batch: &mut Batch) -> Option<KeyWrites> {
+    fn on_reconciled(&mut self, reconciled: Reconciled, batch: &mut Batch) -> Option<KeyWrites> {
         let leading = self.leading.as_mut()?;
         let Reconciled {
             controller,
@@ -314,7 +314,7 @@ impl ControllerHost {
             controller,
             key: key.clone(),
             began: now.saturating_sub(took),
-            reconciled: took,
+            reconcile_time: took,
             writes: 0,
         };
         let queue = &mut leading.queues[controller];
@@ -348,11 +348,11 @@ impl ControllerHost {
     }
 
     /// Releases the keys whose pause has ended.
-    fn wake(&mut self, now: Duration) {
+    fn resume_paused_keys(&mut self, now: Duration) {
         let Some(leading) = &mut self.leading else {
             return;
         };
-        while let Some((controller, key)) = leading.pace.take(now) {
+        while let Some((controller, key)) = leading.pace.pop_due(now) {
             leading.queues[controller].done(&key);
         }
     }
@@ -410,7 +410,7 @@ impl ControllerHost {
                 .chain(leading.pace.next_due())
                 .fold(due, Duration::min);
         }
-        let wait = due.saturating_sub(now).max(TIMER_MIN);
+        let wait = due.saturating_sub(now).max(TIMER_DELAY_MIN);
         self.timer = Some(ctx.run_later(wait, Self::turn));
     }
 
@@ -442,13 +442,13 @@ impl ControllerHost {
         } else {
             queue.succeeded(key);
         }
-        if writes.cut {
+        if writes.is_truncated {
             queue.add(key.clone());
         }
         if let Some(delay) = writes.requeue_after {
             queue.add_at(key.clone(), now + delay);
         }
-        let (events, noted) =
+        let (events, failure_note) =
             events_of_replies(writes.events, replies, &leading.cache, self.clock.wall());
         let revisions = replies.iter().flatten().map(|reply| reply.revision);
         let last = revisions.max().unwrap_or_default();
@@ -459,8 +459,8 @@ impl ControllerHost {
         }
         self.submit_events(events);
         // If this write fails, the next rejection is recorded instead.
-        if let Some(noted) = noted {
-            self.submit.do_send(Submit(vec![noted]));
+        if let Some(failure_note) = failure_note {
+            self.submit.do_send(Submit(vec![failure_note]));
         }
     }
 }
@@ -476,7 +476,7 @@ impl Handler<CacheGrew> for ControllerHost {
         let now = self.clock.now();
         let leading = self.loading.get_or_insert_with(|| LeaderState {
             cache: Cache::default(),
-            queues: self.controllers.iter().map(|c| first(&**c)).collect(),
+            queues: self.controllers.iter().map(|c| initial_queue(&**c)).collect(),
             applied: 0,
             awaiting: BTreeMap::new(),
             pace: Pace::default(),
@@ -484,7 +484,7 @@ impl Handler<CacheGrew> for ControllerHost {
             pending_changes: PendingChanges::default(),
             effort: Effort::default(),
             reconciling: false,
-            left: VecDeque::new(),
+            leftover_keys: VecDeque::new(),
             in_flight: 0,
             admitting_keys: 0,
             next_controller: 0,
@@ -494,8 +494,8 @@ impl Handler<CacheGrew> for ControllerHost {
         });
         leading.events.take(&message.events, self.clock.wall());
         for (controller, queue) in self.controllers.iter().zip(&mut leading.queues) {
-            let own = |change: &&Change| change.prefix == controller.prefix();
-            for change in message.changes.iter().filter(own) {
+            let is_own = |change: &&Change| change.prefix == controller.prefix();
+            for change in message.changes.iter().filter(is_own) {
                 queue.add(change.key.clone());
             }
         }
@@ -503,7 +503,7 @@ impl Handler<CacheGrew> for ControllerHost {
 }
 
 /// Creates a controller's initial queue.
-fn first(controller: &dyn Controller) -> WorkQueue<ObjectKey> {
+fn initial_queue(controller: &dyn Controller) -> WorkQueue<ObjectKey> {
     let mut queue = WorkQueue::default();
     for key in controller.wanted() {
         queue.add(key);
@@ -545,12 +545,12 @@ impl Handler<CacheChanged> for ControllerHost {
         };
         let wall = self.clock.wall();
         let (changes, old) = (message.changes, &leading.cache);
-        leading.churn.take(&changes, old, &message.cache, wall);
+        leading.churn.count_lost_pods(&changes, old, &message.cache, wall);
         leading.pending_changes.add(changes, &mut leading.queues);
         leading.cache = message.cache;
         leading.events.take(&message.events, wall);
         if leading.events.is_overfull() {
-            let soon = self.clock.now() + SWEEP_PAUSE;
+            let soon = self.clock.now() + SWEEP_DELAY;
             leading.next_sweep = leading.next_sweep.min(soon);
         }
         leading.applied = leading.cache.revision();
@@ -573,7 +573,7 @@ impl Handler<ChangesMapped> for ControllerHost {
         if let Some(leading) = self.state_of(message.leadership) {
             leading
                 .pending_changes
-                .answered(message.answers, &mut leading.queues);
+                .finish_job(message.mapped, &mut leading.queues);
             self.turn(ctx);
         }
     }
@@ -588,7 +588,7 @@ impl Handler<EventsSwept> for ControllerHost {
             return;
         };
         leading.sweeping = false;
-        leading.next_sweep = now + SWEEP_PAUSE;
+        leading.next_sweep = now + SWEEP_DELAY;
         self.set_timer(now, ctx);
     }
 }

@@ -49,7 +49,7 @@ use readers::Readers;
 use sessions::SessionHandle;
 
 /// Pause before pods that could not be written are tried again.
-const ADOPT_AGAIN_MS: u64 = 500;
+const ADOPTION_RETRY_DELAY_MS: u64 = 500;
 
 /// The node on which a pod was last seen bound.
 #[derive(Clone)]
@@ -77,21 +77,21 @@ struct LeaderState {
     readers: Readers,
     /// Nodes whose adopted pods were written, but are not in the cache yet. Each receives all its pods as soon as the
     /// cache reaches the revision of that write.
-    awaited: BTreeMap<String, Awaited>,
+    pending_adoptions: BTreeMap<String, PendingAdoption>,
     /// The state at the start of the epoch. Empty unless the epoch started with a recovery.
     initial: InitialState,
     /// The leases for unique pods.
     leases: Leases,
     /// UIDs of the unique pods that were bound when this node began to lead.
-    inherited: BTreeSet<String>,
-    /// Replies to acknowledge once a quorum has confirmed that this node leads. `confirming` is true while the
+    inherited_pods: BTreeSet<String>,
+    /// Replies to acknowledge once a quorum has confirmed that this node leads. `is_confirming` is true while the
     /// confirmation for earlier replies is in flight.
     replies: Vec<NodeReplied>,
-    confirming: bool,
+    is_confirming: bool,
 }
 
 /// The adoption of a node's pods, after the writes were committed or rejected.
-struct Awaited {
+struct PendingAdoption {
     id: PeerId,
     /// The revision at which the pods were written, or at which a conflicting write came first.
     revision: Revision,
@@ -101,7 +101,7 @@ struct Awaited {
 /// The writes that adopt a node's pods have finished.
 #[derive(Message)]
 #[rtype(result = "()")]
-struct AdoptionTried {
+struct AdoptionFinished {
     term: Term,
     ready: SessionReady,
     adoptions: Vec<Adoption>,
@@ -176,7 +176,7 @@ impl Dispatcher {
         let (term, now) = (leading.term, self.clock.wall());
         let stamp = time::text(now);
         let mut transactions = namespaces(&leading.cache, &adoptions, &stamp, &mut self.entropy);
-        let before = transactions.len();
+        let namespace_writes = transactions.len();
         transactions.extend(adoptions.iter().map(|a| a.transaction.clone()));
         let proposed = self.peer.send(Propose {
             time_ms: now.as_millisecond(),
@@ -188,8 +188,8 @@ impl Dispatcher {
         let writing = async move {
             // No answer means that the node is stopping.
             if let Ok(mut outcomes) = proposed.await {
-                outcomes.drain(..before);
-                me.do_send(AdoptionTried {
+                outcomes.drain(..namespace_writes);
+                me.do_send(AdoptionFinished {
                     term,
                     ready,
                     adoptions,
@@ -201,15 +201,15 @@ impl Dispatcher {
     }
 
     /// Sends all pods to the nodes whose adopted pods have arrived in the cache.
-    fn assign_awaited(&mut self) {
+    fn finish_adoptions(&mut self) {
         let Some(leading) = &mut self.leading else {
             return;
         };
         let reached = leading.cache.revision();
-        let (ready, awaited) = std::mem::take(&mut leading.awaited)
+        let (ready, awaited) = std::mem::take(&mut leading.pending_adoptions)
             .into_iter()
             .partition(|(_, awaited)| awaited.revision <= reached);
-        leading.awaited = awaited;
+        leading.pending_adoptions = awaited;
         for (name, awaited) in &ready {
             if leading
                 .sessions
@@ -282,12 +282,12 @@ impl LeaderState {
             changed_nodes: BTreeSet::new(),
             placed: BTreeMap::new(),
             readers: Readers::default(),
-            awaited: BTreeMap::new(),
+            pending_adoptions: BTreeMap::new(),
             initial,
             leases: Leases::new(now),
-            inherited: BTreeSet::new(),
+            inherited_pods: BTreeSet::new(),
             replies: Vec::new(),
-            confirming: false,
+            is_confirming: false,
         }
     }
 
@@ -298,10 +298,10 @@ impl LeaderState {
             match change.prefix.as_str() {
                 "nodes" => drop(self.changed_nodes.insert(change.key.name.clone())),
                 "pods" => {
-                    self.place(&change.key);
+                    self.update_placement(&change.key);
                     let pod = self.cache.get::<Pod>(&change.key);
                     let pod = pod.filter(|pod| is_unique(pod) && node_name(pod).is_some());
-                    (self.inherited).extend(pod.and_then(|pod| pod.metadata.uid.clone()));
+                    (self.inherited_pods).extend(pod.and_then(|pod| pod.metadata.uid.clone()));
                 }
                 _ => {}
             }
@@ -315,11 +315,11 @@ impl LeaderState {
         // Skip pods that the node rejected. There may be thousands, and the node has nothing to clean up for them.
         for (key, pod) in pods.filter(|(_, pod)| !has_left_nothing(pod)) {
             update.upsert.push(self.assignment(pod));
-            let place = self.placed.get(key);
+            let placed_pod = self.placed.get(key);
             update.reads.extend(
-                place
+                placed_pod
                     .into_iter()
-                    .flat_map(|place| place.reads.iter().cloned()),
+                    .flat_map(|placed_pod| placed_pod.reads.iter().cloned()),
             );
         }
         if let Some(handle) = self.sessions.get_mut(node) {
@@ -342,23 +342,23 @@ impl LeaderState {
     }
 
     /// Records where a pod is bound now. Returns where it was bound before, if that has changed.
-    fn place(&mut self, key: &ObjectKey) -> Option<PlacedPod> {
-        let now = self.cache.get::<Pod>(key).and_then(|pod| place(pod));
+    fn update_placement(&mut self, key: &ObjectKey) -> Option<PlacedPod> {
+        let now = self.cache.get::<Pod>(key).and_then(|pod| placement(pod));
         let before = match now.clone() {
             Some(now) => self.placed.insert(key.clone(), now),
             None => self.placed.remove(key),
         };
-        let reads_at = |place: &PlacedPod| (place.node.clone(), place.reads.clone());
+        let reads_at = |placed_pod: &PlacedPod| (placed_pod.node.clone(), placed_pod.reads.clone());
         let (read_before, read_now) = (before.as_ref().map(reads_at), now.as_ref().map(reads_at));
         if read_before != read_now {
-            read_before.inspect(|(node, reads)| self.readers.leave(node, reads));
-            read_now.inspect(|(node, reads)| self.readers.join(node, reads));
+            read_before.inspect(|(node, reads)| self.readers.remove_pod(node, reads));
+            read_now.inspect(|(node, reads)| self.readers.add_pod(node, reads));
         }
-        let stays = |before: &PlacedPod| {
+        let is_unmoved = |before: &PlacedPod| {
             let now = now.as_ref().map(|now| (&now.node, &now.uid));
             now == Some((&before.node, &before.uid))
         };
-        before.filter(|before| !stays(before))
+        before.filter(|before| !is_unmoved(before))
     }
 
     /// The claim that a volume is for.
@@ -391,16 +391,16 @@ impl LeaderState {
             }
         }
         for key in pods {
-            if let Some(left) = self.place(&key) {
-                let update = updates.entry(left.node).or_default();
-                update.remove.push(left.uid);
-                update.reads.extend(left.reads);
+            if let Some(previous) = self.update_placement(&key) {
+                let update = updates.entry(previous.node).or_default();
+                update.remove.push(previous.uid);
+                update.reads.extend(previous.reads);
             }
-            if let (Some(place), Some(pod)) = (self.placed.get(&key), self.cache.get::<Pod>(&key)) {
+            if let (Some(placed_pod), Some(pod)) = (self.placed.get(&key), self.cache.get::<Pod>(&key)) {
                 let assignment = self.assignment(pod);
-                let update = updates.entry(place.node.clone()).or_default();
+                let update = updates.entry(placed_pod.node.clone()).or_default();
                 update.upsert.push(assignment);
-                update.reads.extend(place.reads.iter().cloned());
+                update.reads.extend(placed_pod.reads.iter().cloned());
             }
         }
         for read in objects {
@@ -425,7 +425,7 @@ struct NodeUpdate {
     reads: BTreeSet<Read>,
 }
 
-fn place(pod: &Pod) -> Option<PlacedPod> {
+fn placement(pod: &Pod) -> Option<PlacedPod> {
     let node = pod.spec.as_ref()?.node_name.clone()?;
     Some(PlacedPod {
         node,
@@ -463,16 +463,16 @@ impl Handler<CacheBegan> for Dispatcher {
             .loading
             .take()
             .map(|leading| LeaderState { term, ..leading });
-        let asked = self
+        let status_query = self
             .peer
             .send(GetStatus)
             .into_actor(self)
             .map(move |status, _, ctx| {
                 // No answer means that the node is stopping.
                 if let Ok(Some((cluster, status))) = status {
-                    let own = status.configuration.contacts.get(&status.id);
-                    let own = own.and_then(|bytes| Contact::decode(bytes).ok());
-                    let leader = own.map(|own| own.address).unwrap_or_default();
+                    let own_contact = status.configuration.contacts.get(&status.id);
+                    let own_contact = own_contact.and_then(|bytes| Contact::decode(bytes).ok());
+                    let leader = own_contact.map(|own_contact| own_contact.address).unwrap_or_default();
                     ctx.notify(ClusterKnown {
                         term,
                         cluster,
@@ -480,7 +480,7 @@ impl Handler<CacheBegan> for Dispatcher {
                     });
                 }
             });
-        ctx.spawn(asked);
+        ctx.spawn(status_query);
     }
 }
 
@@ -514,7 +514,7 @@ impl Handler<CacheChanged> for Dispatcher {
         let CacheChanged { cache, changes, .. } = message;
         leading.cache = cache;
         leading.assign_changes(&changes);
-        self.assign_awaited();
+        self.finish_adoptions();
         self.update_sessions(ctx);
     }
 }
@@ -523,28 +523,28 @@ impl Handler<SessionReady> for Dispatcher {
     type Result = ();
 
     fn handle(&mut self, ready: SessionReady, ctx: &mut Self::Context) {
-        let same = |handle: &SessionHandle| handle.id == ready.id;
+        let is_same_node = |handle: &SessionHandle| handle.id == ready.id;
         let leading = self.leading.as_ref();
-        if leading.is_some_and(|leading| leading.sessions.get(&ready.name).is_some_and(same)) {
+        if leading.is_some_and(|leading| leading.sessions.get(&ready.name).is_some_and(is_same_node)) {
             self.adopt(ready, ctx);
         }
     }
 }
 
-impl Handler<AdoptionTried> for Dispatcher {
+impl Handler<AdoptionFinished> for Dispatcher {
     type Result = ();
 
-    fn handle(&mut self, tried: AdoptionTried, ctx: &mut Self::Context) {
+    fn handle(&mut self, finished: AdoptionFinished, ctx: &mut Self::Context) {
         if self
             .leading
             .as_ref()
-            .is_none_or(|leading| leading.term != tried.term)
+            .is_none_or(|leading| leading.term != finished.term)
         {
             return;
         }
-        if tried.outcomes.iter().any(Result::is_err) {
+        if finished.outcomes.iter().any(Result::is_err) {
             // The next attempt detects the pods that this attempt may have written.
-            ctx.notify_later(tried.ready, Duration::from_millis(ADOPT_AGAIN_MS));
+            ctx.notify_later(finished.ready, Duration::from_millis(ADOPTION_RETRY_DELAY_MS));
             return;
         }
         let revision = |outcome: &Result<Outcome, ProposeError>| match outcome {
@@ -552,18 +552,18 @@ impl Handler<AdoptionTried> for Dispatcher {
             Ok(Outcome::Conflict { actual, .. }) => *actual,
             Err(_) => 0,
         };
-        let reached = tried.outcomes.iter().map(revision).max();
+        let reached = finished.outcomes.iter().map(revision).max();
         let Some(leading) = &mut self.leading else {
             return;
         };
-        let SessionReady { name, id, .. } = tried.ready;
-        let awaited = Awaited {
+        let SessionReady { name, id, .. } = finished.ready;
+        let awaited = PendingAdoption {
             id,
             revision: reached.unwrap_or_default(),
-            adoptions: tried.adoptions,
+            adoptions: finished.adoptions,
         };
-        leading.awaited.insert(name, awaited);
-        self.assign_awaited();
+        leading.pending_adoptions.insert(name, awaited);
+        self.finish_adoptions();
     }
 }
 

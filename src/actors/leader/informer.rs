@@ -19,7 +19,7 @@ use crate::resource::cache::{Change, Filling, PodRelease, Taken};
 use crate::store::{Event, View};
 
 /// The pause between two pieces of a sweep, in which other work has its turn.
-const SWEEP_PAUSE: Duration = Duration::from_millis(10);
+const SWEEP_BATCH_DELAY: Duration = Duration::from_millis(10);
 
 /// Sent to a reader while a new leader fills its cache. The reader should record these objects but not act on them
 /// yet, because related objects may still be missing. Sent at least once before [`CacheBegan`].
@@ -119,7 +119,7 @@ enum State {
         filling: Filling,
     },
     /// The cache is complete, and equals the one that readers last received.
-    Whole(Cache),
+    Complete(Cache),
 }
 
 /// The actor. Invariant: the next batch is scheduled exactly while the state is `Filling`.
@@ -128,7 +128,7 @@ pub struct Informer {
     workers: Workers,
     state: State,
     /// The task that reads the next batch.
-    next: Option<SpawnHandle>,
+    next_batch: Option<SpawnHandle>,
     release: PodRelease,
 }
 
@@ -139,7 +139,7 @@ impl Informer {
             readers,
             workers,
             state: State::Idle,
-            next: None,
+            next_batch: None,
             release: PodRelease::default(),
         }
     }
@@ -155,18 +155,18 @@ impl Informer {
             return;
         };
         let taken = filling.read(&view);
-        self.grow(&view, filling.cache(), taken);
+        self.announce_growth(&view, filling.cache(), taken);
         if let Some(cache) = filling.whole() {
             for reader in &self.readers {
                 let cache = cache.clone();
                 reader.began.do_send(CacheBegan { term, cache });
             }
             tracing::debug!(term, revision = cache.revision(), "the cache is filled");
-            self.state = State::Whole(cache);
+            self.state = State::Complete(cache);
             return;
         }
-        let others = tokio::task::yield_now().into_actor(self);
-        self.next = Some(ctx.spawn(others.map(|(), informer, ctx| informer.read_next_batch(ctx))));
+        let yielded = tokio::task::yield_now().into_actor(self);
+        self.next_batch = Some(ctx.spawn(yielded.map(|(), informer, ctx| informer.read_next_batch(ctx))));
         self.state = State::Filling {
             term,
             view,
@@ -174,7 +174,7 @@ impl Informer {
         };
     }
 
-    fn grow(&self, view: &View, cache: &Cache, taken: Taken) {
+    fn announce_growth(&self, view: &View, cache: &Cache, taken: Taken) {
         log_unreadable(taken.unreadable);
         let (changes, events) = (Arc::new(taken.changes), Arc::new(taken.events));
         for reader in &self.readers {
@@ -190,31 +190,31 @@ impl Informer {
     /// Drops the decoded form of a batch of unused pods. Yields to other work before the next batch.
     fn sweep(&mut self, ctx: &mut Context<Self>) {
         let mut is_finished = true;
-        if let State::Whole(cache) = &mut self.state {
+        if let State::Complete(cache) = &mut self.state {
             let swept = self.release.sweep(cache);
             if swept.released > 0 {
                 // The readers' older clones still hold these pods.
-                announce(&self.readers, cache, Vec::new(), &Arc::default());
+                announce_changes(&self.readers, cache, Vec::new(), &Arc::default());
             }
             is_finished = swept.is_finished;
         }
-        let pause = if is_finished {
+        let delay = if is_finished {
             PodRelease::SWEEP_INTERVAL
         } else {
-            SWEEP_PAUSE
+            SWEEP_BATCH_DELAY
         };
-        ctx.run_later(pause, Self::sweep);
+        ctx.run_later(delay, Self::sweep);
     }
 
     fn stop_reading(&mut self, ctx: &mut Context<Self>) {
-        if let Some(next) = self.next.take() {
-            ctx.cancel_future(next);
+        if let Some(next_batch) = self.next_batch.take() {
+            ctx.cancel_future(next_batch);
         }
     }
 }
 
 /// Sends the complete cache to all readers, after these changes.
-fn announce(
+fn announce_changes(
     readers: &[CacheReader],
     cache: &Cache,
     changes: Vec<Change>,
@@ -273,14 +273,14 @@ impl Handler<Applied> for Informer {
             } => {
                 let taken = filling.change(&view, &events);
                 *newest = view;
-                self.grow(newest, filling.cache(), taken);
+                self.announce_growth(newest, filling.cache(), taken);
             }
-            State::Whole(cache) => {
+            State::Complete(cache) => {
                 let (changes, unreadable) = cache.apply(&events);
                 assert_eq!(cache.revision(), view.revision(), "no event is missing");
                 log_unreadable(unreadable);
                 self.release.on_changes(cache, &changes);
-                announce(&self.readers, cache, changes, &events);
+                announce_changes(&self.readers, cache, changes, &events);
             }
         }
         self.state = state;
@@ -293,12 +293,12 @@ impl Handler<LostLeadership> for Informer {
     fn handle(&mut self, _: LostLeadership, ctx: &mut Self::Context) {
         self.stop_reading(ctx);
         self.release = PodRelease::default();
-        let remains = Arc::new(RetiredCache {
+        let retired = Arc::new(RetiredCache {
             state: std::mem::replace(&mut self.state, State::Idle),
             workers: self.workers.clone(),
         });
         for reader in &self.readers {
-            reader.ended.do_send(CacheEnded(remains.clone()));
+            reader.ended.do_send(CacheEnded(retired.clone()));
         }
     }
 }

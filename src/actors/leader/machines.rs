@@ -28,16 +28,16 @@ use crate::resource::cache::{Cached, Change};
 use crate::resource::{Cache, ObjectKey, Request};
 
 /// How often the cloud is asked. Azure wants a request for each machine, and allows some thousand an hour.
-const LOOK: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_secs(30);
 /// How often the cost ledger is written while the machines do not change. A new leader continues from its last entry.
-const WRITE: SignedDuration = SignedDuration::from_mins(10);
+const LEDGER_WRITE_INTERVAL: SignedDuration = SignedDuration::from_mins(10);
 /// The maximum number of silent nodes whose machines are looked up in one check.
-const SILENT_MAX: usize = 16;
+const SILENT_NODES_MAX: usize = 16;
 
 /// The maximum number of Events that wait for a leader. A machine that fails to start causes a few dozen per day.
 const UNSENT_EVENTS_MAX: usize = 100;
 /// After this time without a leader, a node starts machines itself. An election takes a second.
-const ORPHANED: Duration = Duration::from_secs(60);
+const LEADERLESS_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The dependencies of [`MachineKeeper`].
 pub struct Dependencies {
@@ -66,7 +66,7 @@ pub struct Dependencies {
 /// The cloud has returned the list of machines.
 #[derive(Message)]
 #[rtype(result = "()")]
-struct Listed {
+struct MachinesListed {
     leadership: u64,
     machines: Result<Option<Vec<Machine>>, CloudError>,
     /// Nodes whose machines no longer exist.
@@ -76,10 +76,10 @@ struct Listed {
 /// A request to the cloud to start a machine has finished.
 #[derive(Message)]
 #[rtype(result = "()")]
-struct Tried {
+struct StartFinished {
     leadership: u64,
     /// There was no leader when the request was sent.
-    alone: bool,
+    was_leaderless: bool,
     machine: Machine,
     started: Started,
 }
@@ -103,7 +103,7 @@ struct Leading {
 }
 
 impl Leading {
-    fn take(&mut self, cache: Cache, changes: &[Change]) {
+    fn apply_changes(&mut self, cache: Cache, changes: &[Change]) {
         for change in changes.iter().filter(|change| change.prefix == Pod::PREFIX) {
             let pod = cache.get::<Pod>(&change.key);
             if pod.is_some_and(|pod| waits_for_room(pod)) {
@@ -116,14 +116,14 @@ impl Leading {
     }
 
     /// The number of pods that have no running machine.
-    fn interrupted(&self) -> usize {
+    fn interrupted_pods(&self) -> usize {
         let nodes = self.cache.list();
-        let silent = nodes.filter(|(_, node)| !is_ready(node));
-        let lost = silent.map(|(key, _)| {
+        let not_ready = nodes.filter(|(_, node)| !is_ready(node));
+        let stranded_pods = not_ready.map(|(key, _)| {
             let pods = self.cache.pod_summaries_on(&key.name, None);
             pods.filter(|(_, pod)| pod.is_active()).count()
         });
-        self.pending.len() + lost.sum::<usize>()
+        self.pending.len() + stranded_pods.sum::<usize>()
     }
 }
 
@@ -136,12 +136,12 @@ pub struct MachineKeeper {
     /// Whether the cache of `leading` is complete.
     leads: bool,
     /// The time at which the leader was lost, on this node's clock, and the machine starts attempted since then.
-    orphaned: Option<(Duration, Fleet)>,
+    leaderless: Option<(Duration, Fleet)>,
     /// The Events about those attempts. They wait until a leader can write them.
     unsent_events: Vec<Request>,
     request_in_flight: bool,
     /// The last request to the cloud failed.
-    failing: bool,
+    is_cloud_failing: bool,
 }
 
 impl MachineKeeper {
@@ -152,25 +152,25 @@ impl MachineKeeper {
             leadership: 0,
             leading: None,
             leads: false,
-            orphaned: None,
+            leaderless: None,
             unsent_events: Vec::new(),
             request_in_flight: false,
-            failing: false,
+            is_cloud_failing: false,
         }
     }
 
-    fn look(&mut self, ctx: &mut Context<Self>) {
+    fn poll_cloud(&mut self, ctx: &mut Context<Self>) {
         if self.leads || (self.deps.has_leader)() {
-            self.orphaned = None;
-            self.report(ctx);
+            self.leaderless = None;
+            self.send_queued_events(ctx);
         } else {
             let now = self.deps.clock.now();
-            let (since, _) = self.orphaned.get_or_insert_with(|| (now, Fleet::default()));
-            if now.saturating_sub(*since) < ORPHANED {
+            let (since, _) = self.leaderless.get_or_insert_with(|| (now, Fleet::default()));
+            if now.saturating_sub(*since) < LEADERLESS_TIMEOUT {
                 return;
             }
         }
-        if self.request_in_flight || !self.leads && self.orphaned.is_none() {
+        if self.request_in_flight || !self.leads && self.leaderless.is_none() {
             return;
         }
         self.request_in_flight = true;
@@ -184,7 +184,7 @@ impl MachineKeeper {
         let (cloud, leadership) = (self.deps.cloud.clone(), self.leadership);
         let me = ctx.address();
         let task = async move {
-            let silent = silent.into_iter().take(SILENT_MAX);
+            let silent = silent.into_iter().take(SILENT_NODES_MAX);
             let deleted = silent.map(async |(node, machine, boot)| {
                 let status = cloud.instance_status(&machine, &boot).await;
                 (status == Ok(InstanceStatus::Deleted)).then_some(node)
@@ -195,7 +195,7 @@ impl MachineKeeper {
             } else {
                 Ok(None)
             };
-            me.do_send(Listed {
+            me.do_send(MachinesListed {
                 leadership,
                 machines,
                 deleted,
@@ -218,18 +218,18 @@ impl MachineKeeper {
             return Vec::new();
         };
         let now = clock.wall();
-        let interrupted = leading.interrupted();
+        let interrupted_pods = leading.interrupted_pods();
         let ledger = &mut leading.ledger;
-        ledger.add(options, machines, interrupted, &leading.stopped, now);
+        ledger.add(options, machines, interrupted_pods, &leading.stopped, now);
         leading.stopped.retain(|id| ledger.on.contains(id));
-        let on = machines.iter().filter(|one| one.power == Power::On).count();
-        let off = machines.iter().filter(|one| one.power == Power::Off);
-        metrics.set(on, off.count(), ledger);
+        let running = machines.iter().filter(|machine| machine.power == Power::On).count();
+        let stopped_machines = machines.iter().filter(|machine| machine.power == Power::Off);
+        metrics.set(running, stopped_machines.count(), ledger);
         let mut writes = Vec::new();
-        let (written, before) = leading.written;
-        if before != on || now.duration_since(written) >= WRITE {
+        let (written, running_before) = leading.written;
+        if running_before != running || now.duration_since(written) >= LEDGER_WRITE_INTERVAL {
             writes.push(ledger.write(&leading.cache));
-            leading.written = (now, on);
+            leading.written = (now, running);
         }
         let sight = Sight {
             cache: &leading.cache,
@@ -250,8 +250,8 @@ impl MachineKeeper {
     }
 
     /// Starts machines while there is no leader. Nothing can be written, so Events wait and the ledger is unchanged.
-    fn decide_alone(&mut self, machines: &[Machine], ctx: &mut Context<Self>) {
-        let Some((_, fleet)) = &mut self.orphaned else {
+    fn decide_without_leader(&mut self, machines: &[Machine], ctx: &mut Context<Self>) {
+        let Some((_, fleet)) = &mut self.leaderless else {
             return;
         };
         let now = self.deps.clock.wall();
@@ -268,36 +268,36 @@ impl MachineKeeper {
         if !orders.machines.is_empty() {
             tracing::warn!("there is no leader: this node starts machines itself");
         }
-        self.keep(orders.writes);
+        self.queue_events(orders.writes);
         self.carry_out(orders.machines, ctx);
     }
 
     fn carry_out(&self, orders: Vec<Order>, ctx: &mut Context<Self>) {
         for order in orders {
             let (cloud, leadership) = (self.deps.cloud.clone(), self.leadership);
-            let (me, alone) = (ctx.address(), !self.leads);
-            let carried_out = async move {
+            let (me, was_leaderless) = (ctx.address(), !self.leads);
+            let task = async move {
                 if let Some((machine, started)) = carry_out(&*cloud, order).await {
-                    me.do_send(Tried {
+                    me.do_send(StartFinished {
                         leadership,
-                        alone,
+                        was_leaderless,
                         machine,
                         started,
                     });
                 }
             };
-            ctx.spawn(carried_out.into_actor(self));
+            ctx.spawn(task.into_actor(self));
         }
     }
 
     /// Keeps Events until there is a leader.
-    fn keep(&mut self, events: Vec<Request>) {
-        let space = UNSENT_EVENTS_MAX.saturating_sub(self.unsent_events.len());
-        self.unsent_events.extend(events.into_iter().take(space));
+    fn queue_events(&mut self, events: Vec<Request>) {
+        let capacity = UNSENT_EVENTS_MAX.saturating_sub(self.unsent_events.len());
+        self.unsent_events.extend(events.into_iter().take(capacity));
     }
 
     /// Writes the Events about the actions taken while there was no leader.
-    fn report(&mut self, ctx: &mut Context<Self>) {
+    fn send_queued_events(&mut self, ctx: &mut Context<Self>) {
         if self.unsent_events.is_empty() {
             return;
         }
@@ -366,14 +366,14 @@ impl Actor for MachineKeeper {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Self::Context) {
-        ctx.run_interval(LOOK, Self::look);
+        ctx.run_interval(POLL_INTERVAL, Self::poll_cloud);
     }
 }
 
-impl Handler<Listed> for MachineKeeper {
+impl Handler<MachinesListed> for MachineKeeper {
     type Result = ();
 
-    fn handle(&mut self, listed: Listed, ctx: &mut Self::Context) {
+    fn handle(&mut self, listed: MachinesListed, ctx: &mut Self::Context) {
         if listed.leadership != self.leadership {
             return;
         }
@@ -391,21 +391,21 @@ impl Handler<Listed> for MachineKeeper {
         }
         match listed.machines {
             Ok(Some(machines)) => {
-                self.failing = false;
+                self.is_cloud_failing = false;
                 if self.leads {
                     writes.extend(self.decide(&machines, ctx));
                 } else {
-                    self.decide_alone(&machines, ctx);
+                    self.decide_without_leader(&machines, ctx);
                 }
             }
             Ok(None) if self.deps.options.pools.is_empty() => {}
             Ok(None) => {
-                if !std::mem::replace(&mut self.failing, true) {
+                if !std::mem::replace(&mut self.is_cloud_failing, true) {
                     tracing::warn!("--machines has no effect: there is no cloud that starts them");
                 }
             }
             Err(error) => {
-                if !std::mem::replace(&mut self.failing, true) {
+                if !std::mem::replace(&mut self.is_cloud_failing, true) {
                     tracing::warn!(%error, "cannot ask the cloud for its machines; trying again");
                 }
             }
@@ -414,41 +414,41 @@ impl Handler<Listed> for MachineKeeper {
     }
 }
 
-impl Handler<Tried> for MachineKeeper {
+impl Handler<StartFinished> for MachineKeeper {
     type Result = ();
 
-    fn handle(&mut self, tried: Tried, _: &mut Self::Context) {
-        let Tried {
+    fn handle(&mut self, finished: StartFinished, _: &mut Self::Context) {
+        let StartFinished {
             leadership,
-            alone,
+            was_leaderless,
             machine,
             started,
-        } = tried;
+        } = finished;
         tracing::info!(machine = machine.name, ?started, "asked for a machine");
         let is_current = leadership == self.leadership;
-        let (empty, no_pods, none) = (Cache::default(), BTreeSet::new(), BTreeSet::new());
+        let (empty, no_voters, no_pods) = (Cache::default(), BTreeSet::new(), BTreeSet::new());
         let mut forgotten = Fleet::default();
-        let (fleet, cache) = match (&mut self.leading, &mut self.orphaned) {
-            (Some(leading), _) if is_current && !alone => (&mut leading.fleet, &leading.cache),
-            (_, Some((_, fleet))) if is_current && alone => (fleet, &empty),
+        let (fleet, cache) = match (&mut self.leading, &mut self.leaderless) {
+            (Some(leading), _) if is_current && !was_leaderless => (&mut leading.fleet, &leading.cache),
+            (_, Some((_, fleet))) if is_current && was_leaderless => (fleet, &empty),
             // There is a leader again, and it does not know about this start.
-            _ if alone => (&mut forgotten, &empty),
+            _ if was_leaderless => (&mut forgotten, &empty),
             _ => return,
         };
         let sight = Sight {
             cache,
             machines: &[],
-            pending: &none,
-            voters: &no_pods,
+            pending: &no_pods,
+            voters: &no_voters,
             now: self.deps.clock.wall(),
         };
         let entropy = &mut self.deps.entropy;
-        let event_list = fleet.on_started(&machine, &started, sight, entropy);
-        let event_list = event_list.into_iter().collect();
-        if alone {
-            self.keep(event_list);
+        let events = fleet.on_started(&machine, &started, sight, entropy);
+        let events = events.into_iter().collect();
+        if was_leaderless {
+            self.queue_events(events);
         } else {
-            self.write(event_list);
+            self.write(events);
         }
     }
 }
@@ -457,7 +457,7 @@ impl Handler<UnsentEvents> for MachineKeeper {
     type Result = ();
 
     fn handle(&mut self, UnsentEvents(events): UnsentEvents, _: &mut Self::Context) {
-        self.keep(events);
+        self.queue_events(events);
     }
 }
 
@@ -473,7 +473,7 @@ impl Handler<CacheGrew> for MachineKeeper {
             written: (Timestamp::default(), usize::MAX),
             stopped: BTreeSet::new(),
         });
-        leading.take(cache, &changes);
+        leading.apply_changes(cache, &changes);
     }
 }
 
@@ -495,7 +495,7 @@ impl Handler<CacheChanged> for MachineKeeper {
 
     fn handle(&mut self, changed: CacheChanged, _: &mut Self::Context) {
         if let Some(leading) = &mut self.leading {
-            leading.take(changed.cache, &changed.changes);
+            leading.apply_changes(changed.cache, &changed.changes);
         }
     }
 }

@@ -28,14 +28,14 @@ const WRITER: Writer = Writer { user: MANIFESTS };
 /// Namespace of an object that names none, as in kubectl.
 const NAMESPACE_DEFAULT: &str = "default";
 /// Namespace of the ConfigMap that marks that the manifests were applied.
-const MARK_NAMESPACE: &str = "kube-system";
+const MARKER_NAMESPACE: &str = "kube-system";
 /// What that ConfigMap contains if the leader had no manifests.
-const NONE: &str = "the first leader of this epoch was given no manifests";
+const NO_MANIFESTS_NOTE: &str = "the first leader of this epoch was given no manifests";
 /// The maximum number of attempts to write an object. The first ones may fail, for example because the default
 /// namespaces are created at the same time.
 const ATTEMPTS_MAX: usize = 20;
 /// Pause between two attempts.
-const AGAIN_MS: u64 = 500;
+const RETRY_DELAY_MS: u64 = 500;
 
 /// One object of a manifest.
 #[derive(Clone, Debug)]
@@ -104,8 +104,8 @@ impl Manifest {
         if let Some(metadata) = object["metadata"].as_object_mut() {
             metadata.remove("uid");
             if let Some(secret) = secret.filter(|_| self.kind.kind == "ServiceAccount") {
-                let of = format!("uid of {}/{}", self.namespace, self.name);
-                let bytes = *secret.derive(&of).first_chunk().expect("it has 32");
+                let label = format!("uid of {}/{}", self.namespace, self.name);
+                let bytes = *secret.derive(&label).first_chunk().expect("a derived key has 32 bytes");
                 let uid = uuid::Builder::from_random_bytes(bytes).into_uuid();
                 metadata.insert("uid".to_owned(), uid.to_string().into());
             }
@@ -190,13 +190,13 @@ impl Dependencies {
             return;
         };
         let epoch = cluster.epoch;
-        let mark = mark_name(epoch);
+        let marker = marker_name(epoch);
         let recovered = crate::actors::epoch::recovery_record::find(&view, epoch).is_some();
         if recovered {
             return;
         }
-        if let Some(marked) = view.get(&mark_key(&mark)) {
-            let had_no_manifests = String::from_utf8_lossy(&marked.value).contains(NONE);
+        if let Some(record) = view.get(&marker_key(&marker)) {
+            let had_no_manifests = String::from_utf8_lossy(&record.value).contains(NO_MANIFESTS_NOTE);
             if had_no_manifests && !self.manifests.is_empty() {
                 tracing::warn!(
                     "--manifests are not applied: this epoch began under a leader that has none"
@@ -219,22 +219,22 @@ impl Dependencies {
         let object = json!({
             "apiVersion": "v1",
             "kind": "ConfigMap",
-            "metadata": { "name": mark, "namespace": MARK_NAMESPACE },
-            "data": if self.manifests.is_empty() { json!({ "said": NONE }) } else { json!({
+            "metadata": { "name": marker, "namespace": MARKER_NAMESPACE },
+            "data": if self.manifests.is_empty() { json!({ "said": NO_MANIFESTS_NOTE }) } else { json!({
                 "time": time::text(self.clock.wall()),
                 "applied": applied.to_string(),
                 "refused": refused.to_string(),
             }) },
         });
-        let mark = Manifest::new(String::new(), object).expect("a ConfigMap is served");
-        if let Err(status) = self.apply(&mark).await {
+        let marker = Manifest::new(String::new(), object).expect("a ConfigMap is served");
+        if let Err(status) = self.apply(&marker).await {
             tracing::warn!(%status, "cannot record that the manifests are applied");
         }
     }
 
     /// Creates an object, or merges it into the existing one. Tries again while that may help.
     async fn apply(&self, manifest: &Manifest) -> Result<(), Status> {
-        let mut refused = None;
+        let mut last_error = None;
         for _ in 0..ATTEMPTS_MAX {
             let secret = self.network.secret();
             let status = match self.submit(manifest.create(secret.as_ref())).await {
@@ -254,12 +254,12 @@ impl Dependencies {
                     }
                     return Ok(());
                 }
-                Err(status) if may_yet_succeed(&status) => refused = Some(status),
+                Err(status) if is_retryable(&status) => last_error = Some(status),
                 Err(status) => return Err(status),
             }
-            tokio::time::sleep(Duration::from_millis(AGAIN_MS)).await;
+            tokio::time::sleep(Duration::from_millis(RETRY_DELAY_MS)).await;
         }
-        Err(refused.expect("it was tried"))
+        Err(last_error.expect("at least one attempt failed"))
     }
 
     async fn submit(&self, request: Request) -> Result<Reply, Status> {
@@ -299,17 +299,17 @@ impl Dependencies {
 
 /// Whether another attempt may help: a missing namespace may still be created, and a cluster that is busy or without a
 /// leader may recover.
-fn may_yet_succeed(status: &Status) -> bool {
+fn is_retryable(status: &Status) -> bool {
     matches!(status.code, 404 | 409 | 429 | 500 | 503 | 504)
 }
 
-fn mark_name(epoch: u64) -> String {
+fn marker_name(epoch: u64) -> String {
     format!("kagero-manifests-{epoch}")
 }
 
-fn mark_key(name: &str) -> String {
-    let config_maps = registry::find("", "v1", "configmaps").expect("it is in the registry");
-    config_maps.key(Some(MARK_NAMESPACE), name)
+fn marker_key(name: &str) -> String {
+    let config_maps = registry::find("", "v1", "configmaps").expect("ConfigMaps are registered");
+    config_maps.key(Some(MARKER_NAMESPACE), name)
 }
 
 #[cfg(test)]

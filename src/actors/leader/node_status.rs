@@ -43,14 +43,14 @@ pub(super) fn node_status(
         .map(|ip| json!({ "type": "InternalIP", "address": ip.to_string() }));
     let host_name = json!({ "type": "Hostname", "address": name });
     // A patch merges addresses by their type, so two addresses of the same type would become one.
-    let whole = (description.addresses.len() > 1).then(|| json!({ "$patch": "replace" }));
+    let replace_directive = (description.addresses.len() > 1).then(|| json!({ "$patch": "replace" }));
     let pressures = Resource::ALL.map(|resource| pressure(resource, description));
     let conditions = [ready_condition(description)].into_iter().chain(pressures);
     let conditions: Value = conditions.chain(clock.condition()).collect();
     json!({
         "capacity": resources,
         "allocatable": resources,
-        "addresses": addresses.chain([host_name]).chain(whole).collect::<Vec<_>>(),
+        "addresses": addresses.chain([host_name]).chain(replace_directive).collect::<Vec<_>>(),
         "conditions": conditions,
         "nodeInfo": {
             "architecture": if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" },
@@ -107,13 +107,13 @@ fn pressure(resource: Resource, description: &NodeDescription) -> Value {
 
 /// Sets the conditions' heartbeat times, and the transition times of pressure conditions that differ from `before`.
 /// The caller sets the transition time of `Ready`, the first condition.
-pub(super) fn date_conditions(status: &mut Value, before: Option<&Value>, now: &Value) {
+pub(super) fn set_condition_times(status: &mut Value, before: Option<&Value>, now: &Value) {
     let conditions = status["conditions"].as_array_mut();
-    for (at, condition) in conditions.into_iter().flatten().enumerate() {
+    for (index, condition) in conditions.into_iter().flatten().enumerate() {
         condition["lastHeartbeatTime"] = now.clone();
-        let pointer = format!("/conditions/{at}/status");
-        let was = before.and_then(|before| before.pointer(&pointer));
-        if at > 0 && was != Some(&condition["status"]) {
+        let pointer = format!("/conditions/{index}/status");
+        let old_status = before.and_then(|before| before.pointer(&pointer));
+        if index > 0 && old_status != Some(&condition["status"]) {
             condition["lastTransitionTime"] = now.clone();
         }
     }
@@ -193,11 +193,11 @@ mod tests {
             }],
             ..NodeDescription::default()
         };
-        let silent = NodeDescription {
+        let without_usage = NodeDescription {
             usage_missing: true,
             ..NodeDescription::default()
         };
-        for description in [described(1_000), silent, described(1_004)] {
+        for description in [described(1_000), without_usage, described(1_004)] {
             meter.observe("n", &description, &metrics);
             assert_eq!(metrics.memory.with_label_values(&["n"]).get(), 7);
             tokio::time::advance(Duration::from_secs(2)).await;

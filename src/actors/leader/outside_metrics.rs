@@ -20,7 +20,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
 use super::informer::{CacheBegan, CacheChanged, CacheEnded, CacheGrew};
-use crate::actors::api::extension::{address, connect};
+use crate::actors::api::extension::{set_request_headers, connect};
 use crate::actors::api::webhooks::Webhooks;
 use crate::control::metric_queries;
 use crate::env::clock::Clock;
@@ -32,17 +32,17 @@ use crate::resource::outside_metrics::{MetricQuery, OutsideMetrics, Readings, Su
 use crate::resource::rbac::{MASTERS, User};
 use crate::store::View;
 
-/// Time between two readings of a metric, as long as between two looks of an autoscaler.
-const INTERVAL: Duration = Duration::from_secs(15);
+/// How often a metric is read. An autoscaler reconciles at the same interval.
+const READ_INTERVAL: Duration = Duration::from_secs(15);
 /// The time for all requests of one reading together.
-const ANSWERS_MAX: Duration = Duration::from_secs(10);
-/// Time to collect changes of autoscalers, most of which are only their own reports.
-const SOON: Duration = Duration::from_secs(1);
+const READ_TIMEOUT: Duration = Duration::from_secs(10);
+/// The delay that batches changes of autoscalers, most of which are only status updates.
+const DEBOUNCE_DELAY: Duration = Duration::from_secs(1);
 /// The maximum number of concurrent requests to each of the two metrics APIs.
-const AT_ONCE_MAX: usize = 16;
+const CONCURRENT_REQUESTS_MAX: usize = 16;
 /// The maximum number of metrics read per namespace, and in total. Each needs its own connection, which costs a
 /// millisecond of CPU time.
-const OF_NAMESPACE_MAX: usize = 32;
+const METRICS_PER_NAMESPACE_MAX: usize = 32;
 const METRICS_MAX: usize = 1_024;
 
 /// The client for extension API servers that provide metrics.
@@ -62,7 +62,7 @@ impl MetricServers {
     /// Reads a metric. `view` is used to find the APIService and the endpoints of its Service.
     pub async fn read(&self, view: &View, query: &MetricQuery) -> Readings {
         let (server, target) = query.server_and_path(view)?;
-        let ask = async {
+        let fetch = async {
             let request = hyper::Request::get(target).header("accept", "application/json");
             let mut request = request
                 .body(Full::<Bytes>::default())
@@ -70,12 +70,12 @@ impl MetricServers {
             // Use the account of Kubernetes' own autoscaler, because the manifests of such servers grant access to it.
             let mut user = User::service_account("kube-system", "horizontal-pod-autoscaler");
             user.groups.push(MASTERS.to_owned());
-            address(request.headers_mut(), &server, &user)?;
-            let own = self.signer.proof(self.clock.wall().into(), &self.entropy)?;
-            let stream = connect(&self.servers, view, &server, own.as_deref()).await?;
-            self.servers.converse(stream, request).await
+            set_request_headers(request.headers_mut(), &server, &user)?;
+            let client_certificate = self.signer.proof(self.clock.wall().into(), &self.entropy)?;
+            let stream = connect(&self.servers, view, &server, client_certificate.as_deref()).await?;
+            self.servers.request_json(stream, request).await
         };
-        let answer: io::Result<Value> = ask.await;
+        let answer: io::Result<Value> = fetch.await;
         let answer = answer.map_err(|error| format!("{}: {error}", server.name))?;
         query.read(&answer)
     }
@@ -86,17 +86,17 @@ impl MetricServers {
         view: &View,
         queries: Vec<MetricQuery>,
     ) -> BTreeMap<MetricQuery, Readings> {
-        let deadline = Instant::now() + ANSWERS_MAX;
+        let deadline = Instant::now() + READ_TIMEOUT;
         let read = async |queries: Vec<MetricQuery>| -> Vec<(MetricQuery, Readings)> {
             let readings = stream::iter(queries).map(async |query| {
                 let readings = timeout_at(deadline, self.read(view, &query)).await;
-                let late = || {
-                    let seconds = ANSWERS_MAX.as_secs();
+                let timed_out = || {
+                    let seconds = READ_TIMEOUT.as_secs();
                     Err(format!("the metrics API did not answer within {seconds} s"))
                 };
-                (query, readings.unwrap_or_else(|_| late()))
+                (query, readings.unwrap_or_else(|_| timed_out()))
             });
-            readings.buffer_unordered(AT_ONCE_MAX).collect().await
+            readings.buffer_unordered(CONCURRENT_REQUESTS_MAX).collect().await
         };
         // Custom and external metrics come from different servers. One that hangs must not delay the other.
         let is_external = |query: &MetricQuery| query.subject == Subject::External;
@@ -107,13 +107,13 @@ impl MetricServers {
 }
 
 /// Splits the queries into those within the limits and those beyond them.
-fn within_bounds(queries: BTreeSet<MetricQuery>) -> (Vec<MetricQuery>, Vec<MetricQuery>) {
-    let (mut of_namespaces, mut all) = (BTreeMap::<String, usize>::new(), 0);
+fn split_by_limits(queries: BTreeSet<MetricQuery>) -> (Vec<MetricQuery>, Vec<MetricQuery>) {
+    let (mut per_namespace, mut total) = (BTreeMap::<String, usize>::new(), 0);
     queries.into_iter().partition(|query| {
-        let count = of_namespaces.entry(query.namespace.clone()).or_default();
+        let count = per_namespace.entry(query.namespace.clone()).or_default();
         *count += 1;
-        let accepted = *count <= OF_NAMESPACE_MAX && all < METRICS_MAX;
-        all += usize::from(accepted);
+        let accepted = *count <= METRICS_PER_NAMESPACE_MAX && total < METRICS_MAX;
+        total += usize::from(accepted);
         accepted
     })
 }
@@ -136,12 +136,12 @@ pub struct MetricsReader {
     leadership: u64,
     /// The newest objects, while this node leads.
     cache: Option<Cache>,
-    reading: bool,
+    is_reading: bool,
     /// When all metrics are read again.
-    due: Duration,
+    next_full_read: Duration,
     timer: Option<SpawnHandle>,
-    /// Whether the timer ends within [`SOON`].
-    is_soon: bool,
+    /// Whether the timer ends within [`DEBOUNCE_DELAY`].
+    is_debouncing: bool,
 }
 
 impl MetricsReader {
@@ -157,17 +157,17 @@ impl MetricsReader {
             publisher,
             leadership: 0,
             cache: None,
-            reading: false,
-            due: Duration::ZERO,
+            is_reading: false,
+            next_full_read: Duration::ZERO,
             timer: None,
-            is_soon: false,
+            is_debouncing: false,
         };
         (reader, receiver)
     }
 
-    /// Reads what is due: all metrics each [`INTERVAL`], and new ones at once.
-    fn look(&mut self, ctx: &mut Context<Self>) {
-        let Some(cache) = self.cache.as_ref().filter(|_| !self.reading) else {
+    /// Reads what is due: all metrics each [`READ_INTERVAL`], and new ones at once.
+    fn read_due_metrics(&mut self, ctx: &mut Context<Self>) {
+        let Some(cache) = self.cache.as_ref().filter(|_| !self.is_reading) else {
             return;
         };
         if cache.list::<HorizontalPodAutoscaler>().next().is_none() {
@@ -181,32 +181,32 @@ impl MetricsReader {
         let Some(view) = view else {
             self.publish(current);
             // An autoscaler may be older than its workload.
-            self.look_in(INTERVAL, ctx);
+            self.schedule_read(READ_INTERVAL, ctx);
             return;
         };
         let now = self.servers.clock.now();
-        let all_are_due = now >= self.due;
+        let all_are_due = now >= self.next_full_read;
         if all_are_due {
-            self.due = now + INTERVAL;
+            self.next_full_read = now + READ_INTERVAL;
         }
-        self.look_in(self.due.saturating_sub(now), ctx);
-        let (accepted, refused) = within_bounds(queries);
+        self.schedule_read(self.next_full_read.saturating_sub(now), ctx);
+        let (accepted, refused) = split_by_limits(queries);
         for query in refused {
             let reason = format!(
-                "Kagero reads at most {OF_NAMESPACE_MAX} metrics of other API servers for a namespace, and {METRICS_MAX} for all"
+                "Kagero reads at most {METRICS_PER_NAMESPACE_MAX} metrics of other API servers for a namespace, and {METRICS_MAX} for all"
             );
             current.insert(query, Err(reason));
         }
         let is_due = |query: &MetricQuery| all_are_due || !current.contains_key(query);
-        let read: Vec<MetricQuery> = accepted.into_iter().filter(is_due).collect();
+        let due_queries: Vec<MetricQuery> = accepted.into_iter().filter(is_due).collect();
         self.publish(current);
-        if read.is_empty() {
+        if due_queries.is_empty() {
             return;
         }
-        self.reading = true;
+        self.is_reading = true;
         let (servers, leadership, me) = (self.servers.clone(), self.leadership, ctx.address());
         let read = async move {
-            let readings = servers.read_all(&view, read).await;
+            let readings = servers.read_all(&view, due_queries).await;
             me.do_send(MetricsRead {
                 leadership,
                 readings,
@@ -215,15 +215,15 @@ impl MetricsReader {
         ctx.spawn(read.into_actor(self));
     }
 
-    /// Looks again after this time, and not before.
-    fn look_in(&mut self, time: Duration, ctx: &mut Context<Self>) {
+    /// Schedules the next read after `delay`, replacing any earlier timer.
+    fn schedule_read(&mut self, delay: Duration, ctx: &mut Context<Self>) {
         if let Some(timer) = self.timer.take() {
             ctx.cancel_future(timer);
         }
-        self.is_soon = time <= SOON;
-        self.timer = Some(ctx.run_later(time, |reader, ctx| {
-            reader.is_soon = false;
-            reader.look(ctx);
+        self.is_debouncing = delay <= DEBOUNCE_DELAY;
+        self.timer = Some(ctx.run_later(delay, |reader, ctx| {
+            reader.is_debouncing = false;
+            reader.read_due_metrics(ctx);
         }));
     }
 
@@ -237,11 +237,11 @@ impl MetricsReader {
         });
     }
 
-    fn lead(&mut self, cache: Option<Cache>) {
+    fn reset(&mut self, cache: Option<Cache>) {
         self.leadership += 1;
         self.cache = cache;
-        self.reading = false;
-        self.due = Duration::ZERO;
+        self.is_reading = false;
+        self.next_full_read = Duration::ZERO;
         self.publish(BTreeMap::new());
     }
 }
@@ -257,11 +257,11 @@ impl Handler<MetricsRead> for MetricsReader {
         if message.leadership != self.leadership {
             return;
         }
-        self.reading = false;
+        self.is_reading = false;
         let mut current = BTreeMap::clone(&self.publisher.borrow());
         current.extend(message.readings);
         self.publish(current);
-        self.look(ctx);
+        self.read_due_metrics(ctx);
     }
 }
 
@@ -275,8 +275,8 @@ impl Handler<CacheBegan> for MetricsReader {
     type Result = ();
 
     fn handle(&mut self, message: CacheBegan, ctx: &mut Context<Self>) {
-        self.lead(Some(message.cache));
-        self.look(ctx);
+        self.reset(Some(message.cache));
+        self.read_due_metrics(ctx);
     }
 }
 
@@ -286,9 +286,9 @@ impl Handler<CacheChanged> for MetricsReader {
     fn handle(&mut self, message: CacheChanged, ctx: &mut Context<Self>) {
         self.cache = Some(message.cache);
         let mut changes = message.changes.iter();
-        let concerns = changes.any(|change| change.prefix == HorizontalPodAutoscaler::PREFIX);
-        if concerns && !self.is_soon {
-            self.look_in(SOON, ctx);
+        let affects_autoscalers = changes.any(|change| change.prefix == HorizontalPodAutoscaler::PREFIX);
+        if affects_autoscalers && !self.is_debouncing {
+            self.schedule_read(DEBOUNCE_DELAY, ctx);
         }
     }
 }
@@ -297,7 +297,7 @@ impl Handler<CacheEnded> for MetricsReader {
     type Result = ();
 
     fn handle(&mut self, _: CacheEnded, ctx: &mut Context<Self>) {
-        self.lead(None);
+        self.reset(None);
         if let Some(timer) = self.timer.take() {
             ctx.cancel_future(timer);
         }
@@ -318,8 +318,8 @@ mod tests {
         };
         let mut queries: BTreeSet<_> = (0..100).map(|number| query("a", number)).collect();
         queries.insert(query("b", 0));
-        let (accepted, refused) = within_bounds(queries);
-        assert_eq!((accepted.len(), refused.len()), (OF_NAMESPACE_MAX + 1, 68));
+        let (accepted, refused) = split_by_limits(queries);
+        assert_eq!((accepted.len(), refused.len()), (METRICS_PER_NAMESPACE_MAX + 1, 68));
         assert_eq!(accepted.last(), Some(&query("b", 0)));
     }
 }

@@ -39,13 +39,13 @@ const PLANS_IN_FLIGHT_MAX: usize = 2;
 /// Estimates the cost of checking one node for one pod: it takes as long as parsing this many bytes.
 const BYTES_PER_NODE_CHECK: usize = 32;
 /// Shortest wait of the timer, so that the actor does not spin when the clock stands still.
-const TIMER_MIN: Duration = Duration::from_millis(1);
+const TIMER_DELAY_MIN: Duration = Duration::from_millis(1);
 
 /// How long a new leader waits before it schedules pods that had no node at the start of a recovered epoch. Such a pod
 /// may already run somewhere, because its binding may have been lost. By this time every node has reported its pods or
 /// counts as silent, with 2 s extra to write the last report. It is shorter than the 15 s after which a silent node's
 /// pods are replaced.
-const HOLD_MS: u64 = SILENCE_NOT_READY_MS + 2_000;
+const RECOVERY_HOLD_MS: u64 = SILENCE_NOT_READY_MS + 2_000;
 
 /// A plan is ready.
 #[derive(Message)]
@@ -105,10 +105,10 @@ struct LeaderState {
     /// Pods whose bindings were committed at a revision that the cache has not reached yet. If a pod with that name
     /// still has no node at that revision, it is a new pod, and is scheduled.
     awaiting: BTreeMap<Revision, Vec<ObjectKey>>,
-    /// UIDs of pods that are not scheduled before [`HOLD_MS`] have passed.
+    /// UIDs of pods that are not scheduled before [`RECOVERY_HOLD_MS`] have passed.
     held: BTreeSet<String>,
     /// Whether a plan is being made.
-    planning: bool,
+    is_planning: bool,
     effort: Effort,
     in_flight: usize,
 }
@@ -125,14 +125,14 @@ impl LeaderState {
             applied: 0,
             awaiting: BTreeMap::new(),
             held,
-            planning: false,
+            is_planning: false,
             effort: Effort::default(),
             in_flight: 0,
         }
     }
 
     /// Applies changes. Returns which unschedulable pods should be retried.
-    fn take(&mut self, cache: Cache, changes: &[Change], now: Duration) -> Retry {
+    fn apply_changes(&mut self, cache: Cache, changes: &[Change], now: Duration) -> Retry {
         self.applied = cache.revision();
         self.cache = cache;
         let mut retry = Retry::None;
@@ -153,9 +153,9 @@ impl LeaderState {
 
     /// Adds a pod to the queue or removes it, according to its state in the cache.
     fn update_queue(&mut self, key: &ObjectKey, now: Duration) {
-        let held = |uid: &String| self.held.contains(uid);
+        let is_held = |uid: &String| self.held.contains(uid);
         let pod = self.cache.get::<Pod>(key);
-        let pod = pod.filter(|pod| wants_node(pod) && !pod.metadata.uid.as_ref().is_some_and(held));
+        let pod = pod.filter(|pod| wants_node(pod) && !pod.metadata.uid.as_ref().is_some_and(is_held));
         self.claims.set(key, pod);
         if pod.is_some() {
             self.pending.add(key.clone(), now);
@@ -165,7 +165,7 @@ impl LeaderState {
     }
 
     /// The pods that are due.
-    fn due(&mut self, now: Duration) -> Vec<(ObjectKey, Arc<Pod>)> {
+    fn take_due_pods(&mut self, now: Duration) -> Vec<(ObjectKey, Arc<Pod>)> {
         let mut pods = Vec::new();
         for key in self.pending.take(now) {
             match self.cache.get::<Pod>(&key).filter(|pod| wants_node(pod)) {
@@ -203,12 +203,12 @@ impl Scheduler {
     fn turn(&mut self, ctx: &mut Context<Self>) {
         let now = self.clock.now();
         let may_plan = |leading: &&mut LeaderState| {
-            !leading.planning && leading.in_flight < PLANS_IN_FLIGHT_MAX
+            !leading.is_planning && leading.in_flight < PLANS_IN_FLIGHT_MAX
         };
         if let Some(leading) = self.leading.as_mut().filter(may_plan) {
-            let pods = leading.due(now);
+            let pods = leading.take_due_pods(now);
             if !pods.is_empty() {
-                leading.planning = true;
+                leading.is_planning = true;
                 self.plan(pods, ctx);
             }
         }
@@ -226,13 +226,13 @@ impl Scheduler {
         let bytes = leading.effort.bytes(bytes, self.clock.now());
         let (workers, leadership, me) = (self.workers.clone(), self.leadership, ctx.address());
         let run = async move {
-            let planned = move || {
+            let job = move || {
                 let began = Instant::now();
-                let plan = contained_plan(cluster, &pods, &mut StdRng::seed_from_u64(seed));
+                let plan = plan_catching_panics(cluster, &pods, &mut StdRng::seed_from_u64(seed));
                 (pods, plan, began.elapsed())
             };
             // A panic is caught for each pod separately, so no pod is lost.
-            let (pods, plan, took) = workers.run(bytes, planned).await.unwrap_or_default();
+            let (pods, plan, took) = workers.run(bytes, job).await.unwrap_or_default();
             me.do_send(Planned {
                 leadership,
                 pods,
@@ -250,7 +250,7 @@ impl Scheduler {
     }
 
     /// The requests of one plan, at most one per pod.
-    fn attempt(
+    fn build_attempts(
         &mut self,
         pods: &[(ObjectKey, Arc<Pod>)],
         plan: Plan,
@@ -282,12 +282,12 @@ impl Scheduler {
         for key in &plan.awaiting_volumes {
             leading.pending.await_volumes(key, now);
         }
-        let rooms = plan.preemptions.iter();
-        let rooms: BTreeMap<_, _> = rooms.map(|p| (&p.pod, p.node.as_str())).collect();
+        let nominated_nodes = plan.preemptions.iter();
+        let nominated_nodes: BTreeMap<_, _> = nominated_nodes.map(|p| (&p.pod, p.node.as_str())).collect();
         for (key, reason) in plan.unschedulable {
             let pod = by_key[&key];
-            let room = rooms.get(&key).copied();
-            leading.cluster.nominate(&key, room);
+            let nominated_node = nominated_nodes.get(&key).copied();
+            leading.cluster.nominate(&key, nominated_node);
             let is_new_reason =
                 leading
                     .pending
@@ -295,8 +295,8 @@ impl Scheduler {
             if minds_others(pod) {
                 leading.pending.await_neighbours(&key);
             }
-            let request = mark_unschedulable(&key, pod, &reason, room, wall);
-            if let Some(request) = request.filter(|_| is_new_reason || room.is_some()) {
+            let request = mark_unschedulable(&key, pod, &reason, nominated_node, wall);
+            if let Some(request) = request.filter(|_| is_new_reason || nominated_node.is_some()) {
                 let event = events::unschedulable(pod, &reason, wall, &mut self.entropy);
                 let attempt = Attempt {
                     pod: key,
@@ -318,12 +318,12 @@ impl Scheduler {
         let (wall, mut requests, mut preemption_events) =
             (self.clock.wall(), Vec::new(), Vec::new());
         for Preemption { pod, node, victims } in preemptions {
-            let winner = leading.cache.get::<Pod>(pod);
+            let preemptor = leading.cache.get::<Pod>(pod);
             for key in victims {
                 if let Some(victim) = leading.cache.get::<Pod>(key) {
                     requests.extend(evict(key, victim, wall));
-                    let winner = winner.map(|winner| &**winner);
-                    let event = events::preempted(victim, winner, node, wall, &mut self.entropy);
+                    let preemptor = preemptor.map(|preemptor| &**preemptor);
+                    let event = events::preempted(victim, preemptor, node, wall, &mut self.entropy);
                     preemption_events.push(event);
                 }
             }
@@ -360,11 +360,11 @@ impl Scheduler {
         // While too many plans are in flight, no timer is needed: an answer is followed by another turn.
         let leading = self.leading.as_ref();
         let may_plan =
-            |leading: &&LeaderState| !leading.planning && leading.in_flight < PLANS_IN_FLIGHT_MAX;
+            |leading: &&LeaderState| !leading.is_planning && leading.in_flight < PLANS_IN_FLIGHT_MAX;
         let leading = leading.filter(may_plan);
         let due = leading.and_then(|leading| leading.pending.next_due());
         if let Some(due) = due {
-            let wait = due.saturating_sub(now).max(TIMER_MIN);
+            let wait = due.saturating_sub(now).max(TIMER_DELAY_MIN);
             self.timer = Some(ctx.run_later(wait, Self::turn));
         }
     }
@@ -372,7 +372,7 @@ impl Scheduler {
 
 /// Plans these pods. If the planner panics, each pod is planned alone, so that one bad pod neither crashes one leader
 /// after another nor blocks the other pods.
-fn contained_plan(
+fn plan_catching_panics(
     mut cluster: Cluster,
     pods: &[(ObjectKey, Arc<Pod>)],
     entropy: &mut StdRng,
@@ -380,23 +380,23 @@ fn contained_plan(
     if let Ok(plan) = contain(|| plan(&cluster, pods, entropy)) {
         return plan;
     }
-    let mut all = Plan::default();
+    let mut combined = Plan::default();
     for pod in pods {
         let Ok(plan) = contain(|| plan(&cluster, std::slice::from_ref(pod), entropy)) else {
-            all.postponed.push(pod.0.clone());
+            combined.postponed.push(pod.0.clone());
             continue;
         };
         for binding in &plan.bindings {
             cluster.assume(binding.pod.clone(), &pod.1, &binding.node);
         }
-        all.bindings.extend(plan.bindings);
-        all.unschedulable.extend(plan.unschedulable);
-        all.postponed.extend(plan.postponed);
-        all.awaiting_volumes.extend(plan.awaiting_volumes);
-        all.selections.extend(plan.selections);
-        all.preemptions.extend(plan.preemptions);
+        combined.bindings.extend(plan.bindings);
+        combined.unschedulable.extend(plan.unschedulable);
+        combined.postponed.extend(plan.postponed);
+        combined.awaiting_volumes.extend(plan.awaiting_volumes);
+        combined.selections.extend(plan.selections);
+        combined.preemptions.extend(plan.preemptions);
     }
-    all
+    combined
 }
 
 impl Actor for Scheduler {
@@ -411,7 +411,7 @@ impl Handler<CacheGrew> for Scheduler {
         let leading = self
             .loading
             .get_or_insert_with(|| LeaderState::new(unbound_at_start()));
-        leading.take(message.cache, &message.changes, self.clock.now());
+        leading.apply_changes(message.cache, &message.changes, self.clock.now());
     }
 }
 
@@ -427,9 +427,9 @@ impl Handler<CacheBegan> for Scheduler {
             .is_some_and(|leading| !leading.held.is_empty())
         {
             let leadership = self.leadership;
-            ctx.run_later(Duration::from_millis(HOLD_MS), move |scheduler, ctx| {
+            ctx.run_later(Duration::from_millis(RECOVERY_HOLD_MS), move |scheduler, ctx| {
                 if scheduler.leadership == leadership {
-                    scheduler.release(ctx);
+                    scheduler.release_held_pods(ctx);
                 }
             });
         }
@@ -455,7 +455,7 @@ impl Handler<CacheChanged> for Scheduler {
             return;
         };
         let now = self.clock.now();
-        match leading.take(message.cache, &message.changes, now) {
+        match leading.apply_changes(message.cache, &message.changes, now) {
             Retry::None => {}
             Retry::WithPodRules => leading.pending.on_new_neighbour(now),
             Retry::All => leading.pending.on_room(),
@@ -463,7 +463,7 @@ impl Handler<CacheChanged> for Scheduler {
         let later = leading.awaiting.split_off(&(leading.applied + 1));
         let reached = std::mem::replace(&mut leading.awaiting, later);
         for key in reached.into_values().flatten() {
-            self.settle(&key, now);
+            self.finish_binding(&key, now);
         }
         self.turn(ctx);
     }
@@ -477,7 +477,7 @@ impl Handler<Planned> for Scheduler {
         let Some(leading) = self.state_of(message.leadership) else {
             return;
         };
-        leading.planning = false;
+        leading.is_planning = false;
         leading.effort.note(message.took, now);
         let selections = message.plan.selections.iter();
         let selections = selections.map(|(claim, node)| select_node(claim, node));
@@ -487,7 +487,7 @@ impl Handler<Planned> for Scheduler {
             self.submit.do_send(Submit(selections));
         }
         self.preempt(&message.plan.preemptions);
-        let planned = self.attempt(&message.pods, message.plan, now);
+        let planned = self.build_attempts(&message.pods, message.plan, now);
         let (attempts, requests) = planned.into_iter().unzip();
         self.send(attempts, requests, ctx);
         self.turn(ctx);
@@ -528,7 +528,7 @@ impl Handler<Submitted> for Scheduler {
 
 impl Scheduler {
     /// Schedules the pods that were held.
-    fn release(&mut self, ctx: &mut Context<Self>) {
+    fn release_held_pods(&mut self, ctx: &mut Context<Self>) {
         let Some(leading) = &mut self.leading else {
             return;
         };
@@ -560,12 +560,12 @@ impl Scheduler {
             Some(revision) if revision > leading.applied => {
                 leading.awaiting.entry(revision).or_default().push(pod);
             }
-            _ => self.settle(&pod, now),
+            _ => self.finish_binding(&pod, now),
         }
     }
 
     /// Called when the cache contains the result of a binding. Retries the pod if it still has no node.
-    fn settle(&mut self, pod: &ObjectKey, now: Duration) {
+    fn finish_binding(&mut self, pod: &ObjectKey, now: Duration) {
         let Some(leading) = &mut self.leading else {
             return;
         };

@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 use super::cluster_view::SoftState;
 use super::pending::PendingProposals;
 use super::start_epoch::StartEpoch;
-use crate::actors::epoch::initial_state::{EndedEpoch, remember};
+use crate::actors::epoch::initial_state::{EndedEpoch, initial_state_writes};
 use crate::actors::protocol::commit::ProposeError;
 use crate::raft::{
     BOOTSTRAP_INDEX, BOOTSTRAP_TERM, ClusterId, Config, Configuration, Entry, Index, Payload,
@@ -200,7 +200,7 @@ impl Member {
             term,
             record: mut operations,
         } = start_epoch;
-        operations.extend(remember(&EndedEpoch {
+        operations.extend(initial_state_writes(&EndedEpoch {
             epoch: cluster.epoch,
             committed: store.revision(),
             tail: &[],

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::actors::api::ports::{Listening, behind, find, items, number, open};
+use crate::actors::api::ports::{Backend, service_endpoint, find, items, number, open};
 use crate::actors::protocol::streams::{OpenStream, StreamTarget};
 use crate::http::route::ResourcePath;
 use crate::resource::Status;
@@ -53,9 +53,9 @@ impl Server {
             wanted.ok_or_else(|| Status::bad_request(format!("invalid request {text:?}")))?;
         let kind = path.kind.row();
         let open = if kind.plural == "services" {
-            match behind(view, namespace, wanted.name, wanted.port, turn)? {
-                Listening::Pod(open) => open,
-                Listening::At(_) => {
+            match service_endpoint(view, namespace, wanted.name, wanted.port, turn)? {
+                Backend::Pod(open) => open,
+                Backend::Address(_) => {
                     let why = format!("the endpoints of service {:?} are no pods", wanted.name);
                     return Err(Status::unavailable(why));
                 }

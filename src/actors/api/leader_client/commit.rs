@@ -19,8 +19,8 @@ use std::rc::Rc;
 
 use tokio::time::{Instant, timeout_at};
 
-use super::write::By;
-use super::{Attempt, Leader, LeaderClient, after, unexpected};
+use super::write::Committer;
+use super::{Attempt, Leader, LeaderClient, deadline_in, unexpected};
 use crate::actors::protocol::commit::{Commit, ProposeError};
 use crate::actors::protocol::errors::{is_outcome_unknown, no_leader, outcome_unknown};
 use crate::actors::protocol::wire::{Answer, Call};
@@ -30,13 +30,13 @@ use crate::resource::Status;
 use crate::store::{Operation, Outcome, ProposalId, Revision, Transaction};
 
 /// The first id of the transactions that a node plans for the leader. A peer's own proposals are numbered from 1.
-const PLANNED_FROM: u64 = 1 << 63;
+const FIRST_PLANNED_SEQUENCE: u64 = 1 << 63;
 /// Approximate size of the transactions in one call, in bytes. A single one may be larger (an object has 1.5 MiB at
 /// most).
 const CALL_BYTES_MAX: usize = 2 << 20;
 /// How long to wait for a new leader after the old one did not respond. Long enough for several elections. No new
 /// leader appears if only the connection to the current one was lost.
-const NEXT_LEADER_MS_MAX: u64 = 4_000;
+const NEXT_LEADER_TIMEOUT_MS: u64 = 4_000;
 
 /// The outcome of each transaction, in order.
 pub(super) type Outcomes = Vec<Result<Outcome, ProposeError>>;
@@ -51,11 +51,11 @@ pub(in crate::actors) struct ProposalIds {
 impl ProposalIds {
     /// Creates the id generator of an incarnation. Each incarnation must have only one.
     pub(in crate::actors) fn new(origin: PeerId) -> Self {
-        let next = Rc::new(Cell::new(PLANNED_FROM));
+        let next = Rc::new(Cell::new(FIRST_PLANNED_SEQUENCE));
         Self { origin, next }
     }
 
-    fn draw(&self) -> ProposalId {
+    fn next_id(&self) -> ProposalId {
         let sequence = self.next.get();
         self.next.set(sequence + 1);
         let origin = self.origin.0;
@@ -76,60 +76,60 @@ impl From<Commit> for Propose {
 }
 
 impl LeaderClient {
-    /// Commits transactions that were planned on the state of revision `since`. An error applies to all of them.
+    /// Commits transactions that were planned on the state of revision `planned_at`. An error applies to all of them.
     pub(super) async fn commit(
         &mut self,
         transactions: Vec<Transaction>,
-        (by, since): (By, Revision),
+        (committer, planned_at): (Committer, Revision),
         deadline: Instant,
     ) -> Result<Outcomes, Status> {
-        let identified = transactions.into_iter().map(|t| (self.ids.draw(), t));
+        let identified = transactions.into_iter().map(|t| (self.ids.next_id(), t));
         let mut commit = Commit {
             term: 0,
             time_ms: self.clock.wall().as_millisecond(),
             asked_before: None,
             transactions: identified.collect(),
         };
-        if let By::This(term) = by {
+        if let Committer::ThisNode(term) = committer {
             commit.term = term;
             return Ok(self.propose(commit, deadline).await);
         }
         let mut outcomes = Outcomes::with_capacity(commit.transactions.len());
-        for transactions in in_calls(take(&mut commit.transactions)) {
+        for transactions in split_into_calls(take(&mut commit.transactions)) {
             let commit = Commit {
                 transactions,
                 ..commit.clone()
             };
-            outcomes.extend(self.commit_by_any(commit, since, deadline).await?);
+            outcomes.extend(self.commit_with_retries(commit, planned_at, deadline).await?);
         }
         Ok(outcomes)
     }
 
     /// Sends the transactions to one leader after another, until a leader returns their outcomes.
-    async fn commit_by_any(
+    async fn commit_with_retries(
         &mut self,
         mut commit: Commit,
-        since: Revision,
+        planned_at: Revision,
         deadline: Instant,
     ) -> Result<Outcomes, Status> {
         // The latest term whose leader was asked and may have committed some of them.
-        let mut unanswered = None;
+        let mut unanswered_term = None;
         loop {
-            let refused = || unanswered.map_or_else(no_leader, |_| outcome_unknown());
+            let give_up_error = || unanswered_term.map_or_else(no_leader, |_| outcome_unknown());
             let wait_until =
-                unanswered.map_or(deadline, |_| deadline.min(after(NEXT_LEADER_MS_MAX)));
-            let Ok((term, leader)) = self.leader(unanswered, wait_until).await else {
-                return Err(refused());
+                unanswered_term.map_or(deadline, |_| deadline.min(deadline_in(NEXT_LEADER_TIMEOUT_MS)));
+            let Ok((term, leader)) = self.wait_for_leader(unanswered_term, wait_until).await else {
+                return Err(give_up_error());
             };
             commit.term = term;
-            commit.asked_before = unanswered.map(|_| since);
-            let answered = match leader {
+            commit.asked_before = unanswered_term.map(|_| planned_at);
+            let attempt = match leader {
                 Leader::Here => Attempt::Done(Ok(self.propose(commit.clone(), deadline).await)),
                 Leader::At(contact) if contact.takes_commits => {
                     self.forward_commit(contact.address, &commit, deadline)
                         .await
                 }
-                Leader::At(_) if unanswered.is_some() => return Err(outcome_unknown()),
+                Leader::At(_) if unanswered_term.is_some() => return Err(outcome_unknown()),
                 Leader::At(contact) => {
                     return Err(Status::unavailable(format!(
                         "the leader {} runs an older version that accepts no writes from this node; upgrade it",
@@ -137,26 +137,26 @@ impl LeaderClient {
                     )));
                 }
             };
-            match answered {
+            match attempt {
                 Attempt::Done(Ok(outcomes)) => match verdict(&outcomes) {
                     Verdict::Decided => return Ok(outcomes),
-                    Verdict::Nothing if Instant::now() >= deadline => return Err(refused()),
-                    Verdict::Nothing => self.wait_before_retry(deadline).await,
-                    Verdict::Unknown => unanswered = Some(term),
+                    Verdict::NoneExecuted if Instant::now() >= deadline => return Err(give_up_error()),
+                    Verdict::NoneExecuted => self.wait_before_retry(deadline).await,
+                    Verdict::Unknown => unanswered_term = Some(term),
                 },
                 Attempt::Done(Err(status)) if is_outcome_unknown(&status) => {
                     tracing::debug!(
                         term,
                         "the leader did not answer a write; asking the next leader"
                     );
-                    unanswered = Some(term);
+                    unanswered_term = Some(term);
                 }
                 // The previous leader may have committed the transactions that this leader rejects.
                 Attempt::Done(Err(status)) => {
-                    return Err(unanswered.map_or(status, |_| outcome_unknown()));
+                    return Err(unanswered_term.map_or(status, |_| outcome_unknown()));
                 }
-                Attempt::Elsewhere if Instant::now() >= deadline => return Err(refused()),
-                Attempt::Elsewhere => self.wait_before_retry(deadline).await,
+                Attempt::NotLeader if Instant::now() >= deadline => return Err(give_up_error()),
+                Attempt::NotLeader => self.wait_before_retry(deadline).await,
             }
         }
     }
@@ -200,13 +200,13 @@ enum Verdict {
     /// Each transaction has an outcome, or was rejected permanently.
     Decided,
     /// Certainly none was executed, because the node that was asked does not lead.
-    Nothing,
+    NoneExecuted,
     /// Some may have been executed.
     Unknown,
 }
 
 fn verdict(outcomes: &Outcomes) -> Verdict {
-    let elsewhere = |outcome: &Result<Outcome, ProposeError>| {
+    let is_not_leader = |outcome: &Result<Outcome, ProposeError>| {
         matches!(
             outcome,
             Err(ProposeError::NotMember
@@ -214,10 +214,10 @@ fn verdict(outcomes: &Outcomes) -> Verdict {
                 | ProposeError::Rejected(Rejected::NotLeader { .. } | Rejected::Transferring))
         )
     };
-    let unknown = |outcome: &Result<Outcome, ProposeError>| *outcome == Err(ProposeError::Unknown);
-    if outcomes.iter().all(elsewhere) {
-        Verdict::Nothing
-    } else if outcomes.iter().any(|o| elsewhere(o) || unknown(o)) {
+    let is_unknown = |outcome: &Result<Outcome, ProposeError>| *outcome == Err(ProposeError::Unknown);
+    if outcomes.iter().all(is_not_leader) {
+        Verdict::NoneExecuted
+    } else if outcomes.iter().any(|o| is_not_leader(o) || is_unknown(o)) {
         Verdict::Unknown
     } else {
         Verdict::Decided
@@ -225,7 +225,7 @@ fn verdict(outcomes: &Outcomes) -> Verdict {
 }
 
 /// Splits transactions into calls of about [`CALL_BYTES_MAX`], in order.
-fn in_calls(transactions: Vec<(ProposalId, Transaction)>) -> Vec<Vec<(ProposalId, Transaction)>> {
+fn split_into_calls(transactions: Vec<(ProposalId, Transaction)>) -> Vec<Vec<(ProposalId, Transaction)>> {
     let (mut calls, mut bytes) = (vec![Vec::new()], 0);
     for (id, transaction) in transactions {
         let size = size(&transaction);
@@ -236,7 +236,7 @@ fn in_calls(transactions: Vec<(ProposalId, Transaction)>) -> Vec<Vec<(ProposalId
         bytes += size;
         calls
             .last_mut()
-            .expect("there is one")
+            .expect("`calls` is never empty")
             .push((id, transaction));
     }
     calls
@@ -244,15 +244,15 @@ fn in_calls(transactions: Vec<(ProposalId, Transaction)>) -> Vec<Vec<(ProposalId
 
 /// Approximate encoded size of a transaction, in bytes.
 fn size(transaction: &Transaction) -> usize {
-    let compared = transaction.compare.iter().map(|c| c.key.len());
-    let done = transaction
+    let compare_bytes = transaction.compare.iter().map(|c| c.key.len());
+    let operation_bytes = transaction
         .operations
         .iter()
         .map(|operation| match operation {
             Operation::Put { key, value } => key.len() + value.len(),
             Operation::Delete { key } => key.len(),
         });
-    compared.chain(done).sum()
+    compare_bytes.chain(operation_bytes).sum()
 }
 
 #[cfg(test)]
@@ -274,15 +274,15 @@ mod tests {
     fn transactions_travel_in_calls_that_fit_into_a_frame() {
         let ids = ProposalIds::new(PeerId(7));
         let split = |sizes: &[usize]| {
-            let transactions = sizes.iter().map(|bytes| (ids.draw(), put(*bytes)));
-            let calls = in_calls(transactions.collect());
+            let transactions = sizes.iter().map(|bytes| (ids.next_id(), put(*bytes)));
+            let calls = split_into_calls(transactions.collect());
             calls.iter().map(Vec::len).collect::<Vec<_>>()
         };
         assert_eq!(split(&[10, 10, 10]), [3]);
         assert_eq!(split(&[1 << 20, 1 << 20, 10]), [1, 2]);
         assert_eq!(split(&[3 << 20, 3 << 20]), [1, 1]);
-        let (one, other) = (ids.draw(), ids.clone().draw());
-        assert!(one < other, "no two have one id");
+        let (one, other) = (ids.next_id(), ids.clone().next_id());
+        assert!(one < other, "clones never return the same id");
     }
 
     #[test]
@@ -300,7 +300,7 @@ mod tests {
         ));
         assert!(matches!(
             verdict(&vec![not_leader(), not_leader()]),
-            Verdict::Nothing
+            Verdict::NoneExecuted
         ));
         assert!(matches!(
             verdict(&vec![not_leader(), committed()]),

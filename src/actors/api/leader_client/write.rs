@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use tokio::time::{Instant, timeout_at};
 
-use super::{LeaderClient, SUBMIT_MS_MAX, after};
+use super::{LeaderClient, SUBMIT_TIMEOUT_MS, deadline_in};
 use crate::actors::protocol::commit::ProposeError;
 use crate::actors::protocol::errors::{no_leader, not_leader, outcome_forgotten, outcome_unknown};
 use crate::actors::raft::cluster_view::ClusterView;
@@ -23,15 +23,15 @@ use crate::store::{Outcome, Revision, View};
 
 /// The maximum number of planning rounds in a row in which no write succeeds. Each conflict means that a competing
 /// write succeeded.
-const PLANS_MAX: usize = 64;
+const PLAN_ROUNDS_MAX: usize = 64;
 
 /// Which node may commit a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum By {
+pub(super) enum Committer {
     /// The current leader, on any node.
     AnyLeader,
     /// This node, while it leads in this term.
-    This(Term),
+    ThisNode(Term),
 }
 
 /// The replies so far, in the order of the requests.
@@ -51,19 +51,19 @@ struct Planned {
 
 /// The plans that lost a race against another write.
 #[derive(Default)]
-struct Lost {
+struct Conflicts {
     /// This node must have reached this revision before they are planned again.
     revision: Revision,
     /// One of the writes lost to a deletion, and the revision of the deletion is not known.
-    to_a_deletion: bool,
+    has_deletion: bool,
 }
 
 impl Planned {
-    fn add(&mut self, at: usize, plan: Result<Plan, Status>) {
+    fn add(&mut self, index: usize, plan: Result<Plan, Status>) {
         match plan {
-            Ok(plan) if !plan.transactions.is_empty() => self.writes.push((at, plan)),
-            Ok(plan) => self.answers.push((at, Ok(plan.reply))),
-            Err(status) => self.answers.push((at, Err(status))),
+            Ok(plan) if !plan.transactions.is_empty() => self.writes.push((index, plan)),
+            Ok(plan) => self.answers.push((index, Ok(plan.reply))),
+            Err(status) => self.answers.push((index, Err(status))),
         }
     }
 }
@@ -74,7 +74,7 @@ impl LeaderClient {
         mut self,
         requests: Vec<Request>,
     ) -> Vec<Result<Reply, Status>> {
-        self.write(requests.into(), By::AnyLeader).await
+        self.write(requests.into(), Committer::AnyLeader).await
     }
 
     /// Plans and commits the writes of the leader's own actors. The reply is `NotLeader` for a write that this node
@@ -86,21 +86,21 @@ impl LeaderClient {
         let leading = |known: &ClusterView| known.soft_state.leads.then_some(known.soft_state.term);
         let term = self.known.borrow().as_ref().and_then(leading);
         match term {
-            Some(term) => self.write(requests.into(), By::This(term)).await,
+            Some(term) => self.write(requests.into(), Committer::ThisNode(term)).await,
             None => vec![Err(not_leader()); requests.len()],
         }
     }
 
-    async fn write(&mut self, requests: Arc<[Request]>, by: By) -> Vec<Result<Reply, Status>> {
-        let deadline = after(SUBMIT_MS_MAX);
+    async fn write(&mut self, requests: Arc<[Request]>, by: Committer) -> Vec<Result<Reply, Status>> {
+        let deadline = deadline_in(SUBMIT_TIMEOUT_MS);
         let mut replies = vec![None; requests.len()];
         let written = self.write_until(&requests, by, deadline, &mut replies);
-        let unanswered = match written.await {
+        let fallback_error = match written.await {
             Ok(()) => Status::unavailable("the object changes too fast to be written; try again"),
             Err(status) => status,
         };
         let replies = replies.into_iter();
-        let replies = replies.map(|reply| reply.unwrap_or_else(|| Err(unanswered.clone())));
+        let replies = replies.map(|reply| reply.unwrap_or_else(|| Err(fallback_error.clone())));
         replies.collect()
     }
 
@@ -108,93 +108,93 @@ impl LeaderClient {
     async fn write_until(
         &mut self,
         requests: &Arc<[Request]>,
-        by: By,
+        by: Committer,
         deadline: Instant,
         replies: &mut Replies,
     ) -> Result<(), Status> {
-        let (mut reached, mut began) = (0, None);
+        let (mut min_revision, mut start) = (0, None);
         // No precondition covers an object that the selector did not find. So a stale copy of the state could miss
         // objects whose creation was already acknowledged.
         let is_collection = |r: &Request| matches!(r.verb, Verb::DeleteCollection { .. });
-        if by == By::AnyLeader && requests.iter().any(is_collection) {
-            reached = self.newest(by, deadline).await?.revision();
+        if by == Committer::AnyLeader && requests.iter().any(is_collection) {
+            min_revision = self.newest_view(by, deadline).await?.revision();
         }
-        let mut plans = 0;
-        while plans < PLANS_MAX {
-            plans += 1;
-            let view = self.replica(by, reached, deadline).await?;
-            let began = *began.get_or_insert(view.revision());
+        let mut rounds = 0;
+        while rounds < PLAN_ROUNDS_MAX {
+            rounds += 1;
+            let view = self.wait_for_replica(by, min_revision, deadline).await?;
+            let start = *start.get_or_insert(view.revision());
             let planned = self
-                .plan((by, deadline), &view, requests, began, replies)
+                .plan((by, deadline), &view, requests, start, replies)
                 .await?;
-            answer_invalid(&planned.answers, replies);
-            let lost = self
+            fill_invalid_replies(&planned.answers, replies);
+            let conflicts = self
                 .commit_plans(planned.writes, (by, view.revision()), deadline, replies)
                 .await?;
-            if planned.answers.iter().any(|(at, _)| replies[*at].is_none()) {
+            if planned.answers.iter().any(|(i, _)| replies[*i].is_none()) {
                 // Another node may lead by now, and this one may lag behind. So these answers must come from a view
                 // that contains every acknowledged write. Requests that do need a write on that view are planned again.
-                let newest = self.newest(by, deadline).await?;
+                let newest = self.newest_view(by, deadline).await?;
                 let answers = if newest.revision() == view.revision() {
                     planned.answers
                 } else {
-                    self.plan((by, deadline), &newest, requests, began, replies)
+                    self.plan((by, deadline), &newest, requests, start, replies)
                         .await?
                         .answers
                 };
-                reached = newest.revision();
-                answer(answers, reached, replies);
+                min_revision = newest.revision();
+                fill_replies(answers, min_revision, replies);
             }
-            let done = replies.iter().flatten();
-            if done.clone().count() == replies.len() {
+            let finished = replies.iter().flatten();
+            if finished.clone().count() == replies.len() {
                 return Ok(());
             }
-            let written = done.flatten().map(|reply| reply.revision).max();
-            if written > Some(reached) {
+            let written_revision = finished.flatten().map(|reply| reply.revision).max();
+            if written_revision > Some(min_revision) {
                 // Other requests had to wait for these writes.
-                (plans, reached) = (0, written.unwrap_or(reached));
+                (rounds, min_revision) = (0, written_revision.unwrap_or(min_revision));
             }
             if Instant::now() >= deadline {
                 return Ok(());
             }
-            reached = reached.max(lost.revision);
-            if lost.to_a_deletion && by == By::AnyLeader {
+            min_revision = min_revision.max(conflicts.revision);
+            if conflicts.has_deletion && by == Committer::AnyLeader {
                 // A conflict on a deleted key does not report the revision of the deletion. Without this read, the node
                 // would plan again after every commit until it has applied the deletion.
-                reached = reached.max(self.newest(by, deadline).await?.revision());
+                min_revision = min_revision.max(self.newest_view(by, deadline).await?.revision());
             }
         }
         Ok(())
     }
 
     /// This node's copy of the state, once it has reached a revision.
-    async fn replica(
+    async fn wait_for_replica(
         &mut self,
-        by: By,
-        reached: Revision,
+        by: Committer,
+        min_revision: Revision,
         deadline: Instant,
     ) -> Result<View, Status> {
-        let may = |known: &ClusterView| match by {
-            By::AnyLeader => true,
-            By::This(term) => known.soft_state.leads && known.soft_state.term == term,
+        let can_commit = |known: &ClusterView| match by {
+            Committer::AnyLeader => true,
+            Committer::ThisNode(term) => known.soft_state.leads && known.soft_state.term == term,
         };
-        let decided = |known: &Option<ClusterView>| match known {
-            Some(known) => !may(known) || known.view.revision() >= reached,
-            None => by != By::AnyLeader,
+        let is_decided = |known: &Option<ClusterView>| match known {
+            Some(known) => !can_commit(known) || known.view.revision() >= min_revision,
+            None => by != Committer::AnyLeader,
         };
-        let Ok(Ok(known)) = timeout_at(deadline, self.known.wait_for(decided)).await else {
+        let Ok(Ok(known)) = timeout_at(deadline, self.known.wait_for(is_decided)).await else {
             return Err(no_leader());
         };
-        let view = known.as_ref().filter(|known| may(known));
+        let view = known.as_ref().filter(|known| can_commit(known));
         view.map(|known| known.view.clone()).ok_or_else(not_leader)
     }
 
     /// A view that contains every write that was acknowledged before the call.
-    async fn newest(&mut self, by: By, deadline: Instant) -> Result<View, Status> {
+    async fn newest_view(&mut self, by: Committer, deadline: Instant) -> Result<View, Status> {
         loop {
             match self.clone().read_linearizable().await {
                 Ok(view) => return Ok(view),
-                Err(_) if by != By::AnyLeader => return Err(not_leader()),
+                Err(_) if by != Committer::AnyLeader => return Err(not_leader()),
                 Err(status) if Instant::now() >= deadline => return Err(status),
                 Err(_) => self.wait_before_retry(deadline).await,
             }
@@ -205,27 +205,27 @@ impl LeaderClient {
     /// the leader's own actors skip that queue, because the cluster depends on them.
     async fn plan(
         &self,
-        (by, deadline): (By, Instant),
+        (by, deadline): (Committer, Instant),
         view: &View,
         requests: &Arc<[Request]>,
-        began: Revision,
+        start: Revision,
         replies: &Replies,
     ) -> Result<Planned, Status> {
-        let open = (0..requests.len()).filter(|at| replies[*at].is_none());
+        let unanswered = (0..requests.len()).filter(|index| replies[*index].is_none());
         let mut planned = Planned::default();
         let mut charged = BTreeSet::new();
-        for (group, bytes) in in_groups(open.map(|at| (at, work_bytes(view, &requests[at])))) {
+        for (group, bytes) in split_into_groups(unanswered.map(|index| (index, work_bytes(view, &requests[index])))) {
             let (view, requests) = (view.clone(), requests.clone());
             let (now, mut entropy) = (self.clock.wall(), self.entropy.fork());
             let pod_security = self.pod_security;
-            let before = take(&mut charged);
+            let already_charged = take(&mut charged);
             let job = move || {
                 let mut planned = Planned {
-                    charged: before,
+                    charged: already_charged,
                     ..Planned::default()
                 };
-                for at in group {
-                    let namespace = charged_namespace(&view, &requests[at]);
+                for index in group {
+                    let namespace = charged_namespace(&view, &requests[index]);
                     if namespace.is_some_and(|name| planned.charged.contains(name)) {
                         continue;
                     }
@@ -234,7 +234,7 @@ impl LeaderClient {
                         entropy: &mut entropy,
                         pod_security,
                     };
-                    let plan = contain(|| plan_again(&view, &requests[at], &mut stamp, began));
+                    let plan = contain(|| plan_again(&view, &requests[index], &mut stamp, start));
                     let plan = plan.unwrap_or_else(|error| Err(error.into()));
                     if plan
                         .as_ref()
@@ -242,20 +242,20 @@ impl LeaderClient {
                     {
                         planned.charged.extend(namespace.map(str::to_owned));
                     }
-                    planned.add(at, plan);
+                    planned.add(index, plan);
                 }
                 planned
             };
             let group = match by {
-                By::AnyLeader => {
+                Committer::AnyLeader => {
                     let planned = timeout_at(deadline, self.workers.run(bytes, job));
-                    planned.await.map_err(|_| busy())??
+                    planned.await.map_err(|_| busy_error())??
                 }
                 // Deleting a collection may mean reading a whole namespace.
-                By::This(_) if bytes >= COLLECTION_WORK_BYTES => {
+                Committer::ThisNode(_) if bytes >= COLLECTION_WORK_BYTES => {
                     self.workers.run(bytes, job).await?
                 }
-                By::This(_) => job(),
+                Committer::ThisNode(_) => job(),
             };
             charged = group.charged;
             planned.writes.extend(group.writes);
@@ -271,28 +271,28 @@ impl LeaderClient {
     async fn commit_plans(
         &mut self,
         plans: Vec<(usize, Plan)>,
-        (by, since): (By, Revision),
+        (by, planned_at): (Committer, Revision),
         deadline: Instant,
         replies: &mut Replies,
-    ) -> Result<Lost, Status> {
+    ) -> Result<Conflicts, Status> {
         let mut waiting = Vec::with_capacity(plans.len());
         let mut transactions = Vec::with_capacity(plans.len());
-        for (at, plan) in plans {
-            waiting.push((at, plan.reply, plan.transactions.len()));
+        for (index, plan) in plans {
+            waiting.push((index, plan.reply, plan.transactions.len()));
             transactions.extend(plan.transactions);
         }
         if transactions.is_empty() {
-            return Ok(Lost::default());
+            return Ok(Conflicts::default());
         }
-        let outcomes = self.commit(transactions, (by, since), deadline).await?;
-        let (mut lost, mut leads) = (Lost::default(), true);
+        let outcomes = self.commit(transactions, (by, planned_at), deadline).await?;
+        let (mut conflicts, mut is_leader) = (Conflicts::default(), true);
         let mut outcomes = outcomes.into_iter();
-        for (at, reply, count) in waiting {
-            let reply = match all_of(outcomes.by_ref().take(count)) {
+        for (index, reply, count) in waiting {
+            let reply = match combined_outcome(outcomes.by_ref().take(count)) {
                 Ok(Outcome::Committed { revision }) => Ok(reply.finish(revision)),
                 Ok(Outcome::Conflict { actual, .. }) => {
-                    lost.revision = lost.revision.max(actual).max(since + 1);
-                    lost.to_a_deletion |= actual == 0;
+                    conflicts.revision = conflicts.revision.max(actual).max(planned_at + 1);
+                    conflicts.has_deletion |= actual == 0;
                     continue;
                 }
                 Err(ProposeError::Unknown) => Err(outcome_unknown()),
@@ -304,61 +304,61 @@ impl LeaderClient {
                 Err(
                     ProposeError::Rejected(_) | ProposeError::Replaced | ProposeError::NotMember,
                 ) => {
-                    leads = false;
+                    is_leader = false;
                     continue;
                 }
             };
-            replies[at] = Some(reply);
+            replies[index] = Some(reply);
         }
-        leads.then_some(lost).ok_or_else(not_leader)
+        is_leader.then_some(conflicts).ok_or_else(not_leader)
     }
 }
 
 /// Groups requests so that planning one group reads about [`LONG_BYTES_MIN`] bytes. Each request comes with the
 /// number of bytes that planning it reads.
-fn in_groups(requests: impl Iterator<Item = (usize, usize)>) -> Vec<(Vec<usize>, usize)> {
+fn split_into_groups(requests: impl Iterator<Item = (usize, usize)>) -> Vec<(Vec<usize>, usize)> {
     let mut groups: Vec<(Vec<usize>, usize)> = Vec::new();
-    for (at, bytes) in requests {
+    for (index, bytes) in requests {
         match groups.last_mut() {
-            Some((group, all)) if *all < LONG_BYTES_MIN => {
-                group.push(at);
-                *all += bytes;
+            Some((group, group_bytes)) if *group_bytes < LONG_BYTES_MIN => {
+                group.push(index);
+                *group_bytes += bytes;
             }
-            _ => groups.push((vec![at], bytes)),
+            _ => groups.push((vec![index], bytes)),
         }
     }
     groups
 }
 
-fn busy() -> Status {
+fn busy_error() -> Status {
     Status::too_many_requests("this node is busy with other large requests", 1)
 }
 
 /// Fills in the replies of requests that are invalid in any state, and of those that made the planner panic.
-fn answer_invalid(answers: &[(usize, Result<PlannedReply, Status>)], replies: &mut Replies) {
-    for (at, answer) in answers {
+fn fill_invalid_replies(answers: &[(usize, Result<PlannedReply, Status>)], replies: &mut Replies) {
+    for (index, answer) in answers {
         if let Err(status) = answer
             && matches!(status.code, 400 | 405 | 415 | 500)
         {
-            replies[*at] = Some(Err(status.clone()));
+            replies[*index] = Some(Err(status.clone()));
         }
     }
 }
 
 /// Fills in the replies of requests that need no write, as of this revision.
-fn answer(
+fn fill_replies(
     answers: Vec<(usize, Result<PlannedReply, Status>)>,
     revision: Revision,
     replies: &mut Replies,
 ) {
-    for (at, answer) in answers {
-        replies[at].get_or_insert_with(|| answer.map(|reply| reply.finish(revision)));
+    for (index, answer) in answers {
+        replies[index].get_or_insert_with(|| answer.map(|reply| reply.finish(revision)));
     }
 }
 
 /// Combines the outcomes of a plan's transactions: the last outcome if all were committed, otherwise the worst one.
 /// If the outcome of any transaction is unknown, so is the outcome of the plan.
-fn all_of(
+fn combined_outcome(
     outcomes: impl Iterator<Item = Result<Outcome, ProposeError>>,
 ) -> Result<Outcome, ProposeError> {
     let rank = |outcome: &Result<Outcome, ProposeError>| match outcome {
@@ -367,11 +367,11 @@ fn all_of(
         Err(ProposeError::Unknown | ProposeError::Forgotten) => 3,
         Err(_) => 2,
     };
-    let all = outcomes.reduce(|worst, next| {
-        let keep = rank(&worst) > 0 && rank(&worst) >= rank(&next);
-        if keep { worst } else { next }
+    let combined = outcomes.reduce(|worst, next| {
+        let keeps_worst = rank(&worst) > 0 && rank(&worst) >= rank(&next);
+        if keeps_worst { worst } else { next }
     });
-    all.expect("a plan that is proposed has a transaction")
+    combined.expect("a plan that is proposed has a transaction")
 }
 
 #[cfg(test)]
@@ -381,7 +381,7 @@ mod tests {
     #[test]
     fn requests_are_planned_in_groups_of_bounded_work() {
         let groups = |work: &[usize]| {
-            let groups = in_groups(work.iter().copied().enumerate());
+            let groups = split_into_groups(work.iter().copied().enumerate());
             groups
                 .into_iter()
                 .map(|(group, _)| group)
@@ -403,13 +403,13 @@ mod tests {
             })
         };
         let unknown = || Err(ProposeError::Unknown);
-        let of = |outcomes: Vec<_>| all_of(outcomes.into_iter());
-        assert_eq!(of(vec![committed(1), committed(2)]), committed(2));
-        assert_eq!(of(vec![conflict(), committed(2)]), conflict());
-        assert_eq!(of(vec![committed(1), conflict(), committed(2)]), conflict());
+        let combine = |outcomes: Vec<_>| combined_outcome(outcomes.into_iter());
+        assert_eq!(combine(vec![committed(1), committed(2)]), committed(2));
+        assert_eq!(combine(vec![conflict(), committed(2)]), conflict());
+        assert_eq!(combine(vec![committed(1), conflict(), committed(2)]), conflict());
         let replaced = || Err(ProposeError::Replaced);
-        assert_eq!(of(vec![conflict(), replaced(), committed(1)]), replaced());
-        assert_eq!(of(vec![unknown(), replaced(), committed(1)]), unknown());
-        assert_eq!(of(vec![committed(1), unknown()]), unknown());
+        assert_eq!(combine(vec![conflict(), replaced(), committed(1)]), replaced());
+        assert_eq!(combine(vec![unknown(), replaced(), committed(1)]), unknown());
+        assert_eq!(combine(vec![committed(1), unknown()]), unknown());
     }
 }

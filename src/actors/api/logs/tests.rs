@@ -9,43 +9,43 @@ type Reader = (Outbox<FromDialler>, Inbox<FromListener>);
 type Writer = (Outbox<FromListener>, Inbox<FromDialler>);
 
 /// Both ends of a connection on which a log was requested.
-async fn ends() -> (Reader, Writer) {
+async fn connection_ends() -> (Reader, Writer) {
     let network = Wires::default().network();
     let mut listener = network.listen("[::1]:1").await.unwrap();
-    let near = frames::open(network.connect("[::1]:1").await.unwrap());
-    let far = frames::open(listener.accept().await.unwrap().0);
-    (near, far)
+    let reader = frames::open(network.connect("[::1]:1").await.unwrap());
+    let writer = frames::open(listener.accept().await.unwrap().0);
+    (reader, writer)
 }
 
 #[actix::test]
 async fn a_reader_may_pause_for_long() {
-    const PIECES: usize = 200;
-    static PIECE: [u8; 32 << 10] = [7; 32 << 10];
+    const CHUNKS: usize = 200;
+    static CHUNK: [u8; 32 << 10] = [7; 32 << 10];
     tokio::time::pause();
-    let ((near, mut inbox), (far, mut asked)) = ends().await;
+    let ((reader_outbox, mut inbox), (writer_outbox, mut writer_inbox)) = connection_ends().await;
     let (log, stream) = mpsc::channel(1);
     tokio::task::spawn_local(async move {
-        for _ in 0..PIECES {
-            log.send(Ok(Bytes::from_static(&PIECE))).await.unwrap();
+        for _ in 0..CHUNKS {
+            log.send(Ok(Bytes::from_static(&CHUNK))).await.unwrap();
         }
     });
     let sending = tokio::task::spawn_local(async move {
-        let ended = send_pieces(stream, &far, &mut asked).await;
-        far.send(&FromListener::LogEnded(ended.expect("the reader is there")))
+        let ended = send_chunks(stream, &writer_outbox, &mut writer_inbox).await;
+        writer_outbox.send(&FromListener::LogEnded(ended.expect("the reader is still connected")))
     });
     let opening = inbox.next().await;
-    assert!(matches!(opening, Some(Ok(FromListener::Log(piece))) if piece.is_empty()));
-    let (pieces, mut read) = mpsc::channel(PIECES_MAX);
-    tokio::task::spawn_local(pump(near, inbox, pieces));
+    assert!(matches!(opening, Some(Ok(FromListener::Log(chunk))) if chunk.is_empty()));
+    let (chunks, mut read) = mpsc::channel(CHUNKS_IN_FLIGHT_MAX);
+    tokio::task::spawn_local(forward_chunks(reader_outbox, inbox, chunks));
     tokio::time::sleep(Duration::from_secs(3_600)).await;
     let mut count = 0;
-    while let Some(piece) = read.recv().await {
-        count += usize::from(!piece.unwrap().is_empty());
-        if count == PIECES {
+    while let Some(chunk) = read.recv().await {
+        count += usize::from(!chunk.unwrap().is_empty());
+        if count == CHUNKS {
             break;
         }
     }
-    assert_eq!(count, PIECES);
+    assert_eq!(count, CHUNKS);
     sending.await.unwrap().unwrap();
 }
 
@@ -67,8 +67,8 @@ async fn a_reader_that_leaves_is_noticed_before_the_log_opens() {
     }
 
     tokio::time::pause();
-    let ((near, inbox), (far, mut asked)) = ends().await;
-    drop((near, inbox));
+    let ((reader_outbox, inbox), (writer_outbox, mut writer_inbox)) = connection_ends().await;
+    drop((reader_outbox, inbox));
     let open = OpenLog {
         node: "n".into(),
         namespace: "default".into(),
@@ -78,21 +78,21 @@ async fn a_reader_that_leaves_is_noticed_before_the_log_opens() {
         options: LogOptions::default(),
     };
     let agent = Stuck.start().recipient();
-    let answered = answer_log(agent, open, &far, &mut asked);
+    let answered = answer_log(agent, open, &writer_outbox, &mut writer_inbox);
     let answered = timeout(Duration::from_secs(60), answered).await;
-    assert!(answered.is_ok(), "it waits for an engine that hangs");
+    assert!(answered.is_ok(), "a hung engine must not block it");
 }
 
 #[actix::test]
 async fn a_reader_that_leaves_ends_a_quiet_log() {
     tokio::time::pause();
-    let ((near, inbox), (far, mut asked)) = ends().await;
+    let ((reader_outbox, inbox), (writer_outbox, mut writer_inbox)) = connection_ends().await;
     let (log, stream) = mpsc::channel(1);
-    let (pieces, read) = mpsc::channel(PIECES_MAX);
-    tokio::task::spawn_local(pump(near, inbox, pieces));
+    let (chunks, read) = mpsc::channel(CHUNKS_IN_FLIGHT_MAX);
+    tokio::task::spawn_local(forward_chunks(reader_outbox, inbox, chunks));
     drop(read);
-    let ended = send_pieces(stream, &far, &mut asked);
+    let ended = send_chunks(stream, &writer_outbox, &mut writer_inbox);
     let ended = timeout(Duration::from_secs(60), ended).await;
-    assert_eq!(ended.expect("it ends by itself"), None);
+    assert_eq!(ended.expect("sending stops"), None);
     assert!(log.is_closed());
 }

@@ -124,21 +124,21 @@ async fn a_watcher_that_is_too_many_bytes_behind_is_dropped() {
         }]);
         service.send(publication).await.unwrap();
     };
-    let (mut reads, mut stuck, mut quiet) = (
+    let (mut reading, mut stuck, mut quiet) = (
         watch("configmaps/").await,
         watch("secrets/").await,
         watch("pods/").await,
     );
     change("secrets/a/b", 1).await;
-    let all = 2 * WATCH_BACKLOG_BYTES_MAX / BYTES as u64;
-    for revision in 2..all {
+    let revisions = 2 * WATCH_BACKLOG_BYTES_MAX / BYTES as u64;
+    for revision in 2..revisions {
         change("configmaps/a/b", revision).await;
-        assert_eq!(reads.recv().await.unwrap()[0].revision, revision);
+        assert_eq!(reading.recv().await.unwrap()[0].revision, revision);
     }
-    assert!(stuck.recv().await.is_some(), "what was sent is there");
-    assert!(stuck.recv().await.is_none(), "then it must begin anew");
-    let open = quiet.try_recv();
-    assert_eq!(open, Err(mpsc::error::TryRecvError::Empty));
+    assert!(stuck.recv().await.is_some(), "the queued batch arrives");
+    assert!(stuck.recv().await.is_none(), "then the watch is closed");
+    let received = quiet.try_recv();
+    assert_eq!(received, Err(mpsc::error::TryRecvError::Empty));
 }
 
 #[actix::test]
@@ -151,7 +151,7 @@ async fn a_write_ends_at_its_deadline_though_the_leader_is_known_but_out_of_reac
         Duration::from_secs(60),
         service.send(Submit(vec![request()])),
     );
-    let replies = submitted.await.expect("it ends").unwrap();
+    let replies = submitted.await.expect("no timeout").unwrap();
     assert_eq!(replies[0].as_ref().unwrap_err().code, 503);
     assert!(start.elapsed() < Duration::from_secs(12));
 }
@@ -167,17 +167,17 @@ async fn an_unconfirmed_leader_does_not_answer_from_its_own_state() {
     let mut absent = request();
     absent.name = Some("none".into());
     absent.verb = Verb::Delete(Deletion::default());
-    let mut senseless = request();
-    senseless.verb = Verb::Create(serde_json::json!([]));
-    let submitted = service.send(Submit(vec![absent, senseless]));
+    let mut invalid = request();
+    invalid.verb = Verb::Create(serde_json::json!([]));
+    let submitted = service.send(Submit(vec![absent, invalid]));
     let replies = timeout(Duration::from_secs(60), submitted).await;
-    let codes = replies.expect("it ends").unwrap().into_iter();
+    let codes = replies.expect("no timeout").unwrap().into_iter();
     let codes: Vec<_> = codes.map(|reply| reply.unwrap_err().code).collect();
     assert_eq!(codes, [503, 400]);
 }
 
 /// Accepts a node's connection, and returns the first call on it.
-async fn called(leader: &mut Box<dyn Listener>) -> (Greeted, u64, Call) {
+async fn accept_call(leader: &mut Box<dyn Listener>) -> (Greeted, u64, Call) {
     let stream = leader.accept().await.unwrap().0;
     let mut node = greet(stream).await.unwrap();
     match node.inbox.next().await {
@@ -194,9 +194,9 @@ async fn a_write_with_a_lost_response_is_not_retried_with_the_same_leader() {
     let (service, _) = service(&wires);
     service.send(published(&[1, 2], Some(2))).await.unwrap();
     let submitted = tokio::task::spawn_local(service.send(Submit(vec![request()])));
-    drop(called(&mut leader).await);
+    drop(accept_call(&mut leader).await);
     let again = timeout(Duration::from_secs(30), leader.accept()).await;
-    assert!(again.is_err(), "nobody asks again");
+    assert!(again.is_err(), "the write is not sent again");
     let replies = submitted.await.unwrap().unwrap();
     assert_eq!(replies[0].as_ref().unwrap_err().code, 504);
 }
@@ -210,7 +210,7 @@ async fn a_later_leader_is_asked_for_the_same_transaction() {
     let (service, _) = service(&wires);
     service.send(published(&[1, 2, 3], Some(2))).await.unwrap();
     let submitted = tokio::task::spawn_local(service.send(Submit(vec![request()])));
-    let (_silent, _, call) = called(&mut first).await;
+    let (_silent, _, call) = accept_call(&mut first).await;
     let Call::Commit(before) = call else {
         panic!("{call:?}");
     };
@@ -220,7 +220,7 @@ async fn a_later_leader_is_asked_for_the_same_transaction() {
     service.send(now.clone()).await.unwrap();
     now.soft_state.leader = Some(PeerId(3));
     service.send(now).await.unwrap();
-    let (node, id, call) = called(&mut second).await;
+    let (node, id, call) = accept_call(&mut second).await;
     let Call::Commit(after) = call else {
         panic!("{call:?}");
     };
@@ -231,8 +231,8 @@ async fn a_later_leader_is_asked_for_the_same_transaction() {
     (node.outbox.send(&FromListener::Answer { id, answer })).unwrap();
     let reply = submitted.await.unwrap().unwrap().remove(0).unwrap();
     assert_eq!((reply.code, reply.revision), (201, 7));
-    let made: serde_json::Value = serde_json::from_slice(&reply.body).unwrap();
-    assert_eq!(made["metadata"]["resourceVersion"], "7");
+    let created: serde_json::Value = serde_json::from_slice(&reply.body).unwrap();
+    assert_eq!(created["metadata"]["resourceVersion"], "7");
 }
 
 /// The leader receives only transactions, so a request that could crash a process is parsed on this node alone.
@@ -243,12 +243,12 @@ async fn invalid_request_never_reaches_the_leader() {
     let mut leader = wires.network().listen(&contact(2).address).await.unwrap();
     let (service, _) = service(&wires);
     service.send(published(&[1, 2], Some(2))).await.unwrap();
-    let mut senseless = request();
-    senseless.verb = Verb::Create(serde_json::json!([]));
-    let replies = service.send(Submit(vec![senseless])).await.unwrap();
+    let mut invalid = request();
+    invalid.verb = Verb::Create(serde_json::json!([]));
+    let replies = service.send(Submit(vec![invalid])).await.unwrap();
     assert_eq!(replies[0].as_ref().unwrap_err().code, 400);
-    let asked = timeout(Duration::from_secs(30), leader.accept()).await;
-    assert!(asked.is_err());
+    let connection = timeout(Duration::from_secs(30), leader.accept()).await;
+    assert!(connection.is_err());
 }
 
 /// A clock that advances whenever it is read, as if all work took long.
@@ -297,11 +297,11 @@ async fn other_actors_run_between_the_requests_of_many_clients() {
     let service =
         StoreService::new(PeerId(1), publisher, silent_peer(), rpc_client, &env, 3).start();
     service.send(published(&[1, 2], Some(2))).await.unwrap();
-    let senseless = Request {
+    let invalid = Request {
         verb: Verb::Create(serde_json::json!([])),
         ..request()
     };
-    let writes = (0..CLIENTS).map(|_| service.send(Submit(vec![senseless.clone()])));
+    let writes = (0..CLIENTS).map(|_| service.send(Submit(vec![invalid.clone()])));
     let writes = async {
         for replies in join_all(writes).await {
             assert_eq!(replies.unwrap()[0].as_ref().unwrap_err().code, 400);
@@ -323,7 +323,7 @@ async fn other_actors_run_between_the_requests_of_many_clients() {
     let turns = turns_during(watches).await;
     assert!(
         turns >= CLIENTS,
-        "{turns} turns between looks at the history"
+        "{turns} turns between history reads"
     );
 }
 
@@ -365,8 +365,8 @@ async fn deleting_a_collection_needs_an_up_to_date_state() {
     // No leader confirms that this state is the newest.
     let replies = service.send(Submit(vec![collection])).await.unwrap();
     assert_eq!(replies[0].as_ref().unwrap_err().code, 503);
-    let asked = timeout(Duration::from_secs(1), leader.accept()).await;
-    assert!(asked.is_err(), "nothing was committed");
+    let connection = timeout(Duration::from_secs(1), leader.accept()).await;
+    assert!(connection.is_err(), "nothing was committed");
 }
 
 #[actix::test]
@@ -430,8 +430,8 @@ fn identity(number: u16, leader: u16, members: &[u16]) -> Identity {
 async fn a_removed_node_learns_it_from_the_leader_that_others_name() {
     tokio::time::pause();
     let cases: [(&str, &[u16], bool); 2] = [
-        ("it was replaced", &[4, 5, 6], true),
-        ("it is a member still", &[1, 4, 5], false),
+        ("the node was replaced", &[4, 5, 6], true),
+        ("the node is still a member", &[1, 4, 5], false),
     ];
     for (case, members, removed) in cases {
         let wires = Wires::default();
@@ -460,7 +460,7 @@ async fn a_removed_node_asks_for_no_votes() {
     let (service, _) = service_of(&Wires::default(), peer);
     service.send(published(&[1, 2, 3], None)).await.unwrap();
     for removed in [false, true] {
-        let verdict = RemovalAsked {
+        let verdict = RemovalChecked {
             cluster,
             id,
             removed,
@@ -498,7 +498,7 @@ async fn a_late_removal_does_not_affect_the_next_epoch() {
             ..now.soft_state.cluster
         };
         let (id, removed) = (PeerId(1), true);
-        let verdict = RemovalAsked {
+        let verdict = RemovalChecked {
             cluster,
             id,
             removed,
@@ -515,7 +515,7 @@ fn every_change_of_leadership_is_logged_once() {
         leads,
         ..published(&[1, 2, 3], leader).soft_state
     };
-    let path = [
+    let steps = [
         (soft_state(None, Role::Follower, false), vec![]),
         (
             soft_state(None, Role::PreCandidate, false),
@@ -540,7 +540,7 @@ fn every_change_of_leadership_is_logged_once() {
         (soft_state(Some(3), Role::Follower, false), vec![]),
     ];
     let mut before = None;
-    for (now, lines) in path {
+    for (now, lines) in steps {
         assert_eq!(leadership_events(before.as_ref(), &now), lines, "{now:?}");
         before = Some(now);
     }

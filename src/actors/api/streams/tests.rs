@@ -48,39 +48,39 @@ async fn connected() -> (Exec, Command) {
     (relay(outbox, inbox, true, true), command)
 }
 
-fn piece(number: usize) -> Bytes {
+fn chunk(number: usize) -> Bytes {
     Bytes::from(vec![number as u8; 16 << 10])
 }
 
 #[actix::test]
 async fn everything_arrives_in_order_however_slow_a_side_is() {
-    const PIECES: usize = 100;
+    const CHUNKS: usize = 100;
     tokio::time::pause();
     let (mut client, mut command) = connected().await;
     let stdin = client.stdin.take().unwrap();
     tokio::task::spawn_local(async move {
-        for number in 0..PIECES {
-            stdin.send(piece(number)).await.unwrap();
+        for number in 0..CHUNKS {
+            stdin.send(chunk(number)).await.unwrap();
         }
     });
     tokio::task::spawn_local(async move {
         tokio::time::sleep(Duration::from_secs(3_600)).await;
-        for number in 0..PIECES {
-            assert_eq!(command.stdin.recv().await, Some(piece(number)));
+        for number in 0..CHUNKS {
+            assert_eq!(command.stdin.recv().await, Some(chunk(number)));
         }
         // The client has closed its input, and still receives the output.
         assert_eq!(command.stdin.recv().await, None);
-        for number in 0..PIECES {
-            let output = ExecOutput::Stderr(piece(number));
+        for number in 0..CHUNKS {
+            let output = ExecOutput::Stderr(chunk(number));
             command.output.send(output).await.unwrap();
         }
         let ended = ExecOutput::Ended(Ok(7));
         command.output.send(ended).await.unwrap();
     });
     tokio::time::sleep(Duration::from_secs(7_200)).await;
-    for number in 0..PIECES {
+    for number in 0..CHUNKS {
         let output = client.output.recv().await;
-        assert_eq!(output, Some(ExecOutput::Stderr(piece(number))));
+        assert_eq!(output, Some(ExecOutput::Stderr(chunk(number))));
     }
     assert_eq!(client.output.recv().await, Some(ExecOutput::Ended(Ok(7))));
     assert_eq!(client.output.recv().await, None);

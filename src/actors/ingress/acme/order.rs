@@ -13,13 +13,13 @@ use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use tokio::time::sleep;
 
-use super::{ACCOUNT, AcmeOptions, CHALLENGES, NAMESPACE, WRITER, patch, write};
+use super::{ACCOUNT_SECRET, AcmeOptions, CHALLENGES_CONFIG_MAP, NAMESPACE, WRITER, patch, write};
 use crate::actors::protocol::messages::Submit;
 use crate::resource::{ObjectKey, ResourceName, Status};
 use crate::store::View;
 
 /// Time for all nodes to learn a token, before the server asks one of them. They need milliseconds.
-const SPREAD: Duration = Duration::from_secs(1);
+const PROPAGATION_DELAY: Duration = Duration::from_secs(1);
 /// How the server is asked whether it is done.
 const POLLING: RetryPolicy = RetryPolicy::new().timeout(Duration::from_secs(60));
 
@@ -29,15 +29,15 @@ pub(super) enum OrderError {
     #[error("{0}")]
     Server(#[from] instant_acme::Error),
     #[error("the server does not offer to ask by HTTP for {0}")]
-    NoHttp(String),
+    NoHttpChallenge(String),
     #[error(
         "the server could not verify {0}. Does its name lead to this cluster's nodes, and is port 80 open?"
     )]
-    Unproved(String),
+    Unverified(String),
     #[error("the certificate cannot be read")]
     Unreadable,
     #[error("it took more than {} s", .0.as_secs())]
-    Late(Duration),
+    Timeout(Duration),
     #[error("cannot write to the cluster: {0}")]
     Store(Status),
 }
@@ -59,20 +59,20 @@ pub(super) async fn order(
     let names: Vec<Identifier> = hosts.iter().cloned().map(Identifier::Dns).collect();
     let mut order = account.new_order(&NewOrder::new(&names)).await?;
     let mut tokens = Map::new();
-    let proved = prove(&mut order, &mut tokens, submit).await;
+    let solved = solve_challenges(&mut order, &mut tokens, submit).await;
     if !tokens.is_empty() {
         // Null removes a key. If this fails, an unused token remains, which is harmless.
-        let gone = tokens.into_iter().map(|(token, _)| (token, Value::Null));
-        let _ = publish(gone.collect(), submit).await;
+        let removals = tokens.into_iter().map(|(token, _)| (token, Value::Null));
+        let _ = publish_tokens(removals.collect(), submit).await;
     }
-    proved?;
+    solved?;
     let key = order.finalize().await?;
     let chain = order.poll_certificate(&POLLING).await?;
     Ok(Issued { chain, key })
 }
 
 /// Answers the server's challenge for each host, and waits for the result. `tokens` collects the published responses.
-async fn prove(
+async fn solve_challenges(
     order: &mut Order,
     tokens: &mut Map<String, Value>,
     submit: &Recipient<Submit>,
@@ -85,15 +85,15 @@ async fn prove(
         }
         let name = authorization.identifier().to_string();
         let challenge = authorization.challenge(ChallengeType::Http01);
-        let challenge = challenge.ok_or(OrderError::NoHttp(name))?;
+        let challenge = challenge.ok_or(OrderError::NoHttpChallenge(name))?;
         let answer = challenge.key_authorization().as_str().to_owned();
         tokens.insert(challenge.token.clone(), answer.into());
     }
     if !tokens.is_empty() {
-        publish(tokens.clone(), submit)
+        publish_tokens(tokens.clone(), submit)
             .await
             .map_err(OrderError::Store)?;
-        sleep(SPREAD).await;
+        sleep(PROPAGATION_DELAY).await;
     }
     let mut authorizations = order.authorizations();
     while let Some(authorization) = authorizations.next().await {
@@ -119,20 +119,20 @@ async fn prove(
             .challenges
             .iter()
             .filter_map(|challenge| challenge.error.as_ref());
-        let why = problems.next().map(|problem| format!(" ({problem})"));
-        refused.push(format!("{}{}", state.identifier(), why.unwrap_or_default()));
+        let reason = problems.next().map(|problem| format!(" ({problem})"));
+        refused.push(format!("{}{}", state.identifier(), reason.unwrap_or_default()));
     }
-    Err(OrderError::Unproved(refused.join(", ")))
+    Err(OrderError::Unverified(refused.join(", ")))
 }
 
 /// Writes tokens and their answers to the ConfigMap that all nodes read.
-async fn publish(tokens: Map<String, Value>, submit: &Recipient<Submit>) -> Result<(), Status> {
-    let key = ObjectKey::new(NAMESPACE, CHALLENGES);
+async fn publish_tokens(tokens: Map<String, Value>, submit: &Recipient<Submit>) -> Result<(), Status> {
+    let key = ObjectKey::new(NAMESPACE, CHALLENGES_CONFIG_MAP);
     let written = write(submit, patch("configmaps", &key, json!({ "data": tokens }))).await;
     match written {
         Err(status) if status.code == 404 => {
             let map = json!({
-                "apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": CHALLENGES}, "data": tokens,
+                "apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": CHALLENGES_CONFIG_MAP}, "data": tokens,
             });
             let maps = ResourceName::new("", "v1", "configmaps");
             write(submit, WRITER.create(maps, NAMESPACE, map)).await
@@ -151,12 +151,12 @@ async fn account(
     struct Stored {
         data: std::collections::BTreeMap<String, ByteString>,
     }
-    let record = view.get(&format!("secrets/{NAMESPACE}/{ACCOUNT}"));
+    let record = view.get(&format!("secrets/{NAMESPACE}/{ACCOUNT_SECRET}"));
     let stored: Option<Stored> =
         record.and_then(|record| serde_json::from_slice(&record.value).ok());
-    let part = |name: &str| Some(stored.as_ref()?.data.get(name)?.0.as_slice());
-    if part("server") == Some(options.server.as_bytes())
-        && let Some(credentials) = part("credentials")
+    let field = |name: &str| Some(stored.as_ref()?.data.get(name)?.0.as_slice());
+    if field("server") == Some(options.server.as_bytes())
+        && let Some(credentials) = field("credentials")
         && let Ok(credentials) = serde_json::from_slice::<AccountCredentials>(credentials)
     {
         return Ok(Account::builder()?.from_credentials(credentials).await?);
@@ -167,15 +167,15 @@ async fn account(
         terms_of_service_agreed: true,
         only_return_existing: false,
     };
-    let made = Account::builder()?.create(&new, options.server.clone(), None);
-    let (account, credentials) = made.await?;
+    let created = Account::builder()?.create(&new, options.server.clone(), None);
+    let (account, credentials) = created.await?;
     let credentials = serde_json::to_string(&credentials).map_err(instant_acme::Error::from)?;
-    let texts = json!({"server": options.server, "credentials": credentials});
+    let string_data = json!({"server": options.server, "credentials": credentials});
     let secret = json!({
-        "apiVersion": "v1", "kind": "Secret", "metadata": {"name": ACCOUNT}, "stringData": texts,
+        "apiVersion": "v1", "kind": "Secret", "metadata": {"name": ACCOUNT_SECRET}, "stringData": string_data,
     });
     let request = if record.is_some() {
-        patch("secrets", &ObjectKey::new(NAMESPACE, ACCOUNT), secret)
+        patch("secrets", &ObjectKey::new(NAMESPACE, ACCOUNT_SECRET), secret)
     } else {
         WRITER.create(ResourceName::new("", "v1", "secrets"), NAMESPACE, secret)
     };

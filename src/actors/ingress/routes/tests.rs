@@ -4,9 +4,9 @@ use serde_json::{Value, json};
 
 use super::*;
 
-struct One(Arc<Service>, Vec<Arc<EndpointSlice>>);
+struct FakeServices(Arc<Service>, Vec<Arc<EndpointSlice>>);
 
-impl Services for One {
+impl Services for FakeServices {
     fn service(&self, key: &ObjectKey) -> Option<Arc<Service>> {
         (key.name == "web").then(|| self.0.clone())
     }
@@ -15,10 +15,10 @@ impl Services for One {
         self.1.clone()
     }
 
-    fn users(&self, _: &str, passwords: &Passwords) -> Found {
+    fn users(&self, _: &str, passwords: &Passwords) -> UsersResult {
         Users::parse("r", "").map(Arc::new).and_then(|users| {
-            let is_there = passwords.secret == "users";
-            is_there
+            let exists = passwords.secret == "users";
+            exists
                 .then_some(users)
                 .ok_or_else(|| "no such Secret".to_owned())
         })
@@ -26,7 +26,7 @@ impl Services for One {
 }
 
 /// A Service `web` with a port `http`, 80, and endpoints with these conditions.
-fn web(endpoints: &[(&str, Value)]) -> One {
+fn web(endpoints: &[(&str, Value)]) -> FakeServices {
     let ports = json!([{"name": "http", "port": 80, "targetPort": 8080}]);
     let service = json!({"metadata": {"name": "web"}, "spec": {"ports": ports}});
     let endpoints: Vec<Value> = endpoints
@@ -38,13 +38,13 @@ fn web(endpoints: &[(&str, Value)]) -> One {
         "ports": [{"name": "other", "port": 1}, {"name": "http", "port": 8080}],
     });
     let slice = Arc::new(serde_json::from_value(slice).unwrap());
-    One(
+    FakeServices(
         Arc::new(serde_json::from_value(service).unwrap()),
         vec![slice],
     )
 }
 
-fn rules_of(ingresses: &[Value], services: &One) -> Vec<Rule> {
+fn rules_of(ingresses: &[Value], services: &FakeServices) -> Vec<Rule> {
     let typed: Vec<(ObjectKey, Arc<Ingress>)> = ingresses
         .iter()
         .enumerate()
@@ -63,33 +63,33 @@ fn rules_of(ingresses: &[Value], services: &One) -> Vec<Rule> {
 
 fn rules(ingresses: Vec<(&ObjectKey, &Arc<Ingress>)>, services: &dyn Services) -> Vec<Rule> {
     let mut rules = Rules::new(services);
-    for (key, object) in in_order(ingresses) {
+    for (key, object) in oldest_first(ingresses) {
         rules.add(key, object);
     }
-    rules.all()
+    rules.into_rules()
 }
 
-fn to(name: &str, port: Value) -> Value {
+fn backend_to(name: &str, port: Value) -> Value {
     json!({"service": {"name": name, "port": port}})
 }
 
 #[test]
 fn requests_go_to_ready_endpoints_or_else_to_terminating_ones() {
-    let spec = json!({"defaultBackend": to("web", json!({"name": "http"}))});
+    let spec = json!({"defaultBackend": backend_to("web", json!({"name": "http"}))});
     let ready = json!({"ready": true});
-    let ending = json!({"ready": false, "serving": true, "terminating": true});
+    let terminating = json!({"ready": false, "serving": true, "terminating": true});
     let gone = json!({"ready": false, "serving": false});
     let cases = [
         (
             vec![
                 ("10.0.0.2", &ready),
                 ("10.0.0.1", &ready),
-                ("10.0.0.3", &ending),
+                ("10.0.0.3", &terminating),
             ],
             vec!["10.0.0.1:8080", "10.0.0.2:8080"],
         ),
         (
-            vec![("10.0.0.3", &ending), ("10.0.0.4", &gone)],
+            vec![("10.0.0.3", &terminating), ("10.0.0.4", &gone)],
             vec!["10.0.0.3:8080"],
         ),
         (vec![("10.0.0.4", &gone)], vec![]),
@@ -106,7 +106,7 @@ fn requests_go_to_ready_endpoints_or_else_to_terminating_ones() {
 
 #[test]
 fn paths_to_one_service_share_its_endpoints() {
-    let path = |path: &str| json!({"path": path, "pathType": "Prefix", "backend": to("web", json!({"number": 80}))});
+    let path = |path: &str| json!({"path": path, "pathType": "Prefix", "backend": backend_to("web", json!({"number": 80}))});
     let spec = json!({"rules": [{"http": {"paths": [path("/a"), path("/b")]}}]});
     let rules = rules_of(&[spec], &web(&[("10.0.0.1", json!({}))]));
     let [a, b] = &rules[..] else { panic!() };
@@ -117,11 +117,11 @@ fn paths_to_one_service_share_its_endpoints() {
 #[test]
 fn backend_without_service_or_port_says_why() {
     let services = web(&[]);
-    for (backend, why) in [
-        (to("web", json!({"number": 80})), None),
-        (to("web", json!({"number": 81})), Some("no such port")),
+    for (backend, reason) in [
+        (backend_to("web", json!({"number": 80})), None),
+        (backend_to("web", json!({"number": 81})), Some("no such port")),
         (
-            to("absent", json!({"number": 80})),
+            backend_to("absent", json!({"number": 80})),
             Some("there is no Service default/absent"),
         ),
         (
@@ -131,9 +131,9 @@ fn backend_without_service_or_port_says_why() {
     ] {
         let rules = rules_of(&[json!({ "defaultBackend": backend })], &services);
         let closed = rules[0].route.closed.as_deref();
-        assert_eq!(closed.is_some(), why.is_some());
+        assert_eq!(closed.is_some(), reason.is_some());
         assert!(
-            closed.unwrap_or_default().contains(why.unwrap_or_default()),
+            closed.unwrap_or_default().contains(reason.unwrap_or_default()),
             "{closed:?}"
         );
     }
@@ -141,8 +141,8 @@ fn backend_without_service_or_port_says_why() {
 
 #[test]
 fn paths_are_patterns_only_if_annotations_say_so() {
-    let of = |path: &str, annotations: Value| {
-        let path = json!({"path": path, "pathType": "Prefix", "backend": to("web", json!({"number": 80}))});
+    let match_of = |path: &str, annotations: Value| {
+        let path = json!({"path": path, "pathType": "Prefix", "backend": backend_to("web", json!({"number": 80}))});
         let spec = json!({"annotations": annotations, "rules": [{"host": "A.b", "http": {"paths": [path]}}]});
         let rule = rules_of(&[spec], &web(&[])).remove(0);
         assert_eq!(rule.host, "a.b");
@@ -168,14 +168,14 @@ fn paths_are_patterns_only_if_annotations_say_so() {
         ),
     ];
     for (path, annotations, matched, rewrite) in cases {
-        assert_eq!(of(path, annotations), (matched, rewrite), "{path}");
+        assert_eq!(match_of(path, annotations), (matched, rewrite), "{path}");
     }
 }
 
 #[test]
 fn tls_is_demanded_only_where_it_was_asked_for() {
     let redirect = |name: &str, hosts: Value| {
-        let paths = json!({"paths": [{"pathType": "Prefix", "path": "/", "backend": to("web", json!({"number": 80}))}]});
+        let paths = json!({"paths": [{"pathType": "Prefix", "path": "/", "backend": backend_to("web", json!({"number": 80}))}]});
         let rules = json!([{"host": "a", "http": paths}, {"host": "b", "http": paths}]);
         let annotations = json!({format!("nginx.ingress.kubernetes.io/{name}"): "true"});
         let spec = json!({"annotations": annotations, "tls": [{"hosts": hosts}], "rules": rules});
@@ -192,7 +192,7 @@ fn tls_is_demanded_only_where_it_was_asked_for() {
 
 #[test]
 fn a_service_may_be_a_name_outside_or_inside_of_the_cluster() {
-    struct Name(&'static str, One);
+    struct Name(&'static str, FakeServices);
 
     impl Services for Name {
         fn service(&self, key: &ObjectKey) -> Option<Arc<Service>> {
@@ -210,53 +210,53 @@ fn a_service_may_be_a_name_outside_or_inside_of_the_cluster() {
             self.1.slices(key)
         }
 
-        fn users(&self, namespace: &str, passwords: &Passwords) -> Found {
+        fn users(&self, namespace: &str, passwords: &Passwords) -> UsersResult {
             self.1.users(namespace, passwords)
         }
     }
 
-    let found = |name, port: i32| {
+    let route_of = |name, port: i32| {
         let services = Name(name, web(&[("10.0.0.1", json!({"ready": true}))]));
-        let spec = json!({"defaultBackend": to("alias", json!({"number": port}))});
+        let spec = json!({"defaultBackend": backend_to("alias", json!({"number": port}))});
         let ingress: Ingress =
             serde_json::from_value(json!({"metadata": {}, "spec": spec})).unwrap();
         let (key, ingress) = (ObjectKey::new("a", "i"), Arc::new(ingress));
-        let concerned = backends(&key, &ingress, &services).len();
+        let used_services = backends(&key, &ingress, &services).len();
         let rule = rules(vec![(&key, &ingress)], &services).remove(0);
         let closed = rule.route.closed.is_some();
         (
             rule.route.endpoints.join(" "),
             rule.route.protocol,
             closed,
-            concerned,
+            used_services,
         )
     };
     let [http, https] = [Protocol::Http, Protocol::Https];
     let text = |text: &str| text.to_owned();
     assert_eq!(
-        found("example.com", 443),
+        route_of("example.com", 443),
         (text("example.com:443"), https, false, 1)
     );
     assert_eq!(
-        found("example.com", 8080),
+        route_of("example.com", 8080),
         (text("example.com:8080"), http, false, 1)
     );
     let inside = (text("10.0.0.1:8080"), http, false, 2);
-    assert_eq!(found("web.b.svc.cluster.local", 80), inside);
-    assert_eq!(found("web.b.svc", 80), inside);
-    assert_eq!(found("web.b.svc", 81), (text(""), http, true, 2));
-    assert_eq!(found("127.0.0.1", 6443), (text(""), http, true, 1));
-    assert_eq!(found("127.0.0.1:80#", 80), (text(""), http, true, 1));
+    assert_eq!(route_of("web.b.svc.cluster.local", 80), inside);
+    assert_eq!(route_of("web.b.svc", 80), inside);
+    assert_eq!(route_of("web.b.svc", 81), (text(""), http, true, 2));
+    assert_eq!(route_of("127.0.0.1", 6443), (text(""), http, true, 1));
+    assert_eq!(route_of("127.0.0.1:80#", 80), (text(""), http, true, 1));
 }
 
 #[test]
 fn protection_holds_for_every_path_of_an_ingress() {
-    let with = |annotations: &[(&str, &str)]| {
+    let protection_with = |annotations: &[(&str, &str)]| {
         let nginx = |(name, value): &(&str, &str)| {
             (format!("nginx.ingress.kubernetes.io/{name}"), json!(value))
         };
         let annotations: serde_json::Map<_, _> = annotations.iter().map(nginx).collect();
-        let backend = to("web", json!({"number": 80}));
+        let backend = backend_to("web", json!({"number": 80}));
         let paths = json!({"paths": [{"pathType": "Prefix", "path": "/", "backend": backend}]});
         let spec = json!({"annotations": annotations, "rules": [{"http": paths}], "defaultBackend": backend});
         let rules = rules_of(&[spec], &web(&[]));
@@ -274,16 +274,16 @@ fn protection_holds_for_every_path_of_an_ingress() {
         found.into_iter().next().unwrap()
     };
     assert_eq!(
-        with(&[("auth-secret", "users")]),
+        protection_with(&[("auth-secret", "users")]),
         (true, false, String::new())
     );
     assert_eq!(
-        with(&[("auth-url", "http://auth.example.com/")]),
+        protection_with(&[("auth-url", "http://auth.example.com/")]),
         (false, true, String::new())
     );
-    assert_eq!(with(&[("auth-secret", "gone")]).2, "closed: no such Secret");
+    assert_eq!(protection_with(&[("auth-secret", "gone")]).2, "closed: no such Secret");
     assert!(
-        with(&[("auth-url", "http://127.0.0.1/")])
+        protection_with(&[("auth-url", "http://127.0.0.1/")])
             .2
             .contains("auth-…")
     );

@@ -17,7 +17,7 @@ pub(super) struct KeyWrites {
     pub(super) events: Vec<(usize, Request)>,
     pub(super) requeue_after: Option<Duration>,
     /// The reconciler asked for more than one submit can carry.
-    pub(super) cut: bool,
+    pub(super) is_truncated: bool,
 }
 
 /// The writes of one turn. Invariant: the counts in `keys` add up to the number of `requests`.
@@ -35,7 +35,7 @@ impl Batch {
             requests: 0,
             events: Vec::new(),
             requeue_after: outcome.requeue_after,
-            cut: outcome.is_full(),
+            is_truncated: outcome.is_full(),
         };
         for write in outcome.writes.into_iter().take(SUBMIT_REQUESTS_MAX) {
             writes
@@ -69,19 +69,19 @@ pub(super) fn events_of_replies(
     cache: &Cache,
     now: jiff::Timestamp,
 ) -> (Vec<Request>, Option<Request>) {
-    let (mut to_write, mut noted, mut refusal) = (Vec::new(), None, None);
-    for (at, event) in events {
-        match replies.get(at) {
+    let (mut to_write, mut failure_note, mut refusal) = (Vec::new(), None, None);
+    for (index, event) in events {
+        match replies.get(index) {
             Some(Ok(_)) => to_write.push(event),
             Some(Err(status)) if refusal.is_none() && is_refusal(status) => {
                 refusal = Some(status);
-                noted = refused(cache, &event, status, now);
+                failure_note = refused(cache, &event, status, now);
                 to_write.extend(failed_event(event, status));
             }
             _ => {}
         }
     }
-    (to_write, noted)
+    (to_write, failure_note)
 }
 
 /// Whether a write was rejected because of its content, rather than its timing.
@@ -94,7 +94,7 @@ fn failed_event(mut event: Request, status: &Status) -> Option<Request> {
     let Verb::Create(object) = &mut event.verb else {
         return None;
     };
-    let (reason, begins) = match object["reason"].as_str()? {
+    let (reason, message_prefix) = match object["reason"].as_str()? {
         "SuccessfulCreate" => ("FailedCreate", "Error creating"),
         "SuccessfulDelete" => ("FailedDelete", "Error deleting"),
         "ScalingReplicaSet" => (
@@ -106,7 +106,7 @@ fn failed_event(mut event: Request, status: &Status) -> Option<Request> {
     };
     object["reason"] = reason.into();
     object["type"] = "Warning".into();
-    object["message"] = format!("{begins}: {}", status.message).into();
+    object["message"] = format!("{message_prefix}: {}", status.message).into();
     Some(event)
 }
 

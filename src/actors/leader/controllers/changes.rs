@@ -16,7 +16,7 @@ use std::time::Duration;
 use actix::Message;
 use tokio::time::Instant;
 
-use super::ASKING_MAX;
+use super::MAPPING_BUDGET;
 use crate::control::{Controller, DEPENDENTS_MAX, WorkQueue};
 use crate::env::workers::contain;
 use crate::resource::cache::Change;
@@ -30,17 +30,17 @@ type Queues = [WorkQueue<ObjectKey>];
 pub(super) struct PendingChanges {
     changes: VecDeque<Arc<Vec<Change>>>,
     /// The number of changes in the first batch that are already processed.
-    asked: usize,
+    mapped_count: usize,
     /// Whether another thread is processing changes right now.
     is_mapping: bool,
     /// Owners whose dependents are to be reconciled, each with the number of the controller that finds them.
     owners: WorkQueue<(usize, String)>,
     /// The owner whose dependents are being queued, and the last dependent that was queued.
-    following: Option<((usize, String), Option<ObjectKey>)>,
+    dependents_search: Option<((usize, String), Option<ObjectKey>)>,
     /// Objects without an owner, each with the number of the controller that may adopt it.
-    free: WorkQueue<(usize, ObjectKey)>,
+    orphans: WorkQueue<(usize, ObjectKey)>,
     /// The object whose adopters are being searched, and where the search continues.
-    search: Option<((usize, ObjectKey), Option<ObjectKey>)>,
+    adopters_search: Option<((usize, ObjectKey), Option<ObjectKey>)>,
 }
 
 /// A batch of changes to map to keys on another thread.
@@ -49,15 +49,15 @@ pub(super) struct MapJob {
     cache: Cache,
     changes: Arc<Vec<Change>>,
     /// The number of changes in the batch that are already processed.
-    asked: usize,
+    mapped_count: usize,
 }
 
 /// The keys that the controllers returned for several changes.
 #[derive(Default)]
 pub(super) struct MappedKeys {
     /// The number of changes.
-    asked: usize,
-    answers: Vec<ControllerKeys>,
+    mapped_count: usize,
+    keys: Vec<ControllerKeys>,
 }
 
 /// The keys that one controller returned for one change.
@@ -66,7 +66,7 @@ struct ControllerKeys {
     keys: Vec<ObjectKey>,
     owner: Option<String>,
     /// The changed object, if the controller may adopt it.
-    free: Option<ObjectKey>,
+    orphan: Option<ObjectKey>,
 }
 
 /// Another thread has finished mapping changes to keys.
@@ -74,53 +74,53 @@ struct ControllerKeys {
 #[rtype(result = "()")]
 pub(super) struct ChangesMapped {
     pub(super) leadership: u64,
-    pub(super) answers: MappedKeys,
+    pub(super) mapped: MappedKeys,
 }
 
 /// Asks all controllers which keys a change affects.
-fn ask(controllers: &[Box<dyn Controller>], cache: &Cache, change: &Change) -> Vec<ControllerKeys> {
-    let ask = |at: usize| {
-        let controller = &controllers[at];
+fn map_change(controllers: &[Box<dyn Controller>], cache: &Cache, change: &Change) -> Vec<ControllerKeys> {
+    let keys_of = |index: usize| {
+        let controller = &controllers[index];
         // An object that makes a controller panic must not crash one leader after another. The panic is logged.
-        let asked = contain(|| ControllerKeys {
-            controller: at,
+        let keys = contain(|| ControllerKeys {
+            controller: index,
             keys: controller.keys_for(change, cache),
             owner: controller.owner(change, cache),
-            free: controller
+            orphan: controller
                 .may_adopt(change, cache)
                 .then(|| change.key.clone()),
         });
-        asked.ok()
+        keys.ok()
     };
-    (0..controllers.len()).filter_map(ask).collect()
+    (0..controllers.len()).filter_map(keys_of).collect()
 }
 
 impl MapJob {
-    /// Processes at least one change, and continues until [`ASKING_MAX`] has passed.
-    pub(super) fn ask(self) -> MappedKeys {
-        let (began, mut answers) = (Instant::now(), MappedKeys::default());
-        for change in self.changes.iter().skip(self.asked) {
-            answers.asked += 1;
-            let keys_by_controller = ask(&self.controllers, &self.cache, change);
-            answers.answers.extend(keys_by_controller);
-            if began.elapsed() >= ASKING_MAX {
+    /// Processes at least one change, and continues until [`MAPPING_BUDGET`] has passed.
+    pub(super) fn run(self) -> MappedKeys {
+        let (began, mut mapped) = (Instant::now(), MappedKeys::default());
+        for change in self.changes.iter().skip(self.mapped_count) {
+            mapped.mapped_count += 1;
+            let keys_by_controller = map_change(&self.controllers, &self.cache, change);
+            mapped.keys.extend(keys_by_controller);
+            if began.elapsed() >= MAPPING_BUDGET {
                 break;
             }
         }
-        answers
+        mapped
     }
 }
 
 /// Whether a change may permit objects in its namespace that were refused before.
-fn is_permission(change: &Change) -> bool {
+fn may_allow_writes(change: &Change) -> bool {
     matches!(change.prefix.as_str(), "limitranges" | "resourcequotas")
 }
 
 impl PendingChanges {
     /// Adds newly committed changes. Retries keys whose writes were rejected, if these changes may allow the writes.
     pub(super) fn add(&mut self, changes: Arc<Vec<Change>>, queues: &mut Queues) {
-        let permissions = changes.iter().filter(|change| is_permission(change));
-        let namespaces: BTreeSet<&str> = permissions.map(|c| &*c.key.namespace).collect();
+        let limit_changes = changes.iter().filter(|change| may_allow_writes(change));
+        let namespaces: BTreeSet<&str> = limit_changes.map(|c| &*c.key.namespace).collect();
         if !namespaces.is_empty() {
             let queues = queues.iter_mut();
             queues.for_each(|queue| queue.retry(|key| namespaces.contains(&*key.namespace)));
@@ -130,80 +130,80 @@ impl PendingChanges {
 
     /// Whether there is nothing to process right now.
     pub(super) fn is_empty(&self) -> bool {
-        let is_asked = self.changes.is_empty() || self.is_mapping;
-        is_asked && self.owners.is_empty() && self.free.is_empty()
+        let has_no_work = self.changes.is_empty() || self.is_mapping;
+        has_no_work && self.owners.is_empty() && self.orphans.is_empty()
     }
 
-    /// Returns the batch that contains the next change. That change is at index `asked`.
-    fn next(&mut self) -> Option<Arc<Vec<Change>>> {
+    /// Returns the batch that contains the next change. That change is at index `mapped_count`.
+    fn next_batch(&mut self) -> Option<Arc<Vec<Change>>> {
         while !self.is_mapping {
             let changes = self.changes.front()?;
-            if self.asked < changes.len() {
+            if self.mapped_count < changes.len() {
                 return Some(changes.clone());
             }
             self.changes.pop_front();
-            self.asked = 0;
+            self.mapped_count = 0;
         }
         None
     }
 
     /// Queues the keys that the next change concerns. False if there is no change left.
-    pub(super) fn ask(
+    pub(super) fn map_next(
         &mut self,
         controllers: &[Box<dyn Controller>],
         cache: &Cache,
         queues: &mut Queues,
     ) -> bool {
-        let Some(changes) = self.next() else {
+        let Some(changes) = self.next_batch() else {
             return false;
         };
-        let answers = ask(controllers, cache, &changes[self.asked]);
-        self.asked += 1;
-        self.queue(answers, queues);
+        let keys = map_change(controllers, cache, &changes[self.mapped_count]);
+        self.mapped_count += 1;
+        self.queue(keys, queues);
         true
     }
 
-    /// Returns the next batch for another thread. The caller must pass the result to [`Self::answered`].
-    pub(super) fn questions(
+    /// Returns the next batch for another thread. The caller must pass the result to [`Self::finish_job`].
+    pub(super) fn take_job(
         &mut self,
         controllers: &Arc<Vec<Box<dyn Controller>>>,
         cache: &Cache,
     ) -> Option<MapJob> {
-        let changes = self.next()?;
+        let changes = self.next_batch()?;
         self.is_mapping = true;
         Some(MapJob {
             controllers: controllers.clone(),
             cache: cache.clone(),
             changes,
-            asked: self.asked,
+            mapped_count: self.mapped_count,
         })
     }
 
     /// Queues the keys that the other thread has found.
-    pub(super) fn answered(&mut self, answers: MappedKeys, queues: &mut Queues) {
+    pub(super) fn finish_job(&mut self, mapped: MappedKeys, queues: &mut Queues) {
         self.is_mapping = false;
         // No answers means that the thread failed. Skip the change, so that it does not cause the same failure again.
-        self.asked += answers.asked.max(1);
-        self.queue(answers.answers, queues);
+        self.mapped_count += mapped.mapped_count.max(1);
+        self.queue(mapped.keys, queues);
     }
 
-    fn queue(&mut self, answers: Vec<ControllerKeys>, queues: &mut Queues) {
-        for answer in answers {
-            let at = answer.controller;
-            if let Some(owner) = answer.owner {
-                self.owners.add((at, owner));
+    fn queue(&mut self, all_keys: Vec<ControllerKeys>, queues: &mut Queues) {
+        for controller_keys in all_keys {
+            let index = controller_keys.controller;
+            if let Some(owner) = controller_keys.owner {
+                self.owners.add((index, owner));
             }
-            for key in answer.keys {
-                queues[at].add(key);
+            for key in controller_keys.keys {
+                queues[index].add(key);
             }
-            if let Some(free) = answer.free {
-                self.free.add((at, free));
+            if let Some(orphan) = controller_keys.orphan {
+                self.orphans.add((index, orphan));
             }
         }
     }
 
     /// Queues some of the dependents of an owner. False if there is no such owner left.
-    pub(super) fn follow(
+    pub(super) fn queue_dependents(
         &mut self,
         controllers: &[Box<dyn Controller>],
         cache: &Cache,
@@ -211,44 +211,44 @@ impl PendingChanges {
     ) -> bool {
         // If no search is in progress, the next owner's begins.
         let next = || Some((self.owners.take(Duration::ZERO)?, None));
-        let Some((owner, last)) = self.following.take().or_else(next) else {
+        let Some((owner, last)) = self.dependents_search.take().or_else(next) else {
             return false;
         };
-        let (at, name) = &owner;
-        let found = contain(|| controllers[*at].dependents(name, cache, last.as_ref()));
+        let (index, name) = &owner;
+        let found = contain(|| controllers[*index].dependents(name, cache, last.as_ref()));
         let found = found.unwrap_or_default();
         let last = found.last().filter(|_| found.len() >= DEPENDENTS_MAX);
         match last.cloned() {
-            Some(last) => self.following = Some((owner.clone(), Some(last))),
+            Some(last) => self.dependents_search = Some((owner.clone(), Some(last))),
             None => self.owners.done(&owner),
         }
         for key in found {
-            queues[*at].add(key);
+            queues[*index].add(key);
         }
         true
     }
 
     /// Queues some of the keys that may adopt an object. False if there is no such object left.
-    pub(super) fn seek_adopters(
+    pub(super) fn queue_adopters(
         &mut self,
         controllers: &[Box<dyn Controller>],
         cache: &Cache,
         queues: &mut Queues,
     ) -> bool {
         // This queue has no delayed items, so the time argument does not matter.
-        let next = || Some((self.free.take(Duration::ZERO)?, None));
-        let Some((object, last)) = self.search.take().or_else(next) else {
+        let next = || Some((self.orphans.take(Duration::ZERO)?, None));
+        let Some((object, last)) = self.adopters_search.take().or_else(next) else {
             return false;
         };
-        let (at, key) = &object;
-        let found = contain(|| controllers[*at].adopters(key, cache, last.as_ref()));
+        let (index, key) = &object;
+        let found = contain(|| controllers[*index].adopters(key, cache, last.as_ref()));
         let found = found.unwrap_or_default();
         for key in found.keys {
-            queues[*at].add(key);
+            queues[*index].add(key);
         }
         match found.last {
-            Some(last) => self.search = Some((object, Some(last))),
-            None => self.free.done(&object),
+            Some(last) => self.adopters_search = Some((object, Some(last))),
+            None => self.orphans.done(&object),
         }
         true
     }

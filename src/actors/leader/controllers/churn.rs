@@ -19,12 +19,12 @@ use crate::resource::{Cache, ObjectKey, Verb};
 
 /// A pod that is deleted within this time after its creation counts as lost. An owner whose pods live longer may
 /// always replace them at once.
-const LASTING: Duration = Duration::from_secs(5);
+const SHORT_LIVED_AGE: Duration = Duration::from_secs(5);
 /// The first wait; each further one is twice as long.
-const WAIT_FIRST: Duration = Duration::from_millis(10);
+const BACKOFF_INITIAL: Duration = Duration::from_millis(10);
 /// The longest wait. It limits the delay after an operator has fixed the cause.
-const WAIT_MAX: Duration = Duration::from_secs(60);
-/// The maximum number of doublings. 2^13 times `WAIT_FIRST` already exceeds `WAIT_MAX`.
+const BACKOFF_MAX: Duration = Duration::from_secs(60);
+/// The maximum number of doublings. 2^13 times `BACKOFF_INITIAL` already exceeds `BACKOFF_MAX`.
 const FAILURES_COUNTED_MAX: u32 = 13;
 /// An owner that has created no pods for this long is forgotten.
 const FORGET_AFTER: Duration = Duration::from_secs(180);
@@ -35,36 +35,36 @@ pub(super) struct PodChurn {
     /// By the owner's UID.
     owners: BTreeMap<String, OwnerBackoff>,
     /// Pods that are deleted because their ReplicaSet scales down. They do not count as lost.
-    unwanted: BTreeSet<ObjectKey>,
-    next_forgetting: Duration,
+    scaled_down_pods: BTreeSet<ObjectKey>,
+    next_prune: Duration,
 }
 
 #[derive(Default)]
 struct OwnerBackoff {
     /// How many pods the owner created last, and when.
-    made: usize,
-    made_at: Duration,
+    created: usize,
+    created_at: Duration,
     /// How many of these were deleted too soon.
     lost: usize,
     /// The number of consecutive times that the owner lost most of its new pods.
     failures: u32,
     /// The owner creates no pods before this time.
-    until: Duration,
+    blocked_until: Duration,
 }
 
 impl OwnerBackoff {
     /// Whether the owner had to wait, and has created no pods since.
     fn has_waited(&self) -> bool {
-        self.until > self.made_at
+        self.blocked_until > self.created_at
     }
 }
 
 impl PodChurn {
     /// Counts young pods that were deleted between the old cache and the new one.
-    pub(super) fn take(&mut self, changes: &[Change], old: &Cache, new: &Cache, now: Timestamp) {
+    pub(super) fn count_lost_pods(&mut self, changes: &[Change], old: &Cache, new: &Cache, now: Timestamp) {
         let pods = changes.iter().filter(|change| change.prefix == Pod::PREFIX);
         for change in pods {
-            if self.unwanted.remove(&change.key) {
+            if self.scaled_down_pods.remove(&change.key) {
                 continue;
             }
             let Some(owner) = change.owners.iter().find(|owner| owner.controller) else {
@@ -81,8 +81,8 @@ impl PodChurn {
             let is_young = before.is_none_or(|pod| is_young(pod, now));
             // A Job's pod may have done its work within a second.
             let after = new.get::<Pod>(&change.key);
-            let has_worked = after.is_some_and(|pod| phase(pod) == "Succeeded");
-            let is_lost = !active(new) && !has_worked;
+            let has_succeeded = after.is_some_and(|pod| phase(pod) == "Succeeded");
+            let is_lost = !active(new) && !has_succeeded;
             if was_active && is_young && is_lost && !backoff.has_waited() {
                 backoff.lost += 1;
             }
@@ -91,28 +91,28 @@ impl PodChurn {
 
     /// Removes pod creations from an outcome if most of the owner's previous new pods were deleted at once.
     pub(super) fn hold_back(&mut self, outcome: &mut Outcome, now: Duration) {
-        self.unwanted
+        self.scaled_down_pods
             .extend(outcome.writes.iter().filter_map(scaled_down));
         let mut owners = outcome.writes.iter().filter_map(owner_of_new_pod);
         let Some(owner) = owners.next() else { return };
         let count = 1 + owners.count();
-        self.forget(now);
+        self.prune(now);
         let backoff = self.owners.entry(owner.to_owned()).or_default();
         if let Some(wait) = backoff.wait(count, now) {
-            let others = |write: &Write| owner_of_new_pod(write).is_none();
-            outcome.writes.retain(others);
+            let is_other_write = |write: &Write| owner_of_new_pod(write).is_none();
+            outcome.writes.retain(is_other_write);
             outcome.requeue_within(wait);
         }
     }
 
-    fn forget(&mut self, now: Duration) {
-        if now >= self.next_forgetting {
-            self.next_forgetting = now + FORGET_AFTER;
-            let is_known =
-                |backoff: &OwnerBackoff| backoff.made_at.max(backoff.until) + FORGET_AFTER > now;
-            self.owners.retain(|_, backoff| is_known(backoff));
+    fn prune(&mut self, now: Duration) {
+        if now >= self.next_prune {
+            self.next_prune = now + FORGET_AFTER;
+            let is_recent =
+                |backoff: &OwnerBackoff| backoff.created_at.max(backoff.blocked_until) + FORGET_AFTER > now;
+            self.owners.retain(|_, backoff| is_recent(backoff));
             // The deletion of these pods did not happen.
-            self.unwanted.clear();
+            self.scaled_down_pods.clear();
         }
     }
 }
@@ -120,19 +120,19 @@ impl PodChurn {
 impl OwnerBackoff {
     /// Records that the owner creates `count` pods now, or returns how long it has to wait.
     fn wait(&mut self, count: usize, now: Duration) -> Option<Duration> {
-        let mostly_lost = self.lost > 0 && 2 * self.lost >= self.made;
+        let mostly_lost = self.lost > 0 && 2 * self.lost >= self.created;
         if mostly_lost && !self.has_waited() {
-            self.until = now + (WAIT_FIRST * 2_u32.pow(self.failures)).min(WAIT_MAX);
+            self.blocked_until = now + (BACKOFF_INITIAL * 2_u32.pow(self.failures)).min(BACKOFF_MAX);
             self.failures = (self.failures + 1).min(FAILURES_COUNTED_MAX);
         }
-        let wait = self.until.saturating_sub(now);
+        let wait = self.blocked_until.saturating_sub(now);
         if !wait.is_zero() {
             return Some(wait);
         }
-        if !self.has_waited() && now >= self.made_at + LASTING {
+        if !self.has_waited() && now >= self.created_at + SHORT_LIVED_AGE {
             self.failures = 0;
         }
-        (self.made, self.made_at, self.lost) = (count, now, 0);
+        (self.created, self.created_at, self.lost) = (count, now, 0);
         None
     }
 }
@@ -141,15 +141,15 @@ impl OwnerBackoff {
 fn scaled_down(write: &Write) -> Option<ObjectKey> {
     let request = &write.request;
     let deletes = matches!(request.verb, Verb::Delete(_)) && request.resource.plural == "pods";
-    let is_ours = deletes && request.user == replica_set::WRITER.user;
+    let is_scale_down = deletes && request.user == replica_set::WRITER.user;
     let (namespace, name) = (request.namespace.as_ref()?, request.name.as_ref()?);
-    is_ours.then(|| ObjectKey::new(namespace, name))
+    is_scale_down.then(|| ObjectKey::new(namespace, name))
 }
 
 fn is_young(pod: &Pod, now: Timestamp) -> bool {
     let created = pod.metadata.creation_timestamp.as_ref();
-    let lived = created.map_or(SignedDuration::ZERO, |time| now.duration_since(time.0));
-    Duration::try_from(lived).unwrap_or_default() < LASTING
+    let age = created.map_or(SignedDuration::ZERO, |time| now.duration_since(time.0));
+    Duration::try_from(age).unwrap_or_default() < SHORT_LIVED_AGE
 }
 
 /// The UID of the owner, if a write creates a pod.
@@ -174,11 +174,11 @@ mod tests {
         Duration::from_millis(n)
     }
 
-    /// Repeatedly creates `made` pods and loses `lost` of them, as fast as allowed. Returns the rounds before `until`.
-    fn rounds(backoff: &mut OwnerBackoff, made: usize, lost: usize, until: Duration) -> usize {
-        let (mut now, mut rounds) = (backoff.made_at.max(backoff.until), 0);
-        while now < until {
-            if let Some(wait) = backoff.wait(made, now) {
+    /// Repeatedly creates `created` pods and loses `lost` of them, as fast as allowed. Returns the rounds before `end`.
+    fn rounds(backoff: &mut OwnerBackoff, created: usize, lost: usize, end: Duration) -> usize {
+        let (mut now, mut rounds) = (backoff.created_at.max(backoff.blocked_until), 0);
+        while now < end {
+            if let Some(wait) = backoff.wait(created, now) {
                 now += wait;
             } else {
                 rounds += 1;
@@ -208,13 +208,13 @@ mod tests {
     fn surviving_pods_reset_the_backoff() {
         let mut backoff = OwnerBackoff::default();
         rounds(&mut backoff, 1, 1, ms(60_000));
-        let now = backoff.until.max(backoff.made_at) + ms(100_000);
+        let now = backoff.blocked_until.max(backoff.created_at) + ms(100_000);
         assert_eq!(backoff.wait(1, now), None);
         backoff.lost = 0;
-        assert_eq!(backoff.wait(1, now + LASTING), None);
+        assert_eq!(backoff.wait(1, now + SHORT_LIVED_AGE), None);
         backoff.lost = 1;
-        let soon = now + LASTING + ms(5);
-        assert_eq!(backoff.wait(1, soon), Some(WAIT_FIRST));
+        let soon = now + SHORT_LIVED_AGE + ms(5);
+        assert_eq!(backoff.wait(1, soon), Some(BACKOFF_INITIAL));
     }
 
     /// A Job with short tasks would otherwise pause for longer after each of them.
@@ -222,8 +222,8 @@ mod tests {
     fn ended_pod_is_not_counted_as_lost() {
         for (phase, lost) in [("Succeeded", 0), ("Failed", 1)] {
             let mut world = World::new();
-            let own = json!({"apiVersion": "batch/v1", "kind": "Job", "name": "j", "uid": "u", "controller": true});
-            let metadata = json!({"name": "a", "namespace": "default", "ownerReferences": [own]});
+            let owner = json!({"apiVersion": "batch/v1", "kind": "Job", "name": "j", "uid": "u", "controller": true});
+            let metadata = json!({"name": "a", "namespace": "default", "ownerReferences": [owner]});
             let spec = json!({"containers": [{"name": "c", "image": "i"}]});
             world.create("pods", json!({"metadata": metadata, "spec": spec}));
             let old = world.cache.clone();
@@ -244,7 +244,7 @@ mod tests {
             };
             let mut churn = PodChurn::default();
             churn.owners.insert("u".into(), OwnerBackoff::default());
-            churn.take(std::slice::from_ref(&change), &old, &world.cache, world.now);
+            churn.count_lost_pods(std::slice::from_ref(&change), &old, &world.cache, world.now);
             assert_eq!(churn.owners["u"].lost, lost, "{phase}");
         }
     }
@@ -252,8 +252,8 @@ mod tests {
     #[test]
     fn pod_deleted_by_its_owner_is_not_counted_as_lost() {
         let mut world = World::new();
-        let own = json!({"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "r", "uid": "u", "controller": true});
-        let metadata = json!({"name": "a", "namespace": "default", "ownerReferences": [own]});
+        let owner = json!({"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "r", "uid": "u", "controller": true});
+        let metadata = json!({"name": "a", "namespace": "default", "ownerReferences": [owner]});
         let spec = json!({"containers": [{"name": "c", "image": "i"}]});
         world.create("pods", json!({"metadata": metadata, "spec": spec}));
         let old = world.cache.clone();
@@ -287,7 +287,7 @@ mod tests {
                 churn.hold_back(&mut outcome, Duration::ZERO);
             }
             let changes = std::slice::from_ref(&change);
-            churn.take(changes, &old, &world.cache, world.now);
+            churn.count_lost_pods(changes, &old, &world.cache, world.now);
             assert_eq!(churn.owners["u"].lost, usize::from(!is_scaled_down));
         }
     }

@@ -10,12 +10,12 @@ use crate::resource::ObjectKey;
 
 /// Reconciling one key may use at most 1/10 of the time. A ReplicaSet with ten thousand pods takes a few milliseconds
 /// to reconcile, at every change of one of its pods.
-const RECONCILED_SHARE: u32 = 10;
+const RECONCILE_PAUSE_FACTOR: u32 = 10;
 /// The number of writes in one reconciliation that counts as a burst.
 const BURST_WRITES: usize = 200;
 /// After a burst, all keys with bursts are paused. The pause is this factor times the time until the cache contained
 /// the writes. The follow-up work (Events, scheduling, messages to nodes) is several times larger, and runs meanwhile.
-const BURST_SHARE: u32 = 12;
+const BURST_PAUSE_FACTOR: u32 = 12;
 /// The number of write rounds after which a key is throttled. A burst counts as one round, so even long tasks finish
 /// earlier: deleting a namespace with half a million objects, or a ReplicaSet with a quarter of a million pods.
 const ROUNDS_MAX: u32 = 500;
@@ -23,7 +23,7 @@ const ROUNDS_MAX: u32 = 500;
 /// controller and a client, would write at full speed forever.
 const ROUND_INTERVAL: Duration = Duration::from_millis(200);
 /// The minimum number of tracked keys before expired entries are removed.
-const COUNTED_MIN: usize = 4_096;
+const PRUNE_THRESHOLD_MIN: usize = 4_096;
 /// A shorter pause is not worth a timer.
 const PAUSE_MIN: Duration = Duration::from_millis(2);
 /// The longest pause after one reconciliation.
@@ -35,7 +35,7 @@ pub(super) struct Work {
     pub(super) key: ObjectKey,
     pub(super) began: Duration,
     /// How long the reconciler took.
-    pub(super) reconciled: Duration,
+    pub(super) reconcile_time: Duration,
     /// How many writes it asked for.
     pub(super) writes: usize,
 }
@@ -43,7 +43,7 @@ pub(super) struct Work {
 /// The paused keys, ordered by the end of their pause.
 #[derive(Default)]
 pub(super) struct Pace {
-    resting: BTreeSet<(Duration, usize, ObjectKey)>,
+    paused: BTreeSet<(Duration, usize, ObjectKey)>,
     /// The earliest time for the next burst of any key.
     next_burst: Duration,
     rounds: Rounds,
@@ -64,7 +64,7 @@ impl Rounds {
     fn count(&mut self, work: &Work, now: Duration) -> Duration {
         if self.done_at.len() >= self.prune_at {
             self.done_at.retain(|_, done_at| *done_at > now);
-            self.prune_at = COUNTED_MIN.max(2 * self.done_at.len());
+            self.prune_at = PRUNE_THRESHOLD_MIN.max(2 * self.done_at.len());
         }
         let id = (work.controller, work.key.clone());
         let done_at = self.done_at.entry(id).or_default();
@@ -75,11 +75,11 @@ impl Rounds {
 
 impl Pace {
     /// Pauses a key if its work was expensive. Otherwise returns the work to the caller.
-    pub(super) fn rest(&mut self, work: Work, now: Duration) -> Option<Work> {
-        let mut until = now + (work.reconciled * RECONCILED_SHARE).min(PAUSE_MAX);
+    pub(super) fn pause_if_expensive(&mut self, work: Work, now: Duration) -> Option<Work> {
+        let mut until = now + (work.reconcile_time * RECONCILE_PAUSE_FACTOR).min(PAUSE_MAX);
         if work.writes >= BURST_WRITES {
-            let rest = now.saturating_sub(work.began) * BURST_SHARE;
-            self.next_burst = self.next_burst.max(now) + rest.min(PAUSE_MAX);
+            let pause = now.saturating_sub(work.began) * BURST_PAUSE_FACTOR;
+            self.next_burst = self.next_burst.max(now) + pause.min(PAUSE_MAX);
             until = until.max(self.next_burst);
         }
         if work.writes > 0 {
@@ -88,20 +88,20 @@ impl Pace {
         if until < now + PAUSE_MIN {
             return Some(work);
         }
-        self.resting.insert((until, work.controller, work.key));
+        self.paused.insert((until, work.controller, work.key));
         None
     }
 
     /// Removes and returns a key whose pause has ended.
-    pub(super) fn take(&mut self, now: Duration) -> Option<(usize, ObjectKey)> {
-        self.resting.first().filter(|(until, ..)| *until <= now)?;
-        let (_, controller, key) = self.resting.pop_first()?;
+    pub(super) fn pop_due(&mut self, now: Duration) -> Option<(usize, ObjectKey)> {
+        self.paused.first().filter(|(until, ..)| *until <= now)?;
+        let (_, controller, key) = self.paused.pop_first()?;
         Some((controller, key))
     }
 
     /// The time at which the next pause ends.
     pub(super) fn next_due(&self) -> Option<Duration> {
-        self.resting.first().map(|(until, ..)| *until)
+        self.paused.first().map(|(until, ..)| *until)
     }
 }
 
@@ -113,12 +113,12 @@ mod tests {
         Duration::from_millis(n)
     }
 
-    fn work(name: &str, began: Duration, reconciled: Duration, writes: usize) -> Work {
+    fn work(name: &str, began: Duration, reconcile_time: Duration, writes: usize) -> Work {
         Work {
             controller: 0,
             key: ObjectKey::new("default", name),
             began,
-            reconciled,
+            reconcile_time,
             writes,
         }
     }
@@ -127,17 +127,17 @@ mod tests {
     fn cheap_work_needs_no_pause() {
         let mut pace = Pace::default();
         let (short, few) = (Duration::from_micros(100), 3);
-        assert!(pace.rest(work("a", ms(0), short, few), ms(500)).is_some());
+        assert!(pace.pause_if_expensive(work("a", ms(0), short, few), ms(500)).is_some());
         assert_eq!(pace.next_due(), None);
     }
 
     #[test]
     fn a_slow_key_is_paused_for_ten_times_its_reconcile_time() {
         let mut pace = Pace::default();
-        assert!(pace.rest(work("a", ms(0), ms(8), 0), ms(8)).is_none());
+        assert!(pace.pause_if_expensive(work("a", ms(0), ms(8), 0), ms(8)).is_none());
         assert_eq!(pace.next_due(), Some(ms(88)));
-        assert!(pace.take(ms(87)).is_none());
-        assert_eq!(pace.take(ms(88)).unwrap().1.name, "a");
+        assert!(pace.pop_due(ms(87)).is_none());
+        assert_eq!(pace.pop_due(ms(88)).unwrap().1.name, "a");
     }
 
     #[test]
@@ -147,33 +147,33 @@ mod tests {
         while now < ms(61_000) {
             rounds += 1;
             now += ms(1);
-            if pace.rest(work("a", now, ms(0), 2), now).is_none() {
+            if pace.pause_if_expensive(work("a", now, ms(0), 2), now).is_none() {
                 now = pace.next_due().unwrap();
-                assert_eq!(pace.take(now).unwrap().1.name, "a");
+                assert_eq!(pace.pop_due(now).unwrap().1.name, "a");
             }
         }
         assert!((790..=810).contains(&rounds), "{rounds} rounds in a minute");
-        assert!(pace.rest(work("b", now, ms(0), 2), now).is_some());
+        assert!(pace.pause_if_expensive(work("b", now, ms(0), 2), now).is_some());
         let later = now + ROUND_INTERVAL * ROUNDS_MAX;
-        assert!(pace.rest(work("a", later, ms(0), 2), later).is_some());
+        assert!(pace.pause_if_expensive(work("a", later, ms(0), 2), later).is_some());
     }
 
     #[test]
     fn rounds_of_keys_that_write_seldom_are_forgotten() {
         let mut pace = Pace::default();
         for n in 0..100_000 {
-            pace.rest(work(&format!("k{n}"), ms(n), ms(0), 1), ms(n));
+            pace.pause_if_expensive(work(&format!("k{n}"), ms(n), ms(0), 1), ms(n));
         }
-        assert!(pace.rounds.done_at.len() <= COUNTED_MIN);
+        assert!(pace.rounds.done_at.len() <= PRUNE_THRESHOLD_MIN);
     }
 
     #[test]
     fn bursts_of_many_keys_come_one_after_the_other() {
         let mut pace = Pace::default();
         for name in ["a", "b", "c"] {
-            assert!(pace.rest(work(name, ms(0), ms(0), 500), ms(20)).is_none());
+            assert!(pace.pause_if_expensive(work(name, ms(0), ms(0), 500), ms(20)).is_none());
         }
-        let due: Vec<_> = pace.resting.iter().map(|(until, ..)| *until).collect();
+        let due: Vec<_> = pace.paused.iter().map(|(until, ..)| *until).collect();
         assert_eq!(due, [ms(260), ms(500), ms(740)]);
     }
 }

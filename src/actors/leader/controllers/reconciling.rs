@@ -17,7 +17,7 @@ use crate::env::workers::contain;
 use crate::resource::{Cache, ObjectKey};
 
 /// The time after which a round starts no further key, so that the writes for the earlier keys are not delayed.
-const ROUND_MAX: Duration = Duration::from_millis(5);
+const ROUND_BUDGET: Duration = Duration::from_millis(5);
 /// Estimates the cost of reconciling a key: for each cached object, at most the time to parse this many bytes.
 pub(super) const BYTES_PER_OBJECT: usize = 16;
 
@@ -47,7 +47,7 @@ pub(super) struct RoundEnded {
     pub(super) leadership: u64,
     pub(super) done: Vec<Reconciled>,
     /// Keys that did not fit into the time budget.
-    pub(super) left: VecDeque<(usize, ObjectKey)>,
+    pub(super) leftover_keys: VecDeque<(usize, ObjectKey)>,
 }
 
 /// Estimates the cost of scanning a cache, for [`Workers::run`](crate::env::workers::Workers::run).
@@ -62,7 +62,7 @@ impl Round {
         let began = Instant::now();
         let mut done = Vec::new();
         while let Some((controller, key)) = self.keys.pop_front() {
-            let since = Instant::now();
+            let key_began = Instant::now();
             let reconciler = &self.controllers[controller];
             // An object that makes its controller panic must not crash one leader after another.
             let outcome =
@@ -73,9 +73,9 @@ impl Round {
                 controller,
                 key,
                 outcome,
-                took: since.elapsed(),
+                took: key_began.elapsed(),
             });
-            if began.elapsed() >= ROUND_MAX {
+            if began.elapsed() >= ROUND_BUDGET {
                 break;
             }
         }

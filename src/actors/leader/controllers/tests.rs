@@ -216,7 +216,7 @@ async fn answers_from_an_earlier_leadership_are_dropped() {
     assert_eq!(leader.creates("pods").await, 3);
     assert!(
         leader.objects("events/").await.is_empty(),
-        "nobody was left to tell"
+        "stale replies cause no Events"
     );
 }
 
@@ -259,9 +259,9 @@ async fn expired_events_are_deleted_without_delay() {
     let leader = leader_with_replica_set().await;
     for at in 0..2_500 {
         let metadata = json!({"name": format!("e{at}"), "namespace": "default"});
-        let about = json!({"kind": "Pod", "name": "p", "namespace": "default"});
+        let involved_object = json!({"kind": "Pod", "name": "p", "namespace": "default"});
         let event = json!({
-            "metadata": metadata, "involvedObject": about, "lastTimestamp": "2020-01-01T00:00:00Z",
+            "metadata": metadata, "involvedObject": involved_object, "lastTimestamp": "2020-01-01T00:00:00Z",
         });
         leader.create("events", event).await;
     }
@@ -291,9 +291,9 @@ async fn pods_that_are_deleted_at_once_are_recreated_with_backoff() {
         .lead(&host(&leader, controllers(Bootstrap::default())))
         .await;
     tokio::time::sleep(Duration::from_secs(3)).await;
-    let made = leader.creates("pods").await;
+    let created = leader.creates("pods").await;
     // Eight waits that start at 10 ms and double each time add up to 2.5 s.
-    assert!((300..=1_100).contains(&made), "{made} pods made");
+    assert!((300..=1_100).contains(&created), "{created} pods made");
 }
 
 #[actix::test]
@@ -323,8 +323,8 @@ async fn many_dependents_are_deleted_with_their_owner() {
     };
     leader.create("configmaps", map("owner".into(), None)).await;
     let uid = leader.objects("configmaps/").await[0]["metadata"]["uid"].clone();
-    let many = 2 * DEPENDENTS_MAX + 1;
-    for at in 0..many {
+    let count = 2 * DEPENDENTS_MAX + 1;
+    for at in 0..count {
         let dependent = map(format!("owner-{at}"), Some(&uid));
         leader.create("configmaps", dependent).await;
     }
@@ -341,7 +341,7 @@ async fn many_dependents_are_deleted_with_their_owner() {
     };
     let is_last = |map: &Value| map["metadata"]["name"] == "zz";
     leader.wait_for("configmaps/", 0, is_last).await;
-    leader.wait_for("configmaps/", many + 1, is_ours).await;
+    leader.wait_for("configmaps/", count + 1, is_ours).await;
     leader.delete("configmaps", "default", "owner").await;
     leader.wait_for("configmaps/", 0, is_ours).await;
 }
@@ -352,7 +352,7 @@ struct ThreadRecorder(Arc<Mutex<Vec<ThreadId>>>);
 
 impl Controller for ThreadRecorder {
     fn name(&self) -> &'static str {
-        "noting"
+        "thread-recorder"
     }
 
     fn keys_for(&self, _: &Change, _: &Cache) -> Vec<ObjectKey> {
@@ -383,23 +383,23 @@ async fn in_a_large_cluster_changes_are_mapped_on_another_thread() {
     leader
         .create("namespaces", json!({"metadata": {"name": "default"}}))
         .await;
-    let noting = ThreadRecorder::default();
-    let controllers: Vec<Box<dyn Controller>> = vec![Box::new(noting.clone())];
+    let recorder = ThreadRecorder::default();
+    let controllers: Vec<Box<dyn Controller>> = vec![Box::new(recorder.clone())];
     let host = new_host(&leader, controllers).with_workers(Workers::with_threads());
     leader.lead(&host.start()).await;
-    let asked = async |name: String| {
-        noting.0.lock().unwrap().clear();
+    let mapping_thread = async |name: String| {
+        recorder.0.lock().unwrap().clear();
         leader.create("configmaps", map(name)).await;
         loop {
-            if let Some(on) = noting.0.lock().unwrap().last() {
-                return *on;
+            if let Some(id) = recorder.0.lock().unwrap().last() {
+                return *id;
             }
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
     };
-    assert_eq!(asked("first".to_owned()).await, thread::current().id());
+    assert_eq!(mapping_thread("first".to_owned()).await, thread::current().id());
     for at in 0..LONG_BYTES_MIN / BYTES_PER_OBJECT {
         leader.create("configmaps", map(format!("m{at}"))).await;
     }
-    assert_ne!(asked("last".to_owned()).await, thread::current().id());
+    assert_ne!(mapping_thread("last".to_owned()).await, thread::current().id());
 }

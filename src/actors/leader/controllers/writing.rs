@@ -19,15 +19,15 @@ use crate::resource::plan::concern;
 use crate::resource::{Reply, Request, Status};
 use crate::store::View;
 
-/// The maximum number of keys that wait for webhooks at once. Further keys are retried after [`PAUSE`].
+/// The maximum number of keys that wait for webhooks at once. Further keys are retried after [`RETRY_DELAY`].
 const ADMITTING_KEYS_MAX: usize = 256;
-const PAUSE: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The maximum number of writes of one key that go through webhooks concurrently.
-const WRITES_MAX: usize = 8;
+const CONCURRENT_WRITES_MAX: usize = 8;
 
 /// What is needed to call webhooks.
 #[derive(Clone)]
-pub(super) struct Admitting {
+pub(super) struct AdmissionClient {
     admission: Admission,
     known: watch::Receiver<Option<ClusterView>>,
 }
@@ -50,13 +50,13 @@ struct Admitted {
     replies: Vec<Result<Reply, Status>>,
 }
 
-impl Admitting {
+impl AdmissionClient {
     /// Returns the state if a webhook applies to any of these writes.
-    fn concerned(&self, requests: &[Request]) -> Option<View> {
+    fn view_if_needed(&self, requests: &[Request]) -> Option<View> {
         let known = self.known.borrow();
         let view = &known.as_ref()?.view;
-        let found = requests.iter().any(|request| concerns(view, request));
-        found.then(|| view.clone())
+        let is_needed = requests.iter().any(|request| needs_admission(view, request));
+        is_needed.then(|| view.clone())
     }
 
     /// Writes all requests. A request to which no webhook applies does not wait for the others.
@@ -67,42 +67,42 @@ impl Admitting {
         submit: Recipient<Submit>,
     ) -> Vec<Result<Reply, Status>> {
         let all = requests.into_iter().enumerate();
-        let (admitting_keys, free): (Vec<_>, Vec<_>) =
-            all.partition(|(_, one)| concerns(&view, one));
-        let (positions, free): (Vec<usize>, Vec<Request>) = free.into_iter().unzip();
+        let (with_webhooks, direct): (Vec<_>, Vec<_>) =
+            all.partition(|(_, request)| needs_admission(&view, request));
+        let (positions, direct): (Vec<usize>, Vec<Request>) = direct.into_iter().unzip();
         let mut replies = Vec::new();
-        if !free.is_empty() {
-            let count = free.len();
-            let written = submit.send(Submit(free)).await;
+        if !direct.is_empty() {
+            let count = direct.len();
+            let written = submit.send(Submit(direct)).await;
             let written = written.unwrap_or_else(|_| vec![Err(stopping()); count]);
             replies.extend(positions.into_iter().zip(written));
         }
-        let admitting_keys = stream::iter(admitting_keys).map(async |(at, request)| {
+        let with_webhooks = stream::iter(with_webhooks).map(async |(index, request)| {
             let reply = self.admission.write(request, async || Ok(())).await;
-            (at, reply)
+            (index, reply)
         });
-        let mut admitting_keys = std::pin::pin!(admitting_keys.buffer_unordered(WRITES_MAX));
-        while let Some(reply) = admitting_keys.next().await {
+        let mut with_webhooks = std::pin::pin!(with_webhooks.buffer_unordered(CONCURRENT_WRITES_MAX));
+        while let Some(reply) = with_webhooks.next().await {
             replies.push(reply);
         }
-        replies.sort_by_key(|(at, _)| *at);
+        replies.sort_by_key(|(index, _)| *index);
         replies.into_iter().map(|(_, reply)| reply).collect()
     }
 }
 
-fn concerns(view: &View, request: &Request) -> bool {
+fn needs_admission(view: &View, request: &Request) -> bool {
     request.subresource.is_none() && concern(view, request)
 }
 
 impl ControllerHost {
     /// Sends the controllers' writes through admission webhooks. The webhook configurations are read from `known`.
     #[must_use]
-    pub fn admitting(
+    pub fn with_admission(
         self,
         admission: Admission,
         known: watch::Receiver<Option<ClusterView>>,
     ) -> Self {
-        let admission = Some(Admitting { admission, known });
+        let admission = Some(AdmissionClient { admission, known });
         Self { admission, ..self }
     }
 
@@ -113,28 +113,28 @@ impl ControllerHost {
         batch: &mut Batch,
         ctx: &mut Context<Self>,
     ) -> Option<KeyWrites> {
-        let begin = batch.requests.len() - writes.requests;
-        let found = self.admission.as_ref().and_then(|admitting| {
-            let view = admitting.concerned(&batch.requests[begin..])?;
-            Some((admitting.clone(), view))
+        let start = batch.requests.len() - writes.requests;
+        let needed = self.admission.as_ref().and_then(|client| {
+            let view = client.view_if_needed(&batch.requests[start..])?;
+            Some((client.clone(), view))
         });
-        let (Some((admitting, view)), Some(leading)) = (found, &mut self.leading) else {
+        let (Some((client, view)), Some(leading)) = (needed, &mut self.leading) else {
             return Some(writes);
         };
-        let requests = batch.requests.split_off(begin);
+        let requests = batch.requests.split_off(start);
         if leading.admitting_keys >= ADMITTING_KEYS_MAX {
             let (now, queue) = (
                 self.clock.now(),
                 &mut leading.queues[writes.work.controller],
             );
-            queue.add_at(writes.work.key.clone(), now + PAUSE);
+            queue.add_at(writes.work.key.clone(), now + RETRY_DELAY);
             leading.finish(writes.work, now);
             return None;
         }
         leading.admitting_keys += 1;
         let (leadership, me, submit) = (self.leadership, ctx.address(), self.submit.clone());
         let write = async move {
-            let replies = admitting.write(view, requests, submit).await;
+            let replies = client.write(view, requests, submit).await;
             me.do_send(Admitted {
                 leadership,
                 writes,
@@ -176,10 +176,10 @@ impl Handler<RoundEnded> for ControllerHost {
             return;
         };
         leading.reconciling = false;
-        leading.left = message.left;
+        leading.leftover_keys = message.leftover_keys;
         let mut batch = Batch::default();
         for reconciled in message.done {
-            let Some(writes) = self.take(reconciled, &mut batch) else {
+            let Some(writes) = self.on_reconciled(reconciled, &mut batch) else {
                 continue;
             };
             let Some(writes) = self.admit(writes, &mut batch, ctx) else {
@@ -206,9 +206,9 @@ impl Handler<Submitted> for ControllerHost {
         let now = self.clock.now();
         let mut replies = message.replies.as_slice();
         for writes in message.keys {
-            let (own, rest) = replies.split_at(writes.requests.min(replies.len()));
+            let (key_replies, rest) = replies.split_at(writes.requests.min(replies.len()));
             replies = rest;
-            self.on_replies(writes, own, now);
+            self.on_replies(writes, key_replies, now);
         }
         self.turn(ctx);
     }

@@ -32,13 +32,13 @@ impl Dispatcher {
             return;
         };
         let nodes = leading.cache.list::<Node>();
-        let (ready, silent): (Vec<_>, Vec<_>) = nodes.partition(|(_, node)| is_ready(node));
+        let (ready, not_ready): (Vec<_>, Vec<_>) = nodes.partition(|(_, node)| is_ready(node));
         let ready_names = ready.iter().map(|(key, _)| key.name.as_str()).collect();
         let gauges = &self.metrics.nodes;
         gauges.with_label_values(&["true"]).set(ready.len() as i64);
         gauges
             .with_label_values(&["false"])
-            .set(silent.len() as i64);
+            .set(not_ready.len() as i64);
         if !self.counting.advance(&leading.cache, &ready_names) {
             return;
         }
@@ -59,9 +59,9 @@ impl Counting {
             *self.pods.entry(phase(pod, ready)).or_default() += 1;
             last = Some(key);
         }
-        let whole = pods.next().is_none();
+        let is_complete = pods.next().is_none();
         self.last = last.cloned();
-        whole
+        is_complete
     }
 }
 

@@ -15,14 +15,14 @@ use crate::store::Revision;
 /// Invariant: while a pod of a node is being released, and until the node has received that change, the node is given
 /// no lease.
 pub(super) struct Leases {
-    began: Duration,
+    leader_since: Duration,
     nodes: BTreeMap<String, NodeLease>,
 }
 
 #[derive(Default)]
 struct NodeLease {
     /// When the last lease was granted, and to which boot id and address (`NodeReplied::home`).
-    given: Option<(Duration, String)>,
+    last_grant: Option<(Duration, String)>,
     /// Deletions of its pods whose outcome is not known yet.
     releasing: usize,
     /// The revision that the node must have received before its next lease. Pods of the node were released up to it.
@@ -40,7 +40,7 @@ impl Leases {
     /// An empty table for a node that leads from now on.
     pub(super) fn new(now: Duration) -> Self {
         let nodes = BTreeMap::new();
-        Self { began: now, nodes }
+        Self { leader_since: now, nodes }
     }
 
     /// Grants a node a lease, if that is safe. It is not safe while an earlier process with the same name but another
@@ -53,21 +53,21 @@ impl Leases {
         sent: Revision,
         now: Duration,
     ) -> Option<Grant> {
-        let of = self.nodes.entry(node.to_owned()).or_default();
-        let other = of.given.as_ref().filter(|(_, before)| before != home);
-        let waits = other.is_some_and(|(at, _)| now.saturating_sub(*at) <= WAIT);
-        if waits || of.releasing > 0 || of.released_at > sent {
+        let lease = self.nodes.entry(node.to_owned()).or_default();
+        let other_holder = lease.last_grant.as_ref().filter(|(_, before)| before != home);
+        let must_wait = other_holder.is_some_and(|(at, _)| now.saturating_sub(*at) <= WAIT);
+        if must_wait || lease.releasing > 0 || lease.released_at > sent {
             return None;
         }
-        of.given = Some((now, home.to_owned()));
-        let start = now.saturating_sub(self.began) > WAIT;
+        lease.last_grant = Some((now, home.to_owned()));
+        let start = now.saturating_sub(self.leader_since) > WAIT;
         Some(Grant { start })
     }
 
     /// Begins to release a pod of a node. If it is too early, returns the time that is left.
     pub(super) fn begin_release(&mut self, node: &str, now: Duration) -> Result<(), Duration> {
-        let of = self.nodes.get(node).and_then(|of| of.given.as_ref());
-        let since = of.map_or(self.began, |(at, _)| *at);
+        let lease = self.nodes.get(node).and_then(|lease| lease.last_grant.as_ref());
+        let since = lease.map_or(self.leader_since, |(at, _)| *at);
         let waited = now.saturating_sub(since);
         if waited <= WAIT {
             return Err(WAIT.saturating_sub(waited));
@@ -78,10 +78,10 @@ impl Leases {
 
     /// Ends a release. The node must have received the state of this revision before it gets another lease.
     pub(super) fn end_release(&mut self, node: &str, at: Revision) {
-        let of = self.nodes.entry(node.to_owned()).or_default();
-        assert!(of.releasing > 0, "what ends was begun");
-        of.releasing -= 1;
-        of.released_at = of.released_at.max(at);
+        let lease = self.nodes.entry(node.to_owned()).or_default();
+        assert!(lease.releasing > 0, "a release is in progress");
+        lease.releasing -= 1;
+        lease.released_at = lease.released_at.max(at);
     }
 }
 
@@ -94,16 +94,16 @@ mod tests {
     }
 
     const START: Option<Grant> = Some(Grant { start: true });
-    const KEEP: Option<Grant> = Some(Grant { start: false });
+    const KEEP_ONLY: Option<Grant> = Some(Grant { start: false });
     const LONG: Duration = Duration::from_hours(1);
 
     #[test]
     fn a_new_leader_waits_before_it_allows_starts_or_releases() {
         let mut leases = Leases::new(LONG);
-        assert_eq!(leases.grant("n1", "b", 0, LONG), KEEP);
+        assert_eq!(leases.grant("n1", "b", 0, LONG), KEEP_ONLY);
         assert_eq!(leases.begin_release("n2", LONG + WAIT), Err(ms(0)));
         assert_eq!(leases.begin_release("n2", LONG + WAIT + ms(1)), Ok(()));
-        assert_eq!(leases.grant("n1", "b", 0, LONG + WAIT), KEEP);
+        assert_eq!(leases.grant("n1", "b", 0, LONG + WAIT), KEEP_ONLY);
         assert_eq!(leases.grant("n1", "b", 0, LONG + WAIT + ms(1)), START);
     }
 

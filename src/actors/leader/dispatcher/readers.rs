@@ -20,7 +20,7 @@ pub(super) struct Readers(BTreeMap<Read, BTreeMap<String, usize>>);
 
 impl Readers {
     /// Adds a pod to a node.
-    pub(super) fn join(&mut self, node: &str, reads: &BTreeSet<Read>) {
+    pub(super) fn add_pod(&mut self, node: &str, reads: &BTreeSet<Read>) {
         for read in reads {
             let nodes = self.0.entry(read.clone()).or_default();
             *nodes.entry(node.to_owned()).or_default() += 1;
@@ -28,7 +28,7 @@ impl Readers {
     }
 
     /// Removes a pod from a node.
-    pub(super) fn leave(&mut self, node: &str, reads: &BTreeSet<Read>) {
+    pub(super) fn remove_pod(&mut self, node: &str, reads: &BTreeSet<Read>) {
         for read in reads {
             let Some(nodes) = self.0.get_mut(read) else {
                 continue;
@@ -50,7 +50,7 @@ impl Readers {
         self.0.get(read).into_iter().flat_map(BTreeMap::keys)
     }
 
-    fn has(&self, node: &str, read: &Read) -> bool {
+    fn is_read_on(&self, node: &str, read: &Read) -> bool {
         self.0
             .get(read)
             .is_some_and(|nodes| nodes.contains_key(node))
@@ -77,7 +77,7 @@ impl SentObjects {
     ) -> Vec<WireMap> {
         let mut updates = Vec::new();
         for read in reads {
-            let found = object(cache, &read).filter(|_| readers.has(node, &read));
+            let found = object(cache, &read).filter(|_| readers.is_read_on(node, &read));
             let (version, object) = found.unzip();
             if self.0.get(&read) == version.as_ref() {
                 continue;
@@ -103,9 +103,9 @@ fn object(cache: &Cache, read: &Read) -> Option<(String, Bytes)> {
             let mut version = volume.metadata.resource_version.clone().unwrap_or_default();
             let mut volume = PersistentVolume::clone(volume);
             if let Some(secret) = login_secret(&volume)
-                && let Some((changed, json)) = partial::<Secret>(cache, &secret)
+                && let Some((secret_version, json)) = partial::<Secret>(cache, &secret)
             {
-                version = format!("{version} {changed}");
+                version = format!("{version} {secret_version}");
                 add_login(&mut volume, &json);
             }
             let json = serde_json::to_vec(&volume).expect("a volume serialises into memory");
@@ -183,17 +183,17 @@ mod tests {
             updates(&readers, &world).is_empty(),
             "no pod of this node reads it"
         );
-        readers.join("n1", &reads);
-        readers.join("n1", &reads);
+        readers.add_pod("n1", &reads);
+        readers.add_pod("n1", &reads);
         assert_eq!(updates(&readers, &world), [true]);
-        assert!(updates(&readers, &world).is_empty(), "it knows it");
+        assert!(updates(&readers, &world).is_empty(), "the node has it already");
         world.patch("configmaps/default/m", json!({"data": {"k": "2"}}));
         assert_eq!(updates(&readers, &world), [true]);
-        readers.leave("n1", &reads);
+        readers.remove_pod("n1", &reads);
         assert!(updates(&readers, &world).is_empty(), "another pod reads it");
-        readers.leave("n1", &reads);
+        readers.remove_pod("n1", &reads);
         assert_eq!(updates(&readers, &world), [false]);
-        assert!(readers.0.is_empty(), "nothing stays of pods that are gone");
+        assert!(readers.0.is_empty(), "removed pods leave no entries");
     }
 
     #[test]

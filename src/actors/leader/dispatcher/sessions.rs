@@ -21,7 +21,7 @@ use crate::resource::cache::nodes::eviction;
 /// The maximum number of nodes checked in one batch. Dialling all of them takes a few milliseconds.
 const NODES_PER_TURN_MAX: usize = 50;
 /// Pause before the next turn, so that connections are opened at a rate that the system's queues can take.
-const PAUSE: Duration = Duration::from_millis(2);
+const BATCH_DELAY: Duration = Duration::from_millis(2);
 
 /// The dispatcher's handle to one session.
 pub(super) struct SessionHandle {
@@ -48,12 +48,12 @@ impl Dispatcher {
             };
             self.update_session(name, ctx);
         }
-        let left = self
+        let has_more = self
             .leading
             .as_ref()
             .is_some_and(|leading| !leading.changed_nodes.is_empty());
-        if left && self.next_batch.is_none() {
-            self.next_batch = Some(ctx.run_later(PAUSE, |dispatcher, ctx| {
+        if has_more && self.next_batch.is_none() {
+            self.next_batch = Some(ctx.run_later(BATCH_DELAY, |dispatcher, ctx| {
                 dispatcher.next_batch = None;
                 dispatcher.update_sessions(ctx);
             }));
@@ -69,16 +69,16 @@ impl Dispatcher {
             return;
         };
         let node = leading.cache.get::<Node>(&ObjectKey::new("", &name));
-        let wanted = node.and_then(|node| registered(node));
+        let registration = node.and_then(|node| registered(node));
         let pod_range = node.and_then(|node| pod_ranges(node));
         let ready = is_stored_as_ready(&leading.cache, &name);
         if let Some(handle) = leading.sessions.get_mut(&name) {
-            let fits = |(id, contact): &(PeerId, Contact)| {
+            let matches_session = |(id, contact): &(PeerId, Contact)| {
                 *id == handle.id
                     && contact.address == handle.address
                     && pod_range == handle.pod_range
             };
-            if wanted.as_ref().is_some_and(fits) {
+            if registration.as_ref().is_some_and(matches_session) {
                 if std::mem::replace(&mut handle.ready, ready) != ready {
                     handle.session.do_send(Stored(ready));
                 }
@@ -87,7 +87,7 @@ impl Dispatcher {
             handle.session.do_send(CloseSession);
             leading.sessions.remove(&name);
         }
-        let Some((id, contact)) = wanted else { return };
+        let Some((id, contact)) = registration else { return };
         let address = contact.address;
         let target = Target {
             name: name.clone(),
@@ -106,7 +106,7 @@ impl Dispatcher {
             ready,
             notice: node.and_then(|node| eviction(node)).map(|e| e.deadline),
         };
-        let neighbours = SessionActors {
+        let actors = SessionActors {
             network: self.network.clone(),
             clock: self.clock.clone(),
             entropy: self.entropy.clone(),
@@ -117,7 +117,7 @@ impl Dispatcher {
             metrics: self.metrics.clone(),
         };
         let handle = SessionHandle {
-            session: NodeSession::new(target, neighbours).start(),
+            session: NodeSession::new(target, actors).start(),
             id,
             address,
             pod_range,

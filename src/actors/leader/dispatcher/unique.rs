@@ -23,9 +23,9 @@ use crate::resource::cache::pods::{is_unique, node_name};
 use crate::resource::{Cache, ObjectKey, Reply, Request, Status, Verb};
 
 /// Time limit for a quorum to confirm that this node leads. Nodes send a new reply every two seconds.
-const CONFIRM_MS_MAX: u64 = 1_000;
+const CONFIRM_TIMEOUT_MS: u64 = 1_000;
 /// Pause before a deletion with an unknown outcome is tried again.
-const RELEASE_AGAIN: Duration = Duration::from_millis(500);
+const RELEASE_RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// The result of asking a quorum whether this node still leads. The replies had arrived before it was asked.
 #[derive(Message)]
@@ -39,7 +39,7 @@ struct Confirmed {
 /// A deletion was tried.
 #[derive(Message)]
 #[rtype(result = "()")]
-struct ReleaseTried {
+struct ReleaseFinished {
     release: Release,
     result: Result<Reply, Status>,
 }
@@ -56,7 +56,7 @@ struct Release {
 
 impl LeaderState {
     /// Whether unique pods are bound to a node.
-    fn has_unique(&self, node: &str) -> bool {
+    fn has_unique_pods(&self, node: &str) -> bool {
         let mut pods = self.cache.pod_summaries_on(node, None);
         pods.any(|(_, pod)| pod.is_unique())
     }
@@ -66,7 +66,7 @@ impl LeaderState {
     fn is_fresh(&self, pod: &Pod) -> bool {
         let uid = pod.metadata.uid.as_ref();
         self.cluster.is_some_and(|cluster| cluster.epoch == 0)
-            && uid.is_some_and(|uid| !self.inherited.contains(uid))
+            && uid.is_some_and(|uid| !self.inherited_pods.contains(uid))
     }
 
     /// Builds the assignment that a node receives for a pod.
@@ -92,7 +92,7 @@ impl LeaderState {
     ) {
         // A node without a session receives everything when it has one.
         if let Some(handle) = self.sessions.get(node) {
-            let poll = !upsert.is_empty() && self.has_unique(node);
+            let poll = !upsert.is_empty() && self.has_unique_pods(node);
             handle.session.do_send(Assign {
                 full,
                 maps,
@@ -109,8 +109,8 @@ fn forced_deletion(cache: &Cache, request: &Request) -> Option<(ObjectKey, Strin
     let Verb::Delete(deletion) = &request.verb else {
         return None;
     };
-    let of_pod = request.resource.plural == "pods" && request.subresource.is_none();
-    if !of_pod || deletion.grace_period_seconds != Some(0) {
+    let is_pod = request.resource.plural == "pods" && request.subresource.is_none();
+    if !is_pod || deletion.grace_period_seconds != Some(0) {
         return None;
     }
     let key = ObjectKey::new(
@@ -123,7 +123,7 @@ fn forced_deletion(cache: &Cache, request: &Request) -> Option<(ObjectKey, Strin
 }
 
 /// Tries a deletion once.
-async fn try_once(submit: Recipient<Submit>, request: Request) -> Result<Reply, Status> {
+async fn submit_one(submit: Recipient<Submit>, request: Request) -> Result<Reply, Status> {
     let replies = submit.send(Submit(vec![request])).await;
     let reply = replies.unwrap_or_default().into_iter().next();
     reply.unwrap_or_else(|| Err(stopping()))
@@ -131,19 +131,19 @@ async fn try_once(submit: Recipient<Submit>, request: Request) -> Result<Reply, 
 
 impl Dispatcher {
     /// Asks a quorum whether this node leads, for all replies received so far. Only one such check runs at a time.
-    fn confirm(&mut self, ctx: &mut Context<Self>) {
+    fn confirm_leadership(&mut self, ctx: &mut Context<Self>) {
         let Some(leading) = &mut self.leading else {
             return;
         };
-        if leading.confirming || leading.replies.is_empty() {
+        if leading.is_confirming || leading.replies.is_empty() {
             return;
         }
-        leading.confirming = true;
+        leading.is_confirming = true;
         let (term, replies) = (leading.term, std::mem::take(&mut leading.replies));
-        let (asked, me) = (self.peer.send(ReadIndex), ctx.address());
+        let (read_index, me) = (self.peer.send(ReadIndex), ctx.address());
         let confirmation = async move {
-            let within = Duration::from_millis(CONFIRM_MS_MAX);
-            let answer = tokio::time::timeout(within, asked).await;
+            let timeout_duration = Duration::from_millis(CONFIRM_TIMEOUT_MS);
+            let answer = tokio::time::timeout(timeout_duration, read_index).await;
             let leads = matches!(answer, Ok(Ok(Ok(_))));
             me.do_send(Confirmed {
                 term,
@@ -155,17 +155,17 @@ impl Dispatcher {
     }
 
     /// Retries a deletion to find out whether it succeeded. The pod's node has not been granted a lease meanwhile.
-    fn try_again(&mut self, release: Release, ctx: &mut Context<Self>) {
-        let same = |leading: &LeaderState| leading.term == release.term;
-        if !self.leading.as_ref().is_some_and(same) {
+    fn retry_release(&mut self, release: Release, ctx: &mut Context<Self>) {
+        let is_same_term = |leading: &LeaderState| leading.term == release.term;
+        if !self.leading.as_ref().is_some_and(is_same_term) {
             return;
         }
         let (submit, me) = (self.submit.clone(), ctx.address());
-        let trying = async move {
-            let result = try_once(submit, release.request.clone()).await;
-            me.do_send(ReleaseTried { release, result });
+        let retry = async move {
+            let result = submit_one(submit, release.request.clone()).await;
+            me.do_send(ReleaseFinished { release, result });
         };
-        ctx.spawn(trying.into_actor(self));
+        ctx.spawn(retry.into_actor(self));
     }
 }
 
@@ -176,10 +176,10 @@ impl Handler<NodeReplied> for Dispatcher {
         let Some(leading) = &mut self.leading else {
             return;
         };
-        if leading.has_unique(&reply.name) {
+        if leading.has_unique_pods(&reply.name) {
             leading.replies.retain(|before| before.name != reply.name);
             leading.replies.push(reply);
-            self.confirm(ctx);
+            self.confirm_leadership(ctx);
         }
     }
 }
@@ -189,11 +189,11 @@ impl Handler<Confirmed> for Dispatcher {
 
     fn handle(&mut self, confirmed: Confirmed, ctx: &mut Self::Context) {
         let now = self.clock.now();
-        let same = |leading: &&mut LeaderState| leading.term == confirmed.term;
-        let Some(leading) = self.leading.as_mut().filter(same) else {
+        let is_same_term = |leading: &&mut LeaderState| leading.term == confirmed.term;
+        let Some(leading) = self.leading.as_mut().filter(is_same_term) else {
             return;
         };
-        leading.confirming = false;
+        leading.is_confirming = false;
         if confirmed.leads {
             for NodeReplied {
                 name,
@@ -214,7 +214,7 @@ impl Handler<Confirmed> for Dispatcher {
                 }
             }
         }
-        self.confirm(ctx);
+        self.confirm_leadership(ctx);
     }
 }
 
@@ -223,17 +223,17 @@ impl Handler<Submit> for Dispatcher {
 
     fn handle(&mut self, Submit(requests): Submit, ctx: &mut Self::Context) -> Self::Result {
         let now = self.clock.now();
-        let (mut free, mut replies, mut releases) = (Vec::new(), Vec::new(), Vec::new());
-        for (at, request) in requests.into_iter().enumerate() {
+        let (mut ordinary, mut replies, mut releases) = (Vec::new(), Vec::new(), Vec::new());
+        for (index, request) in requests.into_iter().enumerate() {
             let leading = self.leading.as_mut();
-            let found = leading
+            let forced = leading
                 .and_then(|leading| Some((forced_deletion(&leading.cache, &request)?, leading)));
-            let Some(((pod, node), leading)) = found else {
-                free.push((at, request));
+            let Some(((pod, node), leading)) = forced else {
+                ordinary.push((index, request));
                 continue;
             };
-            if let Err(left) = leading.leases.begin_release(&node, now) {
-                replies.push((at, Err(too_early(&node, left))));
+            if let Err(remaining) = leading.leases.begin_release(&node, now) {
+                replies.push((index, Err(too_early(&node, remaining))));
                 continue;
             }
             tracing::info!(%pod, node, "deleting a unique pod without asking its node, which is silent");
@@ -244,35 +244,35 @@ impl Handler<Submit> for Dispatcher {
                 pod,
                 request,
             };
-            releases.push((at, release));
+            releases.push((index, release));
         }
         let (submit, me) = (self.submit.clone(), ctx.address());
         Box::pin(async move {
-            let (positions, free): (Vec<usize>, Vec<Request>) = free.into_iter().unzip();
-            if !free.is_empty() {
-                let count = free.len();
-                let answered = submit.send(Submit(free)).await;
-                let answered = answered.unwrap_or_else(|_| vec![Err(stopping()); count]);
-                replies.extend(positions.into_iter().zip(answered));
+            let (positions, ordinary): (Vec<usize>, Vec<Request>) = ordinary.into_iter().unzip();
+            if !ordinary.is_empty() {
+                let count = ordinary.len();
+                let results = submit.send(Submit(ordinary)).await;
+                let results = results.unwrap_or_else(|_| vec![Err(stopping()); count]);
+                replies.extend(positions.into_iter().zip(results));
             }
-            for (at, release) in releases {
-                let result = try_once(submit.clone(), release.request.clone()).await;
-                replies.push((at, result.clone()));
-                me.do_send(ReleaseTried { release, result });
+            for (index, release) in releases {
+                let result = submit_one(submit.clone(), release.request.clone()).await;
+                replies.push((index, result.clone()));
+                me.do_send(ReleaseFinished { release, result });
             }
-            replies.sort_by_key(|(at, _)| *at);
+            replies.sort_by_key(|(index, _)| *index);
             replies.into_iter().map(|(_, reply)| reply).collect()
         })
     }
 }
 
-impl Handler<ReleaseTried> for Dispatcher {
+impl Handler<ReleaseFinished> for Dispatcher {
     type Result = ();
 
-    fn handle(&mut self, tried: ReleaseTried, ctx: &mut Self::Context) {
-        let ReleaseTried { release, result } = tried;
-        let same = |leading: &&mut LeaderState| leading.term == release.term;
-        let Some(leading) = self.leading.as_mut().filter(same) else {
+    fn handle(&mut self, finished: ReleaseFinished, ctx: &mut Self::Context) {
+        let ReleaseFinished { release, result } = finished;
+        let is_same_term = |leading: &&mut LeaderState| leading.term == release.term;
+        let Some(leading) = self.leading.as_mut().filter(is_same_term) else {
             return;
         };
         let cached = leading.cache.get::<Pod>(&release.pod);
@@ -288,7 +288,7 @@ impl Handler<ReleaseTried> for Dispatcher {
                     && cached.is_some_and(|pod| is_same_pod(pod)) =>
             {
                 let result = Err(status);
-                ctx.notify_later(ReleaseTried { release, result }, RELEASE_AGAIN);
+                ctx.notify_later(ReleaseFinished { release, result }, RELEASE_RETRY_DELAY);
             }
             Err(status) if (400..500).contains(&status.code) => {
                 leading
@@ -297,8 +297,8 @@ impl Handler<ReleaseTried> for Dispatcher {
             }
             Err(status) => {
                 tracing::info!(pod = %release.pod, %status, "cannot tell whether a unique pod was deleted; trying again");
-                ctx.run_later(RELEASE_AGAIN, move |dispatcher, ctx| {
-                    dispatcher.try_again(release, ctx);
+                ctx.run_later(RELEASE_RETRY_DELAY, move |dispatcher, ctx| {
+                    dispatcher.retry_release(release, ctx);
                 });
             }
         }

@@ -120,7 +120,7 @@ async fn readers_share_decoded_objects_and_old_caches_do_not_change() {
     for received in [&mut received, &mut other_received] {
         assert!(
             matches!(received.recv().await, Some(ReaderMessage::Grew(2))),
-            "not told before it leads"
+            "readers get no message before the node leads"
         );
         let Some(ReaderMessage::Began(cache)) = received.recv().await else {
             panic!("the cache is small enough to be whole at once");
@@ -141,13 +141,13 @@ async fn readers_share_decoded_objects_and_old_caches_do_not_change() {
     informer.send(unreadable).await.unwrap();
     informer.send(LostLeadership).await.unwrap();
     let Some(ReaderMessage::Changed(cache, 1)) = received.recv().await else {
-        panic!("one change");
+        panic!("expected one change");
     };
     assert_eq!(names(&cache), ["a", "b", "c"]);
     assert!(Arc::ptr_eq(object, cache.get(&key).unwrap()));
     assert_eq!(names(&began[0]), ["a", "b"], "a clone never changes");
     let Some(ReaderMessage::Changed(cache, 0)) = received.recv().await else {
-        panic!("what cannot be read is no change");
+        panic!("an unreadable object is not reported as a change");
     };
     assert_eq!(names(&cache), ["a", "b", "c"]);
     assert_eq!(cache.revision(), store.revision());

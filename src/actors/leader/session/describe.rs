@@ -4,7 +4,7 @@ use actix::prelude::*;
 use serde_json::json;
 
 use super::NodeSession;
-use crate::actors::leader::node_status::{date_conditions, node_status};
+use crate::actors::leader::node_status::{set_condition_times, node_status};
 use crate::actors::protocol::node_messages::NodeDescription;
 
 impl NodeSession {
@@ -22,7 +22,7 @@ impl NodeSession {
             return;
         }
         let before = self.last_status.replace(status.clone());
-        date_conditions(&mut status, before.as_ref(), &json!(self.now()));
+        set_condition_times(&mut status, before.as_ref(), &json!(self.now()));
         if self.ready.written != ready {
             status["conditions"][0]["lastTransitionTime"] = json!(self.now());
         }

@@ -214,7 +214,7 @@ impl Handler<BeginEpoch> for RaftPeer {
             term: begin.term,
             configuration: first_configuration(self.id, begin.survivors),
             record: begin.record,
-            more: initial_state::remember,
+            more: initial_state::initial_state_writes,
         };
         let (now, entropy) = (self.clock.now(), self.entropy.fork());
         let config = self.config.clone();

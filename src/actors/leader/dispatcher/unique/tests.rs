@@ -29,7 +29,7 @@ fn pod(name: &str, owners: &Value) -> Value {
     json!({"metadata": meta, "spec": spec})
 }
 
-fn unique(name: &str) -> Value {
+fn unique_pod(name: &str) -> Value {
     let owner = json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "name": "db", "uid": "s", "controller": true});
     pod(name, &json!([owner]))
 }
@@ -49,7 +49,7 @@ impl Handler<NodeContact> for ContactSink {
 
 /// The leader's dispatcher, and a host that writes through it, with the controller that deletes pods whose node is
 /// gone.
-async fn leading(leader: &Handle) -> Addr<Dispatcher> {
+async fn start_leading(leader: &Handle) -> Addr<Dispatcher> {
     let env = env(&Wires::default(), 1);
     let metrics = ClusterMetrics::new(&Registry::new()).unwrap();
     let submit = leader.0.clone().recipient();
@@ -77,17 +77,17 @@ async fn a_unique_pod_stays_until_its_node_has_been_silent_for_long_enough() {
         .create("namespaces", json!({"metadata": {"name": "default"}}))
         .await;
     leader.create("pods", pod("web", &json!([]))).await;
-    leader.create("pods", unique("db-0")).await;
+    leader.create("pods", unique_pod("db-0")).await;
     let start = Instant::now();
-    leading(&leader).await;
+    start_leading(&leader).await;
     leader.wait_for("pods/", 1, |_| true).await;
     assert!(
         start.elapsed() < Duration::from_secs(1),
-        "others go at once"
+        "other pods are deleted at once"
     );
     sleep(WAIT.saturating_sub(start.elapsed())).await;
-    let left = leader.objects("pods/").await;
-    assert_eq!(left[0]["metadata"]["name"], "db-0");
+    let remaining = leader.objects("pods/").await;
+    assert_eq!(remaining[0]["metadata"]["name"], "db-0");
     // The outcome of the first attempt is not known, so it is made again.
     leader.refuse(vec![true]).await;
     leader.wait_for("pods/", 0, |_| true).await;
@@ -110,17 +110,17 @@ fn only_forced_deletions_of_unique_pods_are_delayed() {
         groups: Vec::new(),
     };
     let mut world = crate::control::world::World::new();
-    for pod in [unique("db-0"), pod("web", &json!([]))] {
+    for pod in [unique_pod("db-0"), pod("web", &json!([]))] {
         world.create("pods", pod);
     }
-    let found = |request: &Request| forced_deletion(&world.cache, request).map(|(_, node)| node);
+    let node_of = |request: &Request| forced_deletion(&world.cache, request).map(|(_, node)| node);
     let gone = Some("gone".to_owned());
-    assert_eq!(found(&request("pods", "db-0", Some(0))), gone);
-    assert_eq!(found(&request("pods", "db-0", Some(1))), None);
-    assert_eq!(found(&request("pods", "db-0", None)), None);
-    assert_eq!(found(&request("pods", "web", Some(0))), None);
+    assert_eq!(node_of(&request("pods", "db-0", Some(0))), gone);
+    assert_eq!(node_of(&request("pods", "db-0", Some(1))), None);
+    assert_eq!(node_of(&request("pods", "db-0", None)), None);
+    assert_eq!(node_of(&request("pods", "web", Some(0))), None);
     assert_eq!(
-        found(&request(Partial::<ConfigMap>::PREFIX, "db-0", Some(0))),
+        node_of(&request(Partial::<ConfigMap>::PREFIX, "db-0", Some(0))),
         None
     );
 }
@@ -137,6 +137,6 @@ fn the_answer_to_a_poll_decodes_no_pod() {
     for _ in 0..2 {
         while !release.sweep(&mut leading.cache).is_finished {}
     }
-    assert!(!leading.has_unique("gone"));
+    assert!(!leading.has_unique_pods("gone"));
     assert_eq!(leading.cache.decoded_pods(), 0);
 }
