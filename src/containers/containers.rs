@@ -27,7 +27,7 @@ use crate::error::{Context, Error, StartError};
 use crate::keeper::{self, Answer, CONTAINERS, Request};
 use crate::oci::{Config, Resources};
 use crate::sandbox::{self, Sandbox, SandboxDescription};
-use crate::state::{Exit, Found, State};
+use crate::state::{Exit, ContainerInfo, State};
 use crate::wire::Wire;
 use crate::{description, helper};
 use open::unmount_all;
@@ -127,7 +127,7 @@ impl Containers {
                 .stdin(stdin)
                 .spawn()
         };
-        Sandbox::make(directory.clone(), description, start)
+        Sandbox::create(directory.clone(), description, start)
             .context(|| format!("cannot make sandbox {id}"))
     }
 
@@ -163,8 +163,8 @@ impl Containers {
     }
 
     /// All containers, exited ones included.
-    pub fn list(&self) -> Result<Vec<Found>, Error> {
-        let list = || -> io::Result<Vec<Found>> {
+    pub fn list(&self) -> Result<Vec<ContainerInfo>, Error> {
+        let list = || -> io::Result<Vec<ContainerInfo>> {
             let mut found = Vec::new();
             for directory in directories(&self.settings.state.join(CONTAINERS))? {
                 // Another thread is just creating or removing it.
@@ -177,7 +177,7 @@ impl Containers {
                 let state = self.state_of(&directory, &id)?;
                 let resources = description::Resources::of(&config.linux.resources);
                 let group = self.group_of(&id).map(|group| group.resources);
-                found.push(Found {
+                found.push(ContainerInfo {
                     id,
                     state,
                     resources,

@@ -24,13 +24,13 @@ pub fn run_helper(words: impl Iterator<Item = OsString>) -> ExitCode {
     let third = words.get(2).map_or(OsStr::new(""), OsString::as_os_str);
     let done = match word.to_str() {
         Some(START_KEEPER) => start_keeper(directory, third),
-        Some(KEEPER) => keeper::keep(directory, &third.to_string_lossy()),
+        Some(KEEPER) => keeper::run(directory, &third.to_string_lossy()),
         Some(CONTAINER) => Err(inside::become_container(directory)),
         Some(RUNTIME) => Err(inside::become_runtime(directory, &words[2..])),
         Some(PLAIN) => plain::become_process(directory),
         Some(EXEC) => inside::enter(directory),
         Some(SANDBOX) => sandbox::hold_namespaces(&third.to_string_lossy()),
-        Some(PAUSE) => pause::hold_processes(),
+        Some(PAUSE) => pause::run_pause(),
         _ => Err(io::Error::other(format!(
             "no such helper: {}",
             word.display()

@@ -29,9 +29,9 @@ use crate::oci::{Config, NamespaceKind};
 use crate::processes::set_oom_score;
 use crate::wire::Wire;
 
-pub(crate) use enter::{Command as EnterCommand, Entered, enter};
-pub(crate) use mounts::no_input;
-pub(crate) use root::{attach, clone_tree, hold, read_image_file};
+pub(crate) use enter::{Command as EnterCommand, ExecReport, enter};
+pub(crate) use mounts::open_null_input;
+pub(crate) use root::{attach, clone_tree, open_path, read_image_file};
 
 /// Why a container's command does not run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
@@ -55,12 +55,12 @@ pub(crate) enum Report {
 
 /// Adds the name of the failed operation to an error.
 trait Context<T> {
-    fn context(self, what: impl FnOnce() -> String) -> Result<T, Failure>;
+    fn context(self, operation: impl FnOnce() -> String) -> Result<T, Failure>;
 }
 
 impl<T, E: std::fmt::Display> Context<T> for Result<T, E> {
-    fn context(self, what: impl FnOnce() -> String) -> Result<T, Failure> {
-        self.map_err(|error| Failure::Setup(format!("{}: {error}", what())))
+    fn context(self, operation: impl FnOnce() -> String) -> Result<T, Failure> {
+        self.map_err(|error| Failure::Setup(format!("{}: {error}", operation())))
     }
 }
 
@@ -70,8 +70,8 @@ pub(crate) fn take_wire() -> io::Result<Wire> {
     // Processes in the container cannot trace this one or open its files (CVE-2019-5736) until exec.
     rustix::process::set_dumpable_behavior(DumpableBehavior::NotDumpable)?;
     let wire = rustix::io::fcntl_dupfd_cloexec(rustix::stdio::stdin(), 3)?;
-    let nothing = rustix::fs::open("/dev/null", OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty())?;
-    rustix::stdio::dup2_stdin(&nothing)?;
+    let dev_null = rustix::fs::open("/dev/null", OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty())?;
+    rustix::stdio::dup2_stdin(&dev_null)?;
     Ok(wire.into())
 }
 
@@ -100,28 +100,28 @@ fn build_and_execute(directory: &Path, wire: &Wire) -> Result<std::convert::Infa
     let input = if plan.stdin {
         fs::File::open(directory.join(bundle::STDIN)).map(OwnedFd::from)
     } else {
-        no_input()
+        open_null_input()
     };
     let input = input.context(|| "cannot open standard input".to_owned())?;
     rustix::stdio::dup2_stdin(input).context(|| "cannot take standard input".to_owned())?;
-    confine::choose_profile(&config)?;
-    let users = enter_namespaces(&config)?;
-    let root = root::mount(directory, &plan, users.as_ref())?;
-    mounts::mount_all(&root, &config, &plan, users.as_ref())?;
-    mounts::enter(&root)?;
-    set_up_names(&config)?;
+    confine::set_app_armor_profile(&config)?;
+    let user_namespace = enter_namespaces(&config)?;
+    let root = root::mount(directory, &plan, user_namespace.as_ref())?;
+    mounts::mount_all(&root, &config, &plan, user_namespace.as_ref())?;
+    mounts::pivot_root(&root)?;
+    set_hostname_and_sysctls(&config)?;
     confine::enter_working_directory(&config.process.cwd)?;
     if config.process.terminal {
-        terminal::take(
+        terminal::make_controlling(
             config.process.user.uid + plan.root_user,
             plan.root_user,
             wire,
         )?;
     } else {
-        confine::own_standard_files(config.process.user.uid + plan.root_user)?;
+        confine::chown_stdio(config.process.user.uid + plan.root_user)?;
     }
-    if let Some(users) = &users {
-        move_into_link_name_space(users.as_fd(), None)
+    if let Some(user_namespace) = &user_namespace {
+        move_into_link_name_space(user_namespace.as_fd(), None)
             .context(|| "cannot enter the user namespace".to_owned())?;
     }
     confine::confine(&config)?;
@@ -132,8 +132,8 @@ fn build_and_execute(directory: &Path, wire: &Wire) -> Result<std::convert::Infa
 
 /// Joins existing namespaces and creates the others. Returns the user namespace, which is joined last.
 fn enter_namespaces(config: &Config) -> Result<Option<OwnedFd>, Failure> {
-    let mut users = None;
-    let mut new = UnshareFlags::empty();
+    let mut user_namespace = None;
+    let mut unshare_flags = UnshareFlags::empty();
     for namespace in &config.linux.namespaces {
         let flag = match namespace.kind {
             // The keeper has already done this: only child processes enter a new pid namespace.
@@ -146,34 +146,34 @@ fn enter_namespaces(config: &Config) -> Result<Option<OwnedFd>, Failure> {
             NamespaceKind::Cgroup => UnshareFlags::NEWCGROUP,
         };
         let Some(path) = &namespace.path else {
-            new |= flag;
+            unshare_flags |= flag;
             continue;
         };
         let file: OwnedFd = fs::File::open(path)
             .context(|| format!("cannot open the namespace {}", path.display()))?
             .into();
         if namespace.kind == NamespaceKind::User {
-            users = Some(file);
+            user_namespace = Some(file);
         } else {
             move_into_link_name_space(file.as_fd(), None)
                 .context(|| format!("cannot enter the namespace {}", path.display()))?;
         }
     }
-    if !new.contains(UnshareFlags::NEWNS) || new.contains(UnshareFlags::NEWUSER) {
+    if !unshare_flags.contains(UnshareFlags::NEWNS) || unshare_flags.contains(UnshareFlags::NEWUSER) {
         return Err(Failure::Setup(
             "a container needs mounts of its own and existing users".to_owned(),
         ));
     }
-    kagero_system_calls::enter_new_namespaces(new)
+    kagero_system_calls::enter_new_namespaces(unshare_flags)
         .context(|| "cannot make namespaces".to_owned())?;
-    if new.contains(UnshareFlags::NEWNET) {
-        crate::loopback::switch_on().context(|| "cannot switch the loopback on".to_owned())?;
+    if unshare_flags.contains(UnshareFlags::NEWNET) {
+        crate::loopback::bring_up().context(|| "cannot switch the loopback on".to_owned())?;
     }
-    Ok(users)
+    Ok(user_namespace)
 }
 
 /// Sets the host name and the kernel's settings of the container's own namespaces.
-fn set_up_names(config: &Config) -> Result<(), Failure> {
+fn set_hostname_and_sysctls(config: &Config) -> Result<(), Failure> {
     if let Some(hostname) = &config.hostname {
         rustix::system::sethostname(hostname.as_bytes())
             .context(|| format!("cannot set the host name {hostname:?}"))?;
@@ -182,7 +182,7 @@ fn set_up_names(config: &Config) -> Result<(), Failure> {
         let file = format!("/proc/sys/{}", name.replace('.', "/"));
         fs::write(file, value).context(|| format!("cannot set sysctl {name} = {value}"))?;
     }
-    mounts::protect(config)
+    mounts::protect_readonly_paths(config)
 }
 
 /// A command with this environment and no other.
@@ -209,7 +209,7 @@ fn cannot_execute(program: &str, error: &io::Error) -> Failure {
 
 /// Mounts the container's root, then becomes another OCI runtime, which finds it in the bundle.
 pub(crate) fn become_runtime(directory: &Path, command: &[OsString]) -> io::Error {
-    let prepared = || -> Result<(), Failure> {
+    let mount_root = || -> Result<(), Failure> {
         let plan: Plan = bundle::read(directory, bundle::PLAN)
             .context(|| "cannot read the plan".to_owned())?
             .unwrap_or_default();
@@ -219,7 +219,7 @@ pub(crate) fn become_runtime(directory: &Path, command: &[OsString]) -> io::Erro
             .context(|| "cannot make namespaces".to_owned())?;
         root::mount(directory, &plan, None).map(drop)
     };
-    match prepared() {
+    match mount_root() {
         Ok(()) => Command::new(&command[0]).args(&command[1..]).exec(),
         Err(failure) => io::Error::other(failure.to_string()),
     }

@@ -41,7 +41,7 @@ const KEEPER_OOM_SCORE: i32 = -999;
 /// The maximum number of exit codes kept for processes that ended before another OCI runtime reported their pid.
 const UNCLAIMED_MAX: usize = 1_024;
 /// The interval at which the keeper retries writing exit files.
-const RETRY: Timespec = Timespec {
+const RETRY_INTERVAL: Timespec = Timespec {
     tv_sec: 1,
     tv_nsec: 0,
 };
@@ -110,22 +110,22 @@ enum Source {
 struct Keeper {
     epoll: OwnedFd,
     listener: OwnedFd,
-    own_pids: OwnedFd,
+    own_pid_namespace: OwnedFd,
     sources: BTreeMap<u64, Source>,
-    next: u64,
+    last_token: u64,
     /// Clients that have connected and not yet sent their request.
     clients: BTreeMap<u64, Wire>,
     /// By the pid of the first process.
     children: BTreeMap<i32, Child>,
     watchers: Vec<OwnedFd>,
-    unclaimed: BTreeMap<i32, i32>,
+    unclaimed_exits: BTreeMap<i32, i32>,
     /// Exit records that could not be written to the disk yet, by container directory.
-    unwritten: BTreeMap<PathBuf, Ended>,
+    unwritten_exits: BTreeMap<PathBuf, Ended>,
 }
 
 /// Runs the keeper, which listens on the socket on its standard input. An empty `cgroup` means that it keeps plain
 /// processes instead of containers, and exits when the last one has ended.
-pub(crate) fn keep(state: &Path, cgroup: &str) -> io::Result<()> {
+pub(crate) fn run(state: &Path, cgroup: &str) -> io::Result<()> {
     let is_plain = cgroup.is_empty();
     rustix::process::setsid()?;
     if !is_plain {
@@ -137,17 +137,17 @@ pub(crate) fn keep(state: &Path, cgroup: &str) -> io::Result<()> {
     rustix::stdio::dup2_stdin(std::fs::File::open("/dev/null")?)?;
     let mut keeper = Keeper {
         epoll: epoll::create(epoll::CreateFlags::CLOEXEC)?,
-        own_pids: std::fs::File::open("/proc/self/ns/pid")?.into(),
+        own_pid_namespace: std::fs::File::open("/proc/self/ns/pid")?.into(),
         listener,
         sources: BTreeMap::new(),
-        next: 0,
+        last_token: 0,
         clients: BTreeMap::new(),
         children: BTreeMap::new(),
         watchers: Vec::new(),
-        unclaimed: BTreeMap::new(),
-        unwritten: BTreeMap::new(),
+        unclaimed_exits: BTreeMap::new(),
+        unwritten_exits: BTreeMap::new(),
     };
-    let token = keeper.token(Source::Listener);
+    let token = keeper.new_token(Source::Listener);
     epoll::add(
         &keeper.epoll,
         &keeper.listener,
@@ -160,7 +160,7 @@ pub(crate) fn keep(state: &Path, cgroup: &str) -> io::Result<()> {
     let mut events = [MaybeUninit::uninit(); 64];
     loop {
         keeper.write_exit_files();
-        let timeout = (!keeper.unwritten.is_empty()).then_some(&RETRY);
+        let timeout = (!keeper.unwritten_exits.is_empty()).then_some(&RETRY_INTERVAL);
         let ready = match epoll::wait(&keeper.epoll, &mut events, timeout) {
             Err(Errno::INTR) => continue,
             ready => ready?.0,
@@ -172,7 +172,7 @@ pub(crate) fn keep(state: &Path, cgroup: &str) -> io::Result<()> {
                 keeper.on_event(token, source);
             }
         }
-        let has_work = !keeper.children.is_empty() || !keeper.unwritten.is_empty();
+        let has_work = !keeper.children.is_empty() || !keeper.unwritten_exits.is_empty();
         if is_plain && !has_work && keeper.clients.is_empty() {
             return Ok(());
         }
@@ -180,15 +180,15 @@ pub(crate) fn keep(state: &Path, cgroup: &str) -> io::Result<()> {
 }
 
 impl Keeper {
-    fn token(&mut self, source: Source) -> u64 {
-        self.next += 1;
-        self.sources.insert(self.next, source);
-        self.next
+    fn new_token(&mut self, source: Source) -> u64 {
+        self.last_token += 1;
+        self.sources.insert(self.last_token, source);
+        self.last_token
     }
 
     /// Adds a file to epoll.
-    fn listen(&mut self, file: impl AsFd, source: Source) -> io::Result<u64> {
-        let token = self.token(source);
+    fn add_to_epoll(&mut self, file: impl AsFd, source: Source) -> io::Result<u64> {
+        let token = self.new_token(source);
         epoll::add(&self.epoll, file, EventData::new_u64(token), EventFlags::IN)?;
         Ok(token)
     }
@@ -199,7 +199,7 @@ impl Keeper {
                 // A client that has disconnected already needs no answer.
                 let flags = rustix::net::SocketFlags::CLOEXEC;
                 if let Ok(client) = rustix::net::accept_with(&self.listener, flags)
-                    && let Ok(token) = self.listen(&client, Source::Client)
+                    && let Ok(token) = self.add_to_epoll(&client, Source::Client)
                 {
                     self.clients.insert(token, client.into());
                 }
@@ -214,7 +214,7 @@ impl Keeper {
             Source::Report(pid) => self.on_report(pid, token),
             Source::Output(pid, stream) => {
                 if let Some(child) = self.children.get_mut(&pid)
-                    && let Some(ended) = child.copy(stream)
+                    && let Some(ended) = child.copy_output(stream)
                 {
                     remove_from_epoll(&self.epoll, &ended);
                     self.sources.remove(&token);
@@ -237,8 +237,8 @@ impl Keeper {
     fn on_request(&mut self, client: Wire) {
         match client.receive() {
             Ok(Some((Request::Start(start), files))) => {
-                let stopped = self.start(start, files, client);
-                if let Err((client, error)) = stopped {
+                let result = self.start(start, files, client);
+                if let Err((client, error)) = result {
                     let failure = Failure::Setup(format!("cannot start a process: {error}"));
                     answer(&client, &Answer::Failed(failure), &[]);
                 }
@@ -250,8 +250,8 @@ impl Keeper {
                 },
                 _,
             ))) => {
-                let mut all = self.children.values_mut();
-                let child = all.find(|child| child.directory == directory);
+                let mut children = self.children.values_mut();
+                let child = children.find(|child| child.directory == directory);
                 let attached = child
                     .ok_or_else(|| io::Error::other("the container does not run"))
                     .and_then(|child| child.attach(last_input));
@@ -276,16 +276,16 @@ impl Keeper {
                 }
             }
             Ok(Some((Request::Wait(directory), _))) => {
-                let mut all = self.children.values_mut();
-                if let Some(child) = all.find(|child| child.directory == directory) {
+                let mut children = self.children.values_mut();
+                if let Some(child) = children.find(|child| child.directory == directory) {
                     // Drop the connections that earlier agents have closed.
-                    child.waiting.retain(is_open);
-                    child.waiting.push(client);
+                    child.waiters.retain(is_open);
+                    child.waiters.push(client);
                 }
             }
             Ok(Some((Request::End, _))) => {
                 self.write_exit_files();
-                if self.children.is_empty() && self.unwritten.is_empty() {
+                if self.children.is_empty() && self.unwritten_exits.is_empty() {
                     std::process::exit(0);
                 }
                 answer(
@@ -311,7 +311,7 @@ impl Keeper {
         {
             return Err((client, error.into()));
         }
-        let (pid, mut child) = match Child::start(start, files, &self.own_pids) {
+        let (pid, mut child) = match Child::start(start, files, &self.own_pid_namespace) {
             Ok(started) => started,
             Err(error) => return Err((client, error)),
         };
@@ -331,12 +331,12 @@ impl Keeper {
 
     /// Adds all files of a child to epoll.
     fn register(&mut self, pid: i32, child: &Child) -> io::Result<()> {
-        self.listen(&child.handle, Source::End(pid))?;
+        self.add_to_epoll(&child.pidfd, Source::End(pid))?;
         if let Some(reports) = &child.reports {
-            self.listen(reports, Source::Report(pid))?;
+            self.add_to_epoll(reports, Source::Report(pid))?;
         }
         for (stream, file) in child.outputs() {
-            self.listen(file, Source::Output(pid, stream))?;
+            self.add_to_epoll(file, Source::Output(pid, stream))?;
         }
         Ok(())
     }
@@ -344,7 +344,7 @@ impl Keeper {
     /// Removes all files of a child from epoll. Closing them is not enough: another process may have them open too, and
     /// then their events would go on.
     fn unregister(&mut self, pid: i32, child: &Child) {
-        remove_from_epoll(&self.epoll, &child.handle);
+        remove_from_epoll(&self.epoll, &child.pidfd);
         if let Some(reports) = &child.reports {
             remove_from_epoll(&self.epoll, reports);
         }
@@ -352,7 +352,7 @@ impl Keeper {
             remove_from_epoll(&self.epoll, file);
         }
         self.sources.retain(|_, source| match source {
-            Source::Report(of) | Source::Output(of, _) | Source::End(of) => *of != pid,
+            Source::Report(owner_pid) | Source::Output(owner_pid, _) | Source::End(owner_pid) => *owner_pid != pid,
             Source::Listener | Source::Client => true,
         });
     }
@@ -379,14 +379,14 @@ impl Keeper {
                 }
                 self.sources.remove(&token);
                 if child.failure.is_none() {
-                    child.runs();
+                    child.mark_running();
                 }
             }
         }
     }
 
     fn register_output(&mut self, pid: i32, stream: Stream) {
-        let token = self.token(Source::Output(pid, stream));
+        let token = self.new_token(Source::Output(pid, stream));
         let file = self
             .children
             .get(&pid)
@@ -403,7 +403,7 @@ impl Keeper {
     fn reap(&mut self) {
         while let Ok(Some((pid, status))) = rustix::process::wait(WaitOptions::NOHANG) {
             let pid = pid.as_raw_nonzero().get();
-            let code = code(status);
+            let code = exit_code(status);
             // Its last reports say why it ended.
             while let Some(token) = self.report_token(pid) {
                 self.on_report(pid, token);
@@ -411,9 +411,9 @@ impl Keeper {
             if self.children.contains_key(&pid) {
                 self.on_end(pid, Some(code));
             } else if self.children.values().any(|child| child.is_runtime) {
-                self.unclaimed.insert(pid, code);
-                while self.unclaimed.len() > UNCLAIMED_MAX {
-                    self.unclaimed.pop_first();
+                self.unclaimed_exits.insert(pid, code);
+                while self.unclaimed_exits.len() > UNCLAIMED_MAX {
+                    self.unclaimed_exits.pop_first();
                 }
             }
         }
@@ -421,8 +421,8 @@ impl Keeper {
 
     fn report_token(&self, pid: i32) -> Option<u64> {
         self.children.get(&pid)?.reports.as_ref()?;
-        let mut all = self.sources.iter();
-        all.find(|(_, source)| **source == Source::Report(pid))
+        let mut sources = self.sources.iter();
+        sources.find(|(_, source)| **source == Source::Report(pid))
             .map(|(token, _)| *token)
     }
 
@@ -444,12 +444,12 @@ impl Keeper {
             finished_at: Timestamp::now(),
         };
         let directory = child.directory;
-        self.unwritten.insert(directory.clone(), ended);
+        self.unwritten_exits.insert(directory.clone(), ended);
         self.write_exit_files();
-        if self.unwritten.contains_key(&directory) {
-            let shown = directory.display();
+        if self.unwritten_exits.contains_key(&directory) {
+            let path = directory.display();
             log_error(format_args!(
-                "the disk does not take how {shown} ended; trying again until it does"
+                "the disk does not take how {path} ended; trying again until it does"
             ));
         }
     }
@@ -457,7 +457,7 @@ impl Keeper {
     /// Writes the exit files and notifies the watchers. Writes that fail on a full disk are retried later.
     fn write_exit_files(&mut self) {
         let watchers = &mut self.watchers;
-        self.unwritten.retain(|directory, ended| {
+        self.unwritten_exits.retain(|directory, ended| {
             // The container may have been removed meanwhile.
             let written = bundle::write_reserved(directory, bundle::EXIT, ended);
             if written.is_err() && directory.exists() {
@@ -476,22 +476,22 @@ impl Keeper {
             Ok(pid) => pid,
             Err(failure) => return child.answer(&Answer::Failed(failure)),
         };
-        if let Some(code) = self.unclaimed.remove(&pid) {
-            child.runs();
+        if let Some(code) = self.unclaimed_exits.remove(&pid) {
+            child.mark_running();
             self.children.insert(pid, child);
             return self.on_end(pid, Some(code));
         }
-        let handle = Pid::from_raw(pid)
+        let pidfd = Pid::from_raw(pid)
             .ok_or(Errno::SRCH)
             .and_then(|pid| rustix::process::pidfd_open(pid, rustix::process::PidfdFlags::empty()));
-        match handle {
-            Ok(handle) => child.handle = handle,
+        match pidfd {
+            Ok(pidfd) => child.pidfd = pidfd,
             Err(error) => {
                 let failure = Failure::Setup(format!("the container's process has gone: {error}"));
                 return child.answer(&Answer::Failed(failure));
             }
         }
-        child.runs();
+        child.mark_running();
         if let Err(error) = self.register(pid, &child) {
             log_error(format_args!(
                 "cannot hear of {}: {error}",
@@ -510,8 +510,8 @@ impl Keeper {
             let Some(running) = running.filter(|_| !has_ended) else {
                 continue;
             };
-            if let Ok(handle) = running.process.open() {
-                let child = Child::adopted(directory, running.process, handle);
+            if let Ok(pidfd) = running.process.open() {
+                let child = Child::adopted(directory, running.process, pidfd);
                 if let Err(error) = self.register(running.process.pid, &child) {
                     log_error(format_args!(
                         "cannot hear of {}: {error}",
@@ -544,15 +544,15 @@ fn kill_remaining_processes(directory: &Path) {
     let Ok(Some(config)) = bundle::read::<Config>(directory, bundle::CONFIG) else {
         return;
     };
-    let processes = config.namespace(NamespaceKind::Pid);
-    if processes.is_none_or(|own| own.path.is_some()) {
+    let pid_namespace = config.namespace(NamespaceKind::Pid);
+    if pid_namespace.is_none_or(|namespace| namespace.path.is_some()) {
         Cgroup::at(&config.linux.cgroups_path).kill();
     }
 }
 
 /// Writes to the keeper's log. Ignores errors, because a full disk must not stop the keeper.
-fn log_error(what: std::fmt::Arguments<'_>) {
-    let _ = writeln!(io::stderr(), "{what}");
+fn log_error(message: std::fmt::Arguments<'_>) {
+    let _ = writeln!(io::stderr(), "{message}");
 }
 
 /// Sends a line to a watcher. False if its buffer is full: the caller then closes the connection, and the watcher lists
@@ -579,7 +579,7 @@ fn answer(client: &Wire, answer: &Answer, files: &[std::os::fd::BorrowedFd<'_>])
 }
 
 /// The exit code as shells report it: 128 + signal number if a signal ended the process.
-fn code(status: WaitStatus) -> i32 {
+fn exit_code(status: WaitStatus) -> i32 {
     let signal = status.terminating_signal().map(|signal| 128 + signal);
     status.exit_status().or(signal).unwrap_or(255)
 }

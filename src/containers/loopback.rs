@@ -11,7 +11,7 @@ use rustix::net::{AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
 /// The loopback interface is the first one of its namespace.
-const INDEX: i32 = 1;
+const LOOPBACK_INDEX: i32 = 1;
 // From `linux/netlink.h`, `linux/rtnetlink.h` and `linux/if.h`.
 const RTM_NEWLINK: u16 = 16;
 const NLM_F_REQUEST_AND_ACK: u16 = 1 | 4;
@@ -20,7 +20,7 @@ const HEADER_BYTES: usize = 16;
 const MESSAGE_BYTES: u32 = 32;
 
 /// Brings up the loopback interface in the network namespace of the calling thread.
-pub(crate) fn switch_on() -> io::Result<()> {
+pub(crate) fn bring_up() -> io::Result<()> {
     let socket = rustix::net::socket_with(
         AddressFamily::NETLINK,
         SocketType::RAW,
@@ -33,7 +33,7 @@ pub(crate) fn switch_on() -> io::Result<()> {
     message.extend(NLM_F_REQUEST_AND_ACK.to_ne_bytes());
     message.extend([0; 8]); // sequence number and port: there is one message
     message.extend([0; 4]); // address family and type of the interface: any
-    message.extend(INDEX.to_ne_bytes());
+    message.extend(LOOPBACK_INDEX.to_ne_bytes());
     message.extend(IFF_UP.to_ne_bytes()); // the new value …
     message.extend(IFF_UP.to_ne_bytes()); // … of these flags
     rustix::net::send(&socket, &message, SendFlags::empty())?;
@@ -57,7 +57,7 @@ pub(crate) fn switch_on() -> io::Result<()> {
 pub fn connect(namespace: &Path, port: u16) -> io::Result<std::net::TcpStream> {
     let namespace = File::open(namespace)?;
     // Use a separate thread, because a thread cannot always return to its previous namespace.
-    let dialling = std::thread::Builder::new().spawn(move || {
+    let thread = std::thread::Builder::new().spawn(move || {
         move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network))?;
         let addresses = [
             SocketAddr::from((Ipv4Addr::LOCALHOST, port)),
@@ -65,6 +65,6 @@ pub fn connect(namespace: &Path, port: u16) -> io::Result<std::net::TcpStream> {
         ];
         std::net::TcpStream::connect(&addresses[..])
     })?;
-    let dialled = dialling.join();
-    dialled.unwrap_or_else(|_| Err(io::Error::other("the thread that connects has panicked")))
+    let result = thread.join();
+    result.unwrap_or_else(|_| Err(io::Error::other("the thread that connects has panicked")))
 }

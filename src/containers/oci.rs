@@ -319,7 +319,7 @@ pub enum SeccompOperator {
 impl Config {
     /// Returns the container's namespace of this kind; `None` if it uses the host's.
     pub fn namespace(&self, kind: NamespaceKind) -> Option<&Namespace> {
-        let mut all = self.linux.namespaces.iter();
-        all.find(|namespace| namespace.kind == kind)
+        let mut namespaces = self.linux.namespaces.iter();
+        namespaces.find(|namespace| namespace.kind == kind)
     }
 }

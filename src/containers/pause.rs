@@ -24,7 +24,7 @@ use crate::seccomp;
 use crate::wire::Wire;
 
 /// The file in the sandbox's directory that identifies the pause process.
-const FILE: &str = "pause.json";
+const PROCESS_FILE: &str = "pause.json";
 /// The limit of its address space, in bytes.
 const MEMORY_MAX: u64 = 64 << 20;
 /// The name that `ps` shows in the pod's containers.
@@ -33,11 +33,11 @@ const NAME: &str = "pause";
 /// Starts the pause process as a child of the sandbox helper, in the namespaces that the helper has created. Returns
 /// once the process has dropped its rights.
 pub(crate) fn start() -> io::Result<Child> {
-    let (wire, far) = Wire::pair()?;
+    let (wire, remote_end) = Wire::pair()?;
     let mut command = helper::pause();
     command
         .arg0(NAME)
-        .stdin(OwnedFd::from(far))
+        .stdin(OwnedFd::from(remote_end))
         .stdout(Stdio::null())
         .stderr(Stdio::null());
     let mut child = command.spawn()?;
@@ -56,7 +56,7 @@ pub(crate) fn start() -> io::Result<Child> {
 }
 
 /// Becomes the pause process. Returns only if it cannot report that it has started.
-pub(crate) fn hold_processes() -> io::Result<()> {
+pub(crate) fn run_pause() -> io::Result<()> {
     let wire = take_wire()?;
     let ready = drop_rights().map_err(|error| error.to_string());
     wire.send(&ready, &[])?;
@@ -69,7 +69,7 @@ pub(crate) fn hold_processes() -> io::Result<()> {
 fn drop_rights() -> io::Result<()> {
     rustix::process::setsid()?;
     // Orphaned processes become children of this process.
-    kagero_system_calls::forget_ended_children()?;
+    kagero_system_calls::auto_reap_children()?;
     rustix::thread::set_name(c"pause")?;
     kagero_system_calls::enter_new_namespaces(UnshareFlags::NEWNS)?;
     let private = MountPropagationFlags::PRIVATE | MountPropagationFlags::REC;
@@ -98,20 +98,20 @@ fn drop_rights() -> io::Result<()> {
 }
 
 /// Records the pause process in the sandbox's directory.
-pub(crate) fn write(directory: &Path, pid: i32) -> io::Result<()> {
+pub(crate) fn record(directory: &Path, pid: i32) -> io::Result<()> {
     let process = Process::of(pid).ok_or(io::ErrorKind::NotFound)?;
-    bundle::write(directory, FILE, &process)
+    bundle::write(directory, PROCESS_FILE, &process)
 }
 
 /// Whether the pause process of a sandbox runs.
 pub(crate) fn is_alive(directory: &Path) -> bool {
-    let process = bundle::read::<Process>(directory, FILE);
-    process.is_ok_and(|process| process.is_some_and(Process::runs))
+    let process = bundle::read::<Process>(directory, PROCESS_FILE);
+    process.is_ok_and(|process| process.is_some_and(Process::is_running))
 }
 
 /// Kills the pause process of a sandbox, and with it all remaining processes there. Succeeds if there is none.
-pub(crate) fn end(directory: &Path) -> io::Result<()> {
-    let Some(process) = bundle::read::<Process>(directory, FILE)? else {
+pub(crate) fn kill(directory: &Path) -> io::Result<()> {
+    let Some(process) = bundle::read::<Process>(directory, PROCESS_FILE)? else {
         return Ok(());
     };
     match process.open() {

@@ -22,9 +22,9 @@ use crate::keeper::{Answer, Processes, Request, SOCKET, Start};
 use crate::wire::{self, Wire};
 
 /// The file with the command. It is removed before the command runs, because the environment may contain secrets.
-const COMMAND: &str = "command.json";
+const COMMAND_FILE: &str = "command.json";
 /// The maximum number of attempts to start a process. A keeper whose last process has just ended accepts no requests.
-const TRIES_MAX: usize = 5;
+const ATTEMPTS_MAX: usize = 5;
 
 /// A program of the host, and how it runs. It leads a process group of its own.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -54,11 +54,11 @@ impl PlainProcesses {
     /// Starts a process that writes to `output`, and returns once its command runs. `directory` must not exist yet.
     pub fn start(&self, directory: &Path, command: &PlainCommand, output: &File) -> io::Result<()> {
         DirBuilder::new().mode(0o700).create(directory)?;
-        bundle::write(directory, COMMAND, command)?;
-        let words = self.helper.iter().map(PathBuf::from);
+        bundle::write(directory, COMMAND_FILE, command)?;
+        let helper_args = self.helper.iter().map(PathBuf::from);
         let request = Request::Start(Start {
             directory: directory.to_owned(),
-            command: words
+            command: helper_args
                 .chain([helper::PLAIN.into(), directory.to_owned()])
                 .collect(),
             processes: Processes::Host,
@@ -67,7 +67,7 @@ impl PlainProcesses {
             is_runtime: false,
         });
         // The command cannot run twice: only the process that has removed its file executes it.
-        for _ in 0..TRIES_MAX {
+        for _ in 0..ATTEMPTS_MAX {
             let keeper = self.connect_or_start()?;
             let sent = keeper.send(&request, &[output.as_fd(), output.as_fd()]);
             match sent.and_then(|()| keeper.receive()) {
@@ -84,7 +84,7 @@ impl PlainProcesses {
     }
 
     /// The pid of a process, its start in clock ticks since boot, and the time when its command was executed.
-    pub fn started(directory: &Path) -> Option<(i32, u64, Timestamp)> {
+    pub fn start_record(directory: &Path) -> Option<(i32, u64, Timestamp)> {
         let Running {
             process,
             started_at,
@@ -93,7 +93,7 @@ impl PlainProcesses {
     }
 
     /// The exit code of a process and the time of its end, once the keeper has seen it.
-    pub fn ended(directory: &Path) -> Option<(i32, Timestamp)> {
+    pub fn exit_record(directory: &Path) -> Option<(i32, Timestamp)> {
         let ended: Ended = bundle::read(directory, bundle::EXIT).ok()??;
         Some((ended.code?, ended.finished_at))
     }
@@ -139,26 +139,26 @@ fn address(state: &File) -> io::Result<SocketAddrUnix> {
 /// Executes the command in this directory. If that fails, reports the reason to the keeper.
 pub(crate) fn become_process(directory: &Path) -> io::Result<()> {
     let keeper = Wire::from(rustix::io::fcntl_dupfd_cloexec(rustix::stdio::stdin(), 3)?);
-    let error = prepare(directory).map_or_else(|error| error, |mut command| command.exec());
+    let error = load_command(directory).map_or_else(|error| error, |mut command| command.exec());
     keeper.send(&Report::Failed(Failure::Command(error.to_string())), &[])
 }
 
-fn prepare(directory: &Path) -> io::Result<Command> {
-    let wanted: PlainCommand = bundle::read(directory, COMMAND)?.ok_or(io::ErrorKind::NotFound)?;
-    fs::remove_file(directory.join(COMMAND))?;
-    let mut command = Command::new(&wanted.line[0]);
-    command.args(&wanted.line[1..]).env_clear().envs(wanted.env);
+fn load_command(directory: &Path) -> io::Result<Command> {
+    let description: PlainCommand = bundle::read(directory, COMMAND_FILE)?.ok_or(io::ErrorKind::NotFound)?;
+    fs::remove_file(directory.join(COMMAND_FILE))?;
+    let mut command = Command::new(&description.line[0]);
+    command.args(&description.line[1..]).env_clear().envs(description.env);
     command
-        .current_dir(wanted.working_dir)
+        .current_dir(description.working_dir)
         .stdin(Stdio::null())
         .process_group(0);
-    if let Some((uid, gid)) = wanted.user {
+    if let Some((uid, gid)) = description.user {
         command.uid(uid);
         if let Some(gid) = gid {
             command.gid(gid);
         }
     }
-    for cgroup in wanted.cgroups {
+    for cgroup in description.cgroups {
         fs::write(cgroup.join("cgroup.procs"), "0")?;
     }
     Ok(command)

@@ -58,25 +58,25 @@ impl Process {
     }
 
     /// Whether the process is still running. A zombie counts as ended.
-    pub(crate) fn runs(self) -> bool {
-        let Ok(handle) = self.open() else {
+    pub(crate) fn is_running(self) -> bool {
+        let Ok(pidfd) = self.open() else {
             return false;
         };
-        let mut asked = [PollFd::new(&handle, PollFlags::IN)];
+        let mut poll_fds = [PollFd::new(&pidfd, PollFlags::IN)];
         // A pidfd can be read once its process has ended.
-        rustix::event::poll(&mut asked, Some(&Timespec::default())) == Ok(0)
+        rustix::event::poll(&mut poll_fds, Some(&Timespec::default())) == Ok(0)
     }
 
     /// Opens a pidfd of the process; an error if it has ended.
     pub(crate) fn open(self) -> io::Result<OwnedFd> {
-        let gone = || io::Error::from(io::ErrorKind::NotFound);
-        let pid = Pid::from_raw(self.pid).ok_or_else(gone)?;
-        let handle = pidfd_open(pid, PidfdFlags::empty()).map_err(|_| gone())?;
+        let not_found = || io::Error::from(io::ErrorKind::NotFound);
+        let pid = Pid::from_raw(self.pid).ok_or_else(not_found)?;
+        let pidfd = pidfd_open(pid, PidfdFlags::empty()).map_err(|_| not_found())?;
         // Checked after the pidfd was opened, which then cannot refer to a later process with this pid.
         if start_ticks(self.pid) == Some(self.start_ticks) {
-            Ok(handle)
+            Ok(pidfd)
         } else {
-            Err(gone())
+            Err(not_found())
         }
     }
 }

@@ -24,11 +24,11 @@ use crate::{cgroup, pause, processes};
 const SHARED_MEMORY: &str = "shm";
 /// The host's shared memory directory.
 const HOST_SHARED_MEMORY: &str = "/dev/shm";
-const DESCRIPTION: &str = "sandbox.json";
+const DESCRIPTION_FILE: &str = "sandbox.json";
 /// The OOM score of a pause process, as in containerd. It is low because the pod ends if this process is killed.
 const PAUSE_OOM_SCORE: i32 = -998;
 /// In a network namespace of its own every user may listen on port 80 and ping, as under Docker.
-const SYSCTLS: [(&str, &str); 2] = [
+const DEFAULT_SYSCTLS: [(&str, &str); 2] = [
     ("net.ipv4.ip_unprivileged_port_start", "0"),
     ("net.ipv4.ping_group_range", "0 65535"),
 ];
@@ -119,10 +119,10 @@ impl Sandbox {
     }
 
     /// Makes a sandbox; `start` starts the helper with this standard input.
-    pub(crate) fn make(
+    pub(crate) fn create(
         directory: PathBuf,
         description: &SandboxDescription,
-        start: impl FnOnce(Stdio) -> io::Result<Child>,
+        start_helper: impl FnOnce(Stdio) -> io::Result<Child>,
     ) -> io::Result<Self> {
         fs::create_dir(&directory)?;
         let sandbox = Self {
@@ -130,12 +130,12 @@ impl Sandbox {
             description: description.clone(),
             directory,
         };
-        let (wire, far) = Wire::pair()?;
-        let mut helper = start(Stdio::from(std::os::fd::OwnedFd::from(far)))?;
-        let made = sandbox.set_up(&wire, helper.id());
+        let (wire, remote_end) = Wire::pair()?;
+        let mut helper = start_helper(Stdio::from(std::os::fd::OwnedFd::from(remote_end)))?;
+        let result = sandbox.set_up(&wire, helper.id());
         drop(wire);
         helper.wait()?;
-        match made {
+        match result {
             Ok(()) => Ok(sandbox),
             Err(error) => {
                 sandbox.remove()?;
@@ -161,16 +161,16 @@ impl Sandbox {
                 other => return Err(io::Error::other(format!("the helper ended: {other:?}"))),
             }
         };
-        for name in self.names() {
+        for name in self.namespace_files() {
             let file = self.directory.join(name);
             File::create(&file)?;
             // The helper itself is not in the new pid namespace, only its child.
-            let of = if name == "pid" {
+            let proc_name = if name == "pid" {
                 "pid_for_children"
             } else {
                 name
             };
-            mount_bind(format!("/proc/{pid}/ns/{of}"), &file)?;
+            mount_bind(format!("/proc/{pid}/ns/{proc_name}"), &file)?;
         }
         if !self.description.host_ipc {
             let shared = self.directory.join(SHARED_MEMORY);
@@ -179,28 +179,28 @@ impl Sandbox {
             mount("shm", &shared, "tmpfs", flags, c"mode=1777,size=65536k")?;
         }
         if let Some(pause) = pause {
-            pause::write(&self.directory, pause)?;
+            pause::record(&self.directory, pause)?;
         }
-        crate::bundle::write(&self.directory, DESCRIPTION, &self.description)?;
+        crate::bundle::write(&self.directory, DESCRIPTION_FILE, &self.description)?;
         wire.send(&Step::Kept, &[])
     }
 
-    fn names(&self) -> impl Iterator<Item = &'static str> {
-        let own = [
+    fn namespace_files(&self) -> impl Iterator<Item = &'static str> {
+        let namespaces = [
             ("net", !self.description.host_network),
             ("ipc", !self.description.host_ipc),
             ("uts", true),
             ("pid", self.description.share_processes),
             ("user", self.description.first_user.is_some()),
         ];
-        own.into_iter()
-            .filter(|(_, own)| *own)
+        namespaces.into_iter()
+            .filter(|(_, is_private)| *is_private)
             .map(|(name, _)| name)
     }
 
     /// Reads a sandbox that was made earlier; `None` if it is not finished.
     pub(crate) fn find(directory: PathBuf) -> io::Result<Option<Self>> {
-        let description = crate::bundle::read(&directory, DESCRIPTION)?;
+        let description = crate::bundle::read(&directory, DESCRIPTION_FILE)?;
         Ok(description.map(|description| Self {
             id: id_of(&directory),
             description,
@@ -222,7 +222,7 @@ impl Sandbox {
 /// Whether a sandbox was fully created and still has its namespaces. A reboot destroys them.
 pub(crate) fn is_alive(directory: &Path) -> io::Result<bool> {
     let uts = directory.join("uts");
-    Ok(directory.join(DESCRIPTION).exists() && uts.exists() && is_namespace(&uts)?)
+    Ok(directory.join(DESCRIPTION_FILE).exists() && uts.exists() && is_namespace(&uts)?)
 }
 
 /// Whether a namespace is mounted on this file.
@@ -235,7 +235,7 @@ fn is_namespace(file: &Path) -> io::Result<bool> {
 pub(crate) fn remove(directory: &Path) -> io::Result<()> {
     // After a reboot its pid may be another process's.
     if is_namespace(&directory.join("pid")).unwrap_or(false) {
-        pause::end(directory)?;
+        pause::kill(directory)?;
     }
     // `uts` comes first: if the agent is killed meanwhile, the next one sees that and removes the rest (`is_alive`).
     for name in ["uts", "net", "ipc", "pid", "user", SHARED_MEMORY] {
@@ -258,7 +258,7 @@ pub(crate) fn hold_namespaces(cgroup: &str) -> io::Result<()> {
     let Some((Step::Make(description), _)) = wire.receive()? else {
         return Ok(());
     };
-    let made = || -> io::Result<Option<Child>> {
+    let create = || -> io::Result<Option<Child>> {
         if description.share_processes {
             // The pause process inherits this. It must not end with the agent's service.
             cgroup::leave_service(cgroup)?;
@@ -266,11 +266,11 @@ pub(crate) fn hold_namespaces(cgroup: &str) -> io::Result<()> {
             // Create the pid namespace before the user namespace, so that the host's root owns it, as for a container.
             kagero_system_calls::enter_new_namespaces(UnshareFlags::NEWPID)?;
         }
-        make_namespaces(&description, &wire)?;
+        create_namespaces(&description, &wire)?;
         let pause = description.share_processes.then(pause::start);
         pause.transpose()
     };
-    let (step, pause) = match made() {
+    let (step, pause) = match create() {
         Ok(pause) => {
             let pid = pause.as_ref().map(|pause| pause.id().cast_signed());
             (Step::Made(pid), pause)
@@ -288,19 +288,19 @@ pub(crate) fn hold_namespaces(cgroup: &str) -> io::Result<()> {
     answer.map(drop)
 }
 
-fn make_namespaces(description: &SandboxDescription, wire: &Wire) -> io::Result<()> {
+fn create_namespaces(description: &SandboxDescription, wire: &Wire) -> io::Result<()> {
     if description.first_user.is_some() {
         // The user namespace comes first, so that it owns the others: root in it may then change its own network.
         kagero_system_calls::enter_new_namespaces(UnshareFlags::NEWUSER)?;
         wire.send(&Step::Users, &[])?;
         wire.receive::<Step>()?;
     }
-    let mut new = UnshareFlags::NEWUTS;
-    new.set(UnshareFlags::NEWNET, !description.host_network);
-    new.set(UnshareFlags::NEWIPC, !description.host_ipc);
-    kagero_system_calls::enter_new_namespaces(new)?;
+    let mut flags = UnshareFlags::NEWUTS;
+    flags.set(UnshareFlags::NEWNET, !description.host_network);
+    flags.set(UnshareFlags::NEWIPC, !description.host_ipc);
+    kagero_system_calls::enter_new_namespaces(flags)?;
     if !description.host_network {
-        crate::loopback::switch_on()?;
+        crate::loopback::bring_up()?;
     }
     if description.first_user.is_some() {
         // The kernel lets only root of the user namespace change `kernel.*`. On the host, that user has another id.
@@ -308,12 +308,12 @@ fn make_namespaces(description: &SandboxDescription, wire: &Wire) -> io::Result<
         set_thread_res_uid(Uid::ROOT, Uid::ROOT, Uid::ROOT)?;
     }
     rustix::system::sethostname(description.hostname.as_bytes())?;
-    let usual = SYSCTLS.iter().filter(|_| !description.host_network);
-    let wanted = description
+    let defaults = DEFAULT_SYSCTLS.iter().filter(|_| !description.host_network);
+    let requested = description
         .sysctls
         .iter()
         .map(|(name, value)| (name.as_str(), value.as_str()));
-    for (name, value) in usual.copied().chain(wanted) {
+    for (name, value) in defaults.copied().chain(requested) {
         let file = format!("/proc/sys/{}", name.replace('.', "/"));
         fs::write(&file, value).map_err(|error| {
             io::Error::new(

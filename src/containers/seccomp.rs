@@ -20,7 +20,7 @@ const EPERM: u32 = 1;
 const ENOSYS: u32 = 38;
 
 /// System calls that no container may use.
-const REFUSED: &str = "_sysctl add_key afs_syscall create_module epoll_ctl_old epoll_wait_old get_kernel_syms getpmsg \
+const REFUSED_CALLS: &str = "_sysctl add_key afs_syscall create_module epoll_ctl_old epoll_wait_old get_kernel_syms getpmsg \
     io_uring_enter io_uring_register io_uring_setup kexec_file_load kexec_load keyctl listmount lsm_get_self_attr \
     lsm_list_modules lsm_set_self_attr migrate_pages move_pages nfsservctl pivot_root putpmsg query_module request_key \
     security statmount swapoff swapon sysfs tuxcall userfaultfd uselib ustat vm86 vm86old vserver";
@@ -65,7 +65,7 @@ const AF_MAX: u64 = 46;
 /// The harmless arguments of `personality`: Linux, its 32-bit variants, and the query for the current value.
 const PERSONALITIES: [u64; 5] = [0x0, 0x8, 0x2_0000, 0x2_0008, 0xffff_ffff];
 
-fn table(text: &str) -> impl Iterator<Item = (u32, &str)> {
+fn parse_table(text: &str) -> impl Iterator<Item = (u32, &str)> {
     text.lines().filter_map(|line| {
         let (number, name) = line.split_once(' ')?;
         Some((number.parse().ok()?, name))
@@ -92,33 +92,33 @@ fn argument(value: u64, op: SeccompOperator) -> SeccompArgument {
 
 /// The default profile for a container with these capabilities (`CAP_…`).
 pub(crate) fn default_profile(capabilities: &[String]) -> Seccomp {
-    let has = |wanted: &[&str]| {
+    let has_any = |wanted: &[&str]| {
         capabilities
             .iter()
-            .any(|had| wanted.contains(&had.as_str()))
+            .any(|granted| wanted.contains(&granted.as_str()))
     };
-    let (families, tables): (&[&str], &[&str]) = if cfg!(target_arch = "aarch64") {
+    let (architectures, tables): (&[&str], &[&str]) = if cfg!(target_arch = "aarch64") {
         (&["SCMP_ARCH_AARCH64"], &[AARCH64])
     } else {
         (&["SCMP_ARCH_X86_64", "SCMP_ARCH_X86"], &[X86_64, X86])
     };
     let mut allowed: Vec<&str> = tables
         .iter()
-        .flat_map(|text| table(text))
+        .flat_map(|text| parse_table(text))
         .map(|(_, name)| name)
         .collect();
     allowed.sort_unstable();
     allowed.dedup();
-    let is_refused = |name: &str| REFUSED.split_whitespace().any(|refused| refused == name);
-    let is_missed = |name: &str| {
+    let is_refused = |name: &str| REFUSED_CALLS.split_whitespace().any(|refused| refused == name);
+    let lacks_capability = |name: &str| {
         let mut groups = BY_CAPABILITY.iter();
-        groups.any(|(needs, names)| !has(needs) && names.split_whitespace().any(|one| one == name))
+        groups.any(|(required, names)| !has_any(required) && names.split_whitespace().any(|call| call == name))
     };
     let is_conditional = |name: &str| {
         matches!(name, "socket" | "personality")
-            || (matches!(name, "clone" | "clone3") && !has(&["CAP_SYS_ADMIN"]))
+            || (matches!(name, "clone" | "clone3") && !has_any(&["CAP_SYS_ADMIN"]))
     };
-    allowed.retain(|name| !is_refused(name) && !is_missed(name) && !is_conditional(name));
+    allowed.retain(|name| !is_refused(name) && !lacks_capability(name) && !is_conditional(name));
 
     let allow = SeccompAction::Allow;
     let mut rules = vec![rule(&allowed, allow, Vec::new())];
@@ -132,7 +132,7 @@ pub(crate) fn default_profile(capabilities: &[String]) -> Seccomp {
         let condition = argument(domain, SeccompOperator::Equal);
         rules.push(rule(&["personality"], allow, vec![condition]));
     }
-    if !has(&["CAP_SYS_ADMIN"]) {
+    if !has_any(&["CAP_SYS_ADMIN"]) {
         let no_namespaces = argument(CLONE_NEW, SeccompOperator::MaskedEqual);
         rules.push(rule(&["clone"], allow, vec![no_namespaces]));
         // A filter cannot read the flags of `clone3`, which are in memory. On ENOSYS, C libraries fall back to `clone`.
@@ -143,7 +143,7 @@ pub(crate) fn default_profile(capabilities: &[String]) -> Seccomp {
     Seccomp {
         default_action: SeccompAction::Errno,
         default_errno_ret: Some(EPERM),
-        architectures: families.iter().map(|family| (*family).to_owned()).collect(),
+        architectures: architectures.iter().map(|name| (*name).to_owned()).collect(),
         syscalls: rules,
     }
 }
@@ -167,9 +167,9 @@ const IF_EQUAL: u16 = 0x15;
 const IF_GREATER: u16 = 0x25;
 const IF_AT_LEAST: u16 = 0x35;
 const RETURN: u16 = 0x06;
-const NUMBER_AT: u32 = 0;
-const ARCHITECTURE_AT: u32 = 4;
-const ARGUMENTS_AT: u32 = 16;
+const NUMBER_OFFSET: u32 = 0;
+const ARCHITECTURE_OFFSET: u32 = 4;
+const ARGUMENTS_OFFSET: u32 = 16;
 const KILL_PROCESS: u32 = 0x8000_0000;
 const RETURN_ERROR: u32 = 0x0005_0000;
 const ALLOW: u32 = 0x7fff_0000;
@@ -183,7 +183,7 @@ fn instruction(code: u16, operand: u32, jump_true: u8, jump_false: u8) -> Instru
     }
 }
 
-fn outcome(action: SeccompAction, errno: Option<u32>) -> Instruction {
+fn return_instruction(action: SeccompAction, errno: Option<u32>) -> Instruction {
     let value = match action {
         SeccompAction::Allow => ALLOW,
         SeccompAction::Errno => RETURN_ERROR | (errno.unwrap_or(EPERM) & 0xffff),
@@ -193,28 +193,28 @@ fn outcome(action: SeccompAction, errno: Option<u32>) -> Instruction {
 
 /// The filter of a profile. Programs for processors that the profile does not name are killed.
 pub(crate) fn compile(profile: &Seccomp) -> Result<Vec<Instruction>, SeccompError> {
-    let mut program = vec![instruction(LOAD, ARCHITECTURE_AT, 0, 0)];
-    for family in &profile.architectures {
-        let (audit, text) = match family.as_str() {
+    let mut program = vec![instruction(LOAD, ARCHITECTURE_OFFSET, 0, 0)];
+    for architecture in &profile.architectures {
+        let (audit, table_text) = match architecture.as_str() {
             "SCMP_ARCH_X86_64" => (0xc000_003e, X86_64),
             "SCMP_ARCH_X86" => (0x4000_0003, X86),
             "SCMP_ARCH_AARCH64" => (0xc000_00b7, AARCH64),
             other => return Err(SeccompError::Architecture(other.to_owned())),
         };
-        let part = compile_family(profile, text, family)?;
-        let length = u32::try_from(part.len()).map_err(|_| SeccompError::Rules(family.clone()))?;
+        let block = compile_architecture(profile, table_text, architecture)?;
+        let length = u32::try_from(block.len()).map_err(|_| SeccompError::Rules(architecture.clone()))?;
         program.push(instruction(IF_EQUAL, audit, 1, 0));
         program.push(instruction(JUMP, length, 0, 0));
-        program.extend(part);
+        program.extend(block);
     }
     program.push(instruction(RETURN, KILL_PROCESS, 0, 0));
     Ok(program)
 }
 
-fn compile_family(
+fn compile_architecture(
     profile: &Seccomp,
-    text: &str,
-    family: &str,
+    table_text: &str,
+    architecture: &str,
 ) -> Result<Vec<Instruction>, SeccompError> {
     let mut rules: BTreeMap<&str, Vec<&SeccompRule>> = BTreeMap::new();
     for rule in &profile.syscalls {
@@ -222,22 +222,22 @@ fn compile_family(
             rules.entry(name).or_default().push(rule);
         }
     }
-    let mut program = vec![instruction(LOAD, NUMBER_AT, 0, 0)];
+    let mut program = vec![instruction(LOAD, NUMBER_OFFSET, 0, 0)];
     let mut allowed = Vec::new();
-    let mut last = 0;
-    for (number, name) in table(text) {
-        last = last.max(number);
+    let mut last_number = 0;
+    for (number, name) in parse_table(table_text) {
+        last_number = last_number.max(number);
         match rules.get(name).map(Vec::as_slice) {
             None => {}
             Some([first, ..]) if first.args.is_empty() && first.action == SeccompAction::Allow => {
                 allowed.push(number);
             }
             Some(conditions) => {
-                let part = compile_call(profile, conditions);
-                let length = part.len().try_into();
-                let length = length.map_err(|_| SeccompError::Rules(family.to_owned()))?;
+                let block = compile_call(profile, conditions);
+                let length = block.len().try_into();
+                let length = length.map_err(|_| SeccompError::Rules(architecture.to_owned()))?;
                 program.push(instruction(IF_EQUAL, number, 0, length));
-                program.extend(part);
+                program.extend(block);
             }
         }
     }
@@ -249,9 +249,9 @@ fn compile_family(
         program.push(instruction(RETURN, ALLOW, 0, 0));
     }
     // Calls that are newer than the tables return ENOSYS, so that programs fall back to older calls.
-    program.push(instruction(IF_GREATER, last, 0, 1));
-    program.push(outcome(SeccompAction::Errno, Some(ENOSYS)));
-    program.push(outcome(profile.default_action, profile.default_errno_ret));
+    program.push(instruction(IF_GREATER, last_number, 0, 1));
+    program.push(return_instruction(SeccompAction::Errno, Some(ENOSYS)));
+    program.push(return_instruction(profile.default_action, profile.default_errno_ret));
     Ok(program)
 }
 
@@ -266,38 +266,38 @@ fn compile_call(profile: &Seccomp, rules: &[&SeccompRule]) -> Vec<Instruction> {
         // A failed check jumps past this rule's outcome, which is the rule's last instruction.
         let length = checks.len();
         for (index, check) in checks.iter_mut().enumerate() {
-            let behind = u8::try_from(length - index).unwrap_or(u8::MAX);
-            if check.jump_false == FAILED {
-                check.jump_false = behind;
+            let skip_count = u8::try_from(length - index).unwrap_or(u8::MAX);
+            if check.jump_false == JUMP_ON_MISMATCH {
+                check.jump_false = skip_count;
             }
-            if check.jump_true == FAILED {
-                check.jump_true = behind;
+            if check.jump_true == JUMP_ON_MISMATCH {
+                check.jump_true = skip_count;
             }
         }
         program.extend(checks);
-        program.push(outcome(rule.action, rule.errno_ret));
+        program.push(return_instruction(rule.action, rule.errno_ret));
     }
-    program.push(outcome(profile.default_action, profile.default_errno_ret));
+    program.push(return_instruction(profile.default_action, profile.default_errno_ret));
     program
 }
 
 /// A placeholder for the jump to the end of the rule, until the rule's length is known.
-const FAILED: u8 = u8::MAX;
+const JUMP_ON_MISMATCH: u8 = u8::MAX;
 
 /// Compares both halves of an argument.
 fn compile_argument(argument: &SeccompArgument) -> Vec<Instruction> {
-    let low = ARGUMENTS_AT + 8 * argument.index;
+    let low = ARGUMENTS_OFFSET + 8 * argument.index;
     let high = low + 4;
     let halves = |value: u64| ((value >> 32) as u32, (value & 0xffff_ffff) as u32);
-    let load = |at| instruction(LOAD, at, 0, 0);
+    let load = |offset| instruction(LOAD, offset, 0, 0);
     match argument.op {
         SeccompOperator::Equal => {
             let (upper, lower) = halves(argument.value);
             vec![
                 load(high),
-                instruction(IF_EQUAL, upper, 0, FAILED),
+                instruction(IF_EQUAL, upper, 0, JUMP_ON_MISMATCH),
                 load(low),
-                instruction(IF_EQUAL, lower, 0, FAILED),
+                instruction(IF_EQUAL, lower, 0, JUMP_ON_MISMATCH),
             ]
         }
         SeccompOperator::NotEqual => {
@@ -306,7 +306,7 @@ fn compile_argument(argument: &SeccompArgument) -> Vec<Instruction> {
                 load(high),
                 instruction(IF_EQUAL, upper, 0, 2),
                 load(low),
-                instruction(IF_EQUAL, lower, FAILED, 0),
+                instruction(IF_EQUAL, lower, JUMP_ON_MISMATCH, 0),
             ]
         }
         SeccompOperator::MaskedEqual => {
@@ -315,10 +315,10 @@ fn compile_argument(argument: &SeccompArgument) -> Vec<Instruction> {
             vec![
                 load(high),
                 instruction(AND, mask_upper, 0, 0),
-                instruction(IF_EQUAL, upper, 0, FAILED),
+                instruction(IF_EQUAL, upper, 0, JUMP_ON_MISMATCH),
                 load(low),
                 instruction(AND, mask_lower, 0, 0),
-                instruction(IF_EQUAL, lower, 0, FAILED),
+                instruction(IF_EQUAL, lower, 0, JUMP_ON_MISMATCH),
             ]
         }
     }

@@ -8,7 +8,7 @@ use crate::Resources;
 
 /// A container that exists.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Found {
+pub struct ContainerInfo {
     /// The id that it was started with.
     pub id: String,
     /// Created, running or exited.

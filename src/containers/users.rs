@@ -23,10 +23,10 @@ pub enum UserError {
 }
 
 /// Finds `user[:group]`, each a name or a number. A number need not be in the files; then its group is 0.
-pub(crate) fn find(wanted: &str, passwd: &str, group: &str) -> Result<User, UserError> {
-    let (wanted_user, wanted_group) = match wanted.split_once(':') {
+pub(crate) fn find(user_and_group: &str, passwd: &str, group: &str) -> Result<User, UserError> {
+    let (wanted_user, wanted_group) = match user_and_group.split_once(':') {
         Some((user, group)) => (user, Some(group).filter(|group| !group.is_empty())),
-        None => (wanted, None),
+        None => (user_and_group, None),
     };
     let wanted_user = if wanted_user.is_empty() {
         "0"
@@ -36,23 +36,23 @@ pub(crate) fn find(wanted: &str, passwd: &str, group: &str) -> Result<User, User
     let number: Option<u32> = wanted_user.parse().ok();
     let mut users = passwd.lines().filter_map(PasswdLine::parse);
     // A number is never a name: an image could call its root `1000`, and run as root in spite of `runAsUser`.
-    let known = match number {
+    let entry = match number {
         Some(uid) => users.find(|line| line.uid == uid),
         None => users.find(|line| line.name == wanted_user),
     };
-    let uid = known.as_ref().map(|line| line.uid).or(number);
+    let uid = entry.as_ref().map(|line| line.uid).or(number);
     let uid = uid.ok_or_else(|| UserError::User(wanted_user.to_owned()))?;
     let gid = match wanted_group {
         Some(name) => find_group(name, group)?,
-        None => known.as_ref().map_or(0, |line| line.gid),
+        None => entry.as_ref().map_or(0, |line| line.gid),
     };
     // The primary group is also a supplementary group, or file permissions that exclude this group could be bypassed
     // (CVE-2022-36109). An explicit group replaces those of /etc/group, as under Docker.
     let mut additional_gids = vec![gid];
-    if let (Some(line), None) = (&known, wanted_group) {
+    if let (Some(line), None) = (&entry, wanted_group) {
         additional_gids.extend(groups_of(line.name, group).filter(|other| *other != gid));
     }
-    let home = known.map(|line| line.home).filter(|home| !home.is_empty());
+    let home = entry.map(|line| line.home).filter(|home| !home.is_empty());
     Ok(User {
         ids: oci::User {
             uid,
@@ -96,8 +96,8 @@ fn find_group(wanted: &str, text: &str) -> Result<u32, UserError> {
     if let Ok(gid) = wanted.parse::<u32>() {
         return Ok(gid);
     }
-    let named = groups(text).find(|(name, ..)| *name == wanted);
-    let gid = named.map(|(_, gid, _)| gid);
+    let entry = groups(text).find(|(name, ..)| *name == wanted);
+    let gid = entry.map(|(_, gid, _)| gid);
     gid.ok_or_else(|| UserError::Group(wanted.to_owned()))
 }
 
@@ -137,13 +137,13 @@ mod tests {
     }
 
     #[test]
-    fn an_image_cannot_give_a_number_to_root_as_its_name() {
+    fn a_numeric_user_is_not_looked_up_as_a_name() {
         let user = find("1000:1000", "1000:x:0:0::/:/bin/sh\n", "1000:x:0:\n").unwrap();
         assert_eq!((user.ids.uid, user.ids.gid), (1000, 1000));
     }
 
     #[test]
-    fn missing_user_or_group_is_named() {
+    fn the_error_names_the_missing_user_or_group() {
         let missing = find("ngnix", PASSWD, GROUP).unwrap_err();
         assert_eq!(missing, UserError::User("ngnix".to_owned()));
         let missing = find("nginx:wheel", PASSWD, GROUP).unwrap_err();

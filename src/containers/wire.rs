@@ -45,7 +45,7 @@ impl AsFd for Wire {
 impl Wire {
     /// Connects to a keeper.
     pub(crate) fn connect(address: &SocketAddrUnix) -> io::Result<Self> {
-        let socket = seqpacket()?;
+        let socket = seqpacket_socket()?;
         rustix::net::connect(&socket, address)?;
         Ok(Self(socket))
     }
@@ -114,13 +114,13 @@ pub(crate) fn listen(file: &Path, address: &SocketAddrUnix) -> io::Result<OwnedF
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}
     }
-    let socket = seqpacket()?;
+    let socket = seqpacket_socket()?;
     rustix::net::bind(&socket, address)?;
     rustix::net::listen(&socket, BACKLOG)?;
     Ok(socket)
 }
 
-fn seqpacket() -> Result<OwnedFd, Errno> {
+fn seqpacket_socket() -> Result<OwnedFd, Errno> {
     rustix::net::socket_with(
         AddressFamily::UNIX,
         SocketType::SEQPACKET,

@@ -12,7 +12,7 @@ use k8s_openapi::api::networking::v1::ServiceCIDR;
 use rand::RngCore;
 use serde_json::json;
 
-use super::endpoints::{Group, SliceOwner, Whole};
+use super::endpoints::{Group, SliceOwner, DesiredEndpoints};
 use super::patches::controller_reference;
 use super::{Controller, Outcome, ReconcileError};
 use crate::resource::cache::nodes::{api_address, is_ready, join_token};
@@ -48,20 +48,20 @@ impl Controller for ApiService {
     }
 
     fn keys_for(&self, change: &Change, _cache: &Cache) -> Vec<ObjectKey> {
-        let is_own = || {
+        let is_api_service = || {
             change.key == key()
                 || change
                     .owners
                     .iter()
                     .any(|o| o.kind == "Service" && o.name == NAME)
         };
-        let concerns = match change.prefix.as_str() {
+        let is_relevant = match change.prefix.as_str() {
             Node::PREFIX => true,
             Namespace::PREFIX => change.key.name == key().namespace,
-            Service::PREFIX | Endpoints::PREFIX | EndpointSlice::PREFIX => is_own(),
+            Service::PREFIX | Endpoints::PREFIX | EndpointSlice::PREFIX => is_api_service(),
             _ => false,
         };
-        concerns.then(key).into_iter().collect()
+        is_relevant.then(key).into_iter().collect()
     }
 
     fn prefix(&self) -> &'static str {
@@ -75,35 +75,35 @@ impl Controller for ApiService {
     fn reconcile(
         &self,
         cache: &Cache,
-        other: &ObjectKey,
+        requested_key: &ObjectKey,
         now: Timestamp,
         _entropy: &mut dyn RngCore,
     ) -> Result<Outcome, ReconcileError> {
         let mut outcome = Outcome::default();
         let key = key();
         let namespace = cache.get::<Namespace>(&ObjectKey::new("", &key.namespace));
-        if *other != key || namespace.is_none_or(|n| n.metadata.deletion_timestamp.is_some()) {
+        if *requested_key != key || namespace.is_none_or(|n| n.metadata.deletion_timestamp.is_some()) {
             return Ok(outcome);
         }
         let Some(service) = cache.get::<Service>(&key) else {
-            create(cache, &key, &mut outcome);
+            create_service(cache, &key, &mut outcome);
             return Ok(outcome);
         };
         if service.metadata.deletion_timestamp.is_none() {
             // Prefer members. A compromised worker must not receive the API traffic of other nodes' pods, and a worker
             // only forwards connections anyway.
-            let mut nodes = apis(cache, false);
+            let mut nodes = api_addresses(cache, false);
             if nodes.is_empty() {
-                nodes = apis(cache, true);
+                nodes = api_addresses(cache, true);
             }
-            endpoints(cache, &key, service, &nodes, now, &mut outcome);
-            slices(cache, key, service, &nodes, &mut outcome);
+            sync_endpoints(cache, &key, service, &nodes, now, &mut outcome);
+            sync_slices(cache, key, service, &nodes, &mut outcome);
         }
         Ok(outcome)
     }
 }
 
-fn create(cache: &Cache, key: &ObjectKey, outcome: &mut Outcome) {
+fn create_service(cache: &Cache, key: &ObjectKey, outcome: &mut Outcome) {
     let ranges = cache.get::<ServiceCIDR>(&ObjectKey::new("", NAME));
     let ranges = ranges.and_then(|ranges| ranges.spec.as_ref()?.cidrs.as_ref());
     let range = ranges.and_then(|ranges| ranges.first());
@@ -124,23 +124,23 @@ fn create(cache: &Cache, key: &ObjectKey, outcome: &mut Outcome) {
 }
 
 /// The name of a node, and the address and port of its API.
-type Api = (Option<String>, std::net::SocketAddr);
+type NodeApi = (Option<String>, std::net::SocketAddr);
 
 /// The APIs of the ready workers, or of the ready members.
-fn apis(cache: &Cache, of_workers: bool) -> Vec<Api> {
+fn api_addresses(cache: &Cache, use_workers: bool) -> Vec<NodeApi> {
     let nodes = cache.list::<Node>().map(|(_, node)| node);
     nodes
-        .filter(|node| is_ready(node) && join_token(node).is_some() == of_workers)
+        .filter(|node| is_ready(node) && join_token(node).is_some() == use_workers)
         .filter_map(|node| Some((node.metadata.name.clone(), api_address(node)?)))
         .take(NODES_MAX)
         .collect()
 }
 
-fn endpoints(
+fn sync_endpoints(
     cache: &Cache,
     key: &ObjectKey,
     service: &Service,
-    nodes: &[Api],
+    nodes: &[NodeApi],
     now: Timestamp,
     outcome: &mut Outcome,
 ) {
@@ -165,22 +165,22 @@ fn endpoints(
         ..EndpointSubset::default()
     };
     // The slices are written below, with the nodes' names.
-    let skip = (
+    let skip_mirror = (
         "endpointslice.kubernetes.io/skip-mirror".into(),
         "true".into(),
     );
-    let whole = Whole {
+    let desired = DesiredEndpoints {
         key,
         service,
         subsets: by_port.into_iter().map(subset).collect(),
         is_complete: true,
-        labels: BTreeMap::from([skip]),
+        labels: BTreeMap::from([skip_mirror]),
     };
-    whole.write(cache, now, outcome);
+    desired.write(cache, now, outcome);
 }
 
-fn slices(cache: &Cache, key: ObjectKey, service: &Service, nodes: &[Api], outcome: &mut Outcome) {
-    let group = |(name, api): &Api| {
+fn sync_slices(cache: &Cache, key: ObjectKey, service: &Service, nodes: &[NodeApi], outcome: &mut Outcome) {
+    let group = |(name, api): &NodeApi| {
         let family = if api.is_ipv4() { "IPv4" } else { "IPv6" };
         let port = k8s_openapi::api::discovery::v1::EndpointPort {
             name: Some(PORT_NAME.into()),
@@ -200,18 +200,18 @@ fn slices(cache: &Cache, key: ObjectKey, service: &Service, nodes: &[Api], outco
         });
         group
     };
-    let own = service
+    let cluster_ip = service
         .spec
         .as_ref()
         .and_then(|spec| spec.cluster_ip.as_ref());
-    let is_six = own.is_some_and(|address| address.contains(':'));
+    let is_ipv6 = cluster_ip.is_some_and(|address| address.contains(':'));
     let owner = SliceOwner {
         writer: WRITER,
         manager: "api-service-controller.kagero.dev",
         service: key,
         owner: controller_reference("v1", "Service", &service.metadata),
         labels: BTreeMap::new(),
-        always: vec![if is_six { "IPv6" } else { "IPv4" }],
+        required_families: vec![if is_ipv6 { "IPv6" } else { "IPv4" }],
     };
     owner.sync(cache, nodes.iter().map(group).collect(), outcome);
 }
@@ -226,7 +226,7 @@ mod tests {
     use crate::control::{Bootstrap, GarbageCollector};
     use crate::resource::cache::nodes::CONTACT;
 
-    fn node(world: &mut World, name: &str, api: &str, address: &str) {
+    fn add_node(world: &mut World, name: &str, api: &str, address: &str) {
         let contact = json!({ "api": api }).to_string();
         let ready = json!({"type": "Ready", "status": "True"});
         world.create(
@@ -256,18 +256,18 @@ mod tests {
         let slices = GarbageCollector::<EndpointSlice>::default();
         let endpoints = GarbageCollector::<Endpoints>::default();
         let bootstrap = Bootstrap::default();
-        let all: [&dyn Controller; 5] = [&bootstrap, &ApiService, &Mirror, &slices, &endpoints];
-        node(&mut world, "n1", "0.0.0.0:6443", "192.0.2.1");
-        node(&mut world, "n2", "192.0.2.2:6443", "10.0.0.2");
-        node(&mut world, "n3", "192.0.2.3:7443", "10.0.0.3");
-        node(&mut world, "alone", "127.0.0.1:6443", "192.0.2.9");
-        node(&mut world, "worker", "192.0.2.8:6443", "192.0.2.8");
+        let controllers: [&dyn Controller; 5] = [&bootstrap, &ApiService, &Mirror, &slices, &endpoints];
+        add_node(&mut world, "n1", "0.0.0.0:6443", "192.0.2.1");
+        add_node(&mut world, "n2", "192.0.2.2:6443", "10.0.0.2");
+        add_node(&mut world, "n3", "192.0.2.3:7443", "10.0.0.3");
+        add_node(&mut world, "alone", "127.0.0.1:6443", "192.0.2.9");
+        add_node(&mut world, "worker", "192.0.2.8:6443", "192.0.2.8");
         let contact = json!({"api": "192.0.2.8:6443", "token": "spot"}).to_string();
         world.merge(
             "nodes//worker",
             json!({"metadata": {"annotations": {CONTACT: contact}}}),
         );
-        world.settle(&all);
+        world.settle(&controllers);
         let service = world.get("services/default/kubernetes").unwrap();
         assert_eq!(service["spec"]["clusterIP"], "10.43.0.1");
         assert_eq!(service["spec"]["ports"][0]["port"], 443);
@@ -284,7 +284,7 @@ mod tests {
         );
         world.delete("services/default/kubernetes", "Background");
         world.remove("nodes//n3");
-        world.settle(&all);
+        world.settle(&controllers);
         assert!(world.get("services/default/kubernetes").is_some());
         let slices = addresses(&world);
         assert!(

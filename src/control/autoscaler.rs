@@ -38,15 +38,15 @@ const WRITER: Writer = Writer {
     user: "system:kagero:horizontal-pod-autoscaler",
 };
 /// Time between two checks of a workload; Kubernetes' `--horizontal-pod-autoscaler-sync-period`.
-const INTERVAL: Duration = Duration::from_secs(15);
+const SYNC_INTERVAL: Duration = Duration::from_secs(15);
 /// Delay before the next check while a metric is being read for the first time.
-const READ_SOON: Duration = Duration::from_secs(1);
+const FIRST_READ_DELAY: Duration = Duration::from_secs(1);
 /// The CPU time of a pod younger than this counts only once the pod is ready, because programs are busy when they
 /// start. Kubernetes' `--horizontal-pod-autoscaler-cpu-initialization-period`.
-const STARTS_FOR: SignedDuration = SignedDuration::from_mins(5);
+const CPU_INITIALIZATION_PERIOD: SignedDuration = SignedDuration::from_mins(5);
 /// An unready pod whose readiness last changed within this time after its start has never been ready. Kubernetes'
 /// `--horizontal-pod-autoscaler-initial-readiness-delay`.
-const FIRST_READY_AFTER: SignedDuration = SignedDuration::from_secs(30);
+const INITIAL_READINESS_DELAY: SignedDuration = SignedDuration::from_secs(30);
 
 /// The controller of HorizontalPodAutoscalers.
 #[derive(Debug, Default)]
@@ -55,12 +55,12 @@ pub struct Autoscalers;
 /// The workload that is scaled.
 struct Target {
     replicas: i32,
-    existing: i32,
+    current_replicas: i32,
     selector: Labels,
     /// The workload's selector.
     labels: LabelSelector,
     /// Makes the request that sets its size.
-    scale: fn(&ObjectKey, i32) -> Request,
+    scale_request: fn(&ObjectKey, i32) -> Request,
 }
 
 /// The result of one metric.
@@ -77,8 +77,8 @@ impl Controller for Autoscalers {
     }
 
     fn keys_for(&self, change: &Change, _cache: &Cache) -> Vec<ObjectKey> {
-        let own = change.prefix == HorizontalPodAutoscaler::PREFIX;
-        own.then(|| change.key.clone()).into_iter().collect()
+        let is_autoscaler = change.prefix == HorizontalPodAutoscaler::PREFIX;
+        is_autoscaler.then(|| change.key.clone()).into_iter().collect()
     }
 
     fn prefix(&self) -> &'static str {
@@ -98,7 +98,7 @@ impl Controller for Autoscalers {
         };
         let spec = scaler.spec.as_ref();
         let spec = spec.ok_or_else(|| ReconcileError::no_spec::<HorizontalPodAutoscaler>(key))?;
-        outcome.requeue_within(INTERVAL);
+        outcome.requeue_within(SYNC_INTERVAL);
         let before = scaler.status.clone().unwrap_or_default();
         let mut status = HorizontalPodAutoscalerStatus {
             observed_generation: scaler.metadata.generation,
@@ -107,9 +107,9 @@ impl Controller for Autoscalers {
         let metrics = spec.metrics.as_deref().unwrap_or_default();
         let mut history = History::of(scaler);
         let target_key = ObjectKey::new(&key.namespace, &spec.scale_target_ref.name);
-        match target(cache, &target_key, &spec.scale_target_ref.kind) {
-            Ok(target) if outside::is_awaited(cache, metrics, &key.namespace, &target) => {
-                outcome.requeue_within(READ_SOON);
+        match find_target(cache, &target_key, &spec.scale_target_ref.kind) {
+            Ok(target) if outside::is_first_read_pending(cache, metrics, &key.namespace, &target) => {
+                outcome.requeue_within(FIRST_READ_DELAY);
                 return Ok(outcome);
             }
             Ok(target) => {
@@ -122,12 +122,12 @@ impl Controller for Autoscalers {
                     why,
                     now,
                 );
-                let reason = scale(cache, key, spec, &target, &mut history, &mut status, now);
-                let wanted = status.desired_replicas;
-                if wanted != target.replicas {
-                    let message = format!("New size: {wanted}; reason: {reason}");
-                    let event = rescaled(scaler, &message, now, entropy);
-                    outcome.write_with_event((target.scale)(&target_key, wanted), event);
+                let reason = decide_replicas(cache, key, spec, &target, &mut history, &mut status, now);
+                let desired = status.desired_replicas;
+                if desired != target.replicas {
+                    let message = format!("New size: {desired}; reason: {reason}");
+                    let event = rescale_event(scaler, &message, now, entropy);
+                    outcome.write_with_event((target.scale_request)(&target_key, desired), event);
                     status.last_scale_time = Some(Time(whole_second(now)));
                 }
             }
@@ -145,13 +145,13 @@ impl Controller for Autoscalers {
                 );
             }
         }
-        save(&mut outcome, key, scaler, &history, &status);
+        save_history_and_status(&mut outcome, key, scaler, &history, &status);
         Ok(outcome)
     }
 }
 
 /// Writes an autoscaler's history and status, if they have changed.
-fn save(
+fn save_history_and_status(
     outcome: &mut Outcome,
     key: &ObjectKey,
     scaler: &HorizontalPodAutoscaler,
@@ -173,7 +173,7 @@ fn save(
 }
 
 /// The Event about a new size.
-fn rescaled(
+fn rescale_event(
     scaler: &HorizontalPodAutoscaler,
     message: &str,
     now: Timestamp,
@@ -196,53 +196,53 @@ fn rescaled(
 }
 
 /// Finds the workload that an autoscaler scales, or returns why that is impossible.
-fn target(cache: &Cache, key: &ObjectKey, kind: &str) -> Result<Target, String> {
-    fn with<T: Cached>(
+fn find_target(cache: &Cache, key: &ObjectKey, kind: &str) -> Result<Target, String> {
+    fn from_workload<T: Cached>(
         cache: &Cache,
         key: &ObjectKey,
         read: impl Fn(&T) -> Option<(Option<i32>, Option<i32>, LabelSelector)>,
     ) -> Result<Target, String> {
-        let missing = || format!("{} {:?} not found", T::PREFIX, key.name);
-        let object = cache.get::<T>(key).ok_or_else(missing)?;
-        let (replicas, existing, selector) = read(object).ok_or_else(missing)?;
+        let not_found = || format!("{} {:?} not found", T::PREFIX, key.name);
+        let object = cache.get::<T>(key).ok_or_else(not_found)?;
+        let (replicas, existing, selector) = read(object).ok_or_else(not_found)?;
         Ok(Target {
             replicas: replicas.unwrap_or(1),
-            existing: existing.unwrap_or_default(),
+            current_replicas: existing.unwrap_or_default(),
             selector: Labels::of(&selector).map_err(|error| error.to_string())?,
             labels: selector,
-            scale: |key, replicas| {
+            scale_request: |key, replicas| {
                 let patch = json!({"spec": {"replicas": replicas}});
                 WRITER.patch::<T>(key, patch).on("scale")
             },
         })
     }
     match kind {
-        "Deployment" => with::<Deployment>(cache, key, |it| {
-            let (spec, status) = (it.spec.as_ref()?, it.status.as_ref());
+        "Deployment" => from_workload::<Deployment>(cache, key, |workload| {
+            let (spec, status) = (workload.spec.as_ref()?, workload.status.as_ref());
             Some((
                 spec.replicas,
                 status.and_then(|s| s.replicas),
                 spec.selector.clone(),
             ))
         }),
-        "ReplicaSet" => with::<ReplicaSet>(cache, key, |it| {
-            let (spec, status) = (it.spec.as_ref()?, it.status.as_ref());
+        "ReplicaSet" => from_workload::<ReplicaSet>(cache, key, |workload| {
+            let (spec, status) = (workload.spec.as_ref()?, workload.status.as_ref());
             Some((
                 spec.replicas,
                 status.map(|s| s.replicas),
                 spec.selector.clone(),
             ))
         }),
-        "StatefulSet" => with::<StatefulSet>(cache, key, |it| {
-            let (spec, status) = (it.spec.as_ref()?, it.status.as_ref());
+        "StatefulSet" => from_workload::<StatefulSet>(cache, key, |workload| {
+            let (spec, status) = (workload.spec.as_ref()?, workload.status.as_ref());
             Some((
                 spec.replicas,
                 status.map(|s| s.replicas),
                 spec.selector.clone(),
             ))
         }),
-        "ReplicationController" => with::<ReplicationController>(cache, key, |it| {
-            let (spec, status) = (it.spec.as_ref()?, it.status.as_ref());
+        "ReplicationController" => from_workload::<ReplicationController>(cache, key, |workload| {
+            let (spec, status) = (workload.spec.as_ref()?, workload.status.as_ref());
             let selector = LabelSelector {
                 match_labels: spec.selector.clone(),
                 match_expressions: None,
@@ -254,7 +254,7 @@ fn target(cache: &Cache, key: &ObjectKey, kind: &str) -> Result<Target, String> 
 }
 
 /// Decides the size, and records the reason in the status. Returns the reason for a change.
-fn scale(
+fn decide_replicas(
     cache: &Cache,
     key: &ObjectKey,
     spec: &HorizontalPodAutoscalerSpec,
@@ -265,27 +265,27 @@ fn scale(
 ) -> String {
     let current = target.replicas;
     let bounds = Bounds {
-        least: spec.min_replicas.unwrap_or(1),
-        most: spec.max_replicas,
+        min: spec.min_replicas.unwrap_or(1),
+        max: spec.max_replicas,
         behavior: spec.behavior.as_ref(),
     };
     // A zero is left out when the status is stored.
-    status.current_replicas = Some(target.existing).filter(|existing| *existing > 0);
+    status.current_replicas = Some(target.current_replicas).filter(|existing| *existing > 0);
     status.desired_replicas = current;
-    if current == 0 && bounds.least != 0 {
+    if current == 0 && bounds.min != 0 {
         let why = "scaling is disabled since the replica count of the target is zero";
         set_condition(status, "ScalingActive", false, "ScalingDisabled", why, now);
         return String::new();
     }
     for (is_outside, bound, why) in [
         (
-            current > bounds.most,
-            bounds.most,
+            current > bounds.max,
+            bounds.max,
             "Current number of replicas above Spec.MaxReplicas",
         ),
         (
-            current < bounds.least,
-            bounds.least,
+            current < bounds.min,
+            bounds.min,
             "Current number of replicas below Spec.MinReplicas",
         ),
     ] {
@@ -294,19 +294,19 @@ fn scale(
             return why.to_owned();
         }
     }
-    let Some((wanted, name)) = measure(cache, key, spec, target, status, now) else {
+    let Some((recommended, name)) = measure(cache, key, spec, target, status, now) else {
         return String::new();
     };
-    let step = history.step(bounds, current, wanted, now);
-    let (reason, why): Explanation = step.able;
+    let step = history.step(bounds, current, recommended, now);
+    let (reason, why): Explanation = step.able_to_scale;
     set_condition(status, "AbleToScale", true, reason, why, now);
-    let (is_limited, (reason, why)) = step.limited;
+    let (is_limited, (reason, why)) = step.scaling_limited;
     set_condition(status, "ScalingLimited", is_limited, reason, why, now);
     status.desired_replicas = step.replicas;
     if step.replicas == current {
         return String::new();
     }
-    history.changed(bounds, step.replicas - current, now);
+    history.record_change(bounds, step.replicas - current, now);
     if step.replicas > current {
         format!("{name} above target")
     } else {
@@ -326,29 +326,29 @@ fn measure(
     let pods = cache.pods_matching(&key.namespace, |pod| target.selector.matches(pod.labels()));
     let pods: Vec<&Pod> = pods.map(|(_, pod)| &**pod).collect();
     let metrics = spec.metrics.as_deref().unwrap_or_default();
-    let (mut found, mut failed) = (Vec::new(), Vec::new());
+    let (mut results, mut failures) = (Vec::new(), Vec::new());
     for metric in metrics {
-        let outside = outside::measure(cache, metric, &key.namespace, target, &pods);
+        let custom_result = outside::measure(cache, metric, &key.namespace, target, &pods);
         let measured =
-            outside.unwrap_or_else(|| one_metric(cache, metric, &pods, target.replicas, now));
+            custom_result.unwrap_or_else(|| measure_resource(cache, metric, &pods, target.replicas, now));
         match measured {
-            Ok(measured) => found.push(measured),
-            Err(problem) => failed.push(problem),
+            Ok(measured) => results.push(measured),
+            Err(failure) => failures.push(failure),
         }
     }
-    let statuses = found
+    let statuses = results
         .iter()
         .map(|measured| serde_json::from_value(measured.status.clone()));
     status.current_metrics =
         Some(statuses.filter_map(Result::ok).collect()).filter(|all: &Vec<_>| !all.is_empty());
-    let largest = found
+    let largest = results
         .iter()
         .max_by_key(|measured| measured.proposal.replicas);
     // Do not scale down if a metric failed, because it might have proposed more replicas.
-    let largest = largest.filter(|it| failed.is_empty() || it.proposal.replicas >= target.replicas);
+    let largest = largest.filter(|result| failures.is_empty() || result.proposal.replicas >= target.replicas);
     let Some(largest) = largest else {
-        let unset = ("InvalidMetricSourceType", "no metric is set".to_owned());
-        let (reason, why) = failed.into_iter().next().unwrap_or(unset);
+        let no_metric = ("InvalidMetricSourceType", "no metric is set".to_owned());
+        let (reason, why) = failures.into_iter().next().unwrap_or(no_metric);
         let why = format!("the HPA was unable to compute the replica count: {why}");
         set_condition(status, "ScalingActive", false, reason, &why, now);
         return None;
@@ -360,7 +360,7 @@ fn measure(
 }
 
 /// The proposal of one metric. The error is the reason and the message of the condition.
-fn one_metric(
+fn measure_resource(
     cache: &Cache,
     metric: &MetricSpec,
     pods: &[&Pod],
@@ -369,11 +369,11 @@ fn one_metric(
 ) -> Result<Measured, (&'static str, String)> {
     let (resource, container, goal, failure) = match (&metric.resource, &metric.container_resource)
     {
-        (Some(it), _) => (&it.name, None, &it.target, "FailedGetResourceMetric"),
-        (_, Some(it)) => (
-            &it.name,
-            Some(&it.container),
-            &it.target,
+        (Some(source), _) => (&source.name, None, &source.target, "FailedGetResourceMetric"),
+        (_, Some(source)) => (
+            &source.name,
+            Some(&source.container),
+            &source.target,
             "FailedGetContainerResourceMetric",
         ),
         _ => {
@@ -393,7 +393,7 @@ fn one_metric(
         .iter()
         .filter(|pod| !is_terminating(pod) && phase(pod) != "Failed" && phase(pod) != "Succeeded")
     {
-        samples.push(sample(cache, pod, resource, container, goal, now).map_err(fail)?);
+        samples.push(sample_pod(cache, pod, resource, container, goal, now).map_err(fail)?);
     }
     if samples.is_empty() {
         return Err(fail(
@@ -426,7 +426,7 @@ fn one_metric(
 }
 
 /// The amount of a resource as it is compared: thousandths of CPUs, or bytes.
-fn number(resource: &str, text: &str) -> Option<u64> {
+fn parse_amount(resource: &str, text: &str) -> Option<u64> {
     let quantity = Quantity::parse(text).ok()?;
     Some(if resource == "cpu" {
         quantity.millis()
@@ -437,14 +437,14 @@ fn number(resource: &str, text: &str) -> Option<u64> {
 
 fn goal_of(resource: &str, target: &MetricTarget) -> Option<Goal> {
     if let Some(average) = &target.average_value {
-        return number(resource, &average.0).map(Goal::Average);
+        return parse_amount(resource, &average.0).map(Goal::Average);
     }
     let percent = target.average_utilization?;
     Some(Goal::Utilization(u64::try_from(percent).ok()?))
 }
 
 /// The usage and the request of a pod, or of one of its containers.
-fn sample(
+fn sample_pod(
     cache: &Cache,
     pod: &Pod,
     resource: &str,
@@ -457,22 +457,22 @@ fn sample(
         .into_iter()
         .flat_map(|spec| spec.init_containers.iter().flatten());
     let sidecars = init.filter(|container| container.restart_policy.as_deref() == Some("Always"));
-    let all = spec
+    let containers = spec
         .into_iter()
         .flat_map(|spec| &spec.containers)
         .chain(sidecars);
-    let is_meant = |name: &str| container.is_none_or(|container| container == name);
-    let of_pod = spec.and_then(|spec| spec.resources.as_ref()?.requests.as_ref());
-    let of_pod = of_pod.filter(|_| container.is_none());
-    let of_pod = of_pod.and_then(|requests| number(resource, &requests.get(resource)?.0));
-    let mut requested = of_pod.unwrap_or_default();
-    let all = all.filter(|_| of_pod.is_none());
-    for container in all.filter(|container| is_meant(&container.name)) {
+    let is_selected = |name: &str| container.is_none_or(|container| container == name);
+    let pod_request = spec.and_then(|spec| spec.resources.as_ref()?.requests.as_ref());
+    let pod_request = pod_request.filter(|_| container.is_none());
+    let pod_request = pod_request.and_then(|requests| parse_amount(resource, &requests.get(resource)?.0));
+    let mut requested = pod_request.unwrap_or_default();
+    let containers = containers.filter(|_| pod_request.is_none());
+    for container in containers.filter(|container| is_selected(&container.name)) {
         let requests = container
             .resources
             .as_ref()
-            .and_then(|it| it.requests.as_ref());
-        let amount = requests.and_then(|requests| number(resource, &requests.get(resource)?.0));
+            .and_then(|resources| resources.requests.as_ref());
+        let amount = requests.and_then(|requests| parse_amount(resource, &requests.get(resource)?.0));
         if amount.is_none() && matches!(goal, Goal::Utilization(_)) {
             let name = pod.metadata.name.as_deref().unwrap_or_default();
             return Err(format!(
@@ -489,13 +489,13 @@ fn sample(
         _ => used.memory_bytes,
     };
     let used = used.map(|containers| {
-        let meant = containers.iter().filter(|(name, _)| is_meant(name));
-        meant.map(|(_, used)| amount(used)).sum()
+        let selected = containers.iter().filter(|(name, _)| is_selected(name));
+        selected.map(|(_, used)| amount(used)).sum()
     });
     Ok(Sample {
         used,
         requested,
-        is_new: phase(pod) != "Running" || resource == "cpu" && is_starting(pod, now),
+        is_starting: phase(pod) != "Running" || resource == "cpu" && is_starting(pod, now),
     })
 }
 
@@ -513,11 +513,11 @@ fn is_starting(pod: &Pod, now: Timestamp) -> bool {
         .as_ref()
         .map_or(started.0, |time| time.0);
     let is_ready = ready.status == "True";
-    if started.0 + STARTS_FOR > now {
+    if started.0 + CPU_INITIALIZATION_PERIOD > now {
         // The measurement must not include the time before the pod was ready.
         return !is_ready || since + SignedDuration::from_secs(15) > now;
     }
-    !is_ready && started.0 + FIRST_READY_AFTER > since
+    !is_ready && started.0 + INITIAL_READINESS_DELAY > since
 }
 
 /// Sets a condition.
@@ -531,13 +531,13 @@ fn set_condition(
 ) {
     let value = if is_true { "True" } else { "False" };
     let conditions = status.conditions.get_or_insert_default();
-    let at = conditions
+    let index = conditions
         .iter()
         .position(|condition| condition.type_ == kind);
-    let since = at
-        .map(|at| &conditions[at])
-        .filter(|known| known.status == value);
-    let since = since.and_then(|known| known.last_transition_time.clone());
+    let since = index
+        .map(|index| &conditions[index])
+        .filter(|existing| existing.status == value);
+    let since = since.and_then(|existing| existing.last_transition_time.clone());
     let condition = HorizontalPodAutoscalerCondition {
         type_: kind.to_owned(),
         status: value.to_owned(),
@@ -545,8 +545,8 @@ fn set_condition(
         message: Some(message.to_owned()),
         last_transition_time: Some(since.unwrap_or(Time(whole_second(now)))),
     };
-    match at {
-        Some(at) => conditions[at] = condition,
+    match index {
+        Some(index) => conditions[index] = condition,
         None => conditions.push(condition),
     }
 }

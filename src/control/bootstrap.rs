@@ -31,7 +31,7 @@ const WRITER: Writer = Writer {
 const NAMESPACES: [&str; 4] = ["default", "kube-node-lease", "kube-public", "kube-system"];
 const SERVICE_ACCOUNT: &str = "default";
 /// The key whose reconciliation also creates the cluster-scoped objects.
-const DEFAULT: &str = "default";
+const DEFAULT_KEY: &str = "default";
 
 /// The ServiceCIDR that every Kubernetes cluster has.
 const SERVICE_CIDR: &str = "kubernetes";
@@ -68,10 +68,10 @@ impl Controller for Bootstrap {
             | ServiceCIDR::PREFIX
             | PriorityClass::PREFIX
             | FlowSchema::PREFIX => {
-                vec![ObjectKey::new("", DEFAULT)]
+                vec![ObjectKey::new("", DEFAULT_KEY)]
             }
             CustomObject::PREFIX if change.ends && is_level(&change.key) => {
-                vec![ObjectKey::new("", DEFAULT)]
+                vec![ObjectKey::new("", DEFAULT_KEY)]
             }
             _ => Vec::new(),
         }
@@ -97,7 +97,7 @@ impl Controller for Bootstrap {
         let object = |kind: &str, meta| json!({"apiVersion": "v1", "kind": kind, "metadata": meta});
         // The ServiceCIDR is written before the first namespace, so no Service can be created before it.
         let range = ObjectKey::new("", SERVICE_CIDR);
-        if key.name == DEFAULT && cache.get::<ServiceCIDR>(&range).is_none() {
+        if key.name == DEFAULT_KEY && cache.get::<ServiceCIDR>(&range).is_none() {
             let mut range = json!({
                 "apiVersion": "networking.k8s.io/v1",
                 "kind": "ServiceCIDR",
@@ -131,13 +131,13 @@ impl Controller for Bootstrap {
             _ => {}
         }
         let class = ObjectKey::new("", local_path::CLASS);
-        if key.name == DEFAULT && cache.get::<StorageClass>(&class).is_none() {
+        if key.name == DEFAULT_KEY && cache.get::<StorageClass>(&class).is_none() {
             let resource = ResourceName::of::<StorageClass>();
             outcome.write(WRITER.create(resource, "", local_path::default_class()));
         }
         for (name, value, description) in SYSTEM_CLASSES {
             let class = ObjectKey::new("", name);
-            if key.name == DEFAULT && cache.get::<PriorityClass>(&class).is_none() {
+            if key.name == DEFAULT_KEY && cache.get::<PriorityClass>(&class).is_none() {
                 let class = json!({
                     "apiVersion": "scheduling.k8s.io/v1",
                     "kind": "PriorityClass",
@@ -148,7 +148,7 @@ impl Controller for Bootstrap {
                 outcome.write(WRITER.create(ResourceName::of::<PriorityClass>(), "", class));
             }
         }
-        if key.name == DEFAULT {
+        if key.name == DEFAULT_KEY {
             create_flow_objects(cache, &mut outcome);
         }
         Ok(outcome)
@@ -198,9 +198,9 @@ mod tests {
         let names: Vec<_> = namespaces.map(|(key, _)| key.name.as_str()).collect();
         assert_eq!(names, expected);
         let accounts = world.cache.list::<ServiceAccount>();
-        let places: Vec<_> = accounts.map(|(key, _)| key.namespace.as_str()).collect();
+        let with_account: Vec<_> = accounts.map(|(key, _)| key.namespace.as_str()).collect();
         assert_eq!(
-            places,
+            with_account,
             [
                 "default",
                 "kube-node-lease",

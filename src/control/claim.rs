@@ -55,33 +55,33 @@ impl Claims for ReplicationController {
 
 /// How many objects are checked in one batch for whether they want to adopt an object. With the longest selectors a
 /// batch takes some milliseconds.
-const ASKED_MAX: usize = 500;
+const CANDIDATES_MAX: usize = 500;
 
 /// Keys of the `T` objects that manage a changed object, or did so before.
 pub(crate) fn managers<T: Resource>(change: &Change) -> Vec<ObjectKey> {
-    owners_that::<T>(change, |owner| owner.controller)
+    owners_matching::<T>(change, |owner| owner.controller)
 }
 
 /// Keys of the `T` objects that own a changed object, managing it or not, or did so before.
 pub(crate) fn owners<T: Resource>(change: &Change) -> Vec<ObjectKey> {
-    owners_that::<T>(change, |_| true)
+    owners_matching::<T>(change, |_| true)
 }
 
-fn owners_that<T: Resource>(change: &Change, counts: impl Fn(&Owner) -> bool) -> Vec<ObjectKey> {
+fn owners_matching<T: Resource>(change: &Change, predicate: impl Fn(&Owner) -> bool) -> Vec<ObjectKey> {
     let owners = change.owners.iter();
     owners
-        .filter(|owner| owner.kind == T::KIND && counts(owner))
+        .filter(|owner| owner.kind == T::KIND && predicate(owner))
         .map(|owner| ObjectKey::new(&change.key.namespace, &owner.name))
         .collect()
 }
 
 /// Whether a changed object is a `D` without a controller.
-pub(crate) fn is_free<D: Cached>(change: &Change, cache: &Cache) -> bool {
+pub(crate) fn is_orphan<D: Cached>(change: &Change, cache: &Cache) -> bool {
     let object = cache.get::<D>(&change.key);
     change.prefix == D::PREFIX && object.is_some_and(|o| controller_of(o.meta()).is_none())
 }
 
-/// The `T` objects that want to adopt a `D`, among the next [`ASKED_MAX`] in its namespace after `last`.
+/// The `T` objects that want to adopt a `D`, among the next [`CANDIDATES_MAX`] in its namespace after `last`.
 pub(crate) fn adopters<T: Claims, D: Cached>(
     key: &ObjectKey,
     cache: &Cache,
@@ -94,18 +94,18 @@ pub(crate) fn adopters<T: Claims, D: Cached>(
     let first = ObjectKey::new(&key.namespace, "");
     let candidates = cache.list_after::<T>(Some(last.unwrap_or(&first)));
     let candidates = candidates.take_while(|(other, _)| other.namespace == key.namespace);
-    let mut found = Adopters::default();
-    for (at, (key, object)) in candidates.enumerate() {
-        let wants = |selector: Cow<'_, LabelSelector>| selects(&selector, meta.labels.as_ref());
-        if object.selector().is_some_and(wants) {
-            found.keys.push(key.clone());
+    let mut adopters = Adopters::default();
+    for (index, (key, object)) in candidates.enumerate() {
+        let selects_object = |selector: Cow<'_, LabelSelector>| selects(&selector, meta.labels.as_ref());
+        if object.selector().is_some_and(selects_object) {
+            adopters.keys.push(key.clone());
         }
-        if at + 1 == ASKED_MAX {
-            found.last = Some(key.clone());
+        if index + 1 == CANDIDATES_MAX {
+            adopters.last = Some(key.clone());
             break;
         }
     }
-    found
+    adopters
 }
 
 /// An object that manages others by a selector.

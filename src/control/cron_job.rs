@@ -30,9 +30,9 @@ const WRITER: Writer = Writer {
     user: "system:kagero:cronjob-controller",
 };
 /// The time for which a Job was due.
-const SCHEDULED: &str = "batch.kubernetes.io/cronjob-scheduled-timestamp";
+const SCHEDULED_ANNOTATION: &str = "batch.kubernetes.io/cronjob-scheduled-timestamp";
 /// How many successful and failed Jobs are kept by default, as in Kubernetes.
-const HISTORY: [i32; 2] = [3, 1];
+const DEFAULT_HISTORY_LIMITS: [i32; 2] = [3, 1];
 
 /// The controller of CronJobs.
 #[derive(Debug, Default)]
@@ -77,7 +77,7 @@ impl Controller for CronJobs {
             let owner = controller_of(&job.metadata);
             job.metadata.deletion_timestamp.is_none() && owner.is_some_and(|owner| owner.uid == uid)
         });
-        let mut turn = Reconciliation {
+        let mut reconciliation = Reconciliation {
             key,
             cron,
             spec,
@@ -86,12 +86,12 @@ impl Controller for CronJobs {
             entropy,
             outcome,
         };
-        turn.delete_old();
-        turn.update_status();
+        reconciliation.delete_old_jobs();
+        reconciliation.update_status();
         if spec.suspend != Some(true) {
-            turn.start_due();
+            reconciliation.start_due_job();
         }
-        outcome = turn.outcome;
+        outcome = reconciliation.outcome;
         Ok(outcome)
     }
 }
@@ -108,53 +108,53 @@ struct Reconciliation<'a> {
 }
 
 /// `Complete` or `Failed`, if the Job has finished.
-fn result(job: &Job) -> Option<&str> {
+fn finished_condition(job: &Job) -> Option<&str> {
     let conditions = job.status.as_ref()?.conditions.as_deref()?;
-    let mut ends = conditions.iter().filter(|c| c.status == "True");
-    let end = ends.find(|c| matches!(c.type_.as_str(), "Complete" | "Failed"))?;
-    Some(&end.type_)
+    let mut true_conditions = conditions.iter().filter(|c| c.status == "True");
+    let finished = true_conditions.find(|c| matches!(c.type_.as_str(), "Complete" | "Failed"))?;
+    Some(&finished.type_)
 }
 
 /// The time for which the CronJob started a Job; `None` for a Job that a user created from the template.
-fn scheduled(job: &Job) -> Option<Timestamp> {
-    let time = job.metadata.annotations.as_ref()?.get(SCHEDULED)?;
+fn scheduled_time(job: &Job) -> Option<Timestamp> {
+    let time = job.metadata.annotations.as_ref()?.get(SCHEDULED_ANNOTATION)?;
     time.parse().ok()
 }
 
 impl<'a> Reconciliation<'a> {
     /// Jobs that the CronJob has started and that have not finished.
-    fn active(&self) -> Vec<(&'a ObjectKey, &'a Arc<Job>)> {
+    fn active_jobs(&self) -> Vec<(&'a ObjectKey, &'a Arc<Job>)> {
         let jobs = self.jobs.iter().copied();
-        jobs.filter(|(_, job)| scheduled(job).is_some() && result(job).is_none())
+        jobs.filter(|(_, job)| scheduled_time(job).is_some() && finished_condition(job).is_none())
             .collect()
     }
 
     /// The last time for which a Job was due and was started.
     fn last_scheduled(&self) -> Option<Timestamp> {
         let status = self.cron.status.as_ref();
-        let known = status.and_then(|status| status.last_schedule_time.as_ref());
-        let jobs = self.jobs.iter().filter_map(|(_, job)| scheduled(job));
-        jobs.max().max(known.map(|time| time.0))
+        let recorded = status.and_then(|status| status.last_schedule_time.as_ref());
+        let jobs = self.jobs.iter().filter_map(|(_, job)| scheduled_time(job));
+        jobs.max().max(recorded.map(|time| time.0))
     }
 
     /// Deletes the oldest finished Jobs beyond the history limits.
-    fn delete_old(&mut self) {
+    fn delete_old_jobs(&mut self) {
         let limits = [
             self.spec.successful_jobs_history_limit,
             self.spec.failed_jobs_history_limit,
         ];
         for (kind, (limit, default)) in ["Complete", "Failed"]
             .into_iter()
-            .zip(limits.into_iter().zip(HISTORY))
+            .zip(limits.into_iter().zip(DEFAULT_HISTORY_LIMITS))
         {
             let limit = usize::try_from(limit.unwrap_or(default)).unwrap_or_default();
-            let mut ended: Vec<_> = self.jobs.clone();
-            ended.retain(|(_, job)| result(job) == Some(kind));
-            ended.sort_by_key(|(key, job)| {
+            let mut finished: Vec<_> = self.jobs.clone();
+            finished.retain(|(_, job)| finished_condition(job) == Some(kind));
+            finished.sort_by_key(|(key, job)| {
                 let started = job.status.as_ref().and_then(|s| s.start_time.clone());
                 Reverse((started, *key))
             });
-            for (key, job) in ended.into_iter().skip(limit) {
+            for (key, job) in finished.into_iter().skip(limit) {
                 self.delete(key, job);
                 self.jobs.retain(|(other, _)| *other != key);
             }
@@ -186,32 +186,32 @@ impl<'a> Reconciliation<'a> {
     fn update_status(&mut self) {
         let before = self.cron.status.clone().unwrap_or_default();
         let active: Vec<Value> = self
-            .active()
+            .active_jobs()
             .iter()
             .map(|(_, job)| reference(job))
             .collect();
-        let known: Vec<Value> = before
+        let recorded_active: Vec<Value> = before
             .active
             .iter()
             .flatten()
-            .map(|one| json!(one))
+            .map(|entry| json!(entry))
             .collect();
-        let succeeded = self
+        let last_success = self
             .jobs
             .iter()
-            .filter(|(_, job)| result(job) == Some("Complete"));
-        let succeeded =
-            succeeded.filter_map(|(_, job)| job.status.as_ref()?.completion_time.clone());
-        let succeeded = succeeded.max().max(before.last_successful_time.clone());
-        let last = self.last_scheduled().map(Time);
+            .filter(|(_, job)| finished_condition(job) == Some("Complete"));
+        let last_success =
+            last_success.filter_map(|(_, job)| job.status.as_ref()?.completion_time.clone());
+        let last_success = last_success.max().max(before.last_successful_time.clone());
+        let last_schedule = self.last_scheduled().map(Time);
         let uids = |list: &[Value]| {
             list.iter()
-                .map(|one| one["uid"].clone())
+                .map(|entry| entry["uid"].clone())
                 .collect::<Vec<_>>()
         };
-        if uids(&active) == uids(&known)
-            && succeeded == before.last_successful_time
-            && last == before.last_schedule_time
+        if uids(&active) == uids(&recorded_active)
+            && last_success == before.last_successful_time
+            && last_schedule == before.last_schedule_time
         {
             return;
         }
@@ -222,21 +222,21 @@ impl<'a> Reconciliation<'a> {
         };
         let status = json!({
             "active": active,
-            "lastScheduleTime": last,
-            "lastSuccessfulTime": succeeded,
+            "lastScheduleTime": last_schedule,
+            "lastSuccessfulTime": last_success,
         });
         let write = WRITER.patch_status::<CronJob>(self.key, status);
-        let ended = self.jobs.iter().find_map(|(key, job)| {
-            let was_active = known
+        let finished_message = self.jobs.iter().find_map(|(key, job)| {
+            let was_active = recorded_active
                 .iter()
-                .any(|one| one["uid"] == json!(job.metadata.uid));
-            let result = result(job).filter(|_| was_active)?;
+                .any(|entry| entry["uid"] == json!(job.metadata.uid));
+            let result = finished_condition(job).filter(|_| was_active)?;
             Some(format!(
                 "Saw completed job: {}, condition: {result}",
                 key.name
             ))
         });
-        match ended {
+        match finished_message {
             Some(message) => {
                 let event = self.event(Level::Normal, "SawCompletedJob", &message);
                 self.outcome.write_with_event(write, event);
@@ -246,7 +246,7 @@ impl<'a> Reconciliation<'a> {
     }
 
     /// Starts the Job for the last due time, if it has not been started, and asks to be called at the next one.
-    fn start_due(&mut self) {
+    fn start_due_job(&mut self) {
         let zone = self.spec.time_zone.as_deref();
         let zone = zone.map_or(Some(TimeZone::UTC), time_zone);
         // Validation rejects schedules and time zones that cannot be parsed.
@@ -269,22 +269,22 @@ impl<'a> Reconciliation<'a> {
         let Some(due) = schedule.last(since, self.now, &zone) else {
             return;
         };
-        let active = self.active();
+        let active = self.active_jobs();
         match self.spec.concurrency_policy.as_deref() {
             Some("Forbid") if !active.is_empty() => return,
             Some("Replace") => active.iter().for_each(|(key, job)| self.delete(key, job)),
             _ => {}
         }
-        self.start(due, &zone);
+        self.create_job(due, &zone);
     }
 
-    fn start(&mut self, due: Timestamp, zone: &TimeZone) {
+    fn create_job(&mut self, due: Timestamp, zone: &TimeZone) {
         let name = format!("{}-{}", self.key.name, due.as_second() / 60);
         let template = &self.spec.job_template;
         let mut metadata = json!(template.metadata);
         metadata["name"] = json!(name);
         metadata["namespace"] = json!(self.key.namespace);
-        metadata["annotations"][SCHEDULED] = json!(in_zone(due, zone));
+        metadata["annotations"][SCHEDULED_ANNOTATION] = json!(format_in_zone(due, zone));
         let owner = controller_reference("batch/v1", "CronJob", &self.cron.metadata);
         metadata["ownerReferences"] = json!([owner]);
         let job = json!({
@@ -301,7 +301,7 @@ impl<'a> Reconciliation<'a> {
 }
 
 /// The time as RFC 3339 in its own time zone, as Kubernetes writes it.
-fn in_zone(time: Timestamp, zone: &TimeZone) -> String {
+fn format_in_zone(time: Timestamp, zone: &TimeZone) -> String {
     let time = whole_second(time);
     if *zone == TimeZone::UTC {
         return text(time);

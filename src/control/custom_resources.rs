@@ -31,18 +31,18 @@ impl Controller for CustomResources {
     fn keys_for(&self, change: &Change, cache: &Cache) -> Vec<ObjectKey> {
         match change.prefix.as_str() {
             CustomDefinition::PREFIX => {
-                let waits = |definition: &CustomDefinition| !definition.is_established();
-                let others = cache.list::<CustomDefinition>().filter(|(_, d)| waits(d));
+                let is_pending = |definition: &CustomDefinition| !definition.is_established();
+                let others = cache.list::<CustomDefinition>().filter(|(_, d)| is_pending(d));
                 let others = others.map(|(key, _)| key.clone()).filter(|_| change.ends);
                 std::iter::once(change.key.clone()).chain(others).collect()
             }
             CustomObject::PREFIX if change.ends => {
                 let key = ObjectKey::new("", CustomObject::names(&change.key).0);
-                let ends = |definition: &CustomDefinition| {
+                let is_terminating = |definition: &CustomDefinition| {
                     definition.metadata.deletion_timestamp.is_some()
                 };
-                let ends = cache.get::<CustomDefinition>(&key).is_some_and(|d| ends(d));
-                ends.then_some(key).into_iter().collect()
+                let is_terminating = cache.get::<CustomDefinition>(&key).is_some_and(|d| is_terminating(d));
+                is_terminating.then_some(key).into_iter().collect()
             }
             _ => Vec::new(),
         }
@@ -74,13 +74,13 @@ impl Controller for CustomResources {
         if !has_finalizer(meta, CLEANUP) {
             return Ok(outcome);
         }
-        let own = |key: &ObjectKey, of: &str| CustomObject::names(key).0 == of;
+        let belongs_to = |key: &ObjectKey, definition_name: &str| CustomObject::names(key).0 == definition_name;
         let mut objects = cache
             .list::<CustomObject>()
-            .filter(|(object, _)| own(object, &key.name));
-        let mut left = false;
+            .filter(|(object, _)| belongs_to(object, &key.name));
+        let mut has_objects = false;
         for (object, value) in &mut objects {
-            left = true;
+            has_objects = true;
             if outcome.is_full() {
                 break;
             }
@@ -92,9 +92,9 @@ impl Controller for CustomResources {
                 outcome.write(WRITER.delete_as::<CustomObject>(object, &value.metadata, deletion));
             }
         }
-        if !left {
-            let released = without_finalizers(meta, &[CLEANUP]);
-            outcome.write(WRITER.patch::<CustomDefinition>(key, released));
+        if !has_objects {
+            let patch = without_finalizers(meta, &[CLEANUP]);
+            outcome.write(WRITER.patch::<CustomDefinition>(key, patch));
         }
         Ok(outcome)
     }
@@ -123,7 +123,7 @@ mod tests {
     }
 
     /// Creates a Frog with these owners; returns its UID.
-    fn frog(world: &mut World, name: &str, owners: Value) -> String {
+    fn create_frog(world: &mut World, name: &str, owners: Value) -> String {
         let object = json!({"metadata": {"name": name, "ownerReferences": owners}});
         let resource = ResourceName::new("example.com", "v1", "frogs");
         world.submit(&WRITER.create(resource, "default", object));
@@ -134,11 +134,11 @@ mod tests {
     }
 
     #[test]
-    fn a_definition_goes_after_its_objects() {
+    fn a_definition_is_deleted_after_its_objects() {
         let mut world = World::new();
         define(&mut world, "frogs", "Frog");
         define(&mut world, "newts", "Newt");
-        frog(&mut world, "a", json!([]));
+        create_frog(&mut world, "a", json!([]));
         world.settle(&[&CustomResources]);
         assert!(world.get("frogs.example.com/default/a").is_some());
         let key = format!("{PREFIX}//frogs.example.com");
@@ -175,8 +175,8 @@ mod tests {
         let mut world = World::new();
         define(&mut world, "frogs", "Frog");
         let owner = |name: &str, uid: &str| json!([{"apiVersion": "example.com/v1", "kind": "Frog", "name": name, "uid": uid, "blockOwnerDeletion": true}]);
-        let parent = frog(&mut world, "parent", json!([]));
-        let child = frog(&mut world, "child", owner("parent", &parent));
+        let parent = create_frog(&mut world, "parent", json!([]));
+        let child = create_frog(&mut world, "child", owner("parent", &parent));
         let metadata =
             json!({"name": "m", "namespace": "default", "ownerReferences": owner("child", &child)});
         world.create("configmaps", json!({ "metadata": metadata }));
@@ -196,9 +196,9 @@ mod tests {
             .metadata
             .clone();
         world.submit(&WRITER.delete_as::<CustomObject>(&key, &meta, deletion));
-        let change_of_child =
+        let child_exists =
             |world: &World| world.get("frogs.example.com/default/child").is_some();
-        assert!(change_of_child(&world), "it is waited for");
+        assert!(child_exists(&world), "the child is not collected yet");
         world.settle(&[&maps, &objects]);
         for gone in [
             "frogs.example.com/default/parent",
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn a_namespace_takes_its_custom_objects_along() {
+    fn deleting_a_namespace_deletes_its_custom_objects() {
         let mut world = World::new();
         define(&mut world, "frogs", "Frog");
         world.create("namespaces", json!({"metadata": {"name": "pond"}}));

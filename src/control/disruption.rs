@@ -77,14 +77,14 @@ impl Controller for DisruptionBudgets {
         let spec = budget.spec.as_ref();
         let spec = spec.ok_or_else(|| ReconcileError::no_spec::<PodDisruptionBudget>(key))?;
         let before = budget.status.clone().unwrap_or_default();
-        let pods = selected(cache, key, spec)?;
+        let pods = selected_pods(cache, key, spec)?;
         let disrupted = still_disrupted(&before, &pods, now, &mut outcome);
         let healthy = pods.iter().filter(|(key, pod)| {
             is_active(pod) && is_ready(pod) && !disrupted.contains_key(&key.name)
         });
         let healthy = healthy.count() as i32;
         let (expected, desired) = expected_and_healthy(cache, &pods, spec);
-        let spare = if expected > 0 {
+        let allowed = if expected > 0 {
             (healthy - desired).max(0)
         } else {
             0
@@ -93,7 +93,7 @@ impl Controller for DisruptionBudgets {
             current_healthy: healthy,
             desired_healthy: desired,
             expected_pods: expected,
-            disruptions_allowed: spare,
+            disruptions_allowed: allowed,
             disrupted_pods: Some(disrupted).filter(|pods| !pods.is_empty()),
             observed_generation: budget.metadata.generation,
             conditions: before.conditions.clone(),
@@ -102,8 +102,8 @@ impl Controller for DisruptionBudgets {
         if budget.status.as_ref() != Some(&status) {
             let mut patch = json!(status);
             // A merge patch removes only what it names.
-            let gone = before.disrupted_pods.into_iter().flatten();
-            for (name, _) in gone {
+            let previous = before.disrupted_pods.into_iter().flatten();
+            for (name, _) in previous {
                 if patch["disruptedPods"][&name].is_null() {
                     patch["disruptedPods"][&name] = Value::Null;
                 }
@@ -116,13 +116,13 @@ impl Controller for DisruptionBudgets {
     }
 }
 
-type Owned<'a> = (&'a ObjectKey, &'a Arc<Pod>);
+type PodEntry<'a> = (&'a ObjectKey, &'a Arc<Pod>);
 
-fn selected<'a>(
+fn selected_pods<'a>(
     cache: &'a Cache,
     key: &'a ObjectKey,
     spec: &PodDisruptionBudgetSpec,
-) -> Result<Vec<Owned<'a>>, ReconcileError> {
+) -> Result<Vec<PodEntry<'a>>, ReconcileError> {
     let Some(selector) = &spec.selector else {
         return Ok(Vec::new());
     };
@@ -138,7 +138,7 @@ fn selected<'a>(
 /// The evicted pods whose deletion is not visible yet.
 fn still_disrupted(
     before: &PodDisruptionBudgetStatus,
-    pods: &[Owned<'_>],
+    pods: &[PodEntry<'_>],
     now: Timestamp,
     outcome: &mut Outcome,
 ) -> BTreeMap<String, Time> {
@@ -146,13 +146,13 @@ fn still_disrupted(
     let alive: BTreeSet<&str> = alive.map(|(key, _)| key.name.as_str()).collect();
     let mut disrupted = before.disrupted_pods.clone().unwrap_or_default();
     disrupted.retain(|name, since| {
-        let left = since.0 + DELETION_TIMEOUT - now;
-        let left = Duration::try_from(left).unwrap_or_default();
-        let stays = alive.contains(name.as_str()) && !left.is_zero();
-        if stays {
-            outcome.requeue_within(left);
+        let remaining = since.0 + DELETION_TIMEOUT - now;
+        let remaining = Duration::try_from(remaining).unwrap_or_default();
+        let is_pending = alive.contains(name.as_str()) && !remaining.is_zero();
+        if is_pending {
+            outcome.requeue_within(remaining);
         }
-        stays
+        is_pending
     });
     disrupted
 }
@@ -160,17 +160,17 @@ fn still_disrupted(
 /// How many pods there should be, and how many of them must be healthy.
 fn expected_and_healthy(
     cache: &Cache,
-    pods: &[Owned<'_>],
+    pods: &[PodEntry<'_>],
     spec: &PodDisruptionBudgetSpec,
 ) -> (i32, i32) {
-    if let Some(most) = &spec.max_unavailable {
-        let expected = scale(cache, pods);
-        return (expected, (expected - share(most, expected, true)).max(0));
+    if let Some(max_unavailable) = &spec.max_unavailable {
+        let expected = expected_scale(cache, pods);
+        return (expected, (expected - share(max_unavailable, expected, true)).max(0));
     }
     match &spec.min_available {
-        Some(IntOrString::Int(least)) => (pods.len() as i32, *least),
+        Some(IntOrString::Int(min_available)) => (pods.len() as i32, *min_available),
         Some(percent) => {
-            let expected = scale(cache, pods);
+            let expected = expected_scale(cache, pods);
             (expected, share(percent, expected, true))
         }
         None => (pods.len() as i32, 1),
@@ -178,21 +178,21 @@ fn expected_and_healthy(
 }
 
 /// The sum of the sizes that the pods' controllers want. A pod without a controller that can be scaled counts as one.
-fn scale(cache: &Cache, pods: &[Owned<'_>]) -> i32 {
+fn expected_scale(cache: &Cache, pods: &[PodEntry<'_>]) -> i32 {
     let mut sizes = BTreeMap::new();
     for (key, pod) in pods {
-        let found = controller_of(&pod.metadata).and_then(|owner| {
+        let scale = controller_of(&pod.metadata).and_then(|owner| {
             let key = ObjectKey::new(&key.namespace, &owner.name);
-            size(cache, &key, &owner.kind)
+            controller_scale(cache, &key, &owner.kind)
         });
-        let (uid, size) = found.unwrap_or((pod.metadata.uid.as_deref(), 1));
+        let (uid, size) = scale.unwrap_or((pod.metadata.uid.as_deref(), 1));
         sizes.insert(uid, size);
     }
     sizes.into_values().fold(0, i32::saturating_add)
 }
 
 /// The size that a controller wants, and the UID of the object that defines that size.
-fn size<'a>(cache: &'a Cache, key: &ObjectKey, kind: &str) -> Option<(Option<&'a str>, i32)> {
+fn controller_scale<'a>(cache: &'a Cache, key: &ObjectKey, kind: &str) -> Option<(Option<&'a str>, i32)> {
     let (meta, replicas) = match kind {
         "ReplicaSet" => {
             let set = cache.get::<ReplicaSet>(key)?;
@@ -227,9 +227,9 @@ fn sync_condition(status: &mut PodDisruptionBudgetStatus, now: Timestamp) {
         ("False", "InsufficientPods")
     };
     let conditions = status.conditions.get_or_insert_default();
-    let known = conditions.iter().find(|condition| condition.type_ == KIND);
-    let since = known.filter(|known| known.status == value);
-    let since = since.map(|known| known.last_transition_time.clone());
+    let existing = conditions.iter().find(|condition| condition.type_ == KIND);
+    let since = existing.filter(|existing| existing.status == value);
+    let since = since.map(|existing| existing.last_transition_time.clone());
     conditions.retain(|condition| condition.type_ != KIND);
     conditions.push(Condition {
         type_: KIND.into(),

@@ -18,27 +18,27 @@ const OBJECT_BURST: f64 = 25.0;
 /// Further Events per second (client-go, `defaultSpamQPS`).
 const OBJECT_PER_SECOND: f64 = 1.0 / 300.0;
 /// The burst for all objects together: a few thousand pods may be created at once, and each gets its Events.
-const ALL_BURST: f64 = 2_000.0;
+const GLOBAL_BURST: f64 = 2_000.0;
 /// Kubernetes' scheduler writes no more than this.
-const ALL_PER_SECOND: f64 = 50.0;
-/// The maximum number of objects in each of `young` and `old`. An object that was dropped may have 25 Events again.
+const GLOBAL_PER_SECOND: f64 = 50.0;
+/// The maximum number of objects in each of `recent` and `older`. An object that was dropped may have 25 Events again.
 const OBJECTS_MAX: usize = 2_048;
 
 /// A token bucket: how many Events may still pass.
 #[derive(Clone, Copy, Debug)]
 struct Bucket {
-    left: f64,
-    at: Duration,
+    tokens: f64,
+    refilled_at: Duration,
 }
 
 impl Bucket {
     fn take(&mut self, burst: f64, per_second: f64, now: Duration) -> bool {
-        let gained = now.saturating_sub(self.at).as_secs_f64() * per_second;
-        self.left = (self.left + gained).min(burst);
-        self.at = now;
-        let allowed = self.left >= 1.0;
+        let refill = now.saturating_sub(self.refilled_at).as_secs_f64() * per_second;
+        self.tokens = (self.tokens + refill).min(burst);
+        self.refilled_at = now;
+        let allowed = self.tokens >= 1.0;
         if allowed {
-            self.left -= 1.0;
+            self.tokens -= 1.0;
         }
         allowed
     }
@@ -47,22 +47,22 @@ impl Bucket {
 /// Limits the Events that one of the leader's actors writes. Times are those of its monotonic clock.
 #[derive(Debug)]
 pub struct EventFilter {
-    all: Bucket,
+    global: Bucket,
     /// The recently used buckets, by source and object.
-    young: BTreeMap<String, Bucket>,
-    /// The buckets that were used earlier. They are dropped when `young` is full again.
-    old: BTreeMap<String, Bucket>,
+    recent: BTreeMap<String, Bucket>,
+    /// The buckets that were used earlier. They are dropped when `recent` is full again.
+    older: BTreeMap<String, Bucket>,
 }
 
 impl Default for EventFilter {
     fn default() -> Self {
         Self {
-            all: Bucket {
-                left: ALL_BURST,
-                at: Duration::ZERO,
+            global: Bucket {
+                tokens: GLOBAL_BURST,
+                refilled_at: Duration::ZERO,
             },
-            young: BTreeMap::new(),
-            old: BTreeMap::new(),
+            recent: BTreeMap::new(),
+            older: BTreeMap::new(),
         }
     }
 }
@@ -79,18 +79,18 @@ impl EventFilter {
             return true;
         };
         let key = key(event);
-        if self.young.len() >= OBJECTS_MAX {
-            self.old = std::mem::take(&mut self.young);
+        if self.recent.len() >= OBJECTS_MAX {
+            self.older = std::mem::take(&mut self.recent);
         }
-        let known = self.old.remove(&key);
-        let object = self.young.entry(key).or_insert_with(|| {
-            known.unwrap_or(Bucket {
-                left: OBJECT_BURST,
-                at: now,
+        let older_bucket = self.older.remove(&key);
+        let bucket = self.recent.entry(key).or_insert_with(|| {
+            older_bucket.unwrap_or(Bucket {
+                tokens: OBJECT_BURST,
+                refilled_at: now,
             })
         });
-        object.take(OBJECT_BURST, OBJECT_PER_SECOND, now)
-            && self.all.take(ALL_BURST, ALL_PER_SECOND, now)
+        bucket.take(OBJECT_BURST, OBJECT_PER_SECOND, now)
+            && self.global.take(GLOBAL_BURST, GLOBAL_PER_SECOND, now)
     }
 }
 
@@ -136,8 +136,8 @@ mod tests {
             meta: &meta,
         };
         let now = "2026-01-01T00:00:00Z".parse().unwrap();
-        let mut one = |_| event(source, Level::Normal, "Said", "so", now, &mut entropy);
-        (0..count).map(&mut one).collect()
+        let mut new_event = |_| event(source, Level::Normal, "Said", "so", now, &mut entropy);
+        (0..count).map(&mut new_event).collect()
     }
 
     #[test]
@@ -164,6 +164,6 @@ mod tests {
         };
         assert_eq!(passed(0), 2_000);
         assert_eq!(passed(10), 500);
-        assert!(filter.young.len() + filter.old.len() <= 2 * OBJECTS_MAX);
+        assert!(filter.recent.len() + filter.older.len() <= 2 * OBJECTS_MAX);
     }
 }

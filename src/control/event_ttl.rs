@@ -18,7 +18,7 @@ const EVENT_AGE_MAX: Duration = Duration::from_secs(3_600);
 /// The maximum number of events: about 10 MB of memory on every voter.
 const EVENTS_MAX: usize = 10_000;
 /// How far in the future an Event's time may be. Clocks do not differ by more, so a later time is wrong.
-const CLOCKS_DIFFER_MAX: SignedDuration = SignedDuration::from_secs(60);
+const CLOCK_SKEW_MAX: SignedDuration = SignedDuration::from_secs(60);
 /// The maximum number of events deleted in one sweep. The next sweep follows at once and deletes more.
 const SWEEP_EVENTS_MAX: usize = 1_000;
 const PREFIX: &str = "events/";
@@ -28,11 +28,11 @@ const WRITER: Writer = Writer {
 
 /// Tracks when each event was last seen.
 ///
-/// Invariant: `by_age` and `seen` hold the same pairs.
+/// Invariant: `by_age` and `last_seen` hold the same pairs.
 #[derive(Debug, Default)]
 pub struct EventTtl {
     by_age: BTreeSet<(Timestamp, ObjectKey)>,
-    seen: BTreeMap<ObjectKey, Timestamp>,
+    last_seen: BTreeMap<ObjectKey, Timestamp>,
 }
 
 #[derive(Deserialize)]
@@ -54,7 +54,7 @@ impl EventTtl {
     /// Reads changes, in order. Ignores those of other kinds.
     pub fn take(&mut self, changes: &[store::Event], now: Timestamp) {
         for change in changes.iter().filter(|c| c.key.starts_with(PREFIX)) {
-            self.set(&change.key, change.current.as_ref(), now);
+            self.track(&change.key, change.current.as_ref(), now);
         }
     }
 
@@ -69,8 +69,8 @@ impl EventTtl {
     pub fn sweep(&self, now: Timestamp) -> Vec<Request> {
         let excess = self.by_age.len().saturating_sub(EVENTS_MAX);
         let events = self.by_age.iter().enumerate();
-        let old = events.take_while(|(at, (seen, _))| *at < excess || is_old(*seen, now));
-        let deletes = old.map(|(_, (_, key))| {
+        let expired = events.take_while(|(index, (seen, _))| *index < excess || is_expired(*seen, now));
+        let deletes = expired.map(|(_, (_, key))| {
             let verb = Verb::Delete(Deletion::default());
             let events = ResourceName::new("", "v1", "events");
             WRITER.request(events, &key.namespace, Some(&key.name), verb)
@@ -78,29 +78,29 @@ impl EventTtl {
         deletes.take(SWEEP_EVENTS_MAX).collect()
     }
 
-    fn set(&mut self, key: &str, record: Option<&store::Record>, now: Timestamp) {
+    fn track(&mut self, key: &str, record: Option<&store::Record>, now: Timestamp) {
         let Some((_, key)) = split_key(key) else {
             return;
         };
-        if let Some(before) = self.seen.remove(&key) {
+        if let Some(before) = self.last_seen.remove(&key) {
             self.by_age.remove(&(before, key.clone()));
         }
         let Some(record) = record else { return };
         let times = serde_json::from_slice::<Times>(&record.value).ok();
         // An event that is already being deleted waits for a finalizer. Deleting it again would only delay the others.
-        let ends = |times: &Times| times.metadata.deletion_timestamp.is_some();
-        if times.as_ref().is_some_and(ends) {
+        let is_terminating = |times: &Times| times.metadata.deletion_timestamp.is_some();
+        if times.as_ref().is_some_and(is_terminating) {
             return;
         }
         // An event that cannot be read counts as very old, because it is of no use.
         let seen = times.and_then(|times| last_seen(&times, now));
         let seen = seen.unwrap_or(Timestamp::UNIX_EPOCH);
         self.by_age.insert((seen, key.clone()));
-        self.seen.insert(key, seen);
+        self.last_seen.insert(key, seen);
     }
 }
 
-fn is_old(seen: Timestamp, now: Timestamp) -> bool {
+fn is_expired(seen: Timestamp, now: Timestamp) -> bool {
     now.duration_since(seen).unsigned_abs() > EVENT_AGE_MAX && now > seen
 }
 
@@ -108,7 +108,7 @@ fn is_old(seen: Timestamp, now: Timestamp) -> bool {
 /// of the far future would outlive all others.
 fn last_seen(times: &Times, now: Timestamp) -> Option<Timestamp> {
     let reported = times.last_timestamp.or(times.event_time);
-    let reported = reported.filter(|time| time.duration_since(now) <= CLOCKS_DIFFER_MAX);
+    let reported = reported.filter(|time| time.duration_since(now) <= CLOCK_SKEW_MAX);
     let seen = reported.or(times.metadata.creation_timestamp)?;
     Some(seen.min(now))
 }
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn events_go_an_hour_after_they_were_last_seen() {
+    fn events_expire_an_hour_after_they_were_last_seen() {
         let mut ttl = EventTtl::default();
         let (a, b) = ("2026-01-01T00:00:00Z", "2026-01-01T00:30:00Z");
         take(&mut ttl, &[event("a", Some(a)), event("b", Some(b))], LATER);
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn too_many_events_go_oldest_first_and_one_sweep_is_bounded() {
+    fn excess_events_are_deleted_oldest_first_in_bounded_sweeps() {
         let mut ttl = EventTtl::default();
         let seconds = |n: usize| format!("2026-01-01T00:{:02}:{:02}Z", n / 60 % 60, n % 60);
         for n in 0..EVENTS_MAX + 2 {
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn events_of_the_far_future_go_before_those_that_come_later() {
+    fn events_dated_in_the_far_future_expire_by_their_creation_time() {
         let mut ttl = EventTtl::default();
         let created = "2026-01-01T00:00:00Z";
         for n in 0..=EVENTS_MAX {

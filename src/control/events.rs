@@ -51,13 +51,13 @@ pub fn event(
         Level::Warning => "Warning",
     };
     let time = time::text(now);
-    let stamp =
+    let nanos =
         i128::from(now.as_second()) * NANOS_PER_SECOND + entropy.random_range(0..NANOS_PER_SECOND);
     let object = json!({
         "apiVersion": "v1",
         "kind": "Event",
         "metadata": {
-            "name": names::extend(name, &format!(".{stamp:x}")),
+            "name": names::extend(name, &format!(".{nanos:x}")),
             "namespace": namespace,
         },
         "involvedObject": {

@@ -33,11 +33,11 @@ impl Controller for Extensions {
             APIService::PREFIX => vec![change.key.clone()],
             Service::PREFIX | EndpointSlice::PREFIX => {
                 let namespace = &change.key.namespace;
-                let is_near = |api: &APIService| {
-                    server(api).is_some_and(|server| server.namespace.as_ref() == Some(namespace))
+                let is_in_namespace = |api: &APIService| {
+                    service_reference(api).is_some_and(|server| server.namespace.as_ref() == Some(namespace))
                 };
-                let concerned = cache.list::<APIService>().filter(|(_, api)| is_near(api));
-                concerned.map(|(key, _)| key.clone()).collect()
+                let affected = cache.list::<APIService>().filter(|(_, api)| is_in_namespace(api));
+                affected.map(|(key, _)| key.clone()).collect()
             }
             _ => Vec::new(),
         }
@@ -63,15 +63,15 @@ impl Controller for Extensions {
             Ok((reason, message)) => ("True", reason, message),
             Err((reason, message)) => ("False", reason, message),
         };
-        let known = api.status.as_ref();
-        let known = known.and_then(|status| status.conditions.as_ref());
-        let mut known = known.into_iter().flatten();
-        let known = known.find(|one| one.type_ == "Available");
-        let same = known.filter(|one| one.status == status);
-        if same.is_some_and(|one| one.message.as_ref() == Some(message)) {
+        let existing = api.status.as_ref();
+        let existing = existing.and_then(|status| status.conditions.as_ref());
+        let mut existing = existing.into_iter().flatten();
+        let existing = existing.find(|condition| condition.type_ == "Available");
+        let same_status = existing.filter(|condition| condition.status == status);
+        if same_status.is_some_and(|condition| condition.message.as_ref() == Some(message)) {
             return Ok(outcome);
         }
-        let since = same.and_then(|one| one.last_transition_time.as_ref());
+        let since = same_status.and_then(|condition| condition.last_transition_time.as_ref());
         let since = since.map_or_else(|| json!(time::text(now)), |since| json!(since));
         let condition = json!({"type": "Available", "status": status, "reason": reason, "message": message,
             "lastTransitionTime": since});
@@ -80,7 +80,7 @@ impl Controller for Extensions {
     }
 }
 
-fn server(api: &APIService) -> Option<&ServiceReference> {
+fn service_reference(api: &APIService) -> Option<&ServiceReference> {
     api.spec.as_ref()?.service.as_ref()
 }
 
@@ -90,7 +90,7 @@ type Explanation = (&'static str, String);
 /// Whether requests can reach the server.
 fn availability(cache: &Cache, api: &APIService) -> Result<Explanation, Explanation> {
     let group = api.spec.as_ref().and_then(|spec| spec.group.as_deref());
-    let Some(server) = server(api) else {
+    let Some(server) = service_reference(api) else {
         return Ok(("Local", "Kagero serves it itself".to_owned()));
     };
     if let Some(group) = group.filter(|group| is_built_in(group)) {
@@ -100,14 +100,14 @@ fn availability(cache: &Cache, api: &APIService) -> Result<Explanation, Explanat
     }
     let name = server.name.clone().unwrap_or_default();
     let key = ObjectKey::new(server.namespace.clone().unwrap_or_default(), name);
-    let place = format!("Service {}/{}", key.namespace, key.name);
+    let subject = format!("Service {}/{}", key.namespace, key.name);
     let Some(service) = cache.get::<Service>(&key) else {
-        return Err(("ServiceNotFound", format!("there is no {place}")));
+        return Err(("ServiceNotFound", format!("there is no {subject}")));
     };
     let spec = service.spec.as_ref();
     if spec.is_some_and(|spec| spec.type_.as_deref() == Some("ExternalName")) {
         let message = format!(
-            "{place} is outside of the cluster, and Kagero does not check whether it answers"
+            "{subject} is outside of the cluster, and Kagero does not check whether it answers"
         );
         return Ok(("Passed", message));
     }
@@ -115,23 +115,23 @@ fn availability(cache: &Cache, api: &APIService) -> Result<Explanation, Explanat
     let mut ports = spec
         .into_iter()
         .flat_map(|spec| spec.ports.iter().flatten());
-    if !ports.any(|one| one.port == port) {
-        return Err(("ServicePortError", format!("{place} has no port {port}")));
+    if !ports.any(|declared| declared.port == port) {
+        return Err(("ServicePortError", format!("{subject} has no port {port}")));
     }
-    let is_ready = |slice: &EndpointSlice| {
+    let has_ready_endpoint = |slice: &EndpointSlice| {
         let labels = slice.metadata.labels.as_ref();
-        let of = labels.and_then(|labels| labels.get(SERVICE_NAME));
-        let ready = |one: &Endpoint| {
-            let ready = one.conditions.as_ref().and_then(|one| one.ready);
+        let service_name = labels.and_then(|labels| labels.get(SERVICE_NAME));
+        let ready = |endpoint: &Endpoint| {
+            let ready = endpoint.conditions.as_ref().and_then(|endpoint| endpoint.ready);
             ready != Some(false)
         };
-        of == Some(&key.name) && slice.endpoints.iter().any(ready)
+        service_name == Some(&key.name) && slice.endpoints.iter().any(ready)
     };
     let mut slices = cache.in_namespace::<EndpointSlice>(&key.namespace);
-    if slices.any(|(_, slice)| is_ready(slice)) {
-        return Ok(("Passed", format!("{place} has a ready pod")));
+    if slices.any(|(_, slice)| has_ready_endpoint(slice)) {
+        return Ok(("Passed", format!("{subject} has a ready pod")));
     }
-    Err(("MissingEndpoints", format!("{place} has no ready pod")))
+    Err(("MissingEndpoints", format!("{subject} has no ready pod")))
 }
 
 #[cfg(test)]
@@ -164,29 +164,29 @@ mod tests {
             (text("status"), text("reason"), text("lastTransitionTime"))
         };
         let at = |time: &str| format!("2026-01-01T00:00:{time}Z");
-        let is = |status: &str, reason: &str, time: &str| (status.into(), reason.into(), at(time));
+        let expected = |status: &str, reason: &str, time: &str| (status.into(), reason.into(), at(time));
         assert_eq!(
             state(&mut world, FROGS),
-            is("False", "ServiceNotFound", "00")
+            expected("False", "ServiceNotFound", "00")
         );
         world.pass(Duration::from_secs(1));
         let service = |port: u16| json!({"metadata": {"name": "frogs", "namespace": "default"}, "spec": {"ports": [{"port": port}]}});
         world.create("services", service(444));
         assert_eq!(
             state(&mut world, FROGS),
-            is("False", "ServicePortError", "00")
+            expected("False", "ServicePortError", "00")
         );
         world.merge("services/default/frogs", service(443));
         assert_eq!(
             state(&mut world, FROGS),
-            is("False", "MissingEndpoints", "00")
+            expected("False", "MissingEndpoints", "00")
         );
         let slice = json!({"metadata": {"name": "frogs-1", "namespace": "default",
             "labels": {"kubernetes.io/service-name": "frogs"}}, "addressType": "IPv4",
             "endpoints": [{"addresses": ["10.0.0.1"]}], "ports": [{"port": 443}]});
         world.create("endpointslices.discovery.k8s.io", slice);
-        assert_eq!(state(&mut world, FROGS), is("True", "Passed", "01"));
+        assert_eq!(state(&mut world, FROGS), expected("True", "Passed", "01"));
         world.create(prefix, api_service("metrics.k8s.io", "v1beta1"));
-        assert_eq!(state(&mut world, METRICS), is("True", "Local", "01"));
+        assert_eq!(state(&mut world, METRICS), expected("True", "Local", "01"));
     }
 }

@@ -15,7 +15,7 @@ const WRITER: Writer = Writer {
     user: "system:kagero:flowschema-controller",
 };
 /// The prefix of priority levels' names in the cache.
-const LEVELS: &str = "prioritylevelconfigurations.flowcontrol.apiserver.k8s.io/";
+const LEVEL_PREFIX: &str = "prioritylevelconfigurations.flowcontrol.apiserver.k8s.io/";
 
 /// The controller of FlowSchemas.
 #[derive(Debug, Default)]
@@ -57,7 +57,7 @@ impl Controller for FlowSchemas {
         else {
             return Ok(outcome);
         };
-        let (dangles, reason, message) =
+        let (dangling, reason, message) =
             if has_level(cache, &spec.priority_level_configuration.name) {
                 ("False", "Found", "its priority level exists")
             } else {
@@ -67,13 +67,13 @@ impl Controller for FlowSchemas {
                     "it has no effect: create the level that spec.priorityLevelConfiguration names",
                 )
             };
-        let mut known = status
+        let mut conditions = status
             .iter()
             .flat_map(|status| status.conditions.iter().flatten());
-        if !known.any(|one| {
-            one.type_.as_deref() == Some("Dangling") && one.status.as_deref() == Some(dangles)
+        if !conditions.any(|existing| {
+            existing.type_.as_deref() == Some("Dangling") && existing.status.as_deref() == Some(dangling)
         }) {
-            let condition = json!({"type": "Dangling", "status": dangles, "reason": reason, "message": message,
+            let condition = json!({"type": "Dangling", "status": dangling, "reason": reason, "message": message,
                 "lastTransitionTime": time::text(now)});
             outcome
                 .write(WRITER.merge_status::<FlowSchema>(key, json!({"conditions": [condition]})));
@@ -84,11 +84,11 @@ impl Controller for FlowSchemas {
 
 /// Whether a key of [`CustomObject`]'s table is that of a priority level.
 pub(super) fn is_level(key: &ObjectKey) -> bool {
-    key.name.starts_with(LEVELS)
+    key.name.starts_with(LEVEL_PREFIX)
 }
 
 pub(super) fn has_level(cache: &Cache, name: &str) -> bool {
-    let key = ObjectKey::new("", format!("{LEVELS}{name}"));
+    let key = ObjectKey::new("", format!("{LEVEL_PREFIX}{name}"));
     cache.get::<CustomObject>(&key).is_some()
 }
 
@@ -101,14 +101,14 @@ mod tests {
     #[test]
     fn a_schema_reports_whether_its_level_is_missing() {
         let mut world = World::new();
-        let dangles = |world: &World| {
+        let dangling = |world: &World| {
             let schema = world.get(&format!("{}//global-default", FlowSchema::PREFIX));
             schema.unwrap()["status"]["conditions"][0]["status"].clone()
         };
         world.settle(&[&Bootstrap::default(), &FlowSchemas]);
-        assert_eq!(dangles(&world), "False");
-        world.remove(&format!("{LEVELS}/global-default"));
+        assert_eq!(dangling(&world), "False");
+        world.remove(&format!("{LEVEL_PREFIX}/global-default"));
         world.settle(&[&FlowSchemas]);
-        assert_eq!(dangles(&world), "True");
+        assert_eq!(dangling(&world), "True");
     }
 }

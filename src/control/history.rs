@@ -23,7 +23,7 @@ use crate::resource::{Cache, ObjectKey, ResourceName};
 /// The label that identifies the template of a pod or of a ControllerRevision.
 pub(crate) const REVISION_LABEL: &str = "controller-revision-hash";
 /// How many old revisions are kept by default, as in Kubernetes.
-const HISTORY_DEFAULT: i32 = 10;
+const DEFAULT_HISTORY_LIMIT: i32 = 10;
 
 /// The revisions of one object.
 pub(crate) struct History<'a> {
@@ -51,46 +51,46 @@ pub(crate) fn sync<'a, T: Cached>(
         return None;
     }
     revisions.sort_by_key(|(key, revision)| (revision.revision, *key));
-    let data = patch(template);
+    let data = template_patch(template);
     let has_data =
         |revision: &ControllerRevision| revision.data.as_ref().is_some_and(|found| found.0 == data);
     let latest = revisions
         .last()
         .map_or(0, |(_, revision)| revision.revision);
-    let same = revisions.iter().rfind(|(_, revision)| has_data(revision));
-    if let Some((at, same)) = same.copied() {
-        if same.revision == latest {
-            let current = same;
+    let matching = revisions.iter().rfind(|(_, revision)| has_data(revision));
+    if let Some((key, matching)) = matching.copied() {
+        if matching.revision == latest {
+            let current = matching;
             return Some(History { revisions, current });
         }
-        let metadata = at_this_version(&same.metadata);
+        let metadata = at_this_version(&matching.metadata);
         let patch = json!({"metadata": metadata, "revision": latest + 1});
-        outcome.write(maker.writer.patch::<ControllerRevision>(at, patch));
+        outcome.write(maker.writer.patch::<ControllerRevision>(key, patch));
         return None;
     }
     let collisions = collisions.unwrap_or_default();
     let hash = template_hash(template, collisions);
     let meta = owner.meta();
-    let base = meta.name.as_deref().unwrap_or_default();
-    let name = names::extend(base, &format!("-{hash}"));
+    let owner_name = meta.name.as_deref().unwrap_or_default();
+    let name = names::extend(owner_name, &format!("-{hash}"));
     let namespace = meta.namespace.as_deref().unwrap_or_default();
-    let place = ObjectKey::new(namespace, &name);
-    if cache.get::<ControllerRevision>(&place).is_some() {
+    let revision_key = ObjectKey::new(namespace, &name);
+    if cache.get::<ControllerRevision>(&revision_key).is_some() {
         let status = json!({"collisionCount": collisions + 1});
-        let owner = ObjectKey::new(namespace, base);
+        let owner = ObjectKey::new(namespace, owner_name);
         outcome.write(maker.writer.patch_status::<T>(&owner, status));
         return None;
     }
-    let mut created = new_revision(maker, meta, template, &name, &hash);
-    created["data"] = data;
-    created["revision"] = json!(latest + 1);
+    let mut revision = new_revision(maker, meta, template, &name, &hash);
+    revision["data"] = data;
+    revision["revision"] = json!(latest + 1);
     let resource = ResourceName::of::<ControllerRevision>();
-    outcome.write(maker.writer.create(resource, namespace, created));
+    outcome.write(maker.writer.create(resource, namespace, revision));
     None
 }
 
 /// The patch that puts a template back.
-fn patch(template: &PodTemplateSpec) -> Value {
+fn template_patch(template: &PodTemplateSpec) -> Value {
     let mut template = json!(template);
     template["$patch"] = json!("replace");
     json!({"spec": {"template": template}})
@@ -109,7 +109,7 @@ fn new_revision(
         .and_then(|meta| meta.labels.as_ref());
     let mut labels = json!(labels.cloned().unwrap_or_default());
     labels[REVISION_LABEL] = json!(hash);
-    // They include the annotation that `kubectl rollout history` shows as the cause of a revision.
+    // The owner's annotations include the one that `kubectl rollout history` shows as the cause of a revision.
     let annotations = owner.annotations.clone().unwrap_or_default();
     let annotations = annotations.into_iter();
     let annotations: serde_json::Map<_, _> = annotations
@@ -158,7 +158,7 @@ impl<'a> History<'a> {
         in_use: &BTreeSet<&str>,
         outcome: &mut Outcome,
     ) {
-        let limit = usize::try_from(limit.unwrap_or(HISTORY_DEFAULT)).unwrap_or_default();
+        let limit = usize::try_from(limit.unwrap_or(DEFAULT_HISTORY_LIMIT)).unwrap_or_default();
         let is_old = |(key, revision): &(&ObjectKey, &Arc<ControllerRevision>)| {
             let used =
                 in_use.contains(key.name.as_str()) || in_use.contains(label(&revision.metadata));

@@ -73,19 +73,19 @@ impl Controller for Ingresses {
             if outcome.is_full() {
                 break;
             }
-            let find = |class: &str| {
+            let find_class = |class: &str| {
                 let class = cache.get::<IngressClass>(&ObjectKey::new("", class));
                 class.map(AsRef::as_ref)
             };
-            let is_ending = ingress.metadata.deletion_timestamp.is_some();
-            if is_ending
-                || !is_ours(ingress, find)
+            let is_terminating = ingress.metadata.deletion_timestamp.is_some();
+            if is_terminating
+                || !is_ours(ingress, find_class)
                 || status_addresses(ingress).eq(addresses.iter().copied())
             {
                 continue;
             }
-            let points: Vec<_> = addresses.iter().map(|ip| json!({ "ip": ip })).collect();
-            let status = json!({"loadBalancer": {"ingress": points}});
+            let entries: Vec<_> = addresses.iter().map(|ip| json!({ "ip": ip })).collect();
+            let status = json!({"loadBalancer": {"ingress": entries}});
             outcome.write(WRITER.patch_status::<Ingress>(key, status));
         }
         Ok(outcome)
@@ -98,9 +98,9 @@ fn status_addresses(ingress: &Ingress) -> impl Iterator<Item = &str> {
         .status
         .as_ref()
         .and_then(|s| s.load_balancer.as_ref());
-    let points = balancer.and_then(|balancer| balancer.ingress.as_deref());
-    let points = points.unwrap_or_default().iter();
-    points.map(|point| point.ip.as_deref().unwrap_or_default())
+    let entries = balancer.and_then(|balancer| balancer.ingress.as_deref());
+    let entries = entries.unwrap_or_default().iter();
+    entries.map(|entry| entry.ip.as_deref().unwrap_or_default())
 }
 
 #[cfg(test)]
@@ -165,13 +165,13 @@ mod tests {
         assert_eq!(
             addresses(&world, "plain"),
             both,
-            "n3's is an earlier process's"
+            "n3's annotation is from an earlier incarnation"
         );
         assert_eq!(addresses(&world, "absent"), both);
         assert_eq!(addresses(&world, "other"), Value::Null);
 
-        let gone = json!({"status": {"conditions": [{"type": "Ready", "status": "Unknown"}]}});
-        world.merge("nodes//n1", gone);
+        let not_ready = json!({"status": {"conditions": [{"type": "Ready", "status": "Unknown"}]}});
+        world.merge("nodes//n1", not_ready);
         world.settle(&[&Ingresses]);
         assert_eq!(addresses(&world, "plain"), json!([{"ip": "10.0.0.1"}]));
     }

@@ -17,7 +17,7 @@ use k8s_openapi::api::core::v1::{Node, Pod, PodTemplateSpec, ReplicationControll
 use rand::RngCore;
 use serde_json::{Value, json};
 
-use super::claim::{Claims, ControllerRefManager, adopters, is_free, managers};
+use super::claim::{Claims, ControllerRefManager, adopters, is_orphan, managers};
 use super::notice::{announced, brings_volume, grace_seconds};
 use super::patches::omit_zero;
 use super::pod_control::{BURST_PODS_MAX, Maker, PodControl, is_ending, owners_on};
@@ -137,7 +137,7 @@ macro_rules! replicated {
             }
 
             fn may_adopt(&self, change: &Change, cache: &Cache) -> bool {
-                is_free::<Pod>(change, cache)
+                is_orphan::<Pod>(change, cache)
             }
 
             fn adopters(

@@ -17,7 +17,7 @@ use super::Containers;
 use crate::bundle::{self, Plan};
 use crate::error::{Context, Error, StartError};
 use crate::helper;
-use crate::inside::{EnterCommand, Entered, Failure, no_input};
+use crate::inside::{EnterCommand, ExecReport, Failure, open_null_input};
 use crate::oci::Config;
 use crate::wire::Wire;
 
@@ -62,7 +62,7 @@ impl Exec {
                 return Ok(self.helper.wait()?.code().unwrap_or(255));
             };
             match wire.receive()? {
-                Some((Entered::Ended(code), _)) => Ok(code),
+                Some((ExecReport::Ended(code), _)) => Ok(code),
                 other => Err(io::Error::other(format!("its parent ended: {other:?}"))),
             }
         };
@@ -138,7 +138,7 @@ fn pipes(has_stdin: bool) -> io::Result<Pipes> {
         let (read, write) = pipe_with(PipeFlags::CLOEXEC)?;
         (read, Some(write))
     } else {
-        (no_input()?, None)
+        (open_null_input()?, None)
     };
     let (our_stdout, stdout) = pipe_with(PipeFlags::CLOEXEC)?;
     let (our_stderr, stderr) = pipe_with(PipeFlags::CLOEXEC)?;
@@ -206,7 +206,7 @@ pub(crate) fn start(
     let entered = wire.receive().context(cannot)?;
     limit(None).context(cannot)?;
     match entered {
-        Some((Entered::Started, mut files)) => {
+        Some((ExecReport::Started, mut files)) => {
             if let Some(terminal) = files.pop() {
                 let copy = || terminal.try_clone().context(cannot);
                 exec.stdin = Some(copy()?);
@@ -217,8 +217,8 @@ pub(crate) fn start(
             exec.wire = Some(wire);
             Ok(exec)
         }
-        Some((Entered::Failed(Failure::Command(text)), _)) => Err(StartError::Command(text)),
-        Some((Entered::Failed(Failure::Setup(text)), _)) => Err(StartError::Setup(text)),
+        Some((ExecReport::Failed(Failure::Command(text)), _)) => Err(StartError::Command(text)),
+        Some((ExecReport::Failed(Failure::Setup(text)), _)) => Err(StartError::Setup(text)),
         other => Err(StartError::Setup(format!("the helper ended: {other:?}"))),
     }
 }

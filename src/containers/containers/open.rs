@@ -153,7 +153,7 @@ impl Containers {
                 ..MountChange::default()
             },
         )?;
-        Ok(inside::attach(program, inside::hold(&to)?)?)
+        Ok(inside::attach(program, inside::open_path(&to)?)?)
     }
 
     /// After a reboot, marks all containers that ran as exited: their pids may belong to other processes now.

@@ -18,7 +18,7 @@ use crate::seccomp;
 const CAPABILITIES_MAX: u8 = 64;
 
 /// Sets the command's AppArmor profile. Must be called before entering the container's namespaces.
-pub(super) fn choose_profile(config: &Config) -> Result<(), Failure> {
+pub(super) fn set_app_armor_profile(config: &Config) -> Result<(), Failure> {
     let Some(profile) = &config.process.apparmor_profile else {
         return Ok(());
     };
@@ -30,12 +30,12 @@ pub(super) fn choose_profile(config: &Config) -> Result<(), Failure> {
 /// Enters the working directory, which must lie in the container: a link to an inherited open directory would lead to
 /// the host (CVE-2024-21626).
 pub(super) fn enter_working_directory(path: &str) -> Result<(), Failure> {
-    let entered = || -> io::Result<bool> {
+    let change_directory = || -> io::Result<bool> {
         std::env::set_current_dir(path)?;
         // The kernel returns a path that is not absolute for a directory outside of this root.
         Ok(std::env::current_dir()?.is_absolute())
     };
-    match entered() {
+    match change_directory() {
         Ok(true) => Ok(()),
         Ok(false) => Err(Failure::Setup(format!(
             "the working directory {path:?} leads out of the container"
@@ -47,21 +47,21 @@ pub(super) fn enter_working_directory(path: &str) -> Result<(), Failure> {
 }
 
 /// Makes the container's user the owner of its standard pipes, so that it can open `/dev/stdout`.
-pub(super) fn own_standard_files(owner: u32) -> Result<(), Failure> {
-    let standard: [BorrowedFd<'_>; 3] = [
+pub(super) fn chown_stdio(owner: u32) -> Result<(), Failure> {
+    let stdio: [BorrowedFd<'_>; 3] = [
         rustix::stdio::stdin(),
         rustix::stdio::stdout(),
         rustix::stdio::stderr(),
     ];
-    for file in standard {
-        let own = || -> Result<(), Errno> {
+    for file in stdio {
+        let chown_if_pipe = || -> Result<(), Errno> {
             let kind = FileType::from_raw_mode(rustix::fs::fstat(file)?.st_mode);
             if matches!(kind, FileType::Fifo) {
                 rustix::fs::fchown(file, Some(Uid::from_raw(owner)), None)?;
             }
             Ok(())
         };
-        own().context(|| "cannot give the standard files to the user".to_owned())?;
+        chown_if_pipe().context(|| "cannot give the standard files to the user".to_owned())?;
     }
     Ok(())
 }
@@ -69,7 +69,7 @@ pub(super) fn own_standard_files(owner: u32) -> Result<(), Failure> {
 /// Drops all rights that the configuration does not grant. The seccomp filter is loaded before the user changes: later
 /// it would need `no_new_privs`, which breaks `sudo`.
 pub(super) fn confine(config: &Config) -> Result<(), Failure> {
-    limit(config)?;
+    set_rlimits(config)?;
     let kept = drop_capabilities(&config.process.capabilities.bounding)?;
     if config.process.no_new_privileges {
         rustix::thread::set_no_new_privs(true).context(|| "cannot set no_new_privs".to_owned())?;
@@ -93,23 +93,23 @@ pub(super) fn confine(config: &Config) -> Result<(), Failure> {
         rustix::thread::set_thread_res_uid(uid, uid, uid)
     };
     become_user().context(|| format!("cannot become user {}:{}", user.uid, user.gid))?;
-    use_only(kept).context(|| "cannot give up capabilities".to_owned())
+    restrict_capabilities(kept).context(|| "cannot give up capabilities".to_owned())
 }
 
 /// Drops all capabilities except `kept` before `exec`, because `exec` resolves the program's path with the caller's
 /// capabilities. With `SYS_PTRACE` it could reach the host's files through `/proc/<pid>/root` of another container
 /// that is starting in the same pid namespace.
-fn use_only(kept: CapabilitySet) -> Result<(), Errno> {
-    let left = rustix::thread::capabilities(None)?.permitted & kept;
+fn restrict_capabilities(kept: CapabilitySet) -> Result<(), Errno> {
+    let remaining = rustix::thread::capabilities(None)?.permitted & kept;
     let sets = CapabilitySets {
-        effective: left,
-        permitted: left,
+        effective: remaining,
+        permitted: remaining,
         inheritable: CapabilitySet::empty(),
     };
     rustix::thread::set_capabilities(None, sets)
 }
 
-fn limit(config: &Config) -> Result<(), Failure> {
+fn set_rlimits(config: &Config) -> Result<(), Failure> {
     for limit in &config.process.rlimits {
         let resource = match limit.kind.as_str() {
             "RLIMIT_NOFILE" => Resource::Nofile,
@@ -117,19 +117,19 @@ fn limit(config: &Config) -> Result<(), Failure> {
             "RLIMIT_CORE" => Resource::Core,
             other => return Err(Failure::Setup(format!("unknown limit {other}"))),
         };
-        let new = |hard: u64| Rlimit {
+        let rlimit = |hard: u64| Rlimit {
             current: Some(limit.soft.min(hard)),
             maximum: Some(hard),
         };
-        let set = match setrlimit(resource, new(limit.hard)) {
+        let result = match setrlimit(resource, rlimit(limit.hard)) {
             // Raising the hard limit needs CAP_SYS_RESOURCE.
             Err(Errno::PERM) => {
-                let own = getrlimit(resource).maximum.unwrap_or(limit.hard);
-                setrlimit(resource, new(own.min(limit.hard)))
+                let current_max = getrlimit(resource).maximum.unwrap_or(limit.hard);
+                setrlimit(resource, rlimit(current_max.min(limit.hard)))
             }
-            set => set,
+            result => result,
         };
-        set.context(|| format!("cannot set {}", limit.kind))?;
+        result.context(|| format!("cannot set {}", limit.kind))?;
     }
     Ok(())
 }
@@ -140,7 +140,7 @@ fn drop_capabilities(kept: &[String]) -> Result<CapabilitySet, Failure> {
     for name in kept {
         numbers.push(capabilities::number(name).context(|| "capabilities".to_owned())?);
     }
-    let dropped = || -> Result<(), Errno> {
+    let drop_others = || -> Result<(), Errno> {
         for number in 0..CAPABILITIES_MAX {
             let capability = CapabilitySet::from_bits_retain(1 << number);
             if numbers.contains(&number) {
@@ -153,12 +153,12 @@ fn drop_capabilities(kept: &[String]) -> Result<CapabilitySet, Failure> {
             }
         }
         // Inheritable capabilities would come back with programs that have file capabilities (CVE-2022-24769).
-        let now = rustix::thread::capabilities(None)?;
+        let current = rustix::thread::capabilities(None)?;
         let inheritable = CapabilitySet::empty();
-        rustix::thread::set_capabilities(None, CapabilitySets { inheritable, ..now })?;
+        rustix::thread::set_capabilities(None, CapabilitySets { inheritable, ..current })?;
         rustix::thread::clear_ambient_capability_set()
     };
-    dropped().context(|| "cannot drop capabilities".to_owned())?;
+    drop_others().context(|| "cannot drop capabilities".to_owned())?;
     let bits = numbers
         .iter()
         .fold(0_u64, |all, number| all | (1_u64 << *number));

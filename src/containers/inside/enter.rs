@@ -31,7 +31,7 @@ pub(crate) struct Command {
 
 /// Messages of the helper about the command, in this order.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) enum Entered {
+pub(crate) enum ExecReport {
     /// The command is running. If it has a terminal, the master side comes with this message.
     Started,
     /// The command could not be started.
@@ -51,11 +51,11 @@ pub(crate) fn enter(directory: &Path) -> io::Result<()> {
             let status = child.wait()?;
             let signal = status.signal().map(|signal| 128 + signal);
             wire.send(
-                &Entered::Ended(status.code().or(signal).unwrap_or(255)),
+                &ExecReport::Ended(status.code().or(signal).unwrap_or(255)),
                 &[],
             )
         }
-        Err(failure) => wire.send(&Entered::Failed(failure), &[]),
+        Err(failure) => wire.send(&ExecReport::Failed(failure), &[]),
     }
 }
 
@@ -65,68 +65,68 @@ fn start(
     wire: &Wire,
 ) -> Result<std::process::Child, Failure> {
     let mut files = files.into_iter();
-    let wanted = files.next().context_none("no command")?;
-    let wanted: Command = serde_json::from_reader(std::fs::File::from(wanted))
+    let request_file = files.next().context_none("no command")?;
+    let request: Command = serde_json::from_reader(std::fs::File::from(request_file))
         .context(|| "cannot read the command".to_owned())?;
     let (mut config, _) = bundle::descriptions(directory)
         .context(|| format!("cannot read {}", directory.display()))?;
-    set_environment(&mut config, &wanted.env);
-    confine::choose_profile(&config)?;
+    set_environment(&mut config, &request.env);
+    confine::set_app_armor_profile(&config)?;
     enter_container(directory, &config)?;
     confine::enter_working_directory(&config.process.cwd)?;
 
-    let mut command = command(&wanted.args, &config.process.env);
-    let mut watcher = None;
-    if wanted.terminal {
+    let mut command = command(&request.args, &config.process.env);
+    let mut terminal_master = None;
+    if request.terminal {
         // Already inside the user namespace, if there is one, where root is 0.
         let opened = terminal::open(config.process.user.uid, 0);
-        let (watching, program) = opened.context(|| "cannot make a terminal".to_owned())?;
-        let copy = || {
-            program
+        let (master, slave) = opened.context(|| "cannot make a terminal".to_owned())?;
+        let clone_slave = || {
+            slave
                 .try_clone()
                 .context(|| "cannot copy the terminal".to_owned())
         };
-        command.stdin(copy()?).stdout(copy()?).stderr(copy()?);
+        command.stdin(clone_slave()?).stdout(clone_slave()?).stderr(clone_slave()?);
         kagero_system_calls::give_terminal(&mut command);
-        watcher = Some(watching);
+        terminal_master = Some(master);
     } else {
-        let mut next = || files.next().context_none("no standard files");
-        command.stdin(next()?).stdout(next()?).stderr(next()?);
+        let mut next_file = || files.next().context_none("no standard files");
+        command.stdin(next_file()?).stdout(next_file()?).stderr(next_file()?);
     }
-    kagero_system_calls::end_with_parent(&mut command);
+    kagero_system_calls::kill_on_parent_exit(&mut command);
     confine::confine(&config)?;
     let child = command
         .spawn()
-        .map_err(|error| cannot_execute(&wanted.args[0], &error))?;
+        .map_err(|error| cannot_execute(&request.args[0], &error))?;
     // Close our copies of its output: the reader waits until all copies are closed.
     command
         .stdin(Stdio::null())
         .stdout(Stdio::null())
         .stderr(Stdio::null());
-    let watcher: Vec<_> = watcher.iter().map(AsFd::as_fd).collect();
-    wire.send(&Entered::Started, &watcher)
+    let terminal_master: Vec<_> = terminal_master.iter().map(AsFd::as_fd).collect();
+    wire.send(&ExecReport::Started, &terminal_master)
         .context(|| "nobody waits for the command".to_owned())?;
     Ok(child)
 }
 
 trait ContextNone<T> {
-    fn context_none(self, what: &str) -> Result<T, Failure>;
+    fn context_none(self, message: &str) -> Result<T, Failure>;
 }
 
 impl<T> ContextNone<T> for Option<T> {
-    fn context_none(self, what: &str) -> Result<T, Failure> {
-        self.ok_or_else(|| Failure::Setup(what.to_owned()))
+    fn context_none(self, message: &str) -> Result<T, Failure> {
+        self.ok_or_else(|| Failure::Setup(message.to_owned()))
     }
 }
 
-fn set_environment(config: &mut Config, more: &[(String, String)]) {
-    for (name, value) in more {
-        let start = format!("{name}=");
+fn set_environment(config: &mut Config, extra_env: &[(String, String)]) {
+    for (name, value) in extra_env {
+        let prefix = format!("{name}=");
         config
             .process
             .env
-            .retain(|variable| !variable.starts_with(&start));
-        config.process.env.push(format!("{start}{value}"));
+            .retain(|variable| !variable.starts_with(&prefix));
+        config.process.env.push(format!("{prefix}{value}"));
     }
 }
 
@@ -142,18 +142,18 @@ fn enter_container(directory: &Path, config: &Config) -> Result<(), Failure> {
         .context(|| "cannot enter the cgroup".to_owned())?;
     set_oom_score(config.process.oom_score_adj)
         .context(|| "cannot set the score for memory shortage".to_owned())?;
-    let mut all = ThreadNameSpaceType::MOUNT
+    let mut namespaces = ThreadNameSpaceType::MOUNT
         | ThreadNameSpaceType::PROCESS_ID
         | ThreadNameSpaceType::NETWORK
         | ThreadNameSpaceType::INTER_PROCESS_COMMUNICATION
         | ThreadNameSpaceType::HOST_NAME_AND_NIS_DOMAIN_NAME
         | ThreadNameSpaceType::CONTROL_GROUP;
     if config.namespace(NamespaceKind::User).is_some() {
-        all |= ThreadNameSpaceType::USER;
+        namespaces |= ThreadNameSpaceType::USER;
     }
     let enter = || -> Result<(), Errno> {
-        move_into_thread_name_spaces(process.as_fd(), all)?;
-        if all.contains(ThreadNameSpaceType::USER) {
+        move_into_thread_name_spaces(process.as_fd(), namespaces)?;
+        if namespaces.contains(ThreadNameSpaceType::USER) {
             // The host's root is not mapped in the user namespace and could not change the terminal's owner.
             set_thread_res_gid(Gid::ROOT, Gid::ROOT, Gid::ROOT)?;
             set_thread_res_uid(Uid::ROOT, Uid::ROOT, Uid::ROOT)?;

@@ -16,7 +16,7 @@ use rustix::mount::{
     fsconfig_set_string, fsmount, fsopen, unmount,
 };
 
-use super::root::{attach, clone_tree, hold, is_directory};
+use super::root::{attach, clone_tree, open_path, is_directory};
 use super::{Context, Failure};
 use crate::bundle::Plan;
 use crate::config::VOLUMES;
@@ -39,7 +39,7 @@ const PROC_MAGIC: u64 = 0x9fa0;
 
 /// What to create if a mount point is missing.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Make {
+enum Create {
     Nothing,
     File,
     Directory,
@@ -47,18 +47,18 @@ enum Make {
 
 /// Opens a path in the container, resolving links within the container's root. Creates missing files and directories,
 /// including the targets of dangling links.
-fn place(root: &OwnedFd, path: &str, make: Make, resolve: ResolveFlags) -> Result<OwnedFd, Errno> {
+fn open_or_create(root: &OwnedFd, path: &str, create: Create, resolve: ResolveFlags) -> Result<OwnedFd, Errno> {
     let mut path = path.trim_matches('/').to_owned();
     for _ in 0..LINKS_MAX {
-        let shown = if path.is_empty() { "." } else { &path };
+        let relative_path = if path.is_empty() { "." } else { &path };
         let flags = OFlags::PATH | OFlags::CLOEXEC;
-        match openat2(root, shown, flags, Mode::empty(), resolve) {
-            Err(Errno::NOENT) if make != Make::Nothing => {}
+        match openat2(root, relative_path, flags, Mode::empty(), resolve) {
+            Err(Errno::NOENT) if create != Create::Nothing => {}
             opened => return opened,
         }
-        let (above, name) = path.rsplit_once('/').unwrap_or(("", &path));
-        let parent = place(root, above, Make::Directory, resolve)?;
-        let created = if make == Make::Directory {
+        let (parent_path, name) = path.rsplit_once('/').unwrap_or(("", &path));
+        let parent = open_or_create(root, parent_path, Create::Directory, resolve)?;
+        let created = if create == Create::Directory {
             rustix::fs::mkdirat(&parent, name, Mode::from(0o755))
         } else {
             let flags = OFlags::CREATE | OFlags::EXCL | OFlags::WRONLY | OFlags::CLOEXEC;
@@ -71,7 +71,7 @@ fn place(root: &OwnedFd, path: &str, make: Make, resolve: ResolveFlags) -> Resul
                 let link = link.to_str().map_err(|_| Errno::ILSEQ)?;
                 path = match link.strip_prefix('/') {
                     Some(link) => link.trim_end_matches('/').to_owned(),
-                    None => format!("{above}/{}", link.trim_end_matches('/')),
+                    None => format!("{parent_path}/{}", link.trim_end_matches('/')),
                 };
             }
             Err(error) => return Err(error),
@@ -82,12 +82,12 @@ fn place(root: &OwnedFd, path: &str, make: Make, resolve: ResolveFlags) -> Resul
 
 /// Opens a mount point. Refuses those in `/proc`, also behind links of the image: a mount there could replace files
 /// that confine the container (CVE-2019-16884).
-fn target(root: &OwnedFd, path: &str, make: Make, resolve: ResolveFlags) -> io::Result<OwnedFd> {
-    let found = place(root, path, make, resolve)?;
-    if is_proc(rustix::fs::fstatfs(&found)?) {
+fn open_mount_point(root: &OwnedFd, path: &str, create: Create, resolve: ResolveFlags) -> io::Result<OwnedFd> {
+    let mount_point = open_or_create(root, path, create, resolve)?;
+    if is_proc(rustix::fs::fstatfs(&mount_point)?) {
         return Err(io::Error::other("it is inside /proc"));
     }
-    Ok(found)
+    Ok(mount_point)
 }
 
 fn is_proc(file_system: rustix::fs::StatFs) -> bool {
@@ -104,38 +104,38 @@ pub(super) fn mount_all(
     root: &OwnedFd,
     config: &Config,
     plan: &Plan,
-    users: Option<&OwnedFd>,
+    user_namespace: Option<&OwnedFd>,
 ) -> Result<(), Failure> {
     for mount in &config.mounts {
-        let shown = || format!("cannot mount {} ({})", mount.destination, mount.kind);
+        let error_context = || format!("cannot mount {} ({})", mount.destination, mount.kind);
         match mount.kind.as_str() {
             // The owners of an image's files were shifted with its layers.
-            "bind" if is_image(config, plan, mount) => bind(root, mount, None).context(shown)?,
-            "bind" => bind(root, mount, users).context(shown)?,
-            "cgroup" => cgroups(root, mount).context(shown)?,
+            "bind" if is_image_volume(config, plan, mount) => bind_mount(root, mount, None).context(error_context)?,
+            "bind" => bind_mount(root, mount, user_namespace).context(error_context)?,
+            "cgroup" => mount_cgroups(root, mount).context(error_context)?,
             kind => {
-                let new = file_system(kind, mount, plan.root_user).context(shown)?;
+                let detached_mount = new_file_system(kind, mount, plan.root_user).context(error_context)?;
                 // An image must not have links where kernel file systems are mounted.
-                let is_image = !["/proc", "/sys", "/dev"]
+                let allows_links = !["/proc", "/sys", "/dev"]
                     .iter()
-                    .any(|own| Path::new(&mount.destination).starts_with(own));
-                let links = if is_image {
+                    .any(|kernel_path| Path::new(&mount.destination).starts_with(kernel_path));
+                let link_flags = if allows_links {
                     ResolveFlags::empty()
                 } else {
                     ResolveFlags::NO_SYMLINKS
                 };
-                let target = target(root, &mount.destination, Make::Directory, in_root() | links);
-                attach(new, target.context(shown)?).context(shown)?;
+                let target = open_mount_point(root, &mount.destination, Create::Directory, in_root() | link_flags);
+                attach(detached_mount, target.context(error_context)?).context(error_context)?;
                 // Do this before a volume can be mounted over `/dev`, or the devices would be created in the volume.
                 if kind == "tmpfs" && mount.destination == "/dev" {
-                    devices(root).context(|| "cannot make /dev".to_owned())?;
+                    populate_dev(root).context(|| "cannot make /dev".to_owned())?;
                 }
             }
         }
     }
-    place(root, &config.process.cwd, Make::Directory, in_root())
+    open_or_create(root, &config.process.cwd, Create::Directory, in_root())
         .context(|| format!("cannot make the working directory {:?}", config.process.cwd))?;
-    hide(root, config).context(|| "cannot hide the kernel's files".to_owned())?;
+    mask_paths(root, config).context(|| "cannot hide the kernel's files".to_owned())?;
     if config.root.readonly {
         let read_only = MountChange {
             read_only: true,
@@ -147,15 +147,15 @@ pub(super) fn mount_all(
 }
 
 /// Whether a mount is an image volume.
-fn is_image(config: &Config, plan: &Plan, mount: &Mount) -> bool {
-    let prepared = config.root.path.with_file_name(VOLUMES);
+fn is_image_volume(config: &Config, plan: &Plan, mount: &Mount) -> bool {
+    let volumes_dir = config.root.path.with_file_name(VOLUMES);
     let mut images = plan.images.iter();
-    images.any(|image| mount.source == prepared.join(image.number.to_string()))
+    images.any(|image| mount.source == volumes_dir.join(image.number.to_string()))
 }
 
 /// Creates a new file system of a kernel type. `options` are those of mount(8).
-fn file_system(kind: &str, mount: &Mount, root_user: u32) -> io::Result<OwnedFd> {
-    let new = fsopen(kind, FsOpenFlags::FSOPEN_CLOEXEC)?;
+fn new_file_system(kind: &str, mount: &Mount, root_user: u32) -> io::Result<OwnedFd> {
+    let fs_context = fsopen(kind, FsOpenFlags::FSOPEN_CLOEXEC)?;
     let mut attributes = MountAttrFlags::empty();
     for option in &mount.options {
         match option.as_str() {
@@ -168,65 +168,65 @@ fn file_system(kind: &str, mount: &Mount, root_user: u32) -> io::Result<OwnedFd>
             option => match option.split_once('=') {
                 Some(("gid", group)) => {
                     let group: u32 = group.parse().map_err(io::Error::other)?;
-                    fsconfig_set_string(&new, "gid", (group + root_user).to_string())?;
+                    fsconfig_set_string(&fs_context, "gid", (group + root_user).to_string())?;
                 }
-                Some((key, value)) => fsconfig_set_string(&new, key, value)?,
-                None => fsconfig_set_flag(&new, option)?,
+                Some((key, value)) => fsconfig_set_string(&fs_context, key, value)?,
+                None => fsconfig_set_flag(&fs_context, option)?,
             },
         }
     }
     if kind == "tmpfs" {
         // Root in the user namespace owns it.
-        fsconfig_set_string(&new, "uid", root_user.to_string())?;
-        fsconfig_set_string(&new, "gid", root_user.to_string())?;
+        fsconfig_set_string(&fs_context, "uid", root_user.to_string())?;
+        fsconfig_set_string(&fs_context, "gid", root_user.to_string())?;
         if mount.destination == "/dev" {
             attributes |= MountAttrFlags::MOUNT_ATTR_NODEV;
         }
     }
-    fsconfig_create(&new)?;
-    Ok(fsmount(&new, FsMountFlags::FSMOUNT_CLOEXEC, attributes)?)
+    fsconfig_create(&fs_context)?;
+    Ok(fsmount(&fs_context, FsMountFlags::FSMOUNT_CLOEXEC, attributes)?)
 }
 
 /// Mounts a file or directory of the host.
-fn bind(root: &OwnedFd, mount: &Mount, users: Option<&OwnedFd>) -> io::Result<()> {
-    let has = |name: &str| mount.options.iter().any(|option| option == name);
-    let recursive = has("rbind");
+fn bind_mount(root: &OwnedFd, mount: &Mount, user_namespace: Option<&OwnedFd>) -> io::Result<()> {
+    let has_option = |name: &str| mount.options.iter().any(|option| option == name);
+    let recursive = has_option("rbind");
     let tree = clone_tree(&mount.source, recursive)?;
     let change = MountChange {
-        read_only: has("ro"),
-        no_devices: has("nodev"),
-        no_set_user_id: has("nosuid"),
-        no_execute: has("noexec"),
-        owners_of: users.map(AsFd::as_fd),
+        read_only: has_option("ro"),
+        no_devices: has_option("nodev"),
+        no_set_user_id: has_option("nosuid"),
+        no_execute: has_option("noexec"),
+        idmap_namespace: user_namespace.map(AsFd::as_fd),
         recursive,
     };
     change_mount(tree.as_fd(), change)?;
-    let make = if is_directory(&tree)? {
-        Make::Directory
+    let create = if is_directory(&tree)? {
+        Create::Directory
     } else {
-        Make::File
+        Create::File
     };
-    let target = target(root, &mount.destination, make, in_root())?;
+    let target = open_mount_point(root, &mount.destination, create, in_root())?;
     Ok(attach(tree, target)?)
 }
 
 /// Mounts the container's own cgroups, where programs read their limits.
-fn cgroups(root: &OwnedFd, mount: &Mount) -> io::Result<()> {
-    let target = place(root, &mount.destination, Make::Directory, in_root())?;
-    let fresh = |kind: &str, options: &[&str]| {
-        let own = mount
+fn mount_cgroups(root: &OwnedFd, mount: &Mount) -> io::Result<()> {
+    let target = open_or_create(root, &mount.destination, Create::Directory, in_root())?;
+    let new_mount = |kind: &str, options: &[&str]| {
+        let all_options = mount
             .options
             .iter()
             .cloned()
             .chain(options.iter().map(|&option| option.to_owned()));
         let mount = Mount {
-            options: own.collect(),
+            options: all_options.collect(),
             ..mount.clone()
         };
-        file_system(kind, &mount, 0)
+        new_file_system(kind, &mount, 0)
     };
     if Path::new("/sys/fs/cgroup/cgroup.controllers").exists() {
-        return Ok(attach(fresh("cgroup2", &[])?, target)?);
+        return Ok(attach(new_mount("cgroup2", &[])?, target)?);
     }
     // Version 1: a directory for each tree, named as on the host.
     let writable = Mount {
@@ -235,28 +235,28 @@ fn cgroups(root: &OwnedFd, mount: &Mount) -> io::Result<()> {
             .to_vec(),
         ..mount.clone()
     };
-    let all = file_system("tmpfs", &writable, 0)?;
+    let tmpfs = new_file_system("tmpfs", &writable, 0)?;
     for controller in ["cpu", "cpuacct", "memory", "pids"] {
-        rustix::fs::mkdirat(&all, controller, Mode::from(0o755))?;
+        rustix::fs::mkdirat(&tmpfs, controller, Mode::from(0o755))?;
     }
-    attach(&all, target)?;
+    attach(&tmpfs, target)?;
     for controller in ["cpu", "cpuacct", "memory", "pids"] {
-        let at = openat2(
-            &all,
+        let mount_point = openat2(
+            &tmpfs,
             controller,
             OFlags::PATH | OFlags::CLOEXEC,
             Mode::empty(),
             in_root(),
         )?;
-        match fresh("cgroup", &[controller]) {
-            Ok(tree) => attach(tree, at)?,
+        match new_mount("cgroup", &[controller]) {
+            Ok(tree) => attach(tree, mount_point)?,
             // Mounted on the host together with another one, like `cpu,cpuacct`.
             Err(error) if error.raw_os_error() == Some(Errno::BUSY.raw_os_error()) => {}
             Err(error) => return Err(error),
         }
     }
     change_mount(
-        all.as_fd(),
+        tmpfs.as_fd(),
         MountChange {
             read_only: true,
             ..MountChange::default()
@@ -265,7 +265,7 @@ fn cgroups(root: &OwnedFd, mount: &Mount) -> io::Result<()> {
 }
 
 /// A read-only mount of a device of the host: reading and writing the device still work, `chmod` and `chown` do not.
-fn host_device(name: &str) -> io::Result<OwnedFd> {
+fn clone_host_device(name: &str) -> io::Result<OwnedFd> {
     let device = clone_tree(&Path::new("/dev").join(name), false)?;
     let change = MountChange {
         read_only: true,
@@ -279,19 +279,19 @@ fn host_device(name: &str) -> io::Result<OwnedFd> {
 
 /// Opens `/dev/null` as a container's standard input, through a read-only mount. With the host's own mount, root in
 /// the container could change the device's mode and owner through `/proc/self/fd/0`.
-pub(crate) fn no_input() -> io::Result<OwnedFd> {
-    let device = host_device("null")?;
+pub(crate) fn open_null_input() -> io::Result<OwnedFd> {
+    let device = clone_host_device("null")?;
     let opened = fs::File::open(format!("/proc/self/fd/{}", device.as_raw_fd()))?;
     Ok(opened.into())
 }
 
 /// Fills an empty `/dev`.
-fn devices(root: &OwnedFd) -> io::Result<()> {
-    let dev = place(root, "dev", Make::Nothing, in_root())?;
+fn populate_dev(root: &OwnedFd) -> io::Result<()> {
+    let dev = open_or_create(root, "dev", Create::Nothing, in_root())?;
     for name in DEVICES {
         attach(
-            host_device(name)?,
-            place(&dev, name, Make::File, in_root())?,
+            clone_host_device(name)?,
+            open_or_create(&dev, name, Create::File, in_root())?,
         )?;
     }
     for (name, target) in LINKS {
@@ -301,38 +301,38 @@ fn devices(root: &OwnedFd) -> io::Result<()> {
 }
 
 /// Mounts over the masked paths, which a container must not read.
-fn hide(root: &OwnedFd, config: &Config) -> io::Result<()> {
+fn mask_paths(root: &OwnedFd, config: &Config) -> io::Result<()> {
     for path in &config.linux.masked_paths {
-        let found = match place(root, path, Make::Nothing, in_root()) {
+        let masked_path = match open_or_create(root, path, Create::Nothing, in_root()) {
             Err(Errno::NOENT | Errno::NOTDIR) => continue,
-            found => found?,
+            masked_path => masked_path?,
         };
-        let cover = if is_directory(&found)? {
-            let new = fsopen("tmpfs", FsOpenFlags::FSOPEN_CLOEXEC)?;
-            fsconfig_set_string(&new, "size", "0")?;
-            fsconfig_create(&new)?;
+        let cover = if is_directory(&masked_path)? {
+            let fs_context = fsopen("tmpfs", FsOpenFlags::FSOPEN_CLOEXEC)?;
+            fsconfig_set_string(&fs_context, "size", "0")?;
+            fsconfig_create(&fs_context)?;
             fsmount(
-                &new,
+                &fs_context,
                 FsMountFlags::FSMOUNT_CLOEXEC,
                 MountAttrFlags::MOUNT_ATTR_RDONLY,
             )?
         } else {
-            host_device("null")?
+            clone_host_device("null")?
         };
-        attach(cover, found)?;
+        attach(cover, masked_path)?;
     }
     Ok(())
 }
 
 /// Makes the container's root this process's root and unmounts the host's.
-pub(super) fn enter(root: &OwnedFd) -> Result<(), Failure> {
-    let pivoted = || -> io::Result<()> {
+pub(super) fn pivot_root(root: &OwnedFd) -> Result<(), Failure> {
+    let pivot = || -> io::Result<()> {
         rustix::process::fchdir(root)?;
         rustix::process::pivot_root(".", ".")?;
         unmount(".", UnmountFlags::DETACH)?;
         std::env::set_current_dir("/")
     };
-    pivoted().context(|| "cannot enter the root".to_owned())?;
+    pivot().context(|| "cannot enter the root".to_owned())?;
     let file_system = rustix::fs::statfs("/proc").context(|| "no /proc".to_owned())?;
     if is_proc(file_system) {
         Ok(())
@@ -344,13 +344,13 @@ pub(super) fn enter(root: &OwnedFd) -> Result<(), Failure> {
 }
 
 /// Makes the read-only paths, such as `/proc/sys`, read-only. Called after the container's sysctls are set.
-pub(super) fn protect(config: &Config) -> Result<(), Failure> {
+pub(super) fn protect_readonly_paths(config: &Config) -> Result<(), Failure> {
     for path in &config.linux.readonly_paths {
         let path = Path::new(path);
         if fs::symlink_metadata(path).is_err() {
             continue;
         }
-        let protected = || -> io::Result<()> {
+        let remount_read_only = || -> io::Result<()> {
             let tree = clone_tree(path, true)?;
             let change = MountChange {
                 read_only: true,
@@ -358,9 +358,9 @@ pub(super) fn protect(config: &Config) -> Result<(), Failure> {
                 ..MountChange::default()
             };
             change_mount(tree.as_fd(), change)?;
-            Ok(attach(tree, hold(path)?)?)
+            Ok(attach(tree, open_path(path)?)?)
         };
-        protected().context(|| format!("cannot protect {}", path.display()))?;
+        remount_read_only().context(|| format!("cannot protect {}", path.display()))?;
     }
     Ok(())
 }

@@ -36,7 +36,7 @@ pub(crate) fn attach(mount: impl AsFd, target: impl AsFd) -> Result<(), Errno> {
 }
 
 /// Opens a path as a reference (`O_PATH`).
-pub(crate) fn hold(path: &Path) -> Result<OwnedFd, Errno> {
+pub(crate) fn open_path(path: &Path) -> Result<OwnedFd, Errno> {
     rustix::fs::open(path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())
 }
 
@@ -45,7 +45,7 @@ pub(crate) fn hold(path: &Path) -> Result<OwnedFd, Errno> {
 pub(super) fn mount(
     directory: &Path,
     plan: &Plan,
-    users: Option<&OwnedFd>,
+    user_namespace: Option<&OwnedFd>,
 ) -> Result<OwnedFd, Failure> {
     mount_change(
         "/",
@@ -54,9 +54,9 @@ pub(super) fn mount(
     .context(|| "cannot keep mounts apart from the host's".to_owned())?;
     std::env::set_current_dir(directory)
         .context(|| format!("cannot enter {}", directory.display()))?;
-    if users.is_some() {
+    if user_namespace.is_some() {
         for (number, layer) in plan.layers.iter().enumerate() {
-            mount_layer(layer, &Path::new(LAYERS).join(number.to_string()), users)
+            mount_layer(layer, &Path::new(LAYERS).join(number.to_string()), user_namespace)
                 .context(|| format!("cannot shift the owners of layer {}", layer.display()))?;
         }
     }
@@ -75,83 +75,83 @@ pub(super) fn mount(
         MountFlags::NODEV
     };
     mount_overlay(LAYERS, Path::new(ROOT), flags, options).context(|| {
-        let many = plan.layers.len();
+        let layer_count = plan.layers.len();
         format!(
-            "cannot mount {many} layers as an overlay in {} (that needs the kernel's module overlay, and --data-dir on ext4, XFS, \
+            "cannot mount {layer_count} layers as an overlay in {} (that needs the kernel's module overlay, and --data-dir on ext4, XFS, \
              Btrfs or tmpfs)",
             directory.display()
         )
     })?;
     for volume in &plan.volumes {
         let target = Path::new(VOLUMES).join(volume.number.to_string());
-        let shown = || volume.directory.join(&volume.path).display().to_string();
-        let found = below(&volume.directory, &volume.path)
-            .context(|| format!("cannot find {} within its volume", shown()))?;
-        mount_at(&found, &target).context(|| format!("cannot show {}", shown()))?;
+        let display_path = || volume.directory.join(&volume.path).display().to_string();
+        let source = open_beneath(&volume.directory, &volume.path)
+            .context(|| format!("cannot find {} within its volume", display_path()))?;
+        mount_at(&source, &target).context(|| format!("cannot show {}", display_path()))?;
     }
     for image in &plan.images {
-        mount_image(image, users).context(|| {
+        mount_image(image, user_namespace).context(|| {
             format!(
                 "cannot mount {} of an image",
                 Path::new("/").join(&image.path).display()
             )
         })?;
     }
-    hold(Path::new(ROOT)).context(|| "cannot open the root".to_owned())
+    open_path(Path::new(ROOT)).context(|| "cannot open the root".to_owned())
 }
 
 /// Mounts an overlay. The paths in its options are relative to `folder`, because the kernel accepts at most one page
 /// of options and the names of 500 layers must fit.
 fn mount_overlay(
     folder: &str,
-    at: &Path,
+    mount_point: &Path,
     flags: MountFlags,
     options: String,
 ) -> std::io::Result<()> {
-    let (at, options) = (Path::new("..").join(at), CString::new(options)?);
+    let (mount_point, options) = (Path::new("..").join(mount_point), CString::new(options)?);
     std::env::set_current_dir(folder)?;
-    rustix::mount::mount("overlay", at, "overlay", flags, options.as_c_str())?;
+    rustix::mount::mount("overlay", mount_point, "overlay", flags, options.as_c_str())?;
     std::env::set_current_dir("..")
 }
 
 /// Mounts a layer on a directory. With a user namespace, the file owners are mapped to the container's users.
-fn mount_layer(layer: &Path, at: &Path, users: Option<&OwnedFd>) -> std::io::Result<()> {
+fn mount_layer(layer: &Path, mount_point: &Path, user_namespace: Option<&OwnedFd>) -> std::io::Result<()> {
     let tree = clone_tree(layer, false)?;
-    if let Some(users) = users {
+    if let Some(user_namespace) = user_namespace {
         let change = MountChange {
-            owners_of: Some(users.as_fd()),
+            idmap_namespace: Some(user_namespace.as_fd()),
             ..MountChange::default()
         };
         change_mount(tree.as_fd(), change)?;
     }
-    Ok(attach(tree, hold(at)?)?)
+    Ok(attach(tree, open_path(mount_point)?)?)
 }
 
 /// Mounts the files of an image where volumes are prepared: an overlay of its layers without a writable one.
-fn mount_image(image: &ImageVolume, users: Option<&OwnedFd>) -> std::io::Result<()> {
+fn mount_image(image: &ImageVolume, user_namespace: Option<&OwnedFd>) -> std::io::Result<()> {
     let name = |part: &str| format!("{}.{part}", image.number);
-    let make = |part: &str| {
+    let create_directory = |part: &str| {
         let path = Path::new(VOLUMES).join(name(part));
         fs::create_dir(&path).map(|()| path)
     };
     // The kernel wants at least two layers, so there is an empty one above them.
-    make("empty")?;
+    create_directory("empty")?;
     let mut options = format!("lowerdir={}", name("empty"));
     for (number, layer) in image.layers.iter().enumerate().rev() {
         let number = number.to_string();
-        mount_layer(layer, &make(&number)?, users)?;
+        mount_layer(layer, &create_directory(&number)?, user_namespace)?;
         options = format!("{options}:{}", name(&number));
     }
-    let all = make("all")?;
+    let merged = create_directory("all")?;
     let flags = MountFlags::NODEV | MountFlags::RDONLY;
-    mount_overlay(VOLUMES, &all, flags, options)?;
-    let found = below(&all, &Path::new(".").join(&image.path))?;
-    mount_at(&found, &Path::new(VOLUMES).join(image.number.to_string()))
+    mount_overlay(VOLUMES, &merged, flags, options)?;
+    let source = open_beneath(&merged, &Path::new(".").join(&image.path))?;
+    mount_at(&source, &Path::new(VOLUMES).join(image.number.to_string()))
 }
 
 /// Opens a path below a directory. Links that lead out of it are refused, also if they are created meanwhile.
-fn below(directory: &Path, path: &Path) -> Result<OwnedFd, Errno> {
-    let directory = hold(directory)?;
+fn open_beneath(directory: &Path, path: &Path) -> Result<OwnedFd, Errno> {
+    let directory = open_path(directory)?;
     let resolve = ResolveFlags::BENEATH | ResolveFlags::NO_MAGICLINKS;
     openat2(
         directory,
@@ -163,23 +163,23 @@ fn below(directory: &Path, path: &Path) -> Result<OwnedFd, Errno> {
 }
 
 /// Mounts an open file or directory on a new path.
-fn mount_at(found: &OwnedFd, target: &Path) -> std::io::Result<()> {
+fn mount_at(source: &OwnedFd, target: &Path) -> std::io::Result<()> {
     let flags = OpenTreeFlags::OPEN_TREE_CLONE
         | OpenTreeFlags::OPEN_TREE_CLOEXEC
         | OpenTreeFlags::AT_EMPTY_PATH
         | OpenTreeFlags::AT_RECURSIVE;
-    let tree = open_tree(found, "", flags)?;
-    if is_directory(found)? {
+    let tree = open_tree(source, "", flags)?;
+    if is_directory(source)? {
         fs::create_dir_all(target)?;
     } else {
         fs::write(target, "")?;
     }
-    Ok(attach(tree, hold(target)?)?)
+    Ok(attach(tree, open_path(target)?)?)
 }
 
 /// Whether an open file is a directory.
-pub(super) fn is_directory(held: impl AsFd) -> Result<bool, Errno> {
-    let mode = rustix::fs::fstat(held)?.st_mode;
+pub(super) fn is_directory(file: impl AsFd) -> Result<bool, Errno> {
+    let mode = rustix::fs::fstat(file)?.st_mode;
     Ok(FileType::from_raw_mode(mode).is_dir())
 }
 
@@ -189,16 +189,16 @@ pub(crate) fn read_image_file(layers: &[PathBuf], path: &str) -> std::io::Result
     let resolve = ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS;
     let flags = OFlags::PATH | OFlags::CLOEXEC;
     for layer in layers.iter().rev() {
-        let found = match openat2(hold(layer)?, path, flags, Mode::empty(), resolve) {
-            Ok(found) => found,
+        let path_fd = match openat2(open_path(layer)?, path, flags, Mode::empty(), resolve) {
+            Ok(path_fd) => path_fd,
             Err(Errno::NOENT | Errno::NOTDIR) => continue,
             Err(error) => return Err(error.into()),
         };
         // A removed file is a device node in its layer. Other devices of an image must not even be opened.
-        if !FileType::from_raw_mode(rustix::fs::fstat(&found)?.st_mode).is_file() {
+        if !FileType::from_raw_mode(rustix::fs::fstat(&path_fd)?.st_mode).is_file() {
             break;
         }
-        let file = fs::File::open(format!("/proc/self/fd/{}", found.as_raw_fd()))?;
+        let file = fs::File::open(format!("/proc/self/fd/{}", path_fd.as_raw_fd()))?;
         let mut bytes = Vec::new();
         file.take(FILE_BYTES_MAX).read_to_end(&mut bytes)?;
         return Ok(String::from_utf8_lossy(&bytes).into_owned());

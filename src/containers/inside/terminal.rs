@@ -21,37 +21,37 @@ const TTY_GROUP: u32 = 5;
 /// Creates a terminal that a user owns. Returns the master side and the program's side.
 pub(super) fn open(owner: u32, root_user: u32) -> io::Result<(OwnedFd, OwnedFd)> {
     let flags = OFlags::RDWR | OFlags::NOCTTY;
-    let watcher = open_without_links("/dev/pts/ptmx", flags, Mode::empty())?;
-    unlockpt(&watcher)?;
+    let master = open_without_links("/dev/pts/ptmx", flags, Mode::empty())?;
+    unlockpt(&master)?;
     let flags = OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC;
-    let program = ioctl_tiocgptpeer(&watcher, flags)?;
+    let slave = ioctl_tiocgptpeer(&master, flags)?;
     let group = Gid::from_raw(TTY_GROUP + root_user);
-    rustix::fs::fchown(&program, Some(Uid::from_raw(owner)), Some(group))?;
-    Ok((watcher, program))
+    rustix::fs::fchown(&slave, Some(Uid::from_raw(owner)), Some(group))?;
+    Ok((master, slave))
 }
 
 /// Replaces this process's standard files by a new terminal and sends the master side to the keeper.
-pub(super) fn take(owner: u32, root_user: u32, wire: &Wire) -> Result<(), Failure> {
-    let taken = || -> io::Result<()> {
-        let (watcher, program) = open(owner, root_user)?;
+pub(super) fn make_controlling(owner: u32, root_user: u32, wire: &Wire) -> Result<(), Failure> {
+    let set_up = || -> io::Result<()> {
+        let (master, slave) = open(owner, root_user)?;
         rustix::process::setsid()?;
-        rustix::process::ioctl_tiocsctty(&program)?;
-        rustix::stdio::dup2_stdin(&program)?;
-        rustix::stdio::dup2_stdout(&program)?;
-        rustix::stdio::dup2_stderr(&program)?;
-        mount_as_console(&program)?;
-        wire.send(&Report::Terminal, &[watcher.as_fd()])
+        rustix::process::ioctl_tiocsctty(&slave)?;
+        rustix::stdio::dup2_stdin(&slave)?;
+        rustix::stdio::dup2_stdout(&slave)?;
+        rustix::stdio::dup2_stderr(&slave)?;
+        mount_as_console(&slave)?;
+        wire.send(&Report::Terminal, &[master.as_fd()])
     };
-    taken().context(|| "cannot make a terminal".to_owned())
+    set_up().context(|| "cannot make a terminal".to_owned())
 }
 
 /// Mounts a terminal at `/dev/console`.
 fn mount_as_console(terminal: &OwnedFd) -> Result<(), Errno> {
     const CONSOLE: &str = "/dev/console";
-    let new = OFlags::CREATE | OFlags::EXCL | OFlags::WRONLY;
-    let target = match open_without_links(CONSOLE, new, Mode::from(0o644)) {
+    let create_flags = OFlags::CREATE | OFlags::EXCL | OFlags::WRONLY;
+    let target = match open_without_links(CONSOLE, create_flags, Mode::from(0o644)) {
         Err(Errno::EXIST) => open_without_links(CONSOLE, OFlags::PATH, Mode::empty())?,
-        made => made?,
+        created => created?,
     };
     let flags = OpenTreeFlags::OPEN_TREE_CLONE
         | OpenTreeFlags::OPEN_TREE_CLOEXEC

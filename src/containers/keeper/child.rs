@@ -29,7 +29,7 @@ const CHUNK_BYTES: usize = 64 << 10;
 /// create (1 MiB).
 const LAST_CHUNKS_MAX: usize = 32;
 /// How long the keeper waits for a child that was stopped before exec. It serves no other container meanwhile.
-const STOPPED_MAX: Duration = Duration::from_secs(1);
+const STOPPED_CHILD_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// An output of a container.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -49,7 +49,7 @@ impl Stream {
     }
 
     /// The name of this output's named pipe in the container's directory. The next keeper can open it again.
-    const fn pipe(self) -> &'static str {
+    const fn pipe_name(self) -> &'static str {
         match self {
             Self::Stdout | Self::Terminal => "stdout",
             Self::Stderr => "stderr",
@@ -71,13 +71,13 @@ pub(super) struct Child {
     /// Read when the process started: its start time cannot be read any more once it was waited for.
     process: Process,
     /// Readable once the process has ended.
-    pub(super) handle: OwnedFd,
+    pub(super) pidfd: OwnedFd,
     /// The connection to the process until it executes the command.
     pub(super) reports: Option<Wire>,
     /// The client that waits for the start.
     pub(super) client: Option<Wire>,
     /// Clients that wait for the end: their connections close with this record.
-    pub(super) waiting: Vec<Wire>,
+    pub(super) waiters: Vec<Wire>,
     pub(super) failure: Option<Failure>,
     /// An earlier keeper started it.
     pub(super) is_adopted: bool,
@@ -97,7 +97,7 @@ fn open(path: &Path, flags: OFlags) -> io::Result<OwnedFd> {
 }
 
 /// Creates a named pipe and opens its read end.
-fn pipe(path: &Path) -> io::Result<OwnedFd> {
+fn create_pipe(path: &Path) -> io::Result<OwnedFd> {
     match rustix::fs::mknodat(CWD, path, FileType::Fifo, Mode::from(0o600), 0) {
         Ok(()) | Err(Errno::EXIST) => {}
         Err(error) => return Err(error.into()),
@@ -110,51 +110,51 @@ impl Child {
     pub(super) fn start(
         start: Start,
         files: Vec<OwnedFd>,
-        own_pids: &OwnedFd,
+        own_pid_namespace: &OwnedFd,
     ) -> io::Result<(i32, Self)> {
-        let nothing = || open(Path::new("/dev/null"), OFlags::RDWR);
+        let open_null = || open(Path::new("/dev/null"), OFlags::RDWR);
         let (mut outputs, mut log) = (Vec::new(), None);
-        let mut given = files.into_iter();
-        let (stdout, stderr) = if let (Some(stdout), Some(stderr)) = (given.next(), given.next()) {
+        let mut client_files = files.into_iter();
+        let (stdout, stderr) = if let (Some(stdout), Some(stderr)) = (client_files.next(), client_files.next()) {
             (stdout, stderr)
         } else {
             log = Some(Log::open(start.directory.join(bundle::LOG))?);
             if start.terminal {
-                (nothing()?, nothing()?)
+                (open_null()?, open_null()?)
             } else {
-                let mut ends = Vec::new();
+                let mut write_ends = Vec::new();
                 for stream in [Stream::Stdout, Stream::Stderr] {
-                    let path = start.directory.join(stream.pipe());
-                    outputs.push(Output::new(stream, pipe(&path)?));
+                    let path = start.directory.join(stream.pipe_name());
+                    outputs.push(Output::new(stream, create_pipe(&path)?));
                     // Opened for reading too, so that the container gets no SIGPIPE while no keeper runs.
-                    ends.push(open(&path, OFlags::RDWR)?);
+                    write_ends.push(open(&path, OFlags::RDWR)?);
                 }
-                let stderr = ends.pop().ok_or(io::ErrorKind::NotFound)?;
-                (ends.pop().ok_or(io::ErrorKind::NotFound)?, stderr)
+                let stderr = write_ends.pop().ok_or(io::ErrorKind::NotFound)?;
+                (write_ends.pop().ok_or(io::ErrorKind::NotFound)?, stderr)
             }
         };
         let input = if start.stdin && !start.terminal {
             let path = start.directory.join(STDIN);
-            drop(pipe(&path)?);
+            drop(create_pipe(&path)?);
             Some(open(&path, OFlags::RDWR)?)
         } else {
             None
         };
-        let (reports, far) = Wire::pair()?;
+        let (reports, remote_end) = Wire::pair()?;
         let stdin = if start.is_runtime {
-            nothing()?
+            open_null()?
         } else {
-            far.into()
+            remote_end.into()
         };
-        let child = spawn(&start, own_pids, [stdin, stdout, stderr])?;
+        let child = spawn(&start, own_pid_namespace, [stdin, stdout, stderr])?;
         let pid = i32::try_from(child.id()).map_err(io::Error::other)?;
         let child = Self {
             directory: start.directory,
             process: Process::of(pid).ok_or(io::ErrorKind::NotFound)?,
-            handle: pidfd_open(Pid::from_child(&child), PidfdFlags::empty())?,
+            pidfd: pidfd_open(Pid::from_child(&child), PidfdFlags::empty())?,
             reports: Some(reports).filter(|_| !start.is_runtime),
             client: None,
-            waiting: Vec::new(),
+            waiters: Vec::new(),
             failure: None,
             is_adopted: false,
             is_runtime: start.is_runtime,
@@ -166,10 +166,10 @@ impl Child {
     }
 
     /// A container that an earlier keeper started.
-    pub(super) fn adopted(directory: PathBuf, process: Process, handle: OwnedFd) -> Self {
+    pub(super) fn adopted(directory: PathBuf, process: Process, pidfd: OwnedFd) -> Self {
         let streams = [Stream::Stdout, Stream::Stderr];
         let outputs = streams.into_iter().filter_map(|stream| {
-            let path = directory.join(stream.pipe());
+            let path = directory.join(stream.pipe_name());
             let file = open(&path, OFlags::RDONLY | OFlags::NONBLOCK).ok()?;
             Some(Output::new(stream, file))
         });
@@ -179,10 +179,10 @@ impl Child {
             input: open(&directory.join(STDIN), OFlags::RDWR).ok(),
             directory,
             process,
-            handle,
+            pidfd,
             reports: None,
             client: None,
-            waiting: Vec::new(),
+            waiters: Vec::new(),
             failure: None,
             is_adopted: true,
             is_runtime: false,
@@ -196,8 +196,8 @@ impl Child {
     }
 
     pub(super) fn output(&self, wanted: Stream) -> Option<&OwnedFd> {
-        let mut all = self.outputs();
-        all.find(|(stream, _)| *stream == wanted)
+        let mut outputs = self.outputs();
+        outputs.find(|(stream, _)| *stream == wanted)
             .map(|(_, file)| file)
     }
 
@@ -207,12 +207,12 @@ impl Child {
 
     pub(super) fn kill(&self) {
         // A process that has ended is no error.
-        let _ = pidfd_send_signal(&self.handle, Signal::KILL);
+        let _ = pidfd_send_signal(&self.pidfd, Signal::KILL);
     }
 
     /// The command was executed: writes `process.json`, then answers the client.
-    pub(super) fn runs(&mut self) {
-        let started = || -> io::Result<Running> {
+    pub(super) fn mark_running(&mut self) {
+        let record_start = || -> io::Result<Running> {
             let running = Running {
                 process: self.process,
                 started_at: Timestamp::now(),
@@ -221,13 +221,13 @@ impl Child {
             bundle::write(&self.directory, bundle::PROCESS, &running)?;
             Ok(running)
         };
-        match started() {
+        match record_start() {
             Ok(running) => self.answer(&Answer::Started(running)),
             // Without `process.json` the agent could not find the container again.
             Err(error) => {
                 self.kill();
-                let text = format!("cannot write down the container's process: {error}");
-                self.failure = Some(Failure::Setup(text));
+                let message = format!("cannot write down the container's process: {error}");
+                self.failure = Some(Failure::Setup(message));
             }
         }
     }
@@ -239,12 +239,12 @@ impl Child {
     }
 
     /// Copies available output to the log and to attached clients. Returns the file once it has ended.
-    pub(super) fn copy(&mut self, stream: Stream) -> Option<OwnedFd> {
+    pub(super) fn copy_output(&mut self, stream: Stream) -> Option<OwnedFd> {
         let index = self
             .outputs
             .iter()
             .position(|output| output.stream == stream)?;
-        match self.outputs[index].copy(self.log.as_mut()) {
+        match self.outputs[index].copy_output(self.log.as_mut()) {
             Copied::Some | Copied::Nothing => None,
             Copied::End => {
                 let mut output = self.outputs.remove(index);
@@ -259,7 +259,7 @@ impl Child {
     pub(super) fn finish_output(&mut self) {
         for mut output in std::mem::take(&mut self.outputs) {
             for _ in 0..LAST_CHUNKS_MAX {
-                if output.copy(self.log.as_mut()) != Copied::Some {
+                if output.copy_output(self.log.as_mut()) != Copied::Some {
                     break;
                 }
             }
@@ -272,14 +272,14 @@ impl Child {
     pub(super) fn attach(&mut self, last_input: bool) -> io::Result<(usize, Vec<OwnedFd>)> {
         let mut files = Vec::new();
         for output in &mut self.outputs {
-            let (near, far) = rustix::net::socketpair(
+            let (local_end, remote_end) = rustix::net::socketpair(
                 AddressFamily::UNIX,
                 SocketType::STREAM,
                 SocketFlags::CLOEXEC,
                 None,
             )?;
-            output.watchers.push(near);
-            files.push(far);
+            output.watchers.push(local_end);
+            files.push(remote_end);
         }
         let outputs = files.len();
         if let Some(terminal) = self.output(Stream::Terminal) {
@@ -320,7 +320,7 @@ impl Child {
 /// before the start and switches back afterwards.
 fn spawn(
     start: &Start,
-    own_pids: &OwnedFd,
+    own_pid_namespace: &OwnedFd,
     files: [OwnedFd; 3],
 ) -> io::Result<std::process::Child> {
     let [stdin, stdout, stderr] = files;
@@ -338,12 +338,12 @@ fn spawn(
     match &start.processes {
         Processes::Own => kagero_system_calls::enter_new_namespaces(UnshareFlags::NEWPID)?,
         Processes::Of(path) => {
-            return spawn_in_shared_namespace(&mut command, &fs::File::open(path)?, own_pids);
+            return spawn_in_shared_namespace(&mut command, &fs::File::open(path)?, own_pid_namespace);
         }
         Processes::Host => return command.spawn(),
     }
     let child = command.spawn();
-    move_into_link_name_space(own_pids.as_fd(), None)?;
+    move_into_link_name_space(own_pid_namespace.as_fd(), None)?;
     child
 }
 
@@ -351,8 +351,8 @@ fn spawn(
 /// before `exec`, which would block this thread. A second thread kills the process in that case.
 fn spawn_in_shared_namespace(
     command: &mut Command,
-    pids: &fs::File,
-    own_pids: &OwnedFd,
+    pid_namespace: &fs::File,
+    own_pid_namespace: &OwnedFd,
 ) -> io::Result<std::process::Child> {
     let thread = fs::canonicalize("/proc/thread-self")?;
     // Until exec, the child has this process' command line.
@@ -361,13 +361,13 @@ fn spawn_in_shared_namespace(
         let (_starting, started) = mpsc::channel::<()>();
         // Start the thread first: the kernel refuses new threads once children would get another pid namespace.
         std::thread::Builder::new().spawn_scoped(scope, move || {
-            while started.recv_timeout(STOPPED_MAX) == Err(RecvTimeoutError::Timeout) {
+            while started.recv_timeout(STOPPED_CHILD_TIMEOUT) == Err(RecvTimeoutError::Timeout) {
                 kill_stopped_children(&thread, &command_line);
             }
         })?;
-        move_into_link_name_space(pids.as_fd(), None)?;
+        move_into_link_name_space(pid_namespace.as_fd(), None)?;
         let child = command.spawn();
-        move_into_link_name_space(own_pids.as_fd(), None)?;
+        move_into_link_name_space(own_pid_namespace.as_fd(), None)?;
         child
     })
 }
@@ -391,9 +391,9 @@ impl Output {
         }
     }
 
-    fn copy(&mut self, log: Option<&mut Log>) -> Copied {
+    fn copy_output(&mut self, log: Option<&mut Log>) -> Copied {
         if self.stream == Stream::Terminal
-            && let Some(copied) = is_unreadable(&self.file)
+            && let Some(copied) = why_unreadable(&self.file)
         {
             return copied;
         }
@@ -430,12 +430,12 @@ impl Output {
 /// Returns why a terminal cannot be read now, or `None` if a read would not block. Terminals are not opened as
 /// non-blocking, because attached clients share the file. A terminal that no process has open is not read either: a
 /// program could open it again at that moment, and the read would block the keeper.
-fn is_unreadable(file: &OwnedFd) -> Option<Copied> {
-    let mut asked = [PollFd::new(file, PollFlags::IN)];
-    if rustix::event::poll(&mut asked, Some(&Timespec::default())).is_err() {
+fn why_unreadable(file: &OwnedFd) -> Option<Copied> {
+    let mut poll_fds = [PollFd::new(file, PollFlags::IN)];
+    if rustix::event::poll(&mut poll_fds, Some(&Timespec::default())).is_err() {
         return Some(Copied::Nothing);
     }
-    let events = asked[0].revents();
+    let events = poll_fds[0].revents();
     if events.contains(PollFlags::IN) {
         return None;
     }

@@ -31,11 +31,11 @@ impl Lines {
                 let rest = self.unfinished.split_off(PART_BYTES_MAX);
                 let is_end = rest == b"\n";
                 let tag = if is_end { "F" } else { "P" };
-                entry(&prefix, tag, &self.unfinished, entries);
+                append_entry(&prefix, tag, &self.unfinished, entries);
                 self.unfinished = if is_end { Vec::new() } else { rest };
             }
             if let Some(line) = self.unfinished.strip_suffix(b"\n") {
-                entry(&prefix, "F", line, entries);
+                append_entry(&prefix, "F", line, entries);
                 self.unfinished.clear();
             }
         }
@@ -49,7 +49,7 @@ impl Lines {
     pub(super) fn finish(&mut self, name: &str, now: Timestamp, entries: &mut Vec<u8>) {
         let unfinished = std::mem::take(&mut self.unfinished);
         if !unfinished.is_empty() {
-            entry(&prefix(name, now), "P", &unfinished, entries);
+            append_entry(&prefix(name, now), "P", &unfinished, entries);
         }
     }
 }
@@ -59,7 +59,7 @@ fn prefix(name: &str, now: Timestamp) -> String {
     format!("{now:.9} {name} ")
 }
 
-fn entry(prefix: &str, tag: &str, text: &[u8], entries: &mut Vec<u8>) {
+fn append_entry(prefix: &str, tag: &str, text: &[u8], entries: &mut Vec<u8>) {
     for part in [prefix.as_bytes(), tag.as_bytes(), b" ", text] {
         entries.extend_from_slice(part);
     }
@@ -73,7 +73,7 @@ pub(super) struct Log {
     file: File,
     length: u64,
     /// The number of bytes that were lost since the last successful write.
-    lost: u64,
+    lost_bytes: u64,
 }
 
 fn open(path: &Path) -> io::Result<(File, u64)> {
@@ -90,7 +90,7 @@ impl Log {
             path,
             file,
             length,
-            lost: 0,
+            lost_bytes: 0,
         })
     }
 
@@ -100,20 +100,20 @@ impl Log {
         if entries.is_empty() {
             return;
         }
-        let mut all = Vec::new();
-        if self.lost > 0 {
+        let mut buffer = Vec::new();
+        if self.lost_bytes > 0 {
             let note = format!(
                 "kagero: {} bytes of this log are lost: the disk did not take them",
-                self.lost
+                self.lost_bytes
             );
-            entry(&prefix("stderr", now), "F", note.as_bytes(), &mut all);
+            append_entry(&prefix("stderr", now), "F", note.as_bytes(), &mut buffer);
         }
-        all.extend_from_slice(entries);
-        if self.file.write_all(&all).is_ok() {
-            self.length += all.len() as u64;
-            self.lost = 0;
+        buffer.extend_from_slice(entries);
+        if self.file.write_all(&buffer).is_ok() {
+            self.length += buffer.len() as u64;
+            self.lost_bytes = 0;
         } else {
-            self.lost += entries.len() as u64;
+            self.lost_bytes += entries.len() as u64;
             // A partial entry would corrupt the next one. If truncating fails too, readers skip the broken line.
             let _ = self.file.set_len(self.length);
         }
@@ -149,15 +149,15 @@ mod tests {
         }
         lines.finish("stdout", now, &mut entries);
         let text = String::from_utf8(entries).unwrap();
-        let bare = |line: &str| {
+        let without_prefix = |line: &str| {
             let prefix = "1970-01-01T00:00:00.000000000Z stdout ";
             line.strip_prefix(prefix).unwrap().to_owned()
         };
-        text.lines().map(bare).collect()
+        text.lines().map(without_prefix).collect()
     }
 
     #[test]
-    fn lines_are_put_together_from_pieces() {
+    fn lines_are_joined_across_chunks() {
         assert_eq!(
             entries(&[b"one\ntw", b"o\n", b"\nend"]),
             ["F one", "F two", "F ", "P end"]
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn long_lines_come_in_parts() {
+    fn long_lines_are_split_into_partial_entries() {
         let long = vec![b'x'; PART_BYTES_MAX];
         let exact = [long.as_slice(), b"\n"].concat();
         let full = format!("F {}", "x".repeat(PART_BYTES_MAX));
@@ -189,13 +189,13 @@ mod tests {
             });
             times.min()
         };
-        let pushed = fastest(&|| {
+        let push_time = fastest(&|| {
             let mut entries = Vec::new();
             Lines::default().push("stdout", &lines, now, &mut entries);
             assert!(entries.ends_with(b" stdout F \n"));
         });
-        let times = fastest(&|| lines.iter().for_each(|_| drop(format!("{now:.9}"))));
-        assert!(pushed < times, "{pushed:?}, the times alone {times:?}");
+        let format_time = fastest(&|| lines.iter().for_each(|_| drop(format!("{now:.9}"))));
+        assert!(push_time < format_time, "{push_time:?}, the times alone {format_time:?}");
     }
 
     #[test]

@@ -7,24 +7,24 @@ const ERROR: fn(u32) -> u32 = |errno| RETURN_ERROR | errno;
 
 /// The filter's answer to a system call.
 fn run(program: &[Instruction], audit: u32, number: u32, arguments: [u64; 2]) -> u32 {
-    let load = |at: u32| match at {
-        NUMBER_AT => number,
-        ARCHITECTURE_AT => audit,
-        at => {
-            let argument = arguments[((at - ARGUMENTS_AT) / 8) as usize];
-            (if at % 8 == 0 {
+    let load = |offset: u32| match offset {
+        NUMBER_OFFSET => number,
+        ARCHITECTURE_OFFSET => audit,
+        offset => {
+            let argument = arguments[((offset - ARGUMENTS_OFFSET) / 8) as usize];
+            (if offset % 8 == 0 {
                 argument
             } else {
                 argument >> 32
             }) as u32
         }
     };
-    let (mut at, mut value) = (0, 0);
+    let (mut counter, mut value) = (0, 0);
     loop {
-        let step = program[at];
-        at += 1;
-        let jump = |holds: bool| {
-            usize::from(if holds {
+        let step = program[counter];
+        counter += 1;
+        let jump = |is_true: bool| {
+            usize::from(if is_true {
                 step.jump_true
             } else {
                 step.jump_false
@@ -33,10 +33,10 @@ fn run(program: &[Instruction], audit: u32, number: u32, arguments: [u64; 2]) ->
         match step.code {
             LOAD => value = load(step.operand),
             AND => value &= step.operand,
-            JUMP => at += step.operand as usize,
-            IF_EQUAL => at += jump(value == step.operand),
-            IF_GREATER => at += jump(value > step.operand),
-            IF_AT_LEAST => at += jump(value >= step.operand),
+            JUMP => counter += step.operand as usize,
+            IF_EQUAL => counter += jump(value == step.operand),
+            IF_GREATER => counter += jump(value > step.operand),
+            IF_AT_LEAST => counter += jump(value >= step.operand),
             RETURN => return step.operand,
             other => panic!("{other:#x}"),
         }
@@ -44,7 +44,7 @@ fn run(program: &[Instruction], audit: u32, number: u32, arguments: [u64; 2]) ->
 }
 
 fn number(name: &str) -> u32 {
-    table(X86_64).find(|(_, known)| *known == name).unwrap().0
+    parse_table(X86_64).find(|(_, known)| *known == name).unwrap().0
 }
 
 #[test]
@@ -80,32 +80,32 @@ fn the_default_profile_refuses_dangerous_calls() {
     assert_eq!(
         call("personality", 0x004_0000),
         ERROR(EPERM),
-        "no random addresses"
+        "address randomization cannot be disabled"
     );
     assert_eq!(run(&program, X86_64_AUDIT, 9_999, [0, 0]), ERROR(ENOSYS));
     assert_eq!(
         run(&program, 0x4000_0003, 3, [0, 0]),
         ALLOW,
-        "a 32-bit program reads"
+        "a 32-bit program may call read"
     );
     assert_eq!(
         run(&program, 0x4000_0003, 21, [0, 0]),
         ERROR(EPERM),
-        "and mounts nothing"
+        "a 32-bit program may not call mount"
     );
     assert_eq!(run(&program, 0x8000_0016, 0, [0, 0]), KILL_PROCESS);
 }
 
 #[test]
 fn capabilities_allow_their_system_calls() {
-    let with = |capability: &str| compile(&default_profile(&[capability.to_owned()])).unwrap();
-    let admin = with("CAP_SYS_ADMIN");
+    let compile_with = |capability: &str| compile(&default_profile(&[capability.to_owned()])).unwrap();
+    let admin = compile_with("CAP_SYS_ADMIN");
     let call = |name| run(&admin, X86_64_AUDIT, number(name), [0x1000_0000, 0]);
     for name in ["mount", "clone", "clone3", "bpf"] {
         assert_eq!(call(name), ALLOW, "{name}");
     }
     assert_eq!(call("keyctl"), ERROR(EPERM));
-    let clock = with("CAP_SYS_TIME");
+    let clock = compile_with("CAP_SYS_TIME");
     assert_eq!(
         run(&clock, X86_64_AUDIT, number("settimeofday"), [0, 0]),
         ALLOW

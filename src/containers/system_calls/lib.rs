@@ -11,9 +11,9 @@ use std::process::Command;
 use rustix::thread::UnshareFlags;
 
 /// The first file number that is not standard input, output or error.
-const FIRST_OTHER_FILE: libc::c_uint = 3;
+const FIRST_NON_STDIO_FD: libc::c_uint = 3;
 
-fn check(result: libc::c_long) -> io::Result<()> {
+fn to_io_result(result: libc::c_long) -> io::Result<()> {
     if result == 0 {
         Ok(())
     } else {
@@ -26,10 +26,10 @@ fn check(result: libc::c_long) -> io::Result<()> {
 /// An inherited open directory is a way out of a container (CVE-2024-21626).
 pub fn close_other_files_on_exec() -> io::Result<()> {
     // SAFETY: three numbers go in. No file is closed now, so no owner of one is left with a wrong number.
-    check(unsafe {
+    to_io_result(unsafe {
         libc::syscall(
             libc::SYS_close_range,
-            FIRST_OTHER_FILE,
+            FIRST_NON_STDIO_FD,
             libc::c_uint::MAX,
             libc::CLOSE_RANGE_CLOEXEC,
         )
@@ -69,7 +69,7 @@ pub fn filter_system_calls(program: &[Instruction]) -> io::Result<()> {
         instructions: program.as_ptr(),
     };
     // SAFETY: the kernel copies `length` instructions, which outlive the call, and checks them.
-    check(unsafe {
+    to_io_result(unsafe {
         libc::syscall(
             libc::SYS_seccomp,
             libc::SECCOMP_SET_MODE_FILTER,
@@ -123,7 +123,7 @@ pub fn filter_devices(cgroup: BorrowedFd<'_>, program: &[u64]) -> io::Result<()>
     };
     // SAFETY: the kernel reads the given size of the description, and through it `length` instructions and a string.
     // All of them outlive the call. The kernel verifies the program before it accepts it.
-    let loaded = unsafe {
+    let program_fd = unsafe {
         libc::syscall(
             libc::SYS_bpf,
             LOAD,
@@ -131,19 +131,19 @@ pub fn filter_devices(cgroup: BorrowedFd<'_>, program: &[u64]) -> io::Result<()>
             size_of::<LoadProgram>(),
         )
     };
-    let Some(loaded) = i32::try_from(loaded).ok().filter(|file| *file >= 0) else {
+    let Some(program_fd) = i32::try_from(program_fd).ok().filter(|file| *file >= 0) else {
         return Err(io::Error::last_os_error());
     };
     // SAFETY: the kernel has just created this file descriptor, and nothing else owns it.
-    let loaded = unsafe { OwnedFd::from_raw_fd(loaded) };
+    let program_fd = unsafe { OwnedFd::from_raw_fd(program_fd) };
     let attach = AttachProgram {
         target: cgroup.as_raw_fd().unsigned_abs(),
-        program: loaded.as_raw_fd().unsigned_abs(),
+        program: program_fd.as_raw_fd().unsigned_abs(),
         kind: ATTACH_TYPE,
         flags: ALLOW_MULTI,
     };
     // SAFETY: the kernel reads the given size of the description, which outlives the call.
-    check(unsafe {
+    to_io_result(unsafe {
         libc::syscall(
             libc::SYS_bpf,
             ATTACH,
@@ -169,7 +169,7 @@ pub struct MountChange<'a> {
     /// Nothing on it can be executed.
     pub no_execute: bool,
     /// Owners appear as this user namespace maps them. Possible only before the mount is attached.
-    pub owners_of: Option<BorrowedFd<'a>>,
+    pub idmap_namespace: Option<BorrowedFd<'a>>,
     /// The mounts below it change too.
     pub recursive: bool,
 }
@@ -182,11 +182,11 @@ pub fn change_mount(mount: BorrowedFd<'_>, change: MountChange<'_>) -> io::Resul
             | flag(change.no_devices, libc::MOUNT_ATTR_NODEV)
             | flag(change.no_set_user_id, libc::MOUNT_ATTR_NOSUID)
             | flag(change.no_execute, libc::MOUNT_ATTR_NOEXEC)
-            | flag(change.owners_of.is_some(), libc::MOUNT_ATTR_IDMAP),
+            | flag(change.idmap_namespace.is_some(), libc::MOUNT_ATTR_IDMAP),
         attr_clr: 0,
         propagation: 0,
         userns_fd: change
-            .owners_of
+            .idmap_namespace
             .map_or(0, |namespace| namespace.as_raw_fd().unsigned_abs().into()),
     };
     let recursive = if change.recursive {
@@ -195,7 +195,7 @@ pub fn change_mount(mount: BorrowedFd<'_>, change: MountChange<'_>) -> io::Resul
         0
     };
     // SAFETY: the kernel reads an empty path and the attributes, both of which outlive the call.
-    check(unsafe {
+    to_io_result(unsafe {
         libc::syscall(
             libc::SYS_mount_setattr,
             mount.as_raw_fd(),
@@ -209,14 +209,14 @@ pub fn change_mount(mount: BorrowedFd<'_>, change: MountChange<'_>) -> io::Resul
 
 /// Moves this thread into new namespaces (`unshare`); flags that are not namespaces are refused.
 pub fn enter_new_namespaces(namespaces: UnshareFlags) -> io::Result<()> {
-    let all = UnshareFlags::NEWCGROUP
+    let namespace_flags = UnshareFlags::NEWCGROUP
         | UnshareFlags::NEWIPC
         | UnshareFlags::NEWNET
         | UnshareFlags::NEWNS
         | UnshareFlags::NEWPID
         | UnshareFlags::NEWUSER
         | UnshareFlags::NEWUTS;
-    if !all.contains(namespaces) {
+    if !namespace_flags.contains(namespaces) {
         return Err(io::ErrorKind::InvalidInput.into());
     }
     // SAFETY: only CLONE_FILES is unsafe, and it was refused.
@@ -224,7 +224,7 @@ pub fn enter_new_namespaces(namespaces: UnshareFlags) -> io::Result<()> {
 }
 
 /// Makes the kernel reap the children of this process automatically, so that they do not become zombies.
-pub fn forget_ended_children() -> io::Result<()> {
+pub fn auto_reap_children() -> io::Result<()> {
     // SAFETY: the signal gets no handler; the kernel only ignores it.
     if unsafe { libc::signal(libc::SIGCHLD, libc::SIG_IGN) } == libc::SIG_ERR {
         return Err(io::Error::last_os_error());
@@ -245,7 +245,7 @@ pub fn give_terminal(command: &mut Command) {
 }
 
 /// The command is killed when the thread that started it ends.
-pub fn end_with_parent(command: &mut Command) {
+pub fn kill_on_parent_exit(command: &mut Command) {
     // SAFETY: between fork and exec there is one system call, and nothing is allocated.
     unsafe {
         command.pre_exec(|| {

@@ -9,7 +9,7 @@ mod debian_kernel {
 
     use kagero_containers::{ContainerDescription, Group, Resources, load_app_armor};
 
-    use crate::common::{LONG, Node, shell};
+    use crate::common::{TIMEOUT, Node, shell};
 
     fn admin(script: &str) -> ContainerDescription {
         ContainerDescription {
@@ -19,7 +19,7 @@ mod debian_kernel {
     }
 
     /// A file of a group in version 2's tree.
-    fn setting(node: &Node, path: &str) -> String {
+    fn read_cgroup_file(node: &Node, path: &str) -> String {
         let file = format!("/sys/fs/cgroup{}/{path}", node.settings.cgroup);
         fs::read_to_string(file).unwrap().trim().to_owned()
     }
@@ -28,7 +28,7 @@ mod debian_kernel {
     #[ignore = "needs tests/debian-kernel"]
     fn app_armor_is_enforced() {
         // Capabilities and seccomp allow all of this.
-        const TRIES: &str = "cat /proc/self/attr/current
+        const ATTEMPTS_SCRIPT: &str = "cat /proc/self/attr/current
             mount -t tmpfs none /tmp 2>/dev/null && echo mounted
             umount /proc/sys && (echo other >/proc/sys/kernel/domainname) 2>/dev/null && echo written
             (echo 4096 >/proc/sys/kernel/shmmni) && echo allowed";
@@ -36,11 +36,11 @@ mod debian_kernel {
         let app_armor = load_app_armor().unwrap();
         assert!(app_armor.is_some(), "this kernel has no AppArmor");
         let node = Node::new();
-        let output = node.run("free", &admin(TRIES)).1;
+        let output = node.run("free", &admin(ATTEMPTS_SCRIPT)).1;
         assert_eq!(output, "unconfined\nmounted\nwritten\nallowed\n");
         let confined = ContainerDescription {
             app_armor: app_armor.clone(),
-            ..admin(TRIES)
+            ..admin(ATTEMPTS_SCRIPT)
         };
         let output = node.run("confined", &confined).1;
         assert_eq!(output, format!("{CONFINED}allowed\n"));
@@ -57,7 +57,7 @@ mod debian_kernel {
         node.wait_for_output("usual", "ready\n");
         let output = node.exec("usual", "cat /proc/1/attr/current /proc/self/attr/current");
         assert_eq!(output, CONFINED.repeat(2));
-        let exit = node.containers().stop("usual", LONG).unwrap();
+        let exit = node.containers().stop("usual", TIMEOUT).unwrap();
         assert_eq!(exit.unwrap().code, Some(3));
     }
 
@@ -65,7 +65,7 @@ mod debian_kernel {
     #[ignore = "needs tests/debian-kernel"]
     fn limits_of_memory_and_processes_hold_with_cgroup_v2() {
         // `tail` keeps all of an endless line.
-        const GREEDY: &str = "exec tail -n 1 /dev/zero";
+        const MEMORY_HOG: &str = "exec tail -n 1 /dev/zero";
         let node = Node::new();
         let resources = Resources {
             memory_bytes: Some(16 << 20),
@@ -76,7 +76,7 @@ mod debian_kernel {
             resources,
             ..shell(script)
         };
-        let (exit, _) = node.run("greedy", &limited(GREEDY));
+        let (exit, _) = node.run("greedy", &limited(MEMORY_HOG));
         assert_eq!((exit.code, exit.out_of_memory), (Some(137), true));
         let member = ContainerDescription {
             group: Some(Group {
@@ -86,10 +86,10 @@ mod debian_kernel {
                     ..resources
                 },
             }),
-            ..shell(GREEDY)
+            ..shell(MEMORY_HOG)
         };
         assert!(node.run("member", &member).0.out_of_memory);
-        assert_eq!(setting(&node, "pod/memory.max"), "16777216");
+        assert_eq!(read_cgroup_file(&node, "pod/memory.max"), "16777216");
         let forks = "for i in 1 2 3 4 5 6; do sleep 100 & echo $i; done 2>/dev/null";
         assert_eq!(node.run("forks", &limited(forks)).1, "1\n2\n3\n4\n");
 
@@ -97,20 +97,20 @@ mod debian_kernel {
             (echo max >/sys/fs/cgroup/memory.max) 2>/dev/null || echo read-only; exec sleep 100";
         node.start("modest", &limited(script));
         node.wait_for_output("modest", "16777216\n0\nread-only\n");
-        let keeper = setting(&node, ".keeper/cgroup.procs");
+        let keeper = read_cgroup_file(&node, ".keeper/cgroup.procs");
         let score = fs::read_to_string(format!("/proc/{keeper}/oom_score_adj"));
         assert_eq!(score.unwrap(), "-999\n");
         let usage = node.containers().usage("modest").unwrap();
         assert!(usage.pids == 1 && usage.cpu_nanos > 0 && usage.memory_bytes > 0);
-        let more = Resources {
+        let higher_limits = Resources {
             cpu_shares: Some(1_024),
             cpu_quota_us: Some(50_000),
             memory_bytes: Some(32 << 20),
             pids: None,
         };
-        node.containers().limit("modest", &more).unwrap();
-        assert_eq!(setting(&node, "modest/memory.max"), "33554432");
-        assert_eq!(setting(&node, "modest/cpu.max"), "50000 100000");
+        node.containers().limit("modest", &higher_limits).unwrap();
+        assert_eq!(read_cgroup_file(&node, "modest/memory.max"), "33554432");
+        assert_eq!(read_cgroup_file(&node, "modest/cpu.max"), "50000 100000");
     }
 
     /// The device is the kernel's log.
@@ -122,7 +122,7 @@ mod debian_kernel {
             (: >/tmp/log) 2>/dev/null && echo opened
             mknod /tmp/null c 1 3 && echo x >/tmp/null && echo written";
         assert_eq!(node.run("admin", &admin(script)).1, "made\nwritten\n");
-        assert_eq!(setting(&node, "admin/cgroup.type"), "domain");
+        assert_eq!(read_cgroup_file(&node, "admin/cgroup.type"), "domain");
         let privileged = ContainerDescription {
             privileged: true,
             ..shell(script)

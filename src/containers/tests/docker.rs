@@ -34,7 +34,7 @@ echo calls; for call in "unshare -U true" "unshare -m true" "mount -t tmpfs x /t
 fn docker_and_kagero_confine_alike() {
     let mut node = Node::new();
     node.import_to_docker(IMAGE);
-    let docker = |words: &[&str]| Command::new("docker").args(words).output().unwrap();
+    let docker = |args: &[&str]| Command::new("docker").args(args).output().unwrap();
     let run = [
         "run",
         "--rm",
@@ -48,19 +48,19 @@ fn docker_and_kagero_confine_alike() {
     let expected = docker(&run);
     docker(&["rmi", IMAGE]);
     node.layers.truncate(1);
-    let (_, message) = node.run("same", &shell(CHECKS));
+    let (_, actual) = node.run("same", &shell(CHECKS));
     let expected = String::from_utf8(expected.stdout).unwrap();
     assert!(expected.contains("calls"), "{expected}");
     let lines = |text: &str| text.lines().map(str::to_owned).collect::<Vec<_>>();
-    let (expected, message) = (lines(&expected), lines(&message));
-    let more = |one: &[String], other: &[String]| {
-        let more = one.iter().filter(|line| !other.contains(line));
-        more.cloned().collect::<Vec<_>>()
+    let (expected, actual) = (lines(&expected), lines(&actual));
+    let only_in = |one: &[String], other: &[String]| {
+        let extra = one.iter().filter(|line| !other.contains(line));
+        extra.cloned().collect::<Vec<_>>()
     };
-    let different = (more(&expected, &message), more(&message, &expected));
+    let different = (only_in(&expected, &actual), only_in(&actual, &expected));
     assert_eq!(
         different,
         (Vec::new(), Vec::new()),
-        "only Docker's, only Kagero's"
+        "the lines that only Docker printed, and those that only Kagero printed"
     );
 }

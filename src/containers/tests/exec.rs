@@ -12,11 +12,11 @@ use std::fs::File;
 use std::io::{Read, Write};
 use std::os::fd::OwnedFd;
 
-use common::{LONG, Node, shell};
+use common::{TIMEOUT, Node, shell};
 use kagero_containers::{ContainerDescription, ExecDescription, StartError, resize};
 
 /// Reads a file to its end. A terminal signals its end with an error.
-fn all_of(file: Option<OwnedFd>) -> String {
+fn read_all(file: Option<OwnedFd>) -> String {
     let mut bytes = Vec::new();
     let _ = File::from(file.unwrap()).read_to_end(&mut bytes);
     String::from_utf8(bytes).unwrap()
@@ -32,14 +32,14 @@ fn command(script: &str) -> ExecDescription {
 #[test]
 fn commands_run_in_a_container() {
     let node = Node::new();
-    let wanted = ContainerDescription {
+    let description = ContainerDescription {
         user: Some("ann".to_owned()),
         env: vec![("COLOUR".to_owned(), "red".to_owned())],
         working_dir: Some("/srv".to_owned()),
         command: ["/bin/sleep", "100"].map(str::to_owned).to_vec(),
         ..ContainerDescription::default()
     };
-    node.start("web", &wanted);
+    node.start("web", &description);
     let mut exec = node
         .containers()
         .exec(
@@ -47,8 +47,8 @@ fn commands_run_in_a_container() {
             &command("id -u; id -G; pwd; echo $COLOUR; pidof sleep; echo oh >&2; exit 9"),
         )
         .unwrap();
-    assert_eq!(all_of(exec.stdout.take()), "1000\n1000 10\n/srv\nred\n1\n");
-    assert_eq!(all_of(exec.stderr.take()), "oh\n");
+    assert_eq!(read_all(exec.stdout.take()), "1000\n1000 10\n/srv\nred\n1\n");
+    assert_eq!(read_all(exec.stderr.take()), "oh\n");
     assert_eq!(exec.wait().unwrap(), 9);
 
     let echo = ExecDescription {
@@ -59,7 +59,7 @@ fn commands_run_in_a_container() {
     let mut input = File::from(exec.stdin.take().unwrap());
     input.write_all(b"typed\n").unwrap();
     drop(input);
-    assert_eq!(all_of(exec.stdout.take()), "typed\nend\n");
+    assert_eq!(read_all(exec.stdout.take()), "typed\nend\n");
     assert_eq!(exec.wait().unwrap(), 0);
 
     let missing = ExecDescription {
@@ -84,25 +84,25 @@ fn a_command_ends_when_its_handle_is_dropped() {
         .exec("web", &command("exec sleep 1000"))
         .unwrap();
     drop(exec);
-    let count = "while pidof sleep | grep -q ' '; do sleep 0.02; done; echo gone";
-    let mut exec = node.containers().exec("web", &command(count)).unwrap();
-    assert_eq!(all_of(exec.stdout.take()), "gone\n");
+    let wait_script = "while pidof sleep | grep -q ' '; do sleep 0.02; done; echo gone";
+    let mut exec = node.containers().exec("web", &command(wait_script)).unwrap();
+    assert_eq!(read_all(exec.stdout.take()), "gone\n");
 }
 
 #[test]
 fn a_command_has_a_terminal() {
     let node = Node::new();
     node.start("web", &shell("exec sleep 100"));
-    let wanted = ExecDescription {
+    let description = ExecDescription {
         terminal: true,
         ..command("read word; tty; stty size; echo $word; exit 4")
     };
-    let mut exec = node.containers().exec("web", &wanted).unwrap();
+    let mut exec = node.containers().exec("web", &description).unwrap();
     exec.resize(30, 100).unwrap();
     File::from(exec.stdin.take().unwrap())
         .write_all(b"hello\n")
         .unwrap();
-    let output = all_of(exec.stdout.take());
+    let output = read_all(exec.stdout.take());
     assert_eq!(output, "hello\r\n/dev/pts/0\r\n30 100\r\nhello\r\n");
     assert_eq!(exec.wait().unwrap(), 4);
 }
@@ -110,20 +110,20 @@ fn a_command_has_a_terminal() {
 #[test]
 fn several_clients_attach_to_a_containers_terminal() {
     let node = Node::new();
-    let wanted = ContainerDescription {
+    let description = ContainerDescription {
         terminal: true,
         stdin: true,
         ..shell("read word; tty; stty size; exit 6")
     };
-    node.start("console", &wanted);
+    node.start("console", &description);
     let one = node.containers().attach("console", false).unwrap();
     let other = node.containers().attach("console", false).unwrap();
     let terminal = one.stdin.unwrap();
     resize(&terminal, 40, 120).unwrap();
     rustix::io::write(&terminal, b"hello\n").unwrap();
     let expected = "hello\r\n/dev/pts/0\r\n40 120\r\n";
-    assert_eq!(all_of(one.stdout), expected);
-    assert_eq!(all_of(other.stdout), expected);
-    let exit = node.containers().wait("console", LONG).unwrap().unwrap();
+    assert_eq!(read_all(one.stdout), expected);
+    assert_eq!(read_all(other.stdout), expected);
+    let exit = node.containers().wait("console", TIMEOUT).unwrap().unwrap();
     assert_eq!(exit.code, Some(6));
 }

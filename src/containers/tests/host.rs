@@ -37,7 +37,7 @@ fn an_image_with_the_most_layers_is_mounted() {
             ..SandboxDescription::default()
         };
         let sandbox = node.containers().create_sandbox(id, &description).unwrap();
-        let wanted = ContainerDescription {
+        let container = ContainerDescription {
             namespaces: sandbox.namespaces(),
             mounts: vec![Mount {
                 destination: "/volume".to_owned(),
@@ -50,7 +50,7 @@ fn an_image_with_the_most_layers_is_mounted() {
             ..shell("for root in / /volume; do ls $root/all | wc -l; cat $root/top; done")
         };
         let expected = format!("{}\n{}\n", LAYERS - 2, LAYERS - 1);
-        assert_eq!(node.run(id, &wanted).1, expected.repeat(2), "{id}");
+        assert_eq!(node.run(id, &container).1, expected.repeat(2), "{id}");
     }
 }
 
@@ -77,10 +77,10 @@ impl Drop for Overlay {
 }
 
 /// Returns the error message of a failing start, and checks that the start leaves nothing behind.
-fn refusal(node: &Node) -> String {
+fn start_error(node: &Node) -> String {
     let failed = node.try_start("refused", &ImageConfig::default(), &shell("true"));
-    let left = fs::read_dir(node.settings.state.join("containers")).unwrap();
-    assert_eq!(left.count(), 0);
+    let leftovers = fs::read_dir(node.settings.state.join("containers")).unwrap();
+    assert_eq!(leftovers.count(), 0);
     failed.unwrap_err().to_string()
 }
 
@@ -92,7 +92,7 @@ fn images_may_be_on_an_overlay_but_not_what_containers_write() {
     assert_eq!(node.run("reads", &shell("echo runs")).1, "runs\n");
     node.containers().remove("reads").unwrap();
     let _state = Overlay::over(&node.settings.state.join("containers"));
-    let message = refusal(&node);
+    let message = start_error(&node);
     assert!(message.contains("--data-dir on ext4"), "{message}");
 }
 
@@ -129,9 +129,9 @@ fn hide_overlay() {
 }
 
 #[test]
-fn a_start_says_that_the_kernel_needs_overlay() {
+fn a_failed_start_names_the_missing_overlay_module() {
     hide_overlay();
-    let message = refusal(&Node::new());
+    let message = start_error(&Node::new());
     assert!(message.contains("No such device"), "{message}");
     assert!(message.contains("the kernel's module overlay"), "{message}");
 }

@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdout, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use common::{LONG, Node, shell};
+use common::{TIMEOUT, Node, shell};
 use kagero_containers::{
     ContainerDescription, Containers, ImageConfig, Mount, MountSource, Output, SandboxDescription,
     Settings, State,
@@ -23,10 +23,10 @@ use rustix::mount::{MountFlags, UnmountFlags};
 use rustix::process::{Pid, Resource, Rlimit, Signal, kill_process, prlimit};
 
 /// How long a test waits for what must not happen.
-const SHORT: Duration = Duration::from_millis(300);
+const NO_EVENT_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// The environment variables that pass the node's settings to an `Agent` process.
-const AGENT: [&str; 3] = [
+const AGENT_ENV: [&str; 3] = [
     "KAGERO_TEST_STATE",
     "KAGERO_TEST_CGROUP",
     "KAGERO_TEST_IMAGE",
@@ -44,7 +44,7 @@ impl Agent {
         ];
         let mut agent = Command::new(std::env::current_exe().unwrap())
             .args(["--exact", name, "--ignored", "--nocapture"])
-            .envs(AGENT.into_iter().zip(values))
+            .envs(AGENT_ENV.into_iter().zip(values))
             .stdout(Stdio::piped())
             .spawn()
             .unwrap();
@@ -58,7 +58,7 @@ impl Agent {
 
     /// In the agent's process: its containers, and the layers of the image.
     fn open() -> (Containers, Vec<PathBuf>) {
-        let [state, cgroup, image] = AGENT.map(|name| std::env::var(name).unwrap());
+        let [state, cgroup, image] = AGENT_ENV.map(|name| std::env::var(name).unwrap());
         let settings = Settings {
             state: PathBuf::from(state),
             helper: vec![env!("CARGO_BIN_EXE_kagero-containers").into()],
@@ -83,19 +83,19 @@ impl Drop for Agent {
 fn agent() {
     let (containers, layers) = Agent::open();
     for number in 0..20 {
-        let wanted = shell(&format!("echo begun; read word; echo $word; exit {number}"));
-        let wanted = ContainerDescription {
+        let container = shell(&format!("echo begun; read word; echo $word; exit {number}"));
+        let container = ContainerDescription {
             stdin: true,
-            ..wanted
+            ..container
         };
         let id = format!("job-{number}");
         let image = ImageConfig::default();
         containers
-            .start(&id, &image, &layers, &wanted, Output::Log)
+            .start(&id, &image, &layers, &container, Output::Log)
             .unwrap();
     }
     println!("\nstarted");
-    std::thread::sleep(LONG);
+    std::thread::sleep(TIMEOUT);
 }
 
 #[test]
@@ -110,7 +110,7 @@ fn exit_codes_survive_the_agent() {
         let input = node.containers().attach(&id, true).unwrap().stdin.unwrap();
         rustix::io::write(&input, b"go on\n").unwrap();
         drop(input);
-        let exit = node.containers().wait(&id, LONG).unwrap().unwrap();
+        let exit = node.containers().wait(&id, TIMEOUT).unwrap().unwrap();
         assert_eq!(
             (exit.code, node.log_text(&id).as_str()),
             (Some(number), "begun\ngo on\n")
@@ -125,16 +125,16 @@ fn start_pod(containers: &Containers, layers: &[PathBuf]) {
         let description = SandboxDescription::default();
         containers.create_sandbox("pod", &description).unwrap()
     });
-    match containers.list().unwrap().first().map(|found| &found.state) {
+    match containers.list().unwrap().first().map(|container| &container.state) {
         Some(State::Created) => {
             let log = containers.log("job").unwrap();
-            assert!(!log.exists(), "the keeper is starting it");
+            assert!(!log.exists(), "the keeper must not have started the job");
             containers.remove("job").unwrap();
         }
         Some(_) => return,
         None => {}
     }
-    let wanted = ContainerDescription {
+    let container = ContainerDescription {
         namespaces: sandbox.namespaces(),
         mounts: vec![Mount {
             destination: "/runs".to_owned(),
@@ -144,16 +144,16 @@ fn start_pod(containers: &Containers, layers: &[PathBuf]) {
         ..shell("echo ran >>/runs; echo done; exit 7")
     };
     let image = ImageConfig::default();
-    let started = containers.start("job", &image, layers, &wanted, Output::Log);
+    let started = containers.start("job", &image, layers, &container, Output::Log);
     started.unwrap();
 }
 
 /// Removes the pod's containers and sandbox. Each must be either unchanged or no longer listed.
 fn remove_pod(containers: &Containers) {
-    for found in containers.list().unwrap() {
-        let has_code = matches!(found.state, State::Exited(exit) if exit.code == Some(7));
-        assert!(has_code, "{found:?}");
-        containers.remove(&found.id).unwrap();
+    for container in containers.list().unwrap() {
+        let has_code = matches!(container.state, State::Exited(exit) if exit.code == Some(7));
+        assert!(has_code, "{container:?}");
+        containers.remove(&container.id).unwrap();
     }
     for sandbox in containers.sandboxes().unwrap() {
         let mounts = fs::read_to_string("/proc/self/mounts").unwrap();
@@ -192,7 +192,7 @@ fn an_agent_may_be_killed_at_any_step() {
     let (state, runs) = (&node.settings.state, node.directory.path().join("runs"));
     let mut times = [Duration::ZERO; 2];
     for round in 0..=KILLS {
-        let next_agent_after = |name: &str, time: &mut Duration| {
+        let kill_and_reopen = |name: &str, time: &mut Duration| {
             let mut agent = Agent::start(&node, name);
             agent.wait_for_output("begun");
             if round == 0 {
@@ -206,13 +206,13 @@ fn an_agent_may_be_killed_at_any_step() {
             Containers::open(node.settings.clone()).unwrap()
         };
         fs::write(&runs, "").unwrap();
-        let containers = next_agent_after("starting_agent", &mut times[0]);
+        let containers = kill_and_reopen("starting_agent", &mut times[0]);
         start_pod(&containers, &node.layers);
-        let exit = containers.wait("job", LONG).unwrap().unwrap();
+        let exit = containers.wait("job", TIMEOUT).unwrap().unwrap();
         assert_eq!((exit.code, &*node.log_text("job")), (Some(7), "done\n"));
-        assert_eq!(fs::read_to_string(&runs).unwrap(), "ran\n", "once");
+        assert_eq!(fs::read_to_string(&runs).unwrap(), "ran\n", "the job ran once");
 
-        remove_pod(&next_agent_after("removing_agent", &mut times[1]));
+        remove_pod(&kill_and_reopen("removing_agent", &mut times[1]));
         for folder in ["containers", "sandboxes"] {
             assert_eq!(state.join(folder).read_dir().unwrap().count(), 0);
         }
@@ -230,7 +230,7 @@ fn an_agent_may_be_killed_at_any_step() {
 fn a_container_does_not_inherit_the_keepers_score_and_limits() {
     const SCRIPT: &str = "cat /proc/self/oom_score_adj; ulimit -n";
     let node = Node::new();
-    let keeper = keeper_of(&node);
+    let keeper = keeper_pid(&node);
     // Not every root may lower a score, so here the keeper has a higher one than the container.
     let score = format!("/proc/{}/oom_score_adj", keeper.as_raw_nonzero());
     fs::write(score, "900").unwrap();
@@ -239,26 +239,26 @@ fn a_container_does_not_inherit_the_keepers_score_and_limits() {
         maximum: Some(2_000),
     };
     prlimit(Some(keeper), Resource::Nofile, files).unwrap();
-    let wanted = ContainerDescription {
+    let container = ContainerDescription {
         oom_score: 800,
         ..shell(&format!("{SCRIPT}; exec sleep 100"))
     };
-    node.start("web", &wanted);
+    node.start("web", &container);
     node.wait_for_output("web", "800\n1024\n");
     assert_eq!(node.exec("web", SCRIPT), "800\n1024\n");
 }
 
-fn keeper_of(node: &Node) -> Pid {
+fn keeper_pid(node: &Node) -> Pid {
     let state = node.settings.state.display().to_string();
-    let words = ["keeper", &state, &node.settings.cgroup];
+    let expected_args = ["keeper", &state, &node.settings.cgroup];
     let is_keeper = |pid: &i32| {
         let line = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
         let line = String::from_utf8_lossy(&line).into_owned();
-        let found: Vec<&str> = line.split_terminator('\0').collect();
-        found.ends_with(&words)
+        let args: Vec<&str> = line.split_terminator('\0').collect();
+        args.ends_with(&expected_args)
     };
-    let all = fs::read_dir("/proc").unwrap();
-    let mut pids = all.filter_map(|entry| entry.unwrap().file_name().to_str()?.parse().ok());
+    let entries = fs::read_dir("/proc").unwrap();
+    let mut pids = entries.filter_map(|entry| entry.unwrap().file_name().to_str()?.parse().ok());
     Pid::from_raw(pids.find(is_keeper).expect("there is a keeper")).unwrap()
 }
 
@@ -268,7 +268,7 @@ fn containers_survive_the_keeper() {
     let shared = node.directory.path().join("shared");
     fs::create_dir(&shared).unwrap();
     let script = "echo before; until [ -e /shared/go ]; do sleep 0.02; done; echo after; exit 5";
-    let wanted = ContainerDescription {
+    let container = ContainerDescription {
         mounts: vec![Mount {
             destination: "/shared".to_owned(),
             source: MountSource::Host(shared.clone()),
@@ -276,23 +276,23 @@ fn containers_survive_the_keeper() {
         }],
         ..shell(script)
     };
-    node.start("lasting", &wanted);
+    node.start("lasting", &container);
     node.wait_for_output("lasting", "before\n");
     let watch = node.containers().watch().unwrap();
-    kill_process(keeper_of(&node), Signal::KILL).unwrap();
+    kill_process(keeper_pid(&node), Signal::KILL).unwrap();
     assert_eq!(
         rustix::io::read(&watch, &mut [0; 8]),
         Ok(0),
-        "the agent hears of it"
+        "the watch ends when the keeper dies"
     );
 
-    // The next request starts another one.
+    // The next request starts a new keeper.
     drop(node.containers().watch().unwrap());
     let state = node.containers().state("lasting").unwrap();
     assert!(matches!(state, Some(State::Running { .. })), "{state:?}");
     fs::write(shared.join("go"), "").unwrap();
-    let exit = node.containers().wait("lasting", LONG).unwrap().unwrap();
-    assert_eq!(exit.code, None, "nobody saw it");
+    let exit = node.containers().wait("lasting", TIMEOUT).unwrap().unwrap();
+    assert_eq!(exit.code, None, "the new keeper cannot read the exit code");
     assert_eq!(node.log_text("lasting"), "before\nafter\n");
 }
 
@@ -332,32 +332,32 @@ impl Drop for Disk {
 fn exits_are_recorded_on_a_full_disk() {
     let node = Node::new();
     let disk = Disk::at(node.settings.state.join("containers"));
-    let wanted = ContainerDescription {
+    let container = ContainerDescription {
         stdin: true,
         ..shell("read word; exit 7")
     };
     for id in ["usual", "without-room"] {
-        node.start(id, &wanted);
+        node.start(id, &container);
     }
     let filler = disk.0.join("usual/filler");
     fs::write(&filler, vec![0; 2 << 20]).expect_err("that is more than the disk has");
     // Simulate a copy-on-write file system, where reserving space does not help.
-    let room = disk.0.join("without-room/exit.json.new");
-    fs::remove_file(room).unwrap();
-    fs::write(disk.0.join("usual/rest"), vec![0; 1 << 20]).expect_err("now it is full again");
-    let end = |id: &str| {
+    let reserved_file = disk.0.join("without-room/exit.json.new");
+    fs::remove_file(reserved_file).unwrap();
+    fs::write(disk.0.join("usual/rest"), vec![0; 1 << 20]).expect_err("the disk is full again");
+    let let_exit = |id: &str| {
         let input = node.containers().attach(id, true).unwrap().stdin.unwrap();
         rustix::io::write(&input, b"go on\n").unwrap();
     };
-    end("usual");
-    let exit = node.containers().wait("usual", LONG).unwrap();
-    assert_eq!(exit.expect("it is seen at once").code, Some(7));
-    end("without-room");
-    let exit = node.containers().wait("without-room", SHORT).unwrap();
-    assert_eq!(exit, None, "there is no room for it");
+    let_exit("usual");
+    let exit = node.containers().wait("usual", TIMEOUT).unwrap();
+    assert_eq!(exit.expect("the exit is recorded").code, Some(7));
+    let_exit("without-room");
+    let exit = node.containers().wait("without-room", NO_EVENT_TIMEOUT).unwrap();
+    assert_eq!(exit, None, "the exit file cannot be written yet");
     fs::remove_file(filler).unwrap();
-    let exit = node.containers().wait("without-room", LONG).unwrap();
-    assert_eq!(exit.expect("it was kept meanwhile").code, Some(7));
+    let exit = node.containers().wait("without-room", TIMEOUT).unwrap();
+    assert_eq!(exit.expect("the keeper retries the write").code, Some(7));
     for id in ["usual", "without-room"] {
         node.containers().remove(id).unwrap();
     }
@@ -373,22 +373,22 @@ fn after_a_reboot_containers_have_ended_their_logs_stay_and_sandboxes_are_gone()
         .unwrap();
     let State::Running { pid, .. } = node.start("old", &shell("echo before; exec sleep 3600"))
     else {
-        panic!("it runs");
+        panic!("the container is not running");
     };
     node.wait_for_output("old", "before\n");
     let watch = node.containers().watch().unwrap();
-    kill_process(keeper_of(&node), Signal::KILL).unwrap();
+    kill_process(keeper_pid(&node), Signal::KILL).unwrap();
     assert_eq!(rustix::io::read(&watch, &mut [0; 8]), Ok(0));
     rustix::mount::unmount(state.join("sandboxes/pod/uts"), UnmountFlags::DETACH).unwrap();
     fs::write(state.join("boot"), "earlier").unwrap();
 
     // The process keeps running. It simulates an unrelated process that has the same pid in the new boot.
     let containers = Containers::open(node.settings.clone()).unwrap();
-    let found = containers.state("old").unwrap();
+    let container_state = containers.state("old").unwrap();
     kill_process(Pid::from_raw(pid).unwrap(), Signal::KILL).unwrap();
     assert!(
-        matches!(found, Some(State::Exited(exit)) if exit.code.is_none()),
-        "{found:?}"
+        matches!(container_state, Some(State::Exited(exit)) if exit.code.is_none()),
+        "{container_state:?}"
     );
     assert_eq!(node.log_text("old"), "before\n");
     assert!(!state.join("sandboxes/pod").exists());

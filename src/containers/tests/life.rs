@@ -6,7 +6,7 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use common::{LONG, Node, shell};
+use common::{TIMEOUT, Node, shell};
 use kagero_containers::{
     ContainerDescription, Group, ImageConfig, Output, Resources, SandboxDescription, StartError,
     State,
@@ -26,7 +26,7 @@ fn a_container_runs_and_its_exit_code_is_read() {
 
     node.containers().remove("one").unwrap();
     assert_eq!(node.containers().state("one").unwrap(), None);
-    assert_eq!(node.containers().wait("one", LONG).unwrap(), None);
+    assert_eq!(node.containers().wait("one", TIMEOUT).unwrap(), None);
     let again = node.start("one", &shell("sleep 100"));
     assert!(matches!(again, State::Running { .. }));
 }
@@ -37,20 +37,20 @@ fn a_running_containers_limits_can_change() {
     let files = "/sys/fs/cgroup/memory/memory.limit_in_bytes /sys/fs/cgroup/memory.max";
     let script =
         format!("until grep -qs 67108864 {files}; do sleep 0.05; done; echo more; sleep 100");
-    let mut wanted = shell(&script);
-    wanted.resources.memory_bytes = Some(32 << 20);
-    node.start("one", &wanted);
-    let more = Resources {
+    let mut description = shell(&script);
+    description.resources.memory_bytes = Some(32 << 20);
+    node.start("one", &description);
+    let higher_limits = Resources {
         cpu_shares: Some(512),
         cpu_quota_us: Some(50_000),
         memory_bytes: Some(64 << 20),
         pids: None,
     };
-    node.containers().limit("one", &more).unwrap();
-    let found = node.containers().list().unwrap();
-    assert_eq!(found[0].resources, more, "also for who lists it later");
+    node.containers().limit("one", &higher_limits).unwrap();
+    let listed = node.containers().list().unwrap();
+    assert_eq!(listed[0].resources, higher_limits, "the list shows the new limits");
     node.wait_for_output("one", "more\n");
-    node.containers().limit("two", &more).unwrap();
+    node.containers().limit("two", &higher_limits).unwrap();
 }
 
 /// A start succeeds even if the program has already ended when its state is read.
@@ -81,13 +81,13 @@ fn the_image_provides_defaults_for_the_description() {
         working_dir: "/srv/app".to_owned(),
         stop_signal: String::new(),
     };
-    let wanted = ContainerDescription {
+    let description = ContainerDescription {
         env: vec![("COLOUR".to_owned(), "blue".to_owned())],
         groups: vec![77],
         ..ContainerDescription::default()
     };
-    node.try_start("app", &image, &wanted).unwrap();
-    let exit = node.containers().wait("app", LONG).unwrap().unwrap();
+    node.try_start("app", &image, &description).unwrap();
+    let exit = node.containers().wait("app", TIMEOUT).unwrap().unwrap();
     let expected = "uid=1000(ann) gid=1000(ann) groups=10(wheel),77,1000(ann)\n\
         /srv/app\n/home/ann blue 1\nwritten\n";
     assert_eq!(
@@ -100,14 +100,14 @@ fn the_image_provides_defaults_for_the_description() {
 fn command_that_cannot_run_says_why_and_leaves_nothing() {
     let node = Node::new();
     let start = |user: &str, command: &[&str]| {
-        let wanted = ContainerDescription {
+        let description = ContainerDescription {
             command: command.iter().map(|&word| word.to_owned()).collect(),
             user: Some(user.to_owned()),
             ..ContainerDescription::default()
         };
-        let failed = node.try_start("wrong", &ImageConfig::default(), &wanted);
+        let failed = node.try_start("wrong", &ImageConfig::default(), &description);
         assert_eq!(node.containers().list().unwrap(), []);
-        failed.expect_err("it cannot run").to_string()
+        failed.expect_err("the start must fail").to_string()
     };
     assert_eq!(
         start("", &["ngnix"]),
@@ -137,7 +137,7 @@ fn container_that_ignores_its_stop_signal_is_killed() {
     let obeys = shell("trap 'echo bye; exit 3' USR1; echo ready; while :; do sleep 0.05; done");
     node.try_start("obeys", &image, &obeys).unwrap();
     node.wait_for_output("obeys", "ready\n");
-    let exit = node.containers().stop("obeys", LONG).unwrap().unwrap();
+    let exit = node.containers().stop("obeys", TIMEOUT).unwrap().unwrap();
     assert_eq!(
         (exit.code, node.log_text("obeys")),
         (Some(3), "ready\nbye\n".to_owned())
@@ -149,7 +149,7 @@ fn container_that_ignores_its_stop_signal_is_killed() {
         .stop("deaf", Duration::from_millis(50))
         .unwrap();
     assert_eq!(exit.unwrap().code, Some(137));
-    assert_eq!(node.containers().stop("nobody", LONG).unwrap(), None);
+    assert_eq!(node.containers().stop("nobody", TIMEOUT).unwrap(), None);
 }
 
 #[test]
@@ -185,7 +185,7 @@ fn limits_are_enforced_and_usage_is_reported() {
 }
 
 #[test]
-fn a_group_has_limits_in_common() {
+fn a_group_shares_its_limits() {
     let node = Node::new();
     let resources = Resources {
         cpu_shares: Some(512),
@@ -208,14 +208,14 @@ fn a_group_has_limits_in_common() {
     assert!(matches!(state, Some(State::Running { .. })), "{state:?}");
     assert!(node.containers().group_usage("modest").unwrap().cpu_nanos > 0);
 
-    let more = Resources {
+    let higher_limits = Resources {
         memory_bytes: Some(64 << 20),
         ..resources
     };
-    node.containers().limit_group("modest", &more).unwrap();
-    let found = node.containers().list().unwrap();
-    let groups: Vec<_> = found.iter().map(|found| found.group).collect();
-    assert_eq!(groups, [Some(resources), Some(more)]);
+    node.containers().limit_group("modest", &higher_limits).unwrap();
+    let listed = node.containers().list().unwrap();
+    let groups: Vec<_> = listed.iter().map(|container| container.group).collect();
+    assert_eq!(groups, [Some(resources), Some(higher_limits)]);
     let trees = ["", "memory"].map(|tree| Path::new("/sys/fs/cgroup").join(tree));
     let group = trees.map(|tree| tree.join(&node.settings.cgroup[1..]).join("pod"));
     let limits = ["memory.max", "memory.limit_in_bytes"].iter();
@@ -243,15 +243,15 @@ fn a_sandbox_is_shared() {
         .create_sandbox("web", &description)
         .unwrap();
     assert!(sandbox.network().unwrap().exists());
-    let inside = |script: &str| ContainerDescription {
+    let in_sandbox = |script: &str| ContainerDescription {
         namespaces: sandbox.namespaces(),
         ..shell(script)
     };
     let listen = "hostname; echo here >/dev/shm/note; echo hello | nc -l -p 80 127.0.0.1";
-    node.start("server", &inside(listen));
-    let ask =
+    node.start("server", &in_sandbox(listen));
+    let request_script =
         "until nc 127.0.0.1 80 2>/dev/null </dev/null; do sleep 0.02; done; cat /dev/shm/note";
-    let (exit, text) = node.run("client", &inside(ask));
+    let (exit, text) = node.run("client", &in_sandbox(request_script));
     assert_eq!((exit.code, text.as_str()), (Some(0), "hello\nhere\n"));
     assert_eq!(node.log_text("server"), "web-1\n");
 
@@ -279,38 +279,38 @@ fn the_containers_of_a_sandbox_can_share_their_processes() {
             ..SandboxDescription::default()
         };
         let sandbox = node.containers().create_sandbox(id, &description).unwrap();
-        let inside = |script: &str| ContainerDescription {
+        let in_sandbox = |script: &str| ContainerDescription {
             namespaces: sandbox.namespaces(),
             ..shell(script)
         };
         let name = |container: &str| format!("{id}.{container}");
         node.start(
             &name("web"),
-            &inside("/bin/sleep 1000 & echo $$ >/dev/shm/pid; exec /bin/sleep 2000"),
+            &in_sandbox("/bin/sleep 1000 & echo $$ >/dev/shm/pid; exec /bin/sleep 2000"),
         );
         // The pause process shows nothing of the host, and what a first process leaves behind ends with its container.
-        let look = "cat /proc/1/comm; ls -A /proc/1/root/ && echo empty; \
+        let inspector = "cat /proc/1/comm; ls -A /proc/1/root/ && echo empty; \
             sleeps() { grep -lx sleep /proc/[0-9]*/comm 2>/dev/null | wc -l; }; \
             until [ $(sleeps) = 2 ]; do usleep 10000; done; \
             kill $(cat /dev/shm/pid); \
             until [ $(sleeps) = 0 ]; do usleep 10000; done; echo none";
-        let look = ContainerDescription {
+        let inspector = ContainerDescription {
             capabilities_add: vec!["SYS_PTRACE".to_owned()],
-            ..inside(look)
+            ..in_sandbox(inspector)
         };
-        let (exit, text) = node.run(&name("look"), &look);
+        let (exit, text) = node.run(&name("look"), &inspector);
         assert_eq!(
             (exit.code, text.as_str()),
             (Some(0), "pause\nempty\nnone\n")
         );
-        let web = node.containers().wait(&name("web"), LONG).unwrap();
+        let web = node.containers().wait(&name("web"), TIMEOUT).unwrap();
         assert_eq!(web.unwrap().code, Some(128 + 15));
 
-        node.start(&name("late"), &inside("exec /bin/sleep 3000"));
+        node.start(&name("late"), &in_sandbox("exec /bin/sleep 3000"));
         assert!(sandbox.is_alive());
         // Everything ends with the pause process.
         node.containers().remove_sandbox(id).unwrap();
-        let late = node.containers().wait(&name("late"), LONG).unwrap();
+        let late = node.containers().wait(&name("late"), TIMEOUT).unwrap();
         assert_eq!(late.unwrap().code, Some(128 + 9));
         assert!(!sandbox.is_alive());
     }
@@ -328,20 +328,20 @@ fn output_can_go_to_files() {
         .containers()
         .start("plain", &image, &node.layers, &script, output);
     started.unwrap();
-    node.containers().wait("plain", LONG).unwrap().unwrap();
+    node.containers().wait("plain", TIMEOUT).unwrap().unwrap();
     assert_eq!(fs::read_to_string(path).unwrap(), "straight\n");
     assert!(!node.containers().log("plain").unwrap().exists());
 }
 
 #[test]
 fn a_container_does_not_run_without_its_app_armor_profile() {
-    let wanted = ContainerDescription {
+    let description = ContainerDescription {
         command: vec!["true".to_owned()],
         app_armor: Some("not-loaded".to_owned()),
         ..ContainerDescription::default()
     };
     let node = Node::new();
-    let failed = node.try_start("wrong", &ImageConfig::default(), &wanted);
-    let text = failed.expect_err("it cannot run").to_string();
+    let failed = node.try_start("wrong", &ImageConfig::default(), &description);
+    let text = failed.expect_err("the start must fail").to_string();
     assert!(text.contains("AppArmor profile not-loaded"), "{text}");
 }

@@ -21,12 +21,12 @@ fn runc_runs_what_kagero_describes() {
         .containers()
         .create_sandbox("web", &description)
         .unwrap();
-    let wanted = ContainerDescription {
+    let container = ContainerDescription {
         user: Some("ann".to_owned()),
         namespaces: sandbox.namespaces(),
         ..shell("hostname; id -u; grep -E '^(CapBnd|Seccomp):' /proc/self/status; exit 7")
     };
-    let (exit, output) = node.run("one", &wanted);
+    let (exit, output) = node.run("one", &container);
     let rights = "CapBnd:\t00000000a80425fb\nSeccomp:\t2\n";
     assert_eq!(
         (exit.code, output),

@@ -6,12 +6,12 @@ use std::fs::{self, Permissions};
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
 
-use common::{LONG, Node, shell};
+use common::{TIMEOUT, Node, shell};
 use kagero_containers::{
     ContainerDescription, ExecDescription, ImageConfig, Mount, MountSource, SandboxDescription,
 };
 
-fn mounted(destination: &str, source: MountSource, read_only: bool) -> Mount {
+fn mount_at(destination: &str, source: MountSource, read_only: bool) -> Mount {
     Mount {
         destination: destination.to_owned(),
         source,
@@ -31,12 +31,12 @@ fn no_file_of_the_host_is_open_inside() {
     let (_, output) = node.run("list", &shell(&format!("exec 2>/dev/null; {list}")));
     assert!(output.starts_with("0 1 2") && output.len() < 12, "{output}");
     for number in (3..12).chain([leaked.as_raw_fd()]) {
-        let wanted = ContainerDescription {
+        let container = ContainerDescription {
             working_dir: Some(format!("/proc/self/fd/{number}")),
             ..shell("ls; pwd")
         };
         let id = format!("out-{number}");
-        let failed = node.try_start(&id, &ImageConfig::default(), &wanted);
+        let failed = node.try_start(&id, &ImageConfig::default(), &container);
         assert!(
             failed.is_err(),
             "{number}: {failed:?} {}",
@@ -68,11 +68,11 @@ fn rights_are_dockers_default() {
 #[test]
 fn a_command_has_the_containers_rights_and_no_more() {
     let node = Node::new();
-    let wanted = ContainerDescription {
+    let container = ContainerDescription {
         capabilities_drop: vec!["ALL".to_owned()],
         ..shell("exec sleep 100")
     };
-    node.start("web", &wanted);
+    node.start("web", &container);
     let script = "grep -E '^(CapPrm|CapBnd|Seccomp):' /proc/self/status; ls /proc/self/fd | wc -l; \
         unshare -m true || echo refused";
     let command = ["/bin/sh", "-c", script].map(str::to_owned).to_vec();
@@ -82,8 +82,8 @@ fn a_command_has_the_containers_rights_and_no_more() {
     };
     let mut exec = node.containers().exec("web", &exec).unwrap();
     let output = std::io::read_to_string(fs::File::from(exec.stdout.take().unwrap())).unwrap();
-    let nothing = "0000000000000000";
-    let expected = format!("CapPrm:\t{nothing}\nCapBnd:\t{nothing}\nSeccomp:\t2\n4\nrefused\n");
+    let no_capabilities = "0000000000000000";
+    let expected = format!("CapPrm:\t{no_capabilities}\nCapBnd:\t{no_capabilities}\nSeccomp:\t2\n4\nrefused\n");
     assert_eq!(output, expected);
 }
 
@@ -97,14 +97,14 @@ fn a_program_is_looked_for_with_the_containers_rights() {
     symlink("/bin/busybox", closed.join("true")).unwrap();
     fs::set_permissions(&closed, Permissions::from_mode(0o700)).unwrap();
     std::os::unix::fs::chown(&closed, Some(1_000), Some(1_000)).unwrap();
-    let wanted = |dropped: &str| ContainerDescription {
+    let container = |dropped: &str| ContainerDescription {
         command: vec!["/closed/true".to_owned()],
         capabilities_drop: vec![dropped.to_owned()],
-        mounts: vec![mounted("/closed", MountSource::Host(closed.clone()), true)],
+        mounts: vec![mount_at("/closed", MountSource::Host(closed.clone()), true)],
         ..ContainerDescription::default()
     };
-    assert_eq!(node.run("may", &wanted("NET_RAW")).0.code, Some(0));
-    let refused = node.try_start("may-not", &ImageConfig::default(), &wanted("ALL"));
+    assert_eq!(node.run("may", &container("NET_RAW")).0.code, Some(0));
+    let refused = node.try_start("may-not", &ImageConfig::default(), &container("ALL"));
     let output = refused.unwrap_err().to_string();
     assert!(output.contains("Permission denied"), "{output}");
 }
@@ -113,7 +113,7 @@ fn a_program_is_looked_for_with_the_containers_rights() {
 fn the_host_cannot_be_changed() {
     let node = Node::new();
     let before = fs::metadata("/dev/full").unwrap();
-    let tries = [
+    let attempts = [
         "chmod 777 /dev/full",
         "chown 1000 /dev/null",
         "echo b >/proc/sysrq-trigger",
@@ -135,7 +135,7 @@ fn the_host_cannot_be_changed() {
         "reboot -f",
         "dmesg | grep .",
     ];
-    let script: Vec<String> = tries
+    let script: Vec<String> = attempts
         .iter()
         .map(|attempt| {
             format!(
@@ -148,7 +148,7 @@ fn the_host_cannot_be_changed() {
     assert_eq!(
         (exit.code, output.as_str()),
         (Some(0), ""),
-        "these must fail"
+        "the printed commands should have failed"
     );
     let after = fs::metadata("/dev/full").unwrap();
     assert_eq!((before.mode(), before.uid()), (after.mode(), after.uid()));
@@ -190,13 +190,13 @@ fn a_container_that_can_mount_cannot_open_the_hosts_devices() {
 #[test]
 fn the_runtimes_program_cannot_be_written() {
     let node = Node::new();
-    let wanted = ContainerDescription {
+    let container = ContainerDescription {
         command: vec!["/proc/self/exe".to_owned(), "anything".to_owned()],
         ..ContainerDescription::default()
     };
     // The program fails, because the container lacks the host's libraries. Without shared libraries it would run and
     // find nothing to do.
-    let _ = node.try_start("again", &ImageConfig::default(), &wanted);
+    let _ = node.try_start("again", &ImageConfig::default(), &container);
     let program = node.settings.state.join("program");
     let flags = rustix::fs::statvfs(program).unwrap().f_flag;
     assert!(flags.contains(rustix::fs::StatVfsMountFlags::RDONLY));
@@ -205,7 +205,7 @@ fn the_runtimes_program_cannot_be_written() {
 /// Links in an image can lead a mount only to another place in the image (CVE-2025-31133, -52565, -52881 and similar
 /// ones).
 #[test]
-fn links_of_an_image_lead_nowhere_else() {
+fn image_links_cannot_redirect_mounts() {
     let mut node = Node::new();
     let evil = node.directory.path().join("evil");
     let outside = node.directory.path().join("outside");
@@ -217,59 +217,59 @@ fn links_of_an_image_lead_nowhere_else() {
     let memory = || MountSource::Memory {
         bytes: Some(1 << 20),
     };
-    let wanted = ContainerDescription {
+    let container = ContainerDescription {
         mounts: vec![
-            mounted("/data", memory(), false),
-            mounted("/up/tmp/../tmp/new", memory(), false),
+            mount_at("/data", memory(), false),
+            mount_at("/up/tmp/../tmp/new", memory(), false),
         ],
         ..shell("echo x >/data/x; echo x >/tmp/new/x; mount | grep -c 'size=1024k'")
     };
-    let (_, output) = node.run("links", &wanted);
+    let (_, output) = node.run("links", &container);
     assert_eq!(output, "2\n");
     assert_eq!(fs::read_dir(&outside).unwrap().count(), 0);
     symlink("/proc/sys", node.layers[2].join("kernel")).unwrap();
-    let wanted = ContainerDescription {
-        mounts: vec![mounted("/kernel", memory(), false)],
+    let container = ContainerDescription {
+        mounts: vec![mount_at("/kernel", memory(), false)],
         ..shell("true")
     };
-    let failed = node.try_start("kernel", &ImageConfig::default(), &wanted);
+    let failed = node.try_start("kernel", &ImageConfig::default(), &container);
     assert!(failed.unwrap_err().to_string().contains("inside /proc"));
-    for own in ["proc", "sys", "dev"] {
-        let evil = node.directory.path().join(format!("evil-{own}"));
+    for kernel_dir in ["proc", "sys", "dev"] {
+        let evil = node.directory.path().join(format!("evil-{kernel_dir}"));
         fs::create_dir_all(&evil).unwrap();
-        symlink("/tmp", evil.join(own)).unwrap();
+        symlink("/tmp", evil.join(kernel_dir)).unwrap();
         let layers = vec![node.layers[0].clone(), evil];
         let failed = node.containers().start(
-            own,
+            kernel_dir,
             &ImageConfig::default(),
             &layers,
             &shell("true"),
             kagero_containers::Output::Log,
         );
-        assert!(failed.is_err(), "/{own} is a link");
+        assert!(failed.is_err(), "/{kernel_dir} is a link");
     }
 }
 
 #[test]
-fn a_path_below_a_volume_stays_there() {
+fn a_sub_path_cannot_leave_its_volume() {
     let node = Node::new();
     let volume = node.directory.path().join("volume");
     fs::create_dir_all(volume.join("logs/today")).unwrap();
     fs::write(volume.join("logs/today/file"), "text\n").unwrap();
     symlink("/etc", volume.join("out")).unwrap();
-    let below = |path: &str| MountSource::Below {
+    let sub_path = |path: &str| MountSource::Below {
         directory: volume.clone(),
         path: path.into(),
     };
-    let with = |path: &str| ContainerDescription {
-        mounts: vec![mounted("/logs", below(path), true)],
+    let with_sub_path = |path: &str| ContainerDescription {
+        mounts: vec![mount_at("/logs", sub_path(path), true)],
         ..shell("cat /logs/file; touch /logs/new 2>/dev/null || echo read-only")
     };
-    let (_, output) = node.run("good", &with("logs/today"));
+    let (_, output) = node.run("good", &with_sub_path("logs/today"));
     assert_eq!(output, "text\nread-only\n");
     for path in ["out", "out/passwd", "../volume", "/etc"] {
-        let failed = node.try_start("bad", &ImageConfig::default(), &with(path));
-        let text = failed.expect_err("it leads out").to_string();
+        let failed = node.try_start("bad", &ImageConfig::default(), &with_sub_path(path));
+        let text = failed.expect_err("the path leaves the volume").to_string();
         assert!(text.contains("within its volume"), "{text}");
     }
 }
@@ -291,60 +291,60 @@ fn the_files_of_another_image_can_only_be_read() {
     fs::write(&program, "#!/bin/sh\necho runs").unwrap();
     fs::set_permissions(&program, Permissions::from_mode(0o755)).unwrap();
     symlink("/etc", layers[1].join("data/out")).unwrap();
-    let first = 300_000;
-    let own = SandboxDescription {
-        first_user: Some(first),
+    let first_user = 300_000;
+    let description = SandboxDescription {
+        first_user: Some(first_user),
         users: 65_536,
         ..SandboxDescription::default()
     };
-    let sandbox = node.containers().create_sandbox("own", &own).unwrap();
-    let with = |layers: &[std::path::PathBuf], path: &str, script: &str| {
+    let sandbox = node.containers().create_sandbox("own", &description).unwrap();
+    let with_image = |layers: &[std::path::PathBuf], path: &str, script: &str| {
         let source = MountSource::Image {
             layers: layers.to_vec(),
             path: path.into(),
         };
         ContainerDescription {
-            mounts: vec![mounted("/v", source, false)],
+            mounts: vec![mount_at("/v", source, false)],
             ..shell(script)
         }
     };
-    let look = "cat /v/data/which /v/data/deep/file; echo; stat -c '%u %g' /v/data; touch /v/x 2>/dev/null || echo read-only; \
+    let inspect_script = "cat /v/data/which /v/data/deep/file; echo; stat -c '%u %g' /v/data; touch /v/x 2>/dev/null || echo read-only; \
         /v/data/program 2>/dev/null || echo not executable";
-    let whole = with(&layers, "", look);
+    let whole_image = with_image(&layers, "", inspect_script);
     assert_eq!(
-        node.run("host", &whole).1,
+        node.run("host", &whole_image).1,
         "newtext\n0 0\nread-only\nnot executable\n"
     );
-    let whole = ContainerDescription {
+    let whole_image = ContainerDescription {
         namespaces: sandbox.namespaces(),
-        ..whole
+        ..whole_image
     };
     assert_eq!(
-        node.run("users", &whole).1,
+        node.run("users", &whole_image).1,
         "newtext\n0 0\nread-only\nnot executable\n"
     );
-    let part = with(&layers[..1], "data/deep", "cat /v/file; echo");
-    assert_eq!(node.run("part", &part).1, "text\n");
+    let sub_path = with_image(&layers[..1], "data/deep", "cat /v/file; echo");
+    assert_eq!(node.run("part", &sub_path).1, "text\n");
     for path in ["data/out", "none", "../old"] {
-        let failed = node.try_start("bad", &ImageConfig::default(), &with(&layers, path, "true"));
-        let text = failed.expect_err("it is not in the image").to_string();
+        let failed = node.try_start("bad", &ImageConfig::default(), &with_image(&layers, path, "true"));
+        let text = failed.expect_err("the path is not in the image").to_string();
         assert!(text.contains("of an image"), "{text}");
     }
 }
 
 /// Regression test: the container's devices were created in the volume, where they made the next start fail.
 #[test]
-fn a_volume_at_dev_stays_as_it_is() {
+fn no_devices_are_created_in_a_volume_at_dev() {
     let node = Node::new();
     let volume = node.directory.path().join("volume");
     fs::create_dir(&volume).unwrap();
     fs::write(volume.join("own"), "").unwrap();
     for id in ["first", "again"] {
-        let wanted = ContainerDescription {
-            mounts: vec![mounted("/dev", MountSource::Host(volume.clone()), false)],
+        let container = ContainerDescription {
+            mounts: vec![mount_at("/dev", MountSource::Host(volume.clone()), false)],
             ..shell("ls /dev")
         };
-        let (exit, output) = node.run(id, &wanted);
+        let (exit, output) = node.run(id, &container);
         assert_eq!((exit.code, output.as_str()), (Some(0), "own\n"), "{id}");
     }
     assert_eq!(fs::read_dir(&volume).unwrap().count(), 1);
@@ -352,7 +352,7 @@ fn a_volume_at_dev_stays_as_it_is() {
 
 /// CVE-2025-52565: another container could exchange such links while the console is mounted, and get a writable `/proc`.
 #[test]
-fn a_terminal_is_not_made_behind_links() {
+fn creating_a_terminal_follows_no_links() {
     let node = Node::new();
     let description = SandboxDescription {
         hostname: "shared".to_owned(),
@@ -363,19 +363,19 @@ fn a_terminal_is_not_made_behind_links() {
     let sandbox = sandbox.unwrap();
     let volume = node.directory.path().join("volume");
     fs::create_dir(&volume).unwrap();
-    let beside = |place: &str, script: &str| ContainerDescription {
+    let with_volume = |destination: &str, script: &str| ContainerDescription {
         namespaces: sandbox.namespaces(),
-        mounts: vec![mounted(place, MountSource::Host(volume.clone()), false)],
+        mounts: vec![mount_at(destination, MountSource::Host(volume.clone()), false)],
         ..shell(script)
     };
     let script = "ln -s /proc/$$/root/dev/pts /data/pts && echo ready; exec sleep 100";
-    node.start("helper", &beside("/data", script));
+    node.start("helper", &with_volume("/data", script));
     node.wait_for_output("helper", "ready\n");
-    let wanted = ContainerDescription {
+    let container = ContainerDescription {
         terminal: true,
-        ..beside("/dev", "true")
+        ..with_volume("/dev", "true")
     };
-    let refused = node.try_start("thief", &ImageConfig::default(), &wanted);
+    let refused = node.try_start("thief", &ImageConfig::default(), &container);
     let output = refused.unwrap_err().to_string();
     assert!(output.contains("cannot make a terminal"), "{output}");
 }
@@ -383,28 +383,28 @@ fn a_terminal_is_not_made_behind_links() {
 #[test]
 fn what_needs_the_hosts_users_is_refused_in_a_user_namespace() {
     let node = Node::new();
-    let own = SandboxDescription {
+    let description = SandboxDescription {
         first_user: Some(300_000),
         users: 65_536,
         ..SandboxDescription::default()
     };
-    let sandbox = node.containers().create_sandbox("own", &own).unwrap();
-    let with = |user: &str, privileged| ContainerDescription {
+    let sandbox = node.containers().create_sandbox("own", &description).unwrap();
+    let as_user = |user: &str, privileged| ContainerDescription {
         namespaces: sandbox.namespaces(),
         user: Some(user.to_owned()),
         privileged,
         ..shell("id -u")
     };
-    assert_eq!(node.run("last", &with("65535", false)).1, "65535\n");
-    for (wanted, what) in [
-        (with("65536", false), "user or group 65536"),
-        (with("0:70000", false), "user or group 70000"),
-        (with("0", true), "privileged container"),
+    assert_eq!(node.run("last", &as_user("65535", false)).1, "65535\n");
+    for (container, expected) in [
+        (as_user("65536", false), "user or group 65536"),
+        (as_user("0:70000", false), "user or group 70000"),
+        (as_user("0", true), "privileged container"),
     ] {
-        let failed = node.try_start("bad", &ImageConfig::default(), &wanted);
+        let failed = node.try_start("bad", &ImageConfig::default(), &container);
         let output = failed.unwrap_err().to_string();
         assert!(
-            output.contains(what) && output.contains("hostUsers"),
+            output.contains(expected) && output.contains("hostUsers"),
             "{output}"
         );
     }
@@ -428,13 +428,13 @@ fn root_in_a_user_namespace_is_unprivileged_on_the_host() {
     fs::create_dir(&volume).unwrap();
     let script = "id -u; stat -c %u /bin/busybox /tmp /dev/shm; cat /proc/self/uid_map | tr -s ' '; \
         echo x >/data/file; echo x >/tmp/file; echo x >/dev/null && echo ready; exec sleep 100";
-    let wanted = ContainerDescription {
+    let container = ContainerDescription {
         namespaces: sandbox.namespaces(),
-        mounts: vec![mounted("/data", MountSource::Host(volume.clone()), false)],
+        mounts: vec![mount_at("/data", MountSource::Host(volume.clone()), false)],
         ..shell(script)
     };
-    let kagero_containers::State::Running { pid, .. } = node.start("rootless", &wanted) else {
-        panic!("it runs");
+    let kagero_containers::State::Running { pid, .. } = node.start("rootless", &container) else {
+        panic!("the container is not running");
     };
     node.wait_for_output("rootless", "0\n0\n0\n0\n 0 300000 65536\nready\n");
     assert_eq!(fs::metadata(format!("/proc/{pid}")).unwrap().uid(), first);
@@ -455,5 +455,5 @@ fn root_in_a_user_namespace_is_unprivileged_on_the_host() {
         .stop("rootless", std::time::Duration::ZERO)
         .unwrap();
     assert_eq!(exit.unwrap().code, Some(137));
-    assert!(node.containers().wait("rootless", LONG).unwrap().is_some());
+    assert!(node.containers().wait("rootless", TIMEOUT).unwrap().is_some());
 }

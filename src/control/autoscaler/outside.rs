@@ -10,8 +10,8 @@ use k8s_openapi::api::autoscaling::v2::{
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::json;
 
-use super::replicas::{Goal, Proposal, Sample, each, propose, total};
-use super::{Measured, Target, target};
+use super::replicas::{Goal, Proposal, Sample, replicas_for_average, propose, replicas_for_value};
+use super::{Measured, Target, find_target};
 use crate::resource::cache::pods::{condition, is_terminating, phase};
 use crate::resource::outside_metrics::{MetricQuery, Reading, Subject};
 use crate::resource::schema::quantity::Quantity;
@@ -24,24 +24,24 @@ struct Source<'a> {
     goal: &'a MetricTarget,
     object: Option<&'a CrossVersionObjectReference>,
     /// The condition's reason if the metric cannot be read.
-    failure: &'static str,
+    failure_reason: &'static str,
 }
 
 fn source(spec: &MetricSpec) -> Option<Source<'_>> {
-    let (metric, goal, object, failure) = match (&spec.pods, &spec.object, &spec.external) {
-        (Some(it), ..) => (&it.metric, &it.target, None, "FailedGetPodsMetric"),
-        (_, Some(it), _) => {
-            let object = Some(&it.described_object);
-            (&it.metric, &it.target, object, "FailedGetObjectMetric")
+    let (metric, goal, object, failure_reason) = match (&spec.pods, &spec.object, &spec.external) {
+        (Some(source), ..) => (&source.metric, &source.target, None, "FailedGetPodsMetric"),
+        (_, Some(source), _) => {
+            let object = Some(&source.described_object);
+            (&source.metric, &source.target, object, "FailedGetObjectMetric")
         }
-        (.., Some(it)) => (&it.metric, &it.target, None, "FailedGetExternalMetric"),
+        (.., Some(source)) => (&source.metric, &source.target, None, "FailedGetExternalMetric"),
         _ => return None,
     };
     Some(Source {
         metric,
         goal,
         object,
-        failure,
+        failure_reason,
     })
 }
 
@@ -66,33 +66,33 @@ fn query(spec: &MetricSpec, namespace: &str, target: &Target) -> Option<MetricQu
     Some(MetricQuery {
         namespace: namespace.to_owned(),
         metric: source.metric.name.clone(),
-        selector: selector.map(|it| text(&json!(it))).unwrap_or_default(),
+        selector: selector.map(|selector| text(&json!(selector))).unwrap_or_default(),
         subject,
     })
 }
 
 /// All queries that autoscalers need other API servers to answer.
 pub fn metric_queries(cache: &Cache) -> BTreeSet<MetricQuery> {
-    let mut found = BTreeSet::new();
+    let mut queries = BTreeSet::new();
     for (key, scaler) in cache.list::<HorizontalPodAutoscaler>() {
         let Some(spec) = &scaler.spec else { continue };
         let metrics = spec.metrics.as_deref().unwrap_or_default();
         if metrics.iter().all(|metric| source(metric).is_none()) {
             continue;
         }
-        let of = &spec.scale_target_ref;
-        if let Ok(target) = target(cache, &ObjectKey::new(&key.namespace, &of.name), &of.kind) {
+        let target_ref = &spec.scale_target_ref;
+        if let Ok(target) = find_target(cache, &ObjectKey::new(&key.namespace, &target_ref.name), &target_ref.kind) {
             let needed = metrics
                 .iter()
                 .filter_map(|metric| query(metric, &key.namespace, &target));
-            found.extend(needed);
+            queries.extend(needed);
         }
     }
-    found
+    queries
 }
 
 /// Whether the first read of a metric is still pending.
-pub(super) fn is_awaited(
+pub(super) fn is_first_read_pending(
     cache: &Cache,
     metrics: &[MetricSpec],
     namespace: &str,
@@ -117,13 +117,13 @@ pub(super) fn measure(
     let measured = match cache.outside_metrics().get(&query) {
         None => Err("it was not read yet".to_owned()),
         Some(Err(why)) => Err(why.clone()),
-        Some(Ok(readings)) if spec.pods.is_some() => of_pods(spec, &source, target, pods, readings),
-        Some(Ok(readings)) => of_one(spec, &source, target, pods, readings),
+        Some(Ok(readings)) if spec.pods.is_some() => measure_pods_metric(spec, &source, target, pods, readings),
+        Some(Ok(readings)) => measure_value_metric(spec, &source, target, pods, readings),
     };
     let name = &source.metric.name;
     let explain = |why| {
         (
-            source.failure,
+            source.failure_reason,
             format!("unable to get metric {name}: {why}"),
         )
     };
@@ -131,41 +131,41 @@ pub(super) fn measure(
 }
 
 /// A wanted value in thousandths.
-fn millis(
+fn parse_millis(
     quantity: Option<&k8s_openapi::apimachinery::pkg::api::resource::Quantity>,
 ) -> Option<u64> {
     Some(Quantity::parse(&quantity?.0).ok()?.millis())
 }
 
-fn shown(millis: u64) -> String {
+fn format_millis(millis: u64) -> String {
     Quantity::thousandths(millis).decimal()
 }
 
 /// A metric with a value for each pod.
-fn of_pods(
+fn measure_pods_metric(
     spec: &MetricSpec,
     source: &Source<'_>,
     target: &Target,
     pods: &[&Pod],
     readings: &[Reading],
 ) -> Result<Measured, String> {
-    let wanted = millis(source.goal.average_value.as_ref());
-    let wanted = wanted.ok_or("the target has no averageValue")?;
-    let known: BTreeMap<&str, u64> = readings.iter().map(|it| (&*it.of, it.millis)).collect();
-    let is_meant = |pod: &&&Pod| !is_terminating(pod) && phase(pod) != "Failed";
+    let target_value = parse_millis(source.goal.average_value.as_ref());
+    let target_value = target_value.ok_or("the target has no averageValue")?;
+    let by_pod: BTreeMap<&str, u64> = readings.iter().map(|reading| (&*reading.of, reading.millis)).collect();
+    let is_counted = |pod: &&&Pod| !is_terminating(pod) && phase(pod) != "Failed";
     let sample = |pod: &&Pod| Sample {
-        used: known
+        used: by_pod
             .get(pod.metadata.name.as_deref().unwrap_or_default())
             .copied(),
         requested: 0,
-        is_new: phase(pod) == "Pending",
+        is_starting: phase(pod) == "Pending",
     };
-    let samples: Vec<Sample> = pods.iter().filter(is_meant).map(sample).collect();
+    let samples: Vec<Sample> = pods.iter().filter(is_counted).map(sample).collect();
     if samples.is_empty() {
         return Err("no pods returned by selector while calculating replica count".to_owned());
     }
-    let proposal = propose(&samples, target.replicas, Goal::Average(wanted))?;
-    let current = json!({"averageValue": shown(proposal.average)});
+    let proposal = propose(&samples, target.replicas, Goal::Average(target_value))?;
+    let current = json!({"averageValue": format_millis(proposal.average)});
     Ok(Measured {
         proposal,
         name: format!("pods metric {}", source.metric.name),
@@ -174,7 +174,7 @@ fn of_pods(
 }
 
 /// A metric with one value for all pods, or several that are added up.
-fn of_one(
+fn measure_value_metric(
     spec: &MetricSpec,
     source: &Source<'_>,
     target: &Target,
@@ -183,23 +183,23 @@ fn of_one(
 ) -> Result<Measured, String> {
     let value = readings
         .iter()
-        .fold(0_u64, |sum, it| sum.saturating_add(it.millis));
-    let (replicas, current) = if let Some(wanted) = millis(source.goal.average_value.as_ref()) {
-        let pods = target.existing;
+        .fold(0_u64, |sum, reading| sum.saturating_add(reading.millis));
+    let (replicas, current) = if let Some(target_value) = parse_millis(source.goal.average_value.as_ref()) {
+        let pods = target.current_replicas;
         let average = value.div_ceil(u64::try_from(pods).unwrap_or(1).max(1));
         (
-            each(value, wanted, pods),
-            json!({"averageValue": shown(average)}),
+            replicas_for_average(value, target_value, pods),
+            json!({"averageValue": format_millis(average)}),
         )
     } else {
-        let wanted = millis(source.goal.value.as_ref());
-        let wanted = wanted.ok_or("the target has neither a value nor an averageValue")?;
+        let target_value = parse_millis(source.goal.value.as_ref());
+        let target_value = target_value.ok_or("the target has neither a value nor an averageValue")?;
         let is_ready = |pod: &&&Pod| {
-            phase(pod) == "Running" && condition(pod, "Ready").is_some_and(|it| it.status == "True")
+            phase(pod) == "Running" && condition(pod, "Ready").is_some_and(|ready| ready.status == "True")
         };
         let ready = pods.iter().filter(is_ready).count();
-        let replicas = total(value, wanted, target.replicas, ready);
-        (replicas, json!({"value": shown(value)}))
+        let replicas = replicas_for_value(value, target_value, target.replicas, ready);
+        (replicas, json!({"value": format_millis(value)}))
     };
     let mut status = json!({"metric": source.metric, "current": current});
     let (field, kind) = match source.object {

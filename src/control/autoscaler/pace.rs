@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 /// The annotation with a [`History`].
 pub(super) const HISTORY: &str = "kagero.dev/autoscaler-history";
 /// The default stabilization window for scaling down, as in Kubernetes.
-const SHRINK_AFTER: Duration = Duration::from_secs(300);
+const SCALE_DOWN_WINDOW: Duration = Duration::from_secs(300);
 /// The maximum number of entries in each list, in case the recommendation changes at every check.
 const ENTRIES_MAX: usize = 256;
 
@@ -31,7 +31,7 @@ pub(super) struct History {
 pub(super) type Explanation = (&'static str, &'static str);
 
 const READY: Explanation = ("ReadyForNewScale", "recommended size matches current size");
-const WITHIN: Explanation = (
+const WITHIN_RANGE: Explanation = (
     "DesiredWithinRange",
     "the desired count is within the acceptable range",
 );
@@ -39,8 +39,8 @@ const WITHIN: Explanation = (
 /// The bounds within which a workload is scaled.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Bounds<'a> {
-    pub(super) least: i32,
-    pub(super) most: i32,
+    pub(super) min: i32,
+    pub(super) max: i32,
     pub(super) behavior: Option<&'a HorizontalPodAutoscalerBehavior>,
 }
 
@@ -49,15 +49,15 @@ pub(super) struct Bounds<'a> {
 pub(super) struct Step {
     pub(super) replicas: i32,
     /// Whether an earlier recommendation was applied instead of the newest: `AbleToScale`.
-    pub(super) able: Explanation,
+    pub(super) able_to_scale: Explanation,
     /// Whether a bound was reached, and which: `ScalingLimited`.
-    pub(super) limited: (bool, Explanation),
+    pub(super) scaling_limited: (bool, Explanation),
 }
 
 /// The rules for one direction.
 struct Rules {
-    stable: Duration,
-    select: String,
+    stabilization_window: Duration,
+    select_policy: String,
     policies: Vec<HPAScalingPolicy>,
 }
 
@@ -70,36 +70,36 @@ fn policy(kind: &str, value: i32) -> HPAScalingPolicy {
 }
 
 /// The autoscaler's own rules, with Kubernetes' defaults for those that it lacks.
-fn rules(own: Option<&HPAScalingRules>, grows: bool) -> Rules {
-    let policies = own.and_then(|own| own.policies.clone());
-    let seconds = own.and_then(|own| own.stabilization_window_seconds);
+fn rules(configured: Option<&HPAScalingRules>, is_scale_up: bool) -> Rules {
+    let policies = configured.and_then(|configured| configured.policies.clone());
+    let seconds = configured.and_then(|configured| configured.stabilization_window_seconds);
     let seconds = seconds.map(|seconds| Duration::from_secs(u64::try_from(seconds).unwrap_or(0)));
-    let default = if grows { Duration::ZERO } else { SHRINK_AFTER };
+    let default = if is_scale_up { Duration::ZERO } else { SCALE_DOWN_WINDOW };
     Rules {
-        stable: seconds.unwrap_or(default),
-        select: own
-            .and_then(|own| own.select_policy.clone())
+        stabilization_window: seconds.unwrap_or(default),
+        select_policy: configured
+            .and_then(|configured| configured.select_policy.clone())
             .unwrap_or_default(),
         policies: policies
             .filter(|policies| !policies.is_empty())
             .unwrap_or_else(|| {
                 let mut policies = vec![policy("Percent", 100)];
-                policies.extend(grows.then(|| policy("Pods", 4)));
+                policies.extend(is_scale_up.then(|| policy("Pods", 4)));
                 policies
             }),
     }
 }
 
 impl Bounds<'_> {
-    fn rules(&self, grows: bool) -> Rules {
-        let own = self.behavior.and_then(|behavior| {
-            if grows {
+    fn rules(&self, is_scale_up: bool) -> Rules {
+        let configured = self.behavior.and_then(|behavior| {
+            if is_scale_up {
                 behavior.scale_up.as_ref()
             } else {
                 behavior.scale_down.as_ref()
             }
         });
-        rules(own, grows)
+        rules(configured, is_scale_up)
     }
 }
 
@@ -107,8 +107,8 @@ impl History {
     /// Reads the history from the autoscaler's annotation. An unreadable one counts as empty.
     pub(super) fn of(scaler: &HorizontalPodAutoscaler) -> Self {
         let annotations = scaler.metadata.annotations.as_ref();
-        let noted = annotations.and_then(|all| serde_json::from_str(all.get(HISTORY)?).ok());
-        noted.unwrap_or_default()
+        let stored = annotations.and_then(|all| serde_json::from_str(all.get(HISTORY)?).ok());
+        stored.unwrap_or_default()
     }
 
     /// The next number of replicas, if the metrics ask for `wanted`.
@@ -119,11 +119,11 @@ impl History {
         wanted: i32,
         now: Timestamp,
     ) -> Step {
-        self.want(bounds, current, wanted, now);
-        let grows = wanted >= current;
-        let rules = bounds.rules(grows);
-        let recent = self.recent(rules.stable, now);
-        let (stable, able) = if grows {
+        self.record_recommendation(bounds, current, wanted, now);
+        let is_scale_up = wanted >= current;
+        let rules = bounds.rules(is_scale_up);
+        let recent = self.recent(rules.stabilization_window, now);
+        let (stabilized, explanation) = if is_scale_up {
             let explanation = (
                 "ScaleUpStabilized",
                 "recent recommendations were lower than current one, applying the lowest recent recommendation",
@@ -136,16 +136,16 @@ impl History {
             );
             (recent.max().unwrap_or(wanted).max(wanted), explanation)
         };
-        let (replicas, limit) = self.within(bounds, current, stable, now);
+        let (replicas, limit) = self.apply_limits(bounds, current, stabilized, now);
         Step {
             replicas,
-            able: if stable == wanted { READY } else { able },
-            limited: (replicas != stable, limit),
+            able_to_scale: if stabilized == wanted { READY } else { explanation },
+            scaling_limited: (replicas != stabilized, limit),
         }
     }
 
     /// Records a recommendation, and drops entries that are too old to matter.
-    fn want(&mut self, bounds: Bounds<'_>, current: i32, wanted: i32, now: Timestamp) {
+    fn record_recommendation(&mut self, bounds: Bounds<'_>, current: i32, wanted: i32, now: Timestamp) {
         if self.wanted.is_empty() {
             // The workload's current size counts as the first recommendation.
             self.wanted.push((now.as_second(), current));
@@ -153,13 +153,13 @@ impl History {
         if self.wanted.last().is_some_and(|(_, last)| *last != wanted) {
             self.wanted.push((now.as_second(), wanted));
         }
-        let longest = bounds.rules(true).stable.max(bounds.rules(false).stable);
-        let begins = now.as_second() - longest.as_secs() as i64;
+        let longest_window = bounds.rules(true).stabilization_window.max(bounds.rules(false).stabilization_window);
+        let window_start = now.as_second() - longest_window.as_secs() as i64;
         // The first entry holds until the second one.
         while self
             .wanted
             .get(1)
-            .is_some_and(|(until, _)| *until <= begins)
+            .is_some_and(|(until, _)| *until <= window_start)
         {
             self.wanted.remove(0);
         }
@@ -173,104 +173,104 @@ impl History {
         window: Duration,
         now: Timestamp,
     ) -> impl DoubleEndedIterator<Item = i32> + use<'_> {
-        let begins = now.as_second() - window.as_secs() as i64;
+        let window_start = now.as_second() - window.as_secs() as i64;
         let until = self
             .wanted
             .iter()
             .skip(1)
             .map(|(at, _)| *at)
             .chain([i64::MAX]);
-        let held = self.wanted.iter().zip(until.collect::<Vec<_>>());
-        held.filter(move |(_, until)| *until > begins)
+        let intervals = self.wanted.iter().zip(until.collect::<Vec<_>>());
+        intervals.filter(move |(_, until)| *until > window_start)
             .map(|((_, wanted), _)| *wanted)
     }
 
     /// Notes that the workload was scaled.
-    pub(super) fn changed(&mut self, bounds: Bounds<'_>, by: i32, now: Timestamp) {
-        let rules = [true, false].map(|grows| bounds.rules(grows).policies);
+    pub(super) fn record_change(&mut self, bounds: Bounds<'_>, delta: i32, now: Timestamp) {
+        let rules = [true, false].map(|is_scale_up| bounds.rules(is_scale_up).policies);
         let periods = rules.iter().flatten().map(|policy| policy.period_seconds);
-        let begins = now.as_second() - i64::from(periods.max().unwrap_or_default());
-        self.changes.retain(|(at, _)| *at >= begins);
-        self.changes.push((now.as_second(), by));
+        let window_start = now.as_second() - i64::from(periods.max().unwrap_or_default());
+        self.changes.retain(|(at, _)| *at >= window_start);
+        self.changes.push((now.as_second(), delta));
         let excess = self.changes.len().saturating_sub(ENTRIES_MAX);
         self.changes.drain(..excess);
     }
 
     /// The number of replicas that is allowed now, and the limit that applied.
-    fn within(
+    fn apply_limits(
         &self,
         bounds: Bounds<'_>,
         current: i32,
         wanted: i32,
         now: Timestamp,
     ) -> (i32, Explanation) {
-        let grows = wanted > current;
+        let is_scale_up = wanted > current;
         if wanted == current {
-            let most = wanted.min(bounds.most).max(bounds.least);
-            return (most, WITHIN);
+            let clamped = wanted.min(bounds.max).max(bounds.min);
+            return (clamped, WITHIN_RANGE);
         }
-        let rules = bounds.rules(grows);
-        let limit = self.limit(&rules, current, grows, now);
-        if grows {
+        let rules = bounds.rules(is_scale_up);
+        let limit = self.policy_limit(&rules, current, is_scale_up, now);
+        if is_scale_up {
             let limit = limit.max(current);
-            let (most, explanation) = if bounds.most > limit {
+            let (upper_limit, explanation) = if bounds.max > limit {
                 let why =
                     "the desired replica count is increasing faster than the maximum scale rate";
                 (limit, ("ScaleUpLimit", why))
             } else {
                 let why = "the desired replica count is more than the maximum replica count";
-                (bounds.most, ("TooManyReplicas", why))
+                (bounds.max, ("TooManyReplicas", why))
             };
-            return if wanted > most {
-                (most, explanation)
+            return if wanted > upper_limit {
+                (upper_limit, explanation)
             } else {
-                (wanted, WITHIN)
+                (wanted, WITHIN_RANGE)
             };
         }
         let limit = limit.min(current);
-        let (least, explanation) = if bounds.least < limit {
+        let (lower_limit, explanation) = if bounds.min < limit {
             let why = "the desired replica count is decreasing faster than the maximum scale rate";
             (limit, ("ScaleDownLimit", why))
         } else {
             let why = "the desired replica count is less than the minimum replica count";
-            (bounds.least, ("TooFewReplicas", why))
+            (bounds.min, ("TooFewReplicas", why))
         };
-        if wanted < least {
-            (least, explanation)
+        if wanted < lower_limit {
+            (lower_limit, explanation)
         } else {
-            (wanted, WITHIN)
+            (wanted, WITHIN_RANGE)
         }
     }
 
     /// The most, or the fewest, replicas that the policies allow.
-    fn limit(&self, rules: &Rules, current: i32, grows: bool, now: Timestamp) -> i32 {
-        if rules.select == "Disabled" {
+    fn policy_limit(&self, rules: &Rules, current: i32, is_scale_up: bool, now: Timestamp) -> i32 {
+        if rules.select_policy == "Disabled" {
             return current;
         }
         let allowed = rules.policies.iter().map(|policy| {
-            let begins = now.as_second() - i64::from(policy.period_seconds);
+            let window_start = now.as_second() - i64::from(policy.period_seconds);
             let changes = self
                 .changes
                 .iter()
-                .filter(|(at, by)| *at > begins && (*by > 0) == grows);
+                .filter(|(at, delta)| *at > window_start && (*delta > 0) == is_scale_up);
             // Any user who may write the autoscaler may also write this history, so avoid overflows.
-            let difference = changes.fold(0_i32, |sum, (_, by)| sum.saturating_add(*by));
-            let before = current.saturating_sub(difference);
-            let sign = if grows { 1 } else { -1 };
+            let difference = changes.fold(0_i32, |sum, (_, delta)| sum.saturating_add(*delta));
+            let period_start_replicas = current.saturating_sub(difference);
+            let sign = if is_scale_up { 1 } else { -1 };
             if policy.type_ == "Pods" {
-                return before.saturating_add(policy.value.saturating_mul(sign));
+                return period_start_replicas.saturating_add(policy.value.saturating_mul(sign));
             }
-            let share =
-                f64::from(before) * (1.0 + f64::from(policy.value.saturating_mul(sign)) / 100.0);
-            if grows {
-                share.ceil() as i32
+            let scaled =
+                f64::from(period_start_replicas) * (1.0 + f64::from(policy.value.saturating_mul(sign)) / 100.0);
+            if is_scale_up {
+                scaled.ceil() as i32
             } else {
-                share as i32
+                scaled as i32
             }
         });
         // The policy that changes most counts, unless the one that changes least is asked for.
-        let farthest = (rules.select == "Min") != grows;
-        let allowed = if farthest {
+        let takes_max = (rules.select_policy == "Min") != is_scale_up;
+        let allowed = if takes_max {
             allowed.max()
         } else {
             allowed.min()
@@ -286,20 +286,20 @@ mod tests {
     use super::*;
 
     /// Runs the autoscaler every 15 s with these recommendations, and returns the sizes.
-    fn sizes(behavior: Value, mut current: i32, wishes: &[i32]) -> Vec<i32> {
+    fn sizes(behavior: Value, mut current: i32, recommendations: &[i32]) -> Vec<i32> {
         let behavior: HorizontalPodAutoscalerBehavior = serde_json::from_value(behavior).unwrap();
         let bounds = Bounds {
-            least: 1,
-            most: 20,
+            min: 1,
+            max: 20,
             behavior: Some(&behavior),
         };
         let mut history = History::default();
         let mut sizes = Vec::new();
-        for (at, wanted) in wishes.iter().enumerate() {
+        for (at, wanted) in recommendations.iter().enumerate() {
             let now = Timestamp::from_second(1_000_000 + 15 * at as i64).unwrap();
             let step = history.step(bounds, current, *wanted, now);
             if step.replicas != current {
-                history.changed(bounds, step.replicas - current, now);
+                history.record_change(bounds, step.replicas - current, now);
                 current = step.replicas;
             }
             sizes.push(current);
@@ -311,9 +311,9 @@ mod tests {
     fn a_workload_grows_at_once_and_shrinks_after_the_window() {
         // Twice as many, or four more, each 15 s.
         assert_eq!(sizes(json!({}), 1, &[30, 30, 30, 30]), [5, 10, 20, 20]);
-        let mut wishes = vec![2; 23];
-        wishes[1] = 4;
-        let sizes = sizes(json!({}), 5, &wishes);
+        let mut recommendations = vec![2; 23];
+        recommendations[1] = 4;
+        let sizes = sizes(json!({}), 5, &recommendations);
         assert_eq!(
             sizes[..20],
             [5; 20],
@@ -339,21 +339,21 @@ mod tests {
     #[test]
     fn autoscaler_reports_its_limit() {
         let bounds = Bounds {
-            least: 2,
-            most: 6,
+            min: 2,
+            max: 6,
             behavior: None,
         };
         let mut history = History::default();
         let now = Timestamp::from_second(1_000_000).unwrap();
         let step = history.step(bounds, 4, 9, now);
         assert_eq!(
-            (step.replicas, step.limited.0, step.limited.1.0),
+            (step.replicas, step.scaling_limited.0, step.scaling_limited.1.0),
             (6, true, "TooManyReplicas")
         );
         let step = history.step(bounds, 6, 1, now);
-        assert_eq!((step.replicas, step.able.0), (6, "ScaleDownStabilized"));
+        assert_eq!((step.replicas, step.able_to_scale.0), (6, "ScaleDownStabilized"));
         let later = now + Duration::from_secs(600);
         let step = history.step(bounds, 6, 1, later);
-        assert_eq!((step.replicas, step.limited.1.0), (2, "TooFewReplicas"));
+        assert_eq!((step.replicas, step.scaling_limited.1.0), (2, "TooFewReplicas"));
     }
 }

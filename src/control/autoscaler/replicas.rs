@@ -11,7 +11,7 @@ pub(super) struct Sample {
     /// The pod's request.
     pub(super) requested: u64,
     /// The pod has not started yet or has just started, so its usage is not representative.
-    pub(super) is_new: bool,
+    pub(super) is_starting: bool,
 }
 
 /// The target for the pods' average usage.
@@ -37,16 +37,16 @@ impl Goal {
     /// The pods' usage divided by the goal.
     fn ratio(self, pods: &[(u64, u64)]) -> f64 {
         match self {
-            Self::Utilization(wanted) => utilization(pods) as f64 / wanted.max(1) as f64,
-            Self::Average(wanted) => average(pods) as f64 / wanted.max(1) as f64,
+            Self::Utilization(target) => utilization(pods) as f64 / target.max(1) as f64,
+            Self::Average(target) => average(pods) as f64 / target.max(1) as f64,
         }
     }
 
     /// The usage that is assumed for a pod without measurements when scaling down: the target, or more.
-    fn assumed(self, pod: &Sample) -> u64 {
+    fn assumed_usage(self, pod: &Sample) -> u64 {
         match self {
-            Self::Utilization(wanted) => pod.requested.saturating_mul(wanted.max(100)) / 100,
-            Self::Average(wanted) => wanted,
+            Self::Utilization(target) => pod.requested.saturating_mul(target.max(100)) / 100,
+            Self::Average(target) => target,
         }
     }
 }
@@ -72,68 +72,68 @@ fn average(pods: &[(u64, u64)]) -> u64 {
 /// # Errors
 /// If no serving pod has a measurement.
 pub(super) fn propose(pods: &[Sample], current: i32, goal: Goal) -> Result<Proposal, &'static str> {
-    let (new, old): (Vec<&Sample>, Vec<&Sample>) = pods.iter().partition(|pod| pod.is_new);
-    let known = old
+    let (starting, started): (Vec<&Sample>, Vec<&Sample>) = pods.iter().partition(|pod| pod.is_starting);
+    let measured = started
         .iter()
         .filter_map(|pod| Some((pod.used?, pod.requested)));
-    let known: Vec<_> = known.collect();
-    if known.is_empty() {
+    let measured: Vec<_> = measured.collect();
+    if measured.is_empty() {
         return Err("did not receive metrics for targeted pods (pods might be unready)");
     }
-    let ratio = goal.ratio(&known);
+    let ratio = goal.ratio(&measured);
     let proposal = |replicas| Proposal {
         replicas,
-        utilization: utilization(&known),
-        average: average(&known),
+        utilization: utilization(&measured),
+        average: average(&measured),
     };
-    let stays = proposal(current);
-    let grows_with_new = ratio > 1.0 && !new.is_empty();
-    let missing = old.iter().filter(|pod| pod.used.is_none());
-    if !grows_with_new && missing.clone().next().is_none() {
-        let replicas = (ratio * known.len() as f64).ceil() as i32;
-        return Ok(if is_small(ratio) {
-            stays
+    let unchanged = proposal(current);
+    let scales_up_with_starting = ratio > 1.0 && !starting.is_empty();
+    let unmeasured = started.iter().filter(|pod| pod.used.is_none());
+    if !scales_up_with_starting && unmeasured.clone().next().is_none() {
+        let replicas = (ratio * measured.len() as f64).ceil() as i32;
+        return Ok(if is_within_tolerance(ratio) {
+            unchanged
         } else {
             proposal(replicas)
         });
     }
     let assume = |pod: &&Sample| {
-        let used = if ratio < 1.0 { goal.assumed(pod) } else { 0 };
+        let used = if ratio < 1.0 { goal.assumed_usage(pod) } else { 0 };
         (used, pod.requested)
     };
-    let mut all = known.clone();
-    all.extend(missing.map(assume));
-    if grows_with_new {
-        all.extend(new.iter().map(|pod| (0, pod.requested)));
+    let mut all_pods = measured.clone();
+    all_pods.extend(unmeasured.map(assume));
+    if scales_up_with_starting {
+        all_pods.extend(starting.iter().map(|pod| (0, pod.requested)));
     }
-    let new_ratio = goal.ratio(&all);
+    let new_ratio = goal.ratio(&all_pods);
     let changes_direction = (ratio < 1.0) != (new_ratio < 1.0);
-    let replicas = (new_ratio * all.len() as f64).ceil() as i32;
-    let backwards =
+    let replicas = (new_ratio * all_pods.len() as f64).ceil() as i32;
+    let contradicts_ratio =
         (new_ratio < 1.0 && replicas > current) || (new_ratio > 1.0 && replicas < current);
-    let stay = is_small(new_ratio) || changes_direction || backwards;
-    Ok(if stay { stays } else { proposal(replicas) })
+    let should_stay = is_within_tolerance(new_ratio) || changes_direction || contradicts_ratio;
+    Ok(if should_stay { unchanged } else { proposal(replicas) })
 }
 
-fn is_small(ratio: f64) -> bool {
+fn is_within_tolerance(ratio: f64) -> bool {
     (1.0 - ratio).abs() <= TOLERANCE
 }
 
 /// The number of replicas that would bring a value to its target, assuming that it depends on the number of `ready`
 /// pods.
-pub(super) fn total(value: u64, wanted: u64, current: i32, ready: usize) -> i32 {
-    let ratio = value as f64 / wanted.max(1) as f64;
+pub(super) fn replicas_for_value(value: u64, target: u64, current: i32, ready: usize) -> i32 {
+    let ratio = value as f64 / target.max(1) as f64;
     match current {
         0 => ratio.ceil() as i32,
-        _ if is_small(ratio) => current,
+        _ if is_within_tolerance(ratio) => current,
         _ => (ratio * ready as f64).ceil() as i32,
     }
 }
 
 /// The number of replicas at which each one's share of a value equals the target. `existing` replicas share it now.
-pub(super) fn each(value: u64, wanted: u64, existing: i32) -> i32 {
-    let wanted = wanted.max(1) as f64;
-    let replicas = value as f64 / wanted;
+pub(super) fn replicas_for_average(value: u64, target: u64, existing: i32) -> i32 {
+    let target = target.max(1) as f64;
+    let replicas = value as f64 / target;
     // Without replicas, the ratio is infinite, or NaN if the value is 0 too.
     if (1.0 - replicas / f64::from(existing)).abs() > TOLERANCE {
         return replicas.ceil() as i32;
@@ -149,18 +149,18 @@ mod tests {
         Sample {
             used: Some(used),
             requested: 100,
-            is_new: false,
+            is_starting: false,
         }
     }
-    const NEW: Sample = Sample {
+    const STARTING: Sample = Sample {
         used: Some(900),
         requested: 100,
-        is_new: true,
+        is_starting: true,
     };
     const UNKNOWN: Sample = Sample {
         used: None,
         requested: 100,
-        is_new: false,
+        is_starting: false,
     };
 
     #[test]
@@ -173,10 +173,10 @@ mod tests {
             (vec![pod(52), pod(54), pod(50)], Utilization(50), 3),
             (vec![pod(10), pod(10), pod(10)], Utilization(50), 1),
             // A new pod counts as idle when scaling up, and is ignored when scaling down.
-            (vec![pod(100), pod(100), NEW], Utilization(50), 4),
-            (vec![pod(10), pod(10), NEW], Utilization(50), 1),
+            (vec![pod(100), pod(100), STARTING], Utilization(50), 4),
+            (vec![pod(10), pod(10), STARTING], Utilization(50), 1),
             // One pod at 60 % and one at 0 % are below the goal on average, so nothing changes.
-            (vec![pod(60), NEW, NEW], Utilization(50), 3),
+            (vec![pod(60), STARTING, STARTING], Utilization(50), 3),
             // A pod without measurements counts as if it used all that it requests, so that fewer are removed.
             (vec![pod(10), pod(10), UNKNOWN], Utilization(50), 3),
             (
@@ -186,8 +186,8 @@ mod tests {
             ),
             (vec![pod(200), pod(200), UNKNOWN], Utilization(50), 8),
         ] {
-            let found = propose(&pods, 3, goal).unwrap();
-            assert_eq!(found.replicas, expected, "{pods:?} {goal:?}");
+            let proposal = propose(&pods, 3, goal).unwrap();
+            assert_eq!(proposal.replicas, expected, "{pods:?} {goal:?}");
         }
         for (value, ready, expected) in [
             (100, 4, 4),
@@ -196,9 +196,9 @@ mod tests {
             (150, 2, 3),
             (0, 4, 0),
         ] {
-            assert_eq!(total(value, 100, 4, ready), expected, "{value}");
+            assert_eq!(replicas_for_value(value, 100, 4, ready), expected, "{value}");
         }
-        assert_eq!(total(250, 100, 0, 0), 3);
+        assert_eq!(replicas_for_value(250, 100, 0, 0), 3);
         for (value, existing, expected) in [
             (400, 4, 4),
             (430, 4, 4),
@@ -207,10 +207,10 @@ mod tests {
             (250, 0, 3),
             (0, 0, 0),
         ] {
-            assert_eq!(each(value, 100, existing), expected, "{value}");
+            assert_eq!(replicas_for_average(value, 100, existing), expected, "{value}");
         }
         let result = propose(&[pod(60), pod(100)], 2, Utilization(80)).unwrap();
         assert_eq!((result.utilization, result.average), (80, 80));
-        assert!(propose(&[NEW, UNKNOWN], 2, Average(1)).is_err());
+        assert!(propose(&[STARTING, UNKNOWN], 2, Average(1)).is_err());
     }
 }

@@ -18,12 +18,12 @@ fn world(replicas: i32, metrics: &Value) -> World {
     let labels = json!({"app": "web"});
     let resources = json!({"requests": {"cpu": "100m", "memory": "64Mi"}});
     let spec = json!({"containers": [{"name": "c", "image": "i:1", "resources": resources}]});
-    let named = |name: &str| json!({"name": name, "namespace": "default"});
-    world.create("deployments.apps", json!({"metadata": named("web"), "spec": {"replicas": replicas,
+    let metadata = |name: &str| json!({"name": name, "namespace": "default"});
+    world.create("deployments.apps", json!({"metadata": metadata("web"), "spec": {"replicas": replicas,
         "selector": {"matchLabels": labels}, "template": {"metadata": {"labels": labels}, "spec": spec}}}));
-    for at in 0..replicas {
-        let name = format!("web-{at}");
-        let mut meta = named(&name);
+    for index in 0..replicas {
+        let name = format!("web-{index}");
+        let mut meta = metadata(&name);
         meta["labels"] = labels.clone();
         world.create("pods", json!({"metadata": meta, "spec": spec}));
         world.run_pod(&name, "n1");
@@ -34,7 +34,7 @@ fn world(replicas: i32, metrics: &Value) -> World {
     let spec = json!({"scaleTargetRef": target, "maxReplicas": 10, "metrics": metrics});
     world.create(
         "horizontalpodautoscalers.autoscaling",
-        json!({"metadata": named("web"), "spec": spec}),
+        json!({"metadata": metadata("web"), "spec": spec}),
     );
     // The pods have been ready for a long time.
     world.pass(Duration::from_secs(600));
@@ -42,7 +42,7 @@ fn world(replicas: i32, metrics: &Value) -> World {
 }
 
 /// Sets the CPU usage of each pod, in millicores.
-fn uses(world: &mut World, millis: u64) {
+fn set_cpu_usage(world: &mut World, millis: u64) {
     let used = Used {
         cpu_nanos: millis * 1_000_000,
         memory_bytes: 32 << 20,
@@ -77,7 +77,7 @@ fn status(world: &World) -> Value {
 fn conditions(world: &World) -> String {
     let status = status(world);
     let all = status["conditions"].as_array().unwrap().iter();
-    let all = all.map(|it| format!("{}={} {}", it["type"], it["status"], it["reason"]));
+    let all = all.map(|condition| format!("{}={} {}", condition["type"], condition["status"], condition["reason"]));
     all.collect::<Vec<_>>().join(", ").replace('"', "")
 }
 
@@ -87,21 +87,21 @@ fn a_busy_workload_grows_and_an_idle_one_shrinks_later() {
         2,
         &metric(json!({"type": "Utilization", "averageUtilization": 50})),
     );
-    uses(&mut world, 100);
+    set_cpu_usage(&mut world, 100);
     world.settle(&[&Autoscalers]);
     assert_eq!(replicas(&world), 4);
     let expected =
         "New size: 4; reason: cpu resource utilization (percentage of request) above target";
     assert_eq!(world.events, [format!("SuccessfulRescale {expected}")]);
-    let shown = &status(&world)["currentMetrics"][0]["resource"]["current"];
+    let current = &status(&world)["currentMetrics"][0]["resource"]["current"];
     assert_eq!(
-        *shown,
+        *current,
         json!({"averageUtilization": 100, "averageValue": "100m"})
     );
-    uses(&mut world, 1);
+    set_cpu_usage(&mut world, 1);
     world.pass(Duration::from_secs(60));
     world.settle(&[&Autoscalers]);
-    assert_eq!(replicas(&world), 4, "more was wanted a minute ago");
+    assert_eq!(replicas(&world), 4, "the stabilization window has not passed");
     assert!(
         conditions(&world).contains("AbleToScale=True ScaleDownStabilized"),
         "{}",
@@ -121,7 +121,7 @@ fn autoscaler_reports_why_it_does_nothing() {
         conditions(&world),
         "AbleToScale=True SucceededGetScale, ScalingActive=False FailedGetResourceMetric"
     );
-    uses(&mut world, 105);
+    set_cpu_usage(&mut world, 105);
     world.settle(&[&Autoscalers]);
     assert_eq!(
         conditions(&world),
@@ -146,12 +146,12 @@ fn autoscaler_reports_why_it_does_nothing() {
 }
 
 #[test]
-fn a_pod_that_starts_is_no_reason_to_start_more() {
+fn a_starting_pod_causes_no_scale_up() {
     let mut world = world(
         2,
         &metric(json!({"type": "Utilization", "averageUtilization": 50})),
     );
-    uses(&mut world, 60);
+    set_cpu_usage(&mut world, 60);
     let started = json!({"status": {"startTime": world.now, "conditions": [{"type": "Ready", "status": "False"}]}});
     world.merge("pods/default/web-1", started);
     world.settle(&[&Autoscalers]);
@@ -170,7 +170,7 @@ fn metrics_of_other_servers_scale_a_workload() {
         Value::Null,
         "nothing was read yet"
     );
-    let read = |world: &mut World, of_pods: Readings, of_queue: Readings| {
+    let set_readings = |world: &mut World, of_pods: Readings, of_queue: Readings| {
         let queries = metric_queries(&world.cache).into_iter();
         let answer = |query: MetricQuery| {
             let readings = if query.metric == "queue" {
@@ -191,7 +191,7 @@ fn metrics_of_other_servers_scale_a_workload() {
         millis,
     };
     let missing = "no custom metrics API (custom.metrics.k8s.io) registered";
-    read(
+    set_readings(
         &mut world,
         Err(missing.to_owned()),
         Ok([reading("", 1_000)].into()),
@@ -203,13 +203,13 @@ fn metrics_of_other_servers_scale_a_workload() {
     );
     assert!(status(&world).to_string().contains(missing));
     let busy = vec![reading("web-0", 150), reading("web-1", 250)];
-    read(
+    set_readings(
         &mut world,
         Ok(busy.into()),
         Ok([reading("", 4_000), reading("", 6_000)].into()),
     );
     assert_eq!(replicas(&world), 4);
-    let shown = &status(&world)["currentMetrics"];
-    assert_eq!(shown[0]["pods"]["current"], json!({"averageValue": "200m"}));
-    assert_eq!(shown[1]["external"]["current"], json!({"value": "10"}));
+    let current = &status(&world)["currentMetrics"];
+    assert_eq!(current[0]["pods"]["current"], json!({"averageValue": "200m"}));
+    assert_eq!(current[1]["external"]["current"], json!({"value": "10"}));
 }

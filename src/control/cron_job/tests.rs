@@ -17,14 +17,14 @@ fn world(spec: Value) -> World {
     world
 }
 
-fn minutes(world: &mut World, count: u64) {
+fn pass_minutes(world: &mut World, count: u64) {
     for _ in 0..count {
         world.pass(Duration::from_secs(60));
         world.settle(&[&CronJobs]);
     }
 }
 
-fn finish(world: &mut World, job: &str, kind: &str) {
+fn finish_job(world: &mut World, job: &str, kind: &str) {
     let condition = json!({"type": kind, "status": "True"});
     let status =
         json!({"conditions": [condition], "startTime": world.now, "completionTime": world.now});
@@ -37,24 +37,24 @@ fn finish(world: &mut World, job: &str, kind: &str) {
 #[test]
 fn starts_a_job_at_each_due_time_and_remembers_it() {
     let mut world = world(json!({"schedule": "*/5 * * * *", "timeZone": "Asia/Tokyo"}));
-    let next = CronJobs.reconcile(&world.cache, &key("c"), world.now, &mut world.entropy);
+    let outcome = CronJobs.reconcile(&world.cache, &key("c"), world.now, &mut world.entropy);
     assert_eq!(
-        next.unwrap().requeue_after,
+        outcome.unwrap().requeue_after,
         Some(Duration::from_millis(300_001))
     );
-    minutes(&mut world, 9);
+    pass_minutes(&mut world, 9);
     let minute = world.now.as_second() / 60 - 4;
     let name = format!("c-{minute}");
     assert_eq!(world.names::<Job>(), std::slice::from_ref(&name));
     let job = world.get(&format!("jobs.batch/default/{name}")).unwrap();
     assert_eq!(
-        job["metadata"]["annotations"][SCHEDULED],
+        job["metadata"]["annotations"][SCHEDULED_ANNOTATION],
         "2026-01-01T09:05:00+09:00"
     );
     let status = world.get(CRON).unwrap()["status"].clone();
     assert_eq!(status["lastScheduleTime"], "2026-01-01T00:05:00Z");
     assert_eq!(status["active"][0]["name"], name);
-    finish(&mut world, &name, "Complete");
+    finish_job(&mut world, &name, "Complete");
     world.settle(&[&CronJobs]);
     let status = world.get(CRON).unwrap()["status"].clone();
     assert_eq!(status["active"], Value::Null);
@@ -76,57 +76,57 @@ fn after_a_long_absence_only_the_last_missed_job_starts() {
     let mut late = world(json!({"schedule": "0 * * * *", "startingDeadlineSeconds": 60}));
     late.pass(Duration::from_secs(3_600 + 90));
     late.settle(&[&CronJobs]);
-    assert_eq!(late.names::<Job>(), [""; 0], "it is too late");
-    let mut patient = world(json!({"startingDeadlineSeconds": i64::MAX}));
-    minutes(&mut patient, 1);
-    assert_eq!(patient.names::<Job>().len(), 1);
+    assert_eq!(late.names::<Job>(), [""; 0], "the starting deadline has passed");
+    let mut huge_deadline = world(json!({"startingDeadlineSeconds": i64::MAX}));
+    pass_minutes(&mut huge_deadline, 1);
+    assert_eq!(huge_deadline.names::<Job>().len(), 1);
 }
 
 #[test]
 fn keeps_the_newest_finished_jobs() {
     let mut world = world(json!({"successfulJobsHistoryLimit": 2, "failedJobsHistoryLimit": 1}));
     for kind in ["Complete", "Failed", "Complete", "Complete", "Failed"] {
-        minutes(&mut world, 1);
+        pass_minutes(&mut world, 1);
         let name = world.names::<Job>().pop().unwrap();
-        finish(&mut world, &name, kind);
+        finish_job(&mut world, &name, kind);
     }
     world.settle(&[&CronJobs]);
     let first = world.now.as_second() / 60 - 4;
-    let kept = [2, 3, 4].map(|at| format!("c-{}", first + at));
+    let kept = [2, 3, 4].map(|offset| format!("c-{}", first + offset));
     assert_eq!(world.names::<Job>(), kept);
 }
 
 #[test]
 fn cronjob_suspend() {
     let mut world = world(json!({"suspend": true}));
-    minutes(&mut world, 5);
+    pass_minutes(&mut world, 5);
     assert_eq!(world.names::<Job>(), [""; 0]);
 }
 
 #[test]
 fn cronjob_allow() {
     let mut world = world(json!({"concurrencyPolicy": "Allow"}));
-    minutes(&mut world, 2);
+    pass_minutes(&mut world, 2);
     assert_eq!(world.names::<Job>().len(), 2);
 }
 
 #[test]
 fn cronjob_forbid() {
     let mut world = world(json!({"concurrencyPolicy": "Forbid"}));
-    minutes(&mut world, 3);
+    pass_minutes(&mut world, 3);
     let names = world.names::<Job>();
     assert_eq!(names.len(), 1);
-    finish(&mut world, &names[0], "Complete");
+    finish_job(&mut world, &names[0], "Complete");
     world.settle(&[&CronJobs]);
-    assert_eq!(world.names::<Job>().len(), 2, "then the missed one starts");
+    assert_eq!(world.names::<Job>().len(), 2, "the missed Job starts now");
 }
 
 #[test]
 fn cronjob_replace() {
     let mut world = world(json!({"concurrencyPolicy": "Replace"}));
-    minutes(&mut world, 1);
+    pass_minutes(&mut world, 1);
     let first = world.names::<Job>();
-    minutes(&mut world, 1);
+    pass_minutes(&mut world, 1);
     let second = world.names::<Job>();
     assert_eq!((first.len(), second.len()), (1, 1));
     assert_ne!(first, second);

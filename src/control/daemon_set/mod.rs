@@ -18,7 +18,7 @@ use k8s_openapi::api::core::v1::{Node, Pod, PodSpec, Toleration};
 use rand::RngCore;
 use serde_json::{Value, json};
 
-use super::claim::{ControllerRefManager, adopters, is_free, managers};
+use super::claim::{ControllerRefManager, adopters, is_orphan, managers};
 use super::history::{self, History, REVISION_LABEL};
 use super::pod_control::{Maker, PodControl, is_ending};
 use super::replicas::available_in;
@@ -42,9 +42,9 @@ const MAKER: Maker = Maker {
     kind: "DaemonSet",
 };
 /// The pause before a failed pod is replaced. Without it, a node that rejects every pod would cause an endless loop.
-const FAILURE_PAUSE: Duration = Duration::from_secs(10);
+const FAILURE_BACKOFF: Duration = Duration::from_secs(10);
 /// The keys and effects of the taints that every DaemonSet pod tolerates, as in Kubernetes.
-const TOLERATED: [(&str, &str); 6] = [
+const TOLERATED_TAINTS: [(&str, &str); 6] = [
     ("node.kubernetes.io/not-ready", "NoExecute"),
     ("node.kubernetes.io/unreachable", "NoExecute"),
     ("node.kubernetes.io/disk-pressure", "NoSchedule"),
@@ -76,7 +76,7 @@ impl Controller for DaemonSets {
     }
 
     fn may_adopt(&self, change: &Change, cache: &Cache) -> bool {
-        is_free::<Pod>(change, cache)
+        is_orphan::<Pod>(change, cache)
     }
 
     fn adopters(&self, pod: &ObjectKey, cache: &Cache, last: Option<&ObjectKey>) -> Adopters {
@@ -116,20 +116,20 @@ impl Controller for DaemonSets {
         let daemon_pods = DaemonPods::new(cache, key, set, spec, &history, pods, now);
         let mut control = PodControl::new(MAKER, key, &set.metadata, now, entropy);
         if !is_ending(cache, &key.namespace) {
-            daemon_pods.place(&mut control, &mut outcome);
+            daemon_pods.sync_pods(&mut control, &mut outcome);
             if outcome.writes.is_empty() {
-                daemon_pods.roll(&mut control, &mut outcome);
+                daemon_pods.rolling_update(&mut control, &mut outcome);
             }
         }
         daemon_pods.update_status(&mut outcome);
-        let pods = daemon_pods.nodes.values().flat_map(|place| &place.pods);
+        let pods = daemon_pods.nodes.values().flat_map(|node_pods| &node_pods.pods);
         let in_use: BTreeSet<&str> = pods.map(|(_, pod)| history::label(&pod.metadata)).collect();
         history.clean_up(MAKER, spec.revision_history_limit, &in_use, &mut outcome);
         Ok(outcome)
     }
 }
 
-type Owned<'a> = (&'a ObjectKey, &'a Arc<Pod>);
+type OwnedPod<'a> = (&'a ObjectKey, &'a Arc<Pod>);
 
 /// A node, and the DaemonSet's pods that run on it or were created for it.
 #[derive(Default)]
@@ -139,15 +139,15 @@ type Owned<'a> = (&'a ObjectKey, &'a Arc<Pod>);
 )]
 struct NodePods<'a> {
     /// The DaemonSet should have a pod on this node.
-    wanted: bool,
+    should_run: bool,
     /// A pod that already runs on this node may stay.
-    allowed: bool,
+    may_stay: bool,
     /// The machine has a termination notice, so a new pod would have to end at once.
-    leaves: bool,
+    has_termination_notice: bool,
     /// Not being deleted; the oldest first.
-    pods: Vec<Owned<'a>>,
+    pods: Vec<OwnedPod<'a>>,
     /// Whether another pod of the set is still ending here.
-    is_ending: bool,
+    has_terminating_pod: bool,
 }
 
 /// A DaemonSet and its pods on all nodes, during one reconciliation.
@@ -163,7 +163,7 @@ struct DaemonPods<'a> {
 }
 
 /// The node for which a pod was made, even if it is not bound yet.
-fn target(pod: &Pod) -> Option<&str> {
+fn target_node(pod: &Pod) -> Option<&str> {
     if let Some(node) = node_name(pod) {
         return Some(node);
     }
@@ -192,28 +192,28 @@ impl<'a> DaemonPods<'a> {
         set: &'a DaemonSet,
         spec: &'a DaemonSetSpec,
         history: &History<'a>,
-        pods: Vec<Owned<'a>>,
+        pods: Vec<OwnedPod<'a>>,
         now: Timestamp,
     ) -> Self {
-        let sample = Pod {
+        let template_pod = Pod {
             spec: spec.template.spec.clone().map(with_tolerations),
             ..Pod::default()
         };
-        let place = |(key, node): (&'a ObjectKey, &'a Arc<Node>)| {
-            (key.name.as_str(), should_run(&sample, node))
+        let node_entry = |(key, node): (&'a ObjectKey, &'a Arc<Node>)| {
+            (key.name.as_str(), should_run(&template_pod, node))
         };
-        let mut nodes: BTreeMap<&str, NodePods<'a>> = cache.list::<Node>().map(place).collect();
+        let mut nodes: BTreeMap<&str, NodePods<'a>> = cache.list::<Node>().map(node_entry).collect();
         for (key, pod) in pods {
             // A pod whose node is gone is deleted by `pod_cleanup.rs`, or is never scheduled.
-            let place = nodes.entry(target(pod).unwrap_or_default()).or_default();
+            let node_pods = nodes.entry(target_node(pod).unwrap_or_default()).or_default();
             if is_terminating(pod) {
-                place.is_ending = true;
+                node_pods.has_terminating_pod = true;
             } else {
-                place.pods.push((key, pod));
+                node_pods.pods.push((key, pod));
             }
         }
-        for place in nodes.values_mut() {
-            place.pods.sort_by_key(|(key, pod)| {
+        for node_pods in nodes.values_mut() {
+            node_pods.pods.sort_by_key(|(key, pod)| {
                 (
                     node_name(pod).is_none(),
                     pod.metadata.creation_timestamp.clone(),
@@ -232,7 +232,7 @@ impl<'a> DaemonPods<'a> {
         }
     }
 
-    fn is_new(&self, pod: &Pod) -> bool {
+    fn is_updated(&self, pod: &Pod) -> bool {
         history::label(&pod.metadata) == self.hash
     }
 
@@ -242,8 +242,8 @@ impl<'a> DaemonPods<'a> {
         let min_ready = Duration::from_secs(u64::try_from(seconds).unwrap_or_default());
         match available_in(pod, min_ready, self.now) {
             Some(Duration::ZERO) => true,
-            Some(left) => {
-                outcome.requeue_within(left);
+            Some(remaining) => {
+                outcome.requeue_within(remaining);
                 false
             }
             None => false,
@@ -251,15 +251,15 @@ impl<'a> DaemonPods<'a> {
     }
 
     /// Creates the missing pods, and deletes those that are too many, misplaced or have failed.
-    fn place(&self, control: &mut PodControl<'_>, outcome: &mut Outcome) {
-        let surges = self.bounds().0 > 0;
-        for (node, place) in &self.nodes {
-            let (ended, alive): (Vec<_>, Vec<_>) = place
+    fn sync_pods(&self, control: &mut PodControl<'_>, outcome: &mut Outcome) {
+        let has_surge = self.bounds().0 > 0;
+        for (node, node_pods) in &self.nodes {
+            let (ended, alive): (Vec<_>, Vec<_>) = node_pods
                 .pods
                 .iter()
                 .copied()
                 .partition(|(_, pod)| is_terminated(pod));
-            let wait = ended.iter().map(|(_, pod)| self.pause_left(pod)).max();
+            let wait = ended.iter().map(|(_, pod)| self.backoff_left(pod)).max();
             if let Some(wait) = wait.filter(|wait| !wait.is_zero()) {
                 outcome.requeue_within(wait);
                 continue;
@@ -267,15 +267,15 @@ impl<'a> DaemonPods<'a> {
             for (key, pod) in &ended {
                 control.delete(key, pod, Deletion::default(), outcome);
             }
-            if !place.allowed {
+            if !node_pods.may_stay {
                 for (key, pod) in &alive {
                     control.delete(key, pod, Deletion::default(), outcome);
                 }
             } else if alive.is_empty() {
                 // The previous pod may still hold host ports, and a node must never have two.
-                if place.wanted
-                    && !place.leaves
-                    && !place.is_ending
+                if node_pods.should_run
+                    && !node_pods.has_termination_notice
+                    && !node_pods.has_terminating_pod
                     && ended.is_empty()
                     && !control.is_full()
                 {
@@ -286,7 +286,7 @@ impl<'a> DaemonPods<'a> {
                 // While pods are replaced one by one, there may be one of each template.
                 let (new, old): (Vec<_>, Vec<_>) = alive
                     .into_iter()
-                    .partition(|(_, pod)| surges && self.is_new(pod));
+                    .partition(|(_, pod)| has_surge && self.is_updated(pod));
                 for (key, pod) in new.iter().skip(1).chain(old.iter().skip(1)) {
                     control.delete(key, pod, Deletion::default(), outcome);
                 }
@@ -295,11 +295,11 @@ impl<'a> DaemonPods<'a> {
     }
 
     /// How long a pod that has ended stays, so that it is not replaced again and again without a pause.
-    fn pause_left(&self, pod: &Pod) -> Duration {
+    fn backoff_left(&self, pod: &Pod) -> Duration {
         let created = pod.metadata.creation_timestamp.as_ref();
         let age = created.map(|time| self.now.duration_since(time.0));
         let age = age.and_then(|age| Duration::try_from(age).ok());
-        FAILURE_PAUSE.saturating_sub(age.unwrap_or_default())
+        FAILURE_BACKOFF.saturating_sub(age.unwrap_or_default())
     }
 
     /// A pod that only this node can run.
@@ -321,10 +321,10 @@ impl<'a> DaemonPods<'a> {
 /// Adds the tolerations that every DaemonSet pod gets automatically.
 fn with_tolerations(mut spec: PodSpec) -> PodSpec {
     let network = ("node.kubernetes.io/network-unavailable", "NoSchedule");
-    let on_host = spec.host_network == Some(true);
-    let all = TOLERATED.into_iter().chain(on_host.then_some(network));
+    let uses_host_network = spec.host_network == Some(true);
+    let tolerated = TOLERATED_TAINTS.into_iter().chain(uses_host_network.then_some(network));
     let tolerations = spec.tolerations.get_or_insert_default();
-    for (key, effect) in all {
+    for (key, effect) in tolerated {
         let toleration = Toleration {
             key: Some(key.into()),
             operator: Some("Exists".into()),
@@ -341,7 +341,7 @@ fn with_tolerations(mut spec: PodSpec) -> PodSpec {
 /// Whether the node has the labels that the pod asks for. The scheduler has the same rule.
 fn selects_node(spec: &PodSpec, node: &Node) -> bool {
     let labels = node.metadata.labels.as_ref();
-    let mut wanted = spec.node_selector.iter().flatten();
+    let mut node_selector = spec.node_selector.iter().flatten();
     let affinity = spec
         .affinity
         .as_ref()
@@ -350,24 +350,24 @@ fn selects_node(spec: &PodSpec, node: &Node) -> bool {
         let required = &affinity.required_during_scheduling_ignored_during_execution;
         required.as_ref()
     });
-    wanted.all(|(key, value)| labels.and_then(|labels| labels.get(key)) == Some(value))
+    node_selector.all(|(key, value)| labels.and_then(|labels| labels.get(key)) == Some(value))
         && required.is_none_or(|selector| selects(selector, node))
 }
 
 /// Whether a node shall get the pod, and whether it may keep it (`NodeShouldRunDaemonPod`).
-fn should_run<'a>(sample: &Pod, node: &Node) -> NodePods<'a> {
-    let spec = sample.spec.as_ref();
-    let named = spec.and_then(|spec| spec.node_name.as_deref());
-    let is_named = named.is_none_or(|name| Some(name) == node.metadata.name.as_deref());
-    let fits = is_named && spec.is_none_or(|spec| selects_node(spec, node));
-    let refuses = |effects: &[&str]| {
+fn should_run<'a>(template_pod: &Pod, node: &Node) -> NodePods<'a> {
+    let spec = template_pod.spec.as_ref();
+    let pinned_node = spec.and_then(|spec| spec.node_name.as_deref());
+    let matches_name = pinned_node.is_none_or(|name| Some(name) == node.metadata.name.as_deref());
+    let fits = matches_name && spec.is_none_or(|spec| selects_node(spec, node));
+    let has_untolerated = |effects: &[&str]| {
         let mut taints = taints(node).iter();
-        taints.any(|taint| effects.contains(&taint.effect.as_str()) && !tolerates(sample, taint))
+        taints.any(|taint| effects.contains(&taint.effect.as_str()) && !tolerates(template_pod, taint))
     };
     NodePods {
-        wanted: fits && !refuses(&["NoSchedule", "NoExecute"]),
-        leaves: eviction(node).is_some(),
-        allowed: fits && !refuses(&["NoExecute"]),
+        should_run: fits && !has_untolerated(&["NoSchedule", "NoExecute"]),
+        has_termination_notice: eviction(node).is_some(),
+        may_stay: fits && !has_untolerated(&["NoExecute"]),
         ..NodePods::default()
     }
 }

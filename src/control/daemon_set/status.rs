@@ -20,22 +20,22 @@ impl DaemonPods<'_> {
             ..DaemonSetStatus::default()
         };
         let (mut available, mut updated) = (0, 0);
-        for place in self.nodes.values() {
-            if !place.wanted {
-                status.number_misscheduled += i32::from(!place.pods.is_empty());
+        for node_pods in self.nodes.values() {
+            if !node_pods.should_run {
+                status.number_misscheduled += i32::from(!node_pods.pods.is_empty());
                 continue;
             }
             status.desired_number_scheduled += 1;
-            status.current_number_scheduled += i32::from(!place.pods.is_empty());
-            let pods = || place.pods.iter().map(|(_, pod)| pod);
+            status.current_number_scheduled += i32::from(!node_pods.pods.is_empty());
+            let pods = || node_pods.pods.iter().map(|(_, pod)| pod);
             status.number_ready += i32::from(pods().any(|pod| is_ready(pod)));
             available += i32::from(pods().any(|pod| self.is_available(pod, outcome)));
-            updated += i32::from(pods().any(|pod| self.is_new(pod)));
+            updated += i32::from(pods().any(|pod| self.is_updated(pod)));
         }
-        let some = |count: i32| Some(count).filter(|count| *count > 0);
-        status.number_available = some(available);
-        status.updated_number_scheduled = some(updated);
-        status.number_unavailable = some(status.desired_number_scheduled - available);
+        let if_positive = |count: i32| Some(count).filter(|count| *count > 0);
+        status.number_available = if_positive(available);
+        status.updated_number_scheduled = if_positive(updated);
+        status.number_unavailable = if_positive(status.desired_number_scheduled - available);
         if self.set.status.as_ref() == Some(&status) {
             return;
         }

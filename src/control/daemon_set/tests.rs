@@ -38,7 +38,7 @@ fn pods(world: &World) -> BTreeMap<String, (String, String)> {
     let pods = world.pods().into_iter().filter(|(_, pod)| is_active(pod));
     pods.map(|(key, pod)| {
         let image = pod.spec.as_ref().unwrap().containers[0].image.clone();
-        (target(&pod).unwrap().to_owned(), (image.unwrap(), key.name))
+        (target_node(&pod).unwrap().to_owned(), (image.unwrap(), key.name))
     })
     .collect()
 }
@@ -51,7 +51,7 @@ fn run_all(world: &mut World) {
 }
 
 /// Lets the controller and the nodes work, until nothing is left to do.
-fn roll(world: &mut World) {
+fn finish_rollout(world: &mut World) {
     for _ in 0..20 {
         world.settle(&[&DaemonSets]);
         world.end_pods();
@@ -75,7 +75,7 @@ fn images(world: &World) -> Vec<String> {
 #[test]
 fn daemonset_basic() {
     let mut world = world(2, json!({}));
-    roll(&mut world);
+    finish_rollout(&mut world);
     assert_eq!(pods(&world).into_keys().collect::<Vec<_>>(), ["n1", "n2"]);
     let status = world.get(SET).unwrap()["status"].clone();
     assert_eq!(status["desiredNumberScheduled"], 2);
@@ -84,14 +84,14 @@ fn daemonset_basic() {
     let (_, name) = pods(&world)["n1"].clone();
     world.remove(&format!("pods/default/{name}"));
     world.settle(&[&DaemonSets]);
-    assert_ne!(pods(&world)["n1"].1, name, "another one takes its place");
+    assert_ne!(pods(&world)["n1"].1, name, "a new pod replaces it");
     add_node(&mut world, "n3");
     world.settle(&[&DaemonSets]);
     assert_eq!(pods(&world).len(), 3, "a new node gets its pod at once");
 }
 
 #[test]
-fn tolerates_what_kubernetes_lets_daemons_tolerate_and_no_more() {
+fn daemon_pods_tolerate_only_the_standard_taints() {
     let mut world = world(3, json!({}));
     let taint =
         |key: &str, effect: &str| json!({"spec": {"taints": [{"key": key, "effect": effect}]}});
@@ -105,7 +105,7 @@ fn tolerates_what_kubernetes_lets_daemons_tolerate_and_no_more() {
     assert_eq!(
         pods(&world).into_keys().collect::<Vec<_>>(),
         ["n1", "n3"],
-        "n3 keeps what it has"
+        "NoSchedule does not evict the pod on n3"
     );
     let (_, name) = pods(&world)["n3"].clone();
     world.remove(&format!("pods/default/{name}"));
@@ -114,7 +114,7 @@ fn tolerates_what_kubernetes_lets_daemons_tolerate_and_no_more() {
 }
 
 #[test]
-fn a_machine_that_ends_gets_no_new_pod() {
+fn a_node_with_a_termination_notice_gets_no_new_pod() {
     let mut world = world(1, json!({}));
     let notice = TerminationNotice {
         incarnation: "0a".into(),
@@ -130,7 +130,7 @@ fn a_machine_that_ends_gets_no_new_pod() {
     assert_eq!(
         pods(&world).len(),
         1,
-        "the old one serves until it is evicted"
+        "the old pod serves until it is evicted"
     );
     let (_, name) = pods(&world)["n1"].clone();
     world.remove(&format!("pods/default/{name}"));
@@ -153,11 +153,11 @@ fn daemonset_node_selector() {
         "nodes//n1",
         json!({"metadata": {"labels": {"color": "green"}}}),
     );
-    roll(&mut world);
+    finish_rollout(&mut world);
     assert_eq!(pods(&world).len(), 0);
     let green = json!({"spec": {"template": {"spec": {"nodeSelector": {"color": "green"}}}}});
     world.patch(SET, green);
-    roll(&mut world);
+    finish_rollout(&mut world);
     assert_eq!(pods(&world).into_keys().collect::<Vec<_>>(), ["n1"]);
 }
 
@@ -170,14 +170,14 @@ fn daemonset_replaces_failed() {
         json!({"status": {"phase": "Failed"}}),
     );
     world.settle(&[&DaemonSets]);
-    let wait = DaemonSets.reconcile(&world.cache, &key("d"), world.now, &mut world.entropy);
+    let outcome = DaemonSets.reconcile(&world.cache, &key("d"), world.now, &mut world.entropy);
     assert_eq!(
-        wait.unwrap().requeue_after,
-        Some(FAILURE_PAUSE),
-        "but not at once"
+        outcome.unwrap().requeue_after,
+        Some(FAILURE_BACKOFF),
+        "the failed pod is replaced after a back-off"
     );
-    world.pass(FAILURE_PAUSE);
-    roll(&mut world);
+    world.pass(FAILURE_BACKOFF);
+    finish_rollout(&mut world);
     assert_ne!(pods(&world)["n1"].1, name);
     assert_eq!(world.names::<Pod>().len(), 1);
 }
@@ -185,12 +185,12 @@ fn daemonset_replaces_failed() {
 #[test]
 fn daemonset_rolling_update() {
     let mut world = world(3, json!({}));
-    roll(&mut world);
+    finish_rollout(&mut world);
     let old = pods(&world);
     set_image(&mut world, "d:2");
     world.settle(&[&DaemonSets]);
     assert_eq!(pods(&world).len(), 2, "one node at a time");
-    roll(&mut world);
+    finish_rollout(&mut world);
     assert_eq!(images(&world), ["d:2"; 3]);
     let newest = world
         .cache
@@ -207,14 +207,14 @@ fn daemonset_rolling_update() {
 fn an_update_with_surge_never_leaves_a_node_without_a_daemon() {
     let rolling = json!({"maxSurge": 1, "maxUnavailable": 0});
     let mut world = world(3, json!({"updateStrategy": {"rollingUpdate": rolling}}));
-    roll(&mut world);
+    finish_rollout(&mut world);
     set_image(&mut world, "d:2");
     for _ in 0..20 {
         world.settle(&[&DaemonSets]);
         let serving = world.pods().into_iter();
         let serving: BTreeSet<_> = serving
             .filter(|(_, pod)| is_active(pod) && crate::resource::cache::pods::is_ready(pod))
-            .map(|(_, pod)| target(&pod).unwrap().to_owned())
+            .map(|(_, pod)| target_node(&pod).unwrap().to_owned())
             .collect();
         assert_eq!(serving.len(), 3);
         assert!(
@@ -227,7 +227,7 @@ fn an_update_with_surge_never_leaves_a_node_without_a_daemon() {
         );
         world.end_pods();
         for (key, pod) in world.pods() {
-            world.run_pod(&key.name, target(&pod).unwrap());
+            world.run_pod(&key.name, target_node(&pod).unwrap());
         }
     }
     assert_eq!(images(&world), ["d:2"; 3]);
@@ -236,7 +236,7 @@ fn an_update_with_surge_never_leaves_a_node_without_a_daemon() {
 #[test]
 fn daemonset_rollback() {
     let mut world = world(3, json!({}));
-    roll(&mut world);
+    finish_rollout(&mut world);
     let old = pods(&world);
     set_image(&mut world, "bad");
     world.settle(&[&DaemonSets]);
@@ -244,7 +244,7 @@ fn daemonset_rollback() {
     world.settle(&[&DaemonSets]);
     // The new pod never gets ready, so the others stay.
     set_image(&mut world, "d:1");
-    roll(&mut world);
+    finish_rollout(&mut world);
     let new = pods(&world);
     assert_eq!(images(&world), ["d:1"; 3]);
     let kept = new.iter().filter(|(node, pod)| old[*node] == **pod);
@@ -260,21 +260,21 @@ fn controllerrevision_lifecycle() {
         all.sort_unstable();
         all
     };
-    roll(&mut world);
+    finish_rollout(&mut world);
     assert_eq!(revisions(&world), [1]);
     set_image(&mut world, "d:2");
-    roll(&mut world);
+    finish_rollout(&mut world);
     assert_eq!(revisions(&world), [1, 2]);
     set_image(&mut world, "d:1");
-    roll(&mut world);
+    finish_rollout(&mut world);
     assert_eq!(
         revisions(&world),
         [2, 3],
         "the old template is the newest again"
     );
     set_image(&mut world, "d:3");
-    roll(&mut world);
-    assert_eq!(revisions(&world), [3, 4], "the oldest is forgotten");
+    finish_rollout(&mut world);
+    assert_eq!(revisions(&world), [3, 4], "the oldest revision is deleted");
     // This is the patch that `kubectl rollout undo` sends.
     let all = world.cache.list::<ControllerRevision>();
     let (_, before) = all.min_by_key(|(_, revision)| revision.revision).unwrap();
@@ -282,6 +282,6 @@ fn controllerrevision_lifecycle() {
     let resource = ResourceName::of::<DaemonSet>();
     let verb = Verb::Patch(PatchType::StrategicMerge, patch);
     world.submit(&WRITER.request(resource, "default", Some("d"), verb));
-    roll(&mut world);
+    finish_rollout(&mut world);
     assert_eq!(images(&world), ["d:1"]);
 }

@@ -1,6 +1,6 @@
 //! Rolling updates of a DaemonSet: replaces the pods of old templates, a few nodes at a time.
 
-use super::{DaemonPods, NodePods, Owned};
+use super::{DaemonPods, NodePods, OwnedPod};
 use crate::control::Outcome;
 use crate::control::pod_control::PodControl;
 use crate::control::replicas::share;
@@ -11,83 +11,83 @@ impl DaemonPods<'_> {
     pub(super) fn bounds(&self) -> (usize, usize) {
         let strategy = self.spec.update_strategy.as_ref();
         let rolling = strategy.and_then(|strategy| strategy.rolling_update.as_ref());
-        let nodes = self.nodes.values().filter(|place| place.wanted).count() as i32;
+        let nodes = self.nodes.values().filter(|node_pods| node_pods.should_run).count() as i32;
         let surge = rolling.and_then(|r| r.max_surge.as_ref());
         let unavailable = rolling.and_then(|r| r.max_unavailable.as_ref());
         let surge = surge.map_or(0, |surge| share(surge, nodes, true));
         let unavailable = unavailable.map_or(1, |unavailable| share(unavailable, nodes, true));
-        let least = i32::from(surge == 0);
-        (surge as usize, unavailable.max(least) as usize)
+        let min_unavailable = i32::from(surge == 0);
+        (surge as usize, unavailable.max(min_unavailable) as usize)
     }
 
     /// One step of the update, if pods of an old template are left.
-    pub(super) fn roll(&self, control: &mut PodControl<'_>, outcome: &mut Outcome) {
+    pub(super) fn rolling_update(&self, control: &mut PodControl<'_>, outcome: &mut Outcome) {
         let strategy = self.spec.update_strategy.as_ref();
         if strategy.and_then(|strategy| strategy.type_.as_deref()) == Some("OnDelete") {
             return;
         }
         let (surge, unavailable) = self.bounds();
         if surge > 0 {
-            self.roll_with_spare(surge, control, outcome);
+            self.roll_with_surge(surge, control, outcome);
         } else {
             self.roll_in_place(unavailable, control, outcome);
         }
     }
 
-    fn pair<'p>(&self, place: &NodePods<'p>) -> (Option<Owned<'p>>, Option<Owned<'p>>) {
-        let find = |new: bool| {
-            let mut pods = place.pods.iter().copied();
-            pods.find(|(_, pod)| self.is_new(pod) == new)
+    fn new_and_old_pod<'p>(&self, node_pods: &NodePods<'p>) -> (Option<OwnedPod<'p>>, Option<OwnedPod<'p>>) {
+        let find = |is_updated: bool| {
+            let mut pods = node_pods.pods.iter().copied();
+            pods.find(|(_, pod)| self.is_updated(pod) == is_updated)
         };
         (find(true), find(false))
     }
 
-    /// Deletes old pods; `place` creates the new ones. Old pods that do not serve anyway go first.
-    fn roll_in_place(&self, most: usize, control: &mut PodControl<'_>, outcome: &mut Outcome) {
-        let (mut missing, mut useless, mut serving) = (0, Vec::new(), Vec::new());
-        for place in self.nodes.values().filter(|place| place.wanted) {
-            match self.pair(place) {
-                (Some((_, new)), _) => missing += usize::from(!self.is_available(new, outcome)),
-                (None, Some(old)) if self.is_available(old.1, outcome) => serving.push(old),
+    /// Deletes old pods; `sync_pods` creates the new ones. Old pods that do not serve anyway go first.
+    fn roll_in_place(&self, max_unavailable: usize, control: &mut PodControl<'_>, outcome: &mut Outcome) {
+        let (mut unavailable, mut unavailable_old, mut available_old) = (0, Vec::new(), Vec::new());
+        for node_pods in self.nodes.values().filter(|node_pods| node_pods.should_run) {
+            match self.new_and_old_pod(node_pods) {
+                (Some((_, new)), _) => unavailable += usize::from(!self.is_available(new, outcome)),
+                (None, Some(old)) if self.is_available(old.1, outcome) => available_old.push(old),
                 (None, Some(old)) => {
-                    useless.push(old);
-                    missing += 1;
+                    unavailable_old.push(old);
+                    unavailable += 1;
                 }
-                (None, None) => missing += 1,
+                (None, None) => unavailable += 1,
             }
         }
-        let more = serving.into_iter().take(most.saturating_sub(missing));
-        for (key, pod) in useless.into_iter().chain(more) {
+        let within_budget = available_old.into_iter().take(max_unavailable.saturating_sub(unavailable));
+        for (key, pod) in unavailable_old.into_iter().chain(within_budget) {
             control.delete(key, pod, Deletion::default(), outcome);
         }
     }
 
     /// Creates new pods beside the old ones, and deletes an old one when the new one is available.
-    fn roll_with_spare(&self, most: usize, control: &mut PodControl<'_>, outcome: &mut Outcome) {
-        let (mut spare, mut waiting) = (0, Vec::new());
-        for (node, place) in self.nodes.iter().filter(|(_, place)| place.wanted) {
-            match self.pair(place) {
+    fn roll_with_surge(&self, max_surge: usize, control: &mut PodControl<'_>, outcome: &mut Outcome) {
+        let (mut surging, mut waiting) = (0, Vec::new());
+        for (node, node_pods) in self.nodes.iter().filter(|(_, node_pods)| node_pods.should_run) {
+            match self.new_and_old_pod(node_pods) {
                 (Some((_, new)), Some((key, old))) => {
                     if self.is_available(new, outcome) {
                         control.delete(key, old, Deletion::default(), outcome);
                     } else {
-                        spare += 1;
+                        surging += 1;
                     }
                 }
                 (None, Some((_, old))) => {
-                    let serves = self.is_available(old, outcome);
-                    waiting.push((serves, *node));
+                    let is_available = self.is_available(old, outcome);
+                    waiting.push((is_available, *node));
                 }
                 _ => {}
             }
         }
         // A node whose old pod does not serve gets the new one at once.
         waiting.sort_unstable();
-        for (serves, node) in waiting {
-            if serves && spare >= most || control.is_full() {
+        for (is_available, node) in waiting {
+            if is_available && surging >= max_surge || control.is_full() {
                 return;
             }
-            spare += usize::from(serves);
+            surging += usize::from(is_available);
             let pod = self.new_pod(node, control);
             control.create(pod, outcome);
         }

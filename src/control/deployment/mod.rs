@@ -18,7 +18,7 @@ use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use rand::RngCore;
 
-use super::claim::{Claimed, ControllerRefManager, adopters, is_free, managers};
+use super::claim::{Claimed, ControllerRefManager, adopters, is_orphan, managers};
 use super::replicas::share;
 use super::{Adopters, Controller, EventSource, Level, Outcome, ReconcileError, event};
 use crate::resource::cache::templates::HASH_LABEL;
@@ -47,13 +47,13 @@ impl Controller for Deployments {
         match change.prefix.as_str() {
             Deployment::PREFIX => vec![change.key.clone()],
             ReplicaSet::PREFIX => managers::<Deployment>(change),
-            Pod::PREFIX => of_pod(change, cache),
+            Pod::PREFIX => deployments_waiting_for(change, cache),
             _ => Vec::new(),
         }
     }
 
     fn may_adopt(&self, change: &Change, cache: &Cache) -> bool {
-        is_free::<ReplicaSet>(change, cache)
+        is_orphan::<ReplicaSet>(change, cache)
     }
 
     fn adopters(&self, set: &ObjectKey, cache: &Cache, last: Option<&ObjectKey>) -> Adopters {
@@ -87,7 +87,7 @@ impl Controller for Deployments {
             // No new ReplicaSet could match this selector, so the controller would create ReplicaSets endlessly.
             return Err(ReconcileError::SelectsByHash(key.clone()));
         }
-        let view = Rollout::new(cache, key, deployment, spec, sets);
+        let rollout = Rollout::new(cache, key, deployment, spec, sets);
         let mut step = Step {
             now,
             entropy,
@@ -95,15 +95,15 @@ impl Controller for Deployments {
             created: None,
         };
         if deployment.metadata.deletion_timestamp.is_none() {
-            view.advance(cache, &mut step);
+            rollout.advance(cache, &mut step);
         }
-        view.update_status(&mut step);
+        rollout.update_status(&mut step);
         Ok(step.outcome)
     }
 }
 
 /// The Deployment of a pod, if it waits for the last old pod to go (strategy Recreate).
-fn of_pod(change: &Change, cache: &Cache) -> Vec<ObjectKey> {
+fn deployments_waiting_for(change: &Change, cache: &Cache) -> Vec<ObjectKey> {
     let namespace = &change.key.namespace;
     let sets = change.owners.iter().filter(|owner| owner.controller);
     let sets = sets.filter_map(|o| cache.get::<ReplicaSet>(&ObjectKey::new(namespace, &o.name)));
@@ -157,7 +157,7 @@ impl<'a> Rollout<'a> {
         let new = sets
             .iter()
             .position(|(_, set)| revision::has_template(cache, set, deployment))
-            .map(|at| sets.remove(at));
+            .map(|index| sets.remove(index));
         let replicas = spec.replicas.unwrap_or(1).max(0);
         let (max_surge, max_unavailable) = bounds(spec, replicas);
         Self {
@@ -187,17 +187,17 @@ impl<'a> Rollout<'a> {
             self.scale_proportionally(step);
             return self.clean_up(false, step);
         }
-        let moved = if is_recreate(self.spec) {
+        let has_changed = if is_recreate(self.spec) {
             self.recreate(cache, step)
         } else {
             self.roll(cache, step)
         };
-        if !moved {
+        if !has_changed {
             self.clean_up(!self.is_complete(), step);
         }
     }
 
-    fn add_event(&self, step: &mut Step<'_>, message: &str) -> Request {
+    fn scaling_event(&self, step: &mut Step<'_>, message: &str) -> Request {
         let source = EventSource {
             component: COMPONENT,
             api_version: API_VERSION,
@@ -243,18 +243,18 @@ fn total(counts: impl Iterator<Item = i32>) -> i32 {
 }
 
 /// The number of pods that a ReplicaSet should have.
-fn wanted(set: &ReplicaSet) -> i32 {
+fn spec_replicas(set: &ReplicaSet) -> i32 {
     set.spec.as_ref().and_then(|s| s.replicas).unwrap_or(1)
 }
 
 /// The number of pods that a ReplicaSet has, by its last status.
-fn existing(set: &ReplicaSet) -> i32 {
+fn status_replicas(set: &ReplicaSet) -> i32 {
     set.status.as_ref().map_or(0, |s| s.replicas)
 }
 
 /// The number of a ReplicaSet's pods that are available and will stay. Its status may still count some that it is about
 /// to delete.
-fn available(set: &ReplicaSet) -> i32 {
+fn available_replicas(set: &ReplicaSet) -> i32 {
     let available = set.status.as_ref().and_then(|s| s.available_replicas);
-    available.unwrap_or(0).min(wanted(set))
+    available.unwrap_or(0).min(spec_replicas(set))
 }

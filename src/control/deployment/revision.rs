@@ -11,7 +11,7 @@ use k8s_openapi::api::core::v1::PodTemplateSpec;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::{Value, json};
 
-use super::{API_VERSION, KIND, Rollout, Step, WRITER, wanted};
+use super::{API_VERSION, KIND, Rollout, Step, WRITER, spec_replicas};
 use crate::control::patches::{at_this_version, controller_reference};
 use crate::resource::cache::templates::{HASH_LABEL, are_alike};
 use crate::resource::request::names::{self, ALPHABET};
@@ -19,8 +19,8 @@ use crate::resource::{Cache, ObjectKey, ResourceName};
 
 pub(super) const REVISION: &str = "deployment.kubernetes.io/revision";
 const REVISION_HISTORY: &str = "deployment.kubernetes.io/revision-history";
-pub(super) const DESIRED: &str = "deployment.kubernetes.io/desired-replicas";
-pub(super) const MAX: &str = "deployment.kubernetes.io/max-replicas";
+pub(super) const DESIRED_REPLICAS: &str = "deployment.kubernetes.io/desired-replicas";
+pub(super) const MAX_REPLICAS: &str = "deployment.kubernetes.io/max-replicas";
 /// Longest list of earlier revisions in a ReplicaSet's annotation (Kubernetes' `maxRevHistoryLengthInChars`). Without a
 /// limit, a Deployment that is rolled back and forth every minute would fill the object within a month, and could not
 /// be rolled any more.
@@ -30,21 +30,21 @@ const NOT_COPIED: [&str; 5] = [
     "kubectl.kubernetes.io/last-applied-configuration",
     REVISION,
     REVISION_HISTORY,
-    DESIRED,
-    MAX,
+    DESIRED_REPLICAS,
+    MAX_REPLICAS,
 ];
 /// How many old ReplicaSets are kept by default (as in Kubernetes). During a roll-out at least this many are kept.
-const HISTORY_DEFAULT: i32 = 10;
+const DEFAULT_HISTORY_LIMIT: i32 = 10;
 
 /// Whether a ReplicaSet has the Deployment's template, apart from the hash label. There may be hundreds of large
 /// templates, so their fingerprints in the cache are compared first.
 pub(super) fn has_template(cache: &Cache, set: &ReplicaSet, deployment: &Deployment) -> bool {
     let fingerprint = |meta: &ObjectMeta| cache.fingerprint(meta.uid.as_deref()?);
-    let own = set.spec.as_ref().and_then(|spec| spec.template.as_ref());
-    let wanted = deployment.spec.as_ref().map(|spec| &spec.template);
-    let pair = own.zip(wanted);
+    let actual = set.spec.as_ref().and_then(|spec| spec.template.as_ref());
+    let desired = deployment.spec.as_ref().map(|spec| &spec.template);
+    let pair = actual.zip(desired);
     fingerprint(&set.metadata) == fingerprint(&deployment.metadata)
-        && pair.is_some_and(|(own, wanted)| are_alike(own, wanted))
+        && pair.is_some_and(|(actual, desired)| are_alike(actual, desired))
 }
 
 /// The template as canonical JSON without its hash label, so that absent and empty maps are equal.
@@ -83,7 +83,7 @@ pub(super) fn revision(set: &ReplicaSet) -> i64 {
 }
 
 /// Adds a revision to the list of earlier ones, and drops the oldest that do not fit into [`HISTORY_BYTES_MAX`].
-fn longer_history(history: &str, revision: i64) -> String {
+fn append_to_history(history: &str, revision: i64) -> String {
     let history = format!("{history},{revision}");
     let mut latest = history.as_str();
     while latest.starts_with(',') || latest.len() > HISTORY_BYTES_MAX {
@@ -113,7 +113,7 @@ impl Rollout<'_> {
             after.insert(REVISION.into(), next.to_string());
             if current > 0 {
                 let history = before.get(REVISION_HISTORY);
-                let history = longer_history(history.map_or("", String::as_str), current);
+                let history = append_to_history(history.map_or("", String::as_str), current);
                 after.insert(REVISION_HISTORY.into(), history);
             }
         }
@@ -123,7 +123,7 @@ impl Rollout<'_> {
         if changed {
             let mut meta = at_this_version(&set.metadata);
             // `scale.rs` patches these two itself, at the same version.
-            after.retain(|name, _| name != DESIRED && name != MAX);
+            after.retain(|name, _| name != DESIRED_REPLICAS && name != MAX_REPLICAS);
             meta.insert("annotations".into(), json!(after));
             let patch = json!({"metadata": meta, "spec": {"minReadySeconds": min_ready}});
             step.outcome.write(WRITER.patch::<ReplicaSet>(key, patch));
@@ -160,12 +160,12 @@ impl Rollout<'_> {
         } else {
             self.replicas + self.max_surge
         };
-        [(DESIRED, self.replicas.to_string()), (MAX, max.to_string())]
+        [(DESIRED_REPLICAS, self.replicas.to_string()), (MAX_REPLICAS, max.to_string())]
     }
 
     /// Creates the ReplicaSet of the present template with this many replicas. If another template has its name, counts
     /// the collision in the status instead, and the next step tries the next name.
-    pub(super) fn create_new(&self, cache: &Cache, replicas: i32, step: &mut Step<'_>) {
+    pub(super) fn create_replica_set(&self, cache: &Cache, replicas: i32, step: &mut Step<'_>) {
         let hash = hash(&self.spec.template, self.collisions());
         let name = names::extend(&self.key.name, &format!("-{hash}"));
         let key = ObjectKey::new(&self.key.namespace, &name);
@@ -174,11 +174,11 @@ impl Rollout<'_> {
             let status = WRITER.patch_status::<Deployment>(self.key, collisions);
             return step.outcome.write(status);
         }
-        let labels = |value: &mut Value| value[HASH_LABEL] = json!(hash);
+        let add_hash_label = |value: &mut Value| value[HASH_LABEL] = json!(hash);
         let mut template = json!(self.spec.template);
-        labels(&mut template["metadata"]["labels"]);
+        add_hash_label(&mut template["metadata"]["labels"]);
         let mut selector = json!(self.spec.selector);
-        labels(&mut selector["matchLabels"]);
+        add_hash_label(&mut selector["matchLabels"]);
         let mut annotations = self.copied_annotations();
         let revision = self.next_revision();
         annotations.insert(REVISION.into(), revision.to_string());
@@ -206,7 +206,7 @@ impl Rollout<'_> {
         let create = WRITER.create(ResourceName::of::<ReplicaSet>(), &self.key.namespace, set);
         if replicas > 0 {
             let message = format!("Scaled up replica set {name} from 0 to {replicas}");
-            let event = self.add_event(step, &message);
+            let event = self.scaling_event(step, &message);
             step.outcome.write_with_event(create, event);
         } else {
             step.outcome.write(create);
@@ -222,10 +222,10 @@ impl Rollout<'_> {
 
     /// Deletes the oldest empty ReplicaSets beyond the history limit. Kubernetes keeps all of them until a roll-out is
     /// complete; then a Deployment that changes again and again, and never completes, would collect them without limit.
-    pub(super) fn clean_up(&self, rolls: bool, step: &mut Step<'_>) {
-        let limit = self.spec.revision_history_limit.unwrap_or(HISTORY_DEFAULT);
-        let limit = if rolls {
-            limit.max(HISTORY_DEFAULT)
+    pub(super) fn clean_up(&self, is_rolling_out: bool, step: &mut Step<'_>) {
+        let limit = self.spec.revision_history_limit.unwrap_or(DEFAULT_HISTORY_LIMIT);
+        let limit = if is_rolling_out {
+            limit.max(DEFAULT_HISTORY_LIMIT)
         } else {
             limit
         };
@@ -246,8 +246,8 @@ impl Rollout<'_> {
 
 /// Whether it has no pods, and its controller has seen that it should have none.
 fn is_empty(set: &ReplicaSet) -> bool {
-    let seen = set.status.as_ref().and_then(|s| s.observed_generation);
-    wanted(set) == 0 && super::existing(set) == 0 && seen >= set.metadata.generation
+    let observed = set.status.as_ref().and_then(|s| s.observed_generation);
+    spec_replicas(set) == 0 && super::status_replicas(set) == 0 && observed >= set.metadata.generation
 }
 
 #[cfg(test)]
@@ -256,9 +256,9 @@ mod tests {
 
     #[test]
     fn a_history_keeps_the_latest_revisions() {
-        assert_eq!(longer_history("", 1), "1");
-        assert_eq!(longer_history("1,3", 5), "1,3,5");
-        let long = (1..=10_000).fold(String::new(), |history, n| longer_history(&history, n));
+        assert_eq!(append_to_history("", 1), "1");
+        assert_eq!(append_to_history("1,3", 5), "1,3,5");
+        let long = (1..=10_000).fold(String::new(), |history, n| append_to_history(&history, n));
         assert!(long.ends_with(",9999,10000"), "{long}");
         assert!((1_990..=HISTORY_BYTES_MAX).contains(&long.len()));
     }

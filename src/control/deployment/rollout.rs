@@ -7,20 +7,20 @@
 use k8s_openapi::api::apps::v1::ReplicaSet;
 use k8s_openapi::api::core::v1::Pod;
 
-use super::{Rollout, Step, available, existing, total, wanted};
+use super::{Rollout, Step, available_replicas, status_replicas, total, spec_replicas};
 use crate::resource::Cache;
 use crate::resource::cache::pods::is_terminated;
 
 impl Rollout<'_> {
     /// One step of a rolling update. Returns whether there was anything to change.
     pub(super) fn roll(&self, cache: &Cache, step: &mut Step<'_>) -> bool {
-        let grown = self.new_size();
+        let size = self.new_size();
         let Some((key, set)) = self.new else {
-            self.create_new(cache, grown, step);
+            self.create_replica_set(cache, size, step);
             return true;
         };
-        if grown != wanted(set) {
-            self.set_size(key, set, grown, step);
+        if size != spec_replicas(set) {
+            self.set_size(key, set, size, step);
             return true;
         }
         self.shrink_old(set, step)
@@ -31,62 +31,62 @@ impl Rollout<'_> {
     /// It does not grow until the controller of every ReplicaSet has seen its present size: a ReplicaSet that was just
     /// made smaller may have created pods that its status does not count yet.
     fn new_size(&self) -> i32 {
-        let now = self.new.map_or(0, |(_, set)| wanted(set));
-        if now <= self.replicas && self.all().any(|(_, set)| is_behind(set)) {
-            return now;
+        let current = self.new.map_or(0, |(_, set)| spec_replicas(set));
+        if current <= self.replicas && self.all().any(|(_, set)| has_stale_status(set)) {
+            return current;
         }
-        let total = total(self.all().map(|(_, set)| wanted(set).max(existing(set))));
-        if now > self.replicas {
+        let total = total(self.all().map(|(_, set)| spec_replicas(set).max(status_replicas(set))));
+        if current > self.replicas {
             return self.replicas;
         }
         let room = (self.replicas + self.max_surge - total).max(0);
-        now + room.min(self.replicas - now)
+        current + room.min(self.replicas - current)
     }
 
     /// Shrinks the old ReplicaSets: first by the pods that are not available anyway, then by as many as may be missing.
     /// Returns whether any was changed.
     fn shrink_old(&self, new: &ReplicaSet, step: &mut Step<'_>) -> bool {
-        let total = total(self.all().map(|(_, set)| wanted(set)));
-        let least = self.replicas - self.max_unavailable;
-        let unavailable_new = wanted(new) - available(new);
-        let removable = total - unavailable_new - least;
-        let mut sizes: Vec<_> = self.old.iter().map(|(_, set)| wanted(set)).collect();
-        let mut left = removable;
+        let total = total(self.all().map(|(_, set)| spec_replicas(set)));
+        let min_available = self.replicas - self.max_unavailable;
+        let unavailable_new = spec_replicas(new) - available_replicas(new);
+        let removable = total - unavailable_new - min_available;
+        let mut sizes: Vec<_> = self.old.iter().map(|(_, set)| spec_replicas(set)).collect();
+        let mut remaining = removable;
         for (size, (_, set)) in sizes.iter_mut().zip(&self.old) {
-            let useless = (*size - available(set)).clamp(0, left.max(0));
-            *size -= useless;
-            left -= useless;
+            let unavailable = (*size - available_replicas(set)).clamp(0, remaining.max(0));
+            *size -= unavailable;
+            remaining -= unavailable;
         }
-        let serving = super::total(self.all().map(|(_, set)| available(set)));
-        let mut spare = (serving - least).min(left);
+        let total_available = super::total(self.all().map(|(_, set)| available_replicas(set)));
+        let mut budget = (total_available - min_available).min(remaining);
         for size in &mut sizes {
-            let taken = (*size).clamp(0, spare.max(0));
-            *size -= taken;
-            spare -= taken;
+            let removed = (*size).clamp(0, budget.max(0));
+            *size -= removed;
+            budget -= removed;
         }
-        let mut moved = false;
+        let mut has_changed = false;
         for (size, (key, set)) in sizes.into_iter().zip(&self.old) {
-            if size != wanted(set) {
+            if size != spec_replicas(set) {
                 self.set_size(key, set, size, step);
-                moved = true;
+                has_changed = true;
             }
         }
-        moved
+        has_changed
     }
 
     /// One step of strategy Recreate: the new pods start when the last old one has gone.
     pub(super) fn recreate(&self, cache: &Cache, step: &mut Step<'_>) -> bool {
-        let mut moved = false;
-        for (key, set) in self.old.iter().filter(|(_, set)| wanted(set) > 0) {
+        let mut has_changed = false;
+        for (key, set) in self.old.iter().filter(|(_, set)| spec_replicas(set) > 0) {
             self.set_size(key, set, 0, step);
-            moved = true;
+            has_changed = true;
         }
-        if moved || self.old.iter().any(|(_, set)| has_pods(cache, set)) {
+        if has_changed || self.old.iter().any(|(_, set)| has_pods(cache, set)) {
             return true;
         }
         match self.new {
-            None => self.create_new(cache, self.replicas, step),
-            Some((key, set)) if wanted(set) != self.replicas => {
+            None => self.create_replica_set(cache, self.replicas, step),
+            Some((key, set)) if spec_replicas(set) != self.replicas => {
                 self.set_size(key, set, self.replicas, step);
             }
             Some(_) => return false,
@@ -96,9 +96,9 @@ impl Rollout<'_> {
 }
 
 /// Whether its controller has not seen its present spec yet.
-fn is_behind(set: &ReplicaSet) -> bool {
-    let seen = set.status.as_ref().and_then(|s| s.observed_generation);
-    seen < set.metadata.generation
+fn has_stale_status(set: &ReplicaSet) -> bool {
+    let observed = set.status.as_ref().and_then(|s| s.observed_generation);
+    observed < set.metadata.generation
 }
 
 fn has_pods(cache: &Cache, set: &ReplicaSet) -> bool {

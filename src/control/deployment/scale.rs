@@ -8,8 +8,8 @@ use std::sync::Arc;
 use k8s_openapi::api::apps::v1::ReplicaSet;
 use serde_json::{Map, json};
 
-use super::revision::{DESIRED, MAX};
-use super::{Rollout, Step, WRITER, available, total, wanted};
+use super::revision::{DESIRED_REPLICAS, MAX_REPLICAS};
+use super::{Rollout, Step, WRITER, available_replicas, total, spec_replicas};
 use crate::control::patches::at_this_version;
 use crate::resource::ObjectKey;
 
@@ -22,12 +22,12 @@ impl Rollout<'_> {
         size: i32,
         step: &mut Step<'_>,
     ) {
-        let before = wanted(set);
+        let before = spec_replicas(set);
         let annotations = self.size_annotations();
-        let noted = annotations
+        let is_annotated = annotations
             .iter()
             .all(|(n, v)| annotation(set, n) == Some(v));
-        if size == before && noted {
+        if size == before && is_annotated {
             return;
         }
         let annotations: Map<_, _> = annotations
@@ -41,27 +41,27 @@ impl Rollout<'_> {
         if size == before {
             return step.outcome.write(patch);
         }
-        let way = if size > before { "up" } else { "down" };
+        let direction = if size > before { "up" } else { "down" };
         let message = format!(
-            "Scaled {way} replica set {} from {before} to {size}",
+            "Scaled {direction} replica set {} from {before} to {size}",
             key.name
         );
-        let event = self.add_event(step, &message);
+        let event = self.scaling_event(step, &message);
         step.outcome.write_with_event(patch, event);
     }
 
     /// Whether `spec.replicas` changed since the ReplicaSets were last sized.
     pub(super) fn is_scaling(&self) -> bool {
-        let mut active = self.all().filter(|(_, set)| wanted(set) > 0);
+        let mut active = self.all().filter(|(_, set)| spec_replicas(set) > 0);
         active.any(|(_, set)| {
-            let noted = annotation(set, DESIRED).and_then(|size| size.parse::<i32>().ok());
-            noted.is_some_and(|size| size != self.replicas)
+            let annotated = annotation(set, DESIRED_REPLICAS).and_then(|size| size.parse::<i32>().ok());
+            annotated.is_some_and(|size| size != self.replicas)
         })
     }
 
     /// Scales the ReplicaSets to the size of the Deployment without moving pods from old to new.
     pub(super) fn scale_proportionally(&self, step: &mut Step<'_>) {
-        let active: Vec<_> = self.all().filter(|(_, set)| wanted(set) > 0).collect();
+        let active: Vec<_> = self.all().filter(|(_, set)| spec_replicas(set) > 0).collect();
         let only = match active.as_slice() {
             [] => self.new.or(self.old.last().copied()),
             [only] => Some(*only),
@@ -71,50 +71,50 @@ impl Rollout<'_> {
             return self.set_size(key, set, self.replicas, step);
         }
         if self.new.is_some_and(|(_, set)| self.is_saturated(set)) {
-            for (key, set) in self.old.iter().filter(|(_, set)| wanted(set) > 0) {
+            for (key, set) in self.old.iter().filter(|(_, set)| spec_replicas(set) > 0) {
                 self.set_size(key, set, 0, step);
             }
         } else if !super::is_recreate(self.spec) {
-            self.share_out(active, step);
+            self.distribute(active, step);
         }
     }
 
     fn is_saturated(&self, set: &ReplicaSet) -> bool {
-        wanted(set) == self.replicas
-            && available(set) == self.replicas
-            && annotation(set, DESIRED) == Some(&self.replicas.to_string())
+        spec_replicas(set) == self.replicas
+            && available_replicas(set) == self.replicas
+            && annotation(set, DESIRED_REPLICAS) == Some(&self.replicas.to_string())
     }
 
     /// Grows or shrinks each ReplicaSet by its share, the largest first. The rounding remainder goes to the largest.
-    fn share_out(&self, mut sets: Vec<(&ObjectKey, &Arc<ReplicaSet>)>, step: &mut Step<'_>) {
-        let total = total(sets.iter().map(|(_, set)| wanted(set)));
-        let allowed = if self.replicas > 0 {
+    fn distribute(&self, mut sets: Vec<(&ObjectKey, &Arc<ReplicaSet>)>, step: &mut Step<'_>) {
+        let total = total(sets.iter().map(|(_, set)| spec_replicas(set)));
+        let max_total = if self.replicas > 0 {
             self.replicas + self.max_surge
         } else {
             0
         };
-        let change = allowed - total;
-        sets.sort_by_key(|(_, set)| wanted(set));
+        let change = max_total - total;
+        sets.sort_by_key(|(_, set)| spec_replicas(set));
         // `all` has the oldest first. When growing, the younger of two equals goes first; when shrinking, the older.
         if change > 0 {
             sets.reverse();
         } else {
-            sets.sort_by_key(|(_, set)| -wanted(set));
+            sets.sort_by_key(|(_, set)| -spec_replicas(set));
         }
-        let mut left = change;
+        let mut remaining = change;
         let mut sizes = Vec::new();
         for (_, set) in &sets {
-            let share = self.share_of(set, allowed);
+            let share = self.share_of(set, max_total);
             let share = if change > 0 {
-                share.clamp(0, left)
+                share.clamp(0, remaining)
             } else {
-                share.clamp(left, 0)
+                share.clamp(remaining, 0)
             };
-            left -= share;
-            sizes.push(wanted(set) + share);
+            remaining -= share;
+            sizes.push(spec_replicas(set) + share);
         }
         if let Some(first) = sizes.first_mut() {
-            *first = (*first + left).max(0);
+            *first = (*first + remaining).max(0);
         }
         for ((key, set), size) in sets.into_iter().zip(sizes) {
             self.set_size(key, set, size, step);
@@ -122,23 +122,23 @@ impl Rollout<'_> {
     }
 
     /// One ReplicaSet's share of the change, before it is limited by the total change.
-    fn share_of(&self, set: &ReplicaSet, allowed: i32) -> i32 {
-        let size = wanted(set);
+    fn share_of(&self, set: &ReplicaSet, max_total: i32) -> i32 {
+        let size = spec_replicas(set);
         if self.replicas == 0 {
             return -size;
         }
-        let noted = annotation(set, MAX).and_then(|max| max.parse::<i32>().ok());
-        let before = noted.filter(|max| *max > 0);
+        let annotated = annotation(set, MAX_REPLICAS).and_then(|max| max.parse::<i32>().ok());
+        let before = annotated.filter(|max| *max > 0);
         let Some(before) = before.or_else(|| self.deployment.status.as_ref()?.replicas) else {
             return 0;
         };
-        let (size, allowed, before) = (
+        let (size, max_total, before) = (
             i64::from(size),
-            i64::from(allowed),
+            i64::from(max_total),
             i64::from(before.max(1)),
         );
         // Rounded to the nearest whole pod.
-        let scaled = (2 * size * allowed + before) / (2 * before);
+        let scaled = (2 * size * max_total + before) / (2 * before);
         i32::try_from(scaled - size).unwrap_or(i32::MAX)
     }
 }

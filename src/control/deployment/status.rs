@@ -8,7 +8,7 @@ use k8s_openapi::api::apps::v1::{Deployment, DeploymentCondition, DeploymentStat
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde_json::{Value, json};
 
-use super::{Rollout, Step, WRITER, existing, total, wanted};
+use super::{Rollout, Step, WRITER, status_replicas, total, spec_replicas};
 use crate::control::patches::omit_zero;
 use crate::resource::request::time::whole_second;
 
@@ -23,27 +23,27 @@ const DEADLINE_SLACK: Duration = Duration::from_secs(1);
 impl<'a> Rollout<'a> {
     /// Whether the roll-out is complete, by the present counts.
     pub(super) fn is_complete(&self) -> bool {
-        self.ends_with(&self.counts())
+        self.is_complete_with(&self.counts())
     }
 
-    fn ends_with(&self, counts: &DeploymentStatus) -> bool {
-        let all = |count: Option<i32>| count.unwrap_or_default() == self.replicas;
-        all(counts.updated_replicas) && all(counts.replicas) && all(counts.available_replicas)
+    fn is_complete_with(&self, counts: &DeploymentStatus) -> bool {
+        let is_desired = |count: Option<i32>| count.unwrap_or_default() == self.replicas;
+        is_desired(counts.updated_replicas) && is_desired(counts.replicas) && is_desired(counts.available_replicas)
     }
 
     fn counts(&self) -> DeploymentStatus {
         let status = |set: &'a ReplicaSet| set.status.as_ref();
-        let serving = |set| status(set).and_then(|s| s.available_replicas).unwrap_or(0);
-        let ready = |set| status(set).and_then(|s| s.ready_replicas).unwrap_or(0);
-        let available = total(self.all().map(|(_, set)| serving(set)));
-        let asked = total(self.all().map(|(_, set)| wanted(set)));
+        let available_of = |set| status(set).and_then(|s| s.available_replicas).unwrap_or(0);
+        let ready_of = |set| status(set).and_then(|s| s.ready_replicas).unwrap_or(0);
+        let available = total(self.all().map(|(_, set)| available_of(set)));
+        let desired = total(self.all().map(|(_, set)| spec_replicas(set)));
         DeploymentStatus {
             observed_generation: self.deployment.metadata.generation,
-            replicas: Some(total(self.all().map(|(_, set)| existing(set)))),
-            updated_replicas: Some(self.new.map_or(0, |(_, set)| existing(set))),
-            ready_replicas: Some(total(self.all().map(|(_, set)| ready(set)))),
+            replicas: Some(total(self.all().map(|(_, set)| status_replicas(set)))),
+            updated_replicas: Some(self.new.map_or(0, |(_, set)| status_replicas(set))),
+            ready_replicas: Some(total(self.all().map(|(_, set)| ready_of(set)))),
             available_replicas: Some(available),
-            unavailable_replicas: Some((asked - available).max(0)),
+            unavailable_replicas: Some((desired - available).max(0)),
             ..DeploymentStatus::default()
         }
     }
@@ -56,7 +56,7 @@ impl<'a> Rollout<'a> {
         self.sync_progressing(&before, &counts, &mut conditions, step);
         self.sync_available(&counts, &mut conditions, step);
         self.sync_failure(&mut conditions);
-        let count = |of: Option<i32>| of.unwrap_or_default();
+        let count = |value: Option<i32>| value.unwrap_or_default();
         let unchanged = self.deployment.status.is_some()
             && before.observed_generation == counts.observed_generation
             && count(before.replicas) == count(counts.replicas)
@@ -68,14 +68,14 @@ impl<'a> Rollout<'a> {
         if unchanged {
             return;
         }
-        let shown = |of: Option<i32>| omit_zero(of.unwrap_or_default());
+        let or_null = |value: Option<i32>| omit_zero(value.unwrap_or_default());
         let status = json!({
             "observedGeneration": counts.observed_generation,
-            "replicas": shown(counts.replicas),
-            "updatedReplicas": shown(counts.updated_replicas),
-            "readyReplicas": shown(counts.ready_replicas),
-            "availableReplicas": shown(counts.available_replicas),
-            "unavailableReplicas": shown(counts.unavailable_replicas),
+            "replicas": or_null(counts.replicas),
+            "updatedReplicas": or_null(counts.updated_replicas),
+            "readyReplicas": or_null(counts.ready_replicas),
+            "availableReplicas": or_null(counts.available_replicas),
+            "unavailableReplicas": or_null(counts.unavailable_replicas),
             "conditions": if conditions.is_empty() { Value::Null } else { json!(conditions) },
         });
         step.outcome
@@ -86,15 +86,15 @@ impl<'a> Rollout<'a> {
     fn sync_failure(&self, conditions: &mut Vec<DeploymentCondition>) {
         const FAILURE: &str = "ReplicaFailure";
         let status = self.new.and_then(|(_, set)| set.status.as_ref());
-        let mut found = status
+        let mut failure = status
             .into_iter()
             .flat_map(|s| s.conditions.iter().flatten());
-        let found = found.find(|condition| condition.type_ == FAILURE);
-        if found.is_some() && find(conditions, FAILURE).is_some() {
+        let failure = failure.find(|condition| condition.type_ == FAILURE);
+        if failure.is_some() && find_condition(conditions, FAILURE).is_some() {
             return;
         }
         conditions.retain(|condition| condition.type_ != FAILURE);
-        conditions.extend(found.map(|condition| DeploymentCondition {
+        conditions.extend(failure.map(|condition| DeploymentCondition {
             type_: condition.type_.clone(),
             status: condition.status.clone(),
             reason: condition.reason.clone(),
@@ -124,7 +124,7 @@ impl<'a> Rollout<'a> {
                 "Deployment does not have minimum availability.",
             )
         };
-        set(conditions, AVAILABLE, status, reason, message.into(), step);
+        set_condition(conditions, AVAILABLE, status, reason, message.into(), step);
     }
 
     /// `Progressing`, as in Kubernetes' `syncRolloutStatus` and `checkPausedConditions`.
@@ -144,21 +144,21 @@ impl<'a> Rollout<'a> {
             conditions.retain(|c| c.type_ != PROGRESSING);
             return;
         };
-        let current = find(conditions, PROGRESSING).cloned();
+        let current = find_condition(conditions, PROGRESSING).cloned();
         let reason = current.as_ref().and_then(|c| c.reason.as_deref());
         let paused = self.spec.paused == Some(true);
         if paused != (reason == Some(PAUSED)) && reason != Some(TIMED_OUT) {
-            let (reason, text) = if paused {
+            let (reason, message) = if paused {
                 (PAUSED, "Deployment is paused")
             } else {
                 ("DeploymentResumed", "Deployment is resumed")
             };
-            return set(
+            return set_condition(
                 conditions,
                 PROGRESSING,
                 "Unknown",
                 reason,
-                text.into(),
+                message.into(),
                 step,
             );
         }
@@ -167,20 +167,20 @@ impl<'a> Rollout<'a> {
         }
         let subject = self.subject(step);
         if let Some(name) = &step.created {
-            let text = format!("Created new replica set {name:?}");
-            return replace(conditions, "True", "NewReplicaSetCreated", text, step);
+            let message = format!("Created new replica set {name:?}");
+            return refresh_progressing(conditions, "True", "NewReplicaSetCreated", message, step);
         }
-        let settled = reason == Some(NEW_SET_AVAILABLE);
-        if settled && counts.replicas == counts.updated_replicas {
+        let was_complete = reason == Some(NEW_SET_AVAILABLE);
+        if was_complete && counts.replicas == counts.updated_replicas {
             return;
         }
-        if self.ends_with(counts) {
-            let text = format!("{subject} has successfully progressed.");
-            replace(conditions, "True", NEW_SET_AVAILABLE, text, step);
-        } else if progressed(before, counts) || current.is_none() {
-            let text = format!("{subject} is progressing.");
-            replace(conditions, "True", "ReplicaSetUpdated", text, step);
-        } else if let Some(current) = current.filter(|_| !settled) {
+        if self.is_complete_with(counts) {
+            let message = format!("{subject} has successfully progressed.");
+            refresh_progressing(conditions, "True", NEW_SET_AVAILABLE, message, step);
+        } else if has_progressed(before, counts) || current.is_none() {
+            let message = format!("{subject} is progressing.");
+            refresh_progressing(conditions, "True", "ReplicaSetUpdated", message, step);
+        } else if let Some(current) = current.filter(|_| !was_complete) {
             check_deadline(&current, deadline, &subject, conditions, step);
         }
     }
@@ -213,8 +213,8 @@ fn check_deadline(
         .map_or(step.now, |time| time.0);
     let elapsed = Duration::try_from(step.now.duration_since(since)).unwrap_or_default();
     if elapsed > deadline {
-        let text = format!("{subject} has timed out progressing.");
-        set(conditions, PROGRESSING, "False", TIMED_OUT, text, step);
+        let message = format!("{subject} has timed out progressing.");
+        set_condition(conditions, PROGRESSING, "False", TIMED_OUT, message, step);
     } else {
         step.outcome
             .requeue_within(deadline.saturating_sub(elapsed) + DEADLINE_SLACK);
@@ -222,8 +222,8 @@ fn check_deadline(
 }
 
 /// Whether any count moved towards completion since the last status.
-fn progressed(before: &DeploymentStatus, after: &DeploymentStatus) -> bool {
-    let count = |of: Option<i32>| of.unwrap_or_default();
+fn has_progressed(before: &DeploymentStatus, after: &DeploymentStatus) -> bool {
+    let count = |value: Option<i32>| value.unwrap_or_default();
     let old = |s: &DeploymentStatus| count(s.replicas) - count(s.updated_replicas);
     count(after.updated_replicas) > count(before.updated_replicas)
         || old(after) < old(before)
@@ -231,7 +231,7 @@ fn progressed(before: &DeploymentStatus, after: &DeploymentStatus) -> bool {
         || count(after.available_replicas) > count(before.available_replicas)
 }
 
-fn find<'a>(conditions: &'a [DeploymentCondition], kind: &str) -> Option<&'a DeploymentCondition> {
+fn find_condition<'a>(conditions: &'a [DeploymentCondition], kind: &str) -> Option<&'a DeploymentCondition> {
     conditions.iter().find(|c| c.type_ == kind)
 }
 
@@ -240,7 +240,7 @@ fn reason_is(condition: Option<&DeploymentCondition>, reason: &str) -> bool {
 }
 
 /// Sets a condition, unless it already has this status and reason.
-fn set(
+fn set_condition(
     conditions: &mut Vec<DeploymentCondition>,
     kind: &str,
     status: &str,
@@ -248,25 +248,25 @@ fn set(
     message: String,
     step: &Step<'_>,
 ) {
-    let current = find(conditions, kind);
+    let current = find_condition(conditions, kind);
     if current.is_some_and(|c| c.status == status) && reason_is(current, reason) {
         return;
     }
-    put(conditions, kind, status, reason, message, step);
+    put_condition(conditions, kind, status, reason, message, step);
 }
 
 /// Sets Progressing even if it is the same already, because the deadline counts from its update time.
-fn replace(
+fn refresh_progressing(
     conditions: &mut Vec<DeploymentCondition>,
     status: &str,
     reason: &str,
     message: String,
     step: &Step<'_>,
 ) {
-    put(conditions, PROGRESSING, status, reason, message, step);
+    put_condition(conditions, PROGRESSING, status, reason, message, step);
 }
 
-fn put(
+fn put_condition(
     conditions: &mut Vec<DeploymentCondition>,
     kind: &str,
     status: &str,
@@ -275,7 +275,7 @@ fn put(
     step: &Step<'_>,
 ) {
     let now = Some(Time(whole_second(step.now)));
-    let current = find(conditions, kind).filter(|c| c.status == status);
+    let current = find_condition(conditions, kind).filter(|c| c.status == status);
     let since = current.and_then(|c| c.last_transition_time.clone());
     conditions.retain(|c| c.type_ != kind);
     conditions.push(DeploymentCondition {

@@ -12,8 +12,8 @@ use crate::control::world::{World, key, template};
 use crate::control::{Controller, ReplicaSets};
 use crate::resource::cache::pods::{is_active, is_bound, is_ready};
 
-const ALL: [&dyn Controller; 2] = [&Deployments, &ReplicaSets];
-const AT: &str = "deployments.apps/default/web";
+const CONTROLLERS: [&dyn Controller; 2] = [&Deployments, &ReplicaSets];
+const DEPLOYMENT: &str = "deployments.apps/default/web";
 
 fn world(spec: &Value) -> World {
     let mut world = World::new();
@@ -35,7 +35,7 @@ fn world(spec: &Value) -> World {
 /// Lets pods start and end, and controllers act, until nothing changes.
 fn settle_all(world: &mut World) {
     for _ in 0..50 {
-        world.settle(&ALL);
+        world.settle(&CONTROLLERS);
         let before = world.cache.revision();
         world.run_pods();
         world.end_pods();
@@ -44,12 +44,12 @@ fn settle_all(world: &mut World) {
         }
         world.pass(Duration::from_secs(1));
     }
-    panic!("never at rest");
+    panic!("the world does not settle");
 }
 
 fn set_image(world: &mut World, image: &str) {
     let template = template(&json!({"app": "web"}), image);
-    world.patch(AT, json!({"spec": {"template": template}}));
+    world.patch(DEPLOYMENT, json!({"spec": {"template": template}}));
 }
 
 /// `image: size` of every ReplicaSet, by image.
@@ -68,7 +68,7 @@ fn sizes(world: &World) -> Vec<String> {
 }
 
 fn condition(world: &World, kind: &str) -> (String, String) {
-    let status = world.get(AT).unwrap()["status"].clone();
+    let status = world.get(DEPLOYMENT).unwrap()["status"].clone();
     let conditions = status["conditions"].as_array().unwrap();
     let found = conditions.iter().find(|c| c["type"] == kind).unwrap();
     let text = |name: &str| found[name].as_str().unwrap().to_owned();
@@ -76,7 +76,7 @@ fn condition(world: &World, kind: &str) -> (String, String) {
 }
 
 fn revision(world: &World) -> Value {
-    world.get(AT).unwrap()["metadata"]["annotations"]["deployment.kubernetes.io/revision"].clone()
+    world.get(DEPLOYMENT).unwrap()["metadata"]["annotations"]["deployment.kubernetes.io/revision"].clone()
 }
 
 #[test]
@@ -105,7 +105,7 @@ fn a_deployment_of_any_name_gets_its_pods() {
 #[test]
 fn the_first_roll_out_makes_one_replica_set_and_ends_complete() {
     let mut world = world(&json!({}));
-    world.settle(&ALL);
+    world.settle(&CONTROLLERS);
     assert_eq!(
         condition(&world, "Available").1,
         "MinimumReplicasUnavailable"
@@ -114,7 +114,7 @@ fn the_first_roll_out_makes_one_replica_set_and_ends_complete() {
     settle_all(&mut world);
     assert_eq!(sizes(&world), ["web:1 4"]);
     assert_eq!(revision(&world), "1");
-    let status = world.get(AT).unwrap()["status"].clone();
+    let status = world.get(DEPLOYMENT).unwrap()["status"].clone();
     assert_eq!(status["replicas"], 4);
     assert_eq!(status["updatedReplicas"], 4);
     assert_eq!(status["availableReplicas"], 4);
@@ -185,9 +185,9 @@ fn a_template_that_never_gets_ready_stops_and_times_out() {
     let mut world = world(&json!({}));
     settle_all(&mut world);
     set_image(&mut world, "broken");
-    world.settle(&ALL);
+    world.settle(&CONTROLLERS);
     world.end_pods();
-    world.settle(&ALL);
+    world.settle(&CONTROLLERS);
     assert_eq!(sizes(&world), ["broken 2", "web:1 3"]);
     let outcome = Deployments.reconcile(&world.cache, &key("web"), world.now, &mut world.entropy);
     assert_eq!(
@@ -195,7 +195,7 @@ fn a_template_that_never_gets_ready_stops_and_times_out() {
         Some(Duration::from_secs(601))
     );
     world.pass(Duration::from_secs(601));
-    world.settle(&ALL);
+    world.settle(&CONTROLLERS);
     assert_eq!(
         condition(&world, "Progressing"),
         ("False".into(), "ProgressDeadlineExceeded".into())
@@ -213,9 +213,9 @@ fn deployment_recreate() {
     let mut world = world(&json!({"strategy": {"type": "Recreate", "rollingUpdate": null}}));
     settle_all(&mut world);
     set_image(&mut world, "web:2");
-    world.settle(&ALL);
+    world.settle(&CONTROLLERS);
     assert_eq!(sizes(&world), ["web:1 0"]);
-    assert_eq!(world.pods().len(), 4, "old pods are still going");
+    assert_eq!(world.pods().len(), 4, "old pods are still terminating");
     settle_all(&mut world);
     assert_eq!(sizes(&world), ["web:1 0", "web:2 4"]);
 }
@@ -224,14 +224,14 @@ fn deployment_recreate() {
 fn scaling_changes_the_only_replica_set_at_once() {
     let mut world = world(&json!({}));
     settle_all(&mut world);
-    world.patch(AT, json!({"spec": {"replicas": 10}}));
-    world.settle(&ALL);
+    world.patch(DEPLOYMENT, json!({"spec": {"replicas": 10}}));
+    world.settle(&CONTROLLERS);
     assert_eq!(sizes(&world), ["web:1 10"]);
-    world.patch(AT, json!({"spec": {"replicas": 0}}));
+    world.patch(DEPLOYMENT, json!({"spec": {"replicas": 0}}));
     settle_all(&mut world);
     assert_eq!(sizes(&world), ["web:1 0"]);
     assert_eq!(condition(&world, "Available").0, "True");
-    world.patch(AT, json!({"spec": {"replicas": 2}}));
+    world.patch(DEPLOYMENT, json!({"spec": {"replicas": 2}}));
     settle_all(&mut world);
     assert_eq!(sizes(&world), ["web:1 2"]);
 }
@@ -244,13 +244,13 @@ fn deployment_proportional() {
     settle_all(&mut world);
     set_image(&mut world, "broken");
     for _ in 0..5 {
-        world.settle(&ALL);
+        world.settle(&CONTROLLERS);
         world.end_pods();
     }
     assert_eq!(sizes(&world), ["broken 5", "web:1 8"]);
     // The example of Kubernetes' documentation, "Proportional scaling": 10 → 15 gives 8 → 11 and 5 → 7.
-    world.patch(AT, json!({"spec": {"replicas": 15}}));
-    world.settle(&ALL);
+    world.patch(DEPLOYMENT, json!({"spec": {"replicas": 15}}));
+    world.settle(&CONTROLLERS);
     assert_eq!(sizes(&world), ["broken 7", "web:1 11"]);
 }
 
@@ -258,16 +258,16 @@ fn deployment_proportional() {
 fn a_paused_deployment_scales_but_does_not_roll() {
     let mut world = world(&json!({}));
     settle_all(&mut world);
-    world.patch(AT, json!({"spec": {"paused": true}}));
+    world.patch(DEPLOYMENT, json!({"spec": {"paused": true}}));
     set_image(&mut world, "web:2");
-    world.patch(AT, json!({"spec": {"replicas": 5}}));
+    world.patch(DEPLOYMENT, json!({"spec": {"replicas": 5}}));
     settle_all(&mut world);
     assert_eq!(sizes(&world), ["web:1 5"]);
     assert_eq!(
         condition(&world, "Progressing"),
         ("Unknown".into(), "DeploymentPaused".into())
     );
-    world.patch(AT, json!({"spec": {"paused": false}}));
+    world.patch(DEPLOYMENT, json!({"spec": {"paused": false}}));
     settle_all(&mut world);
     assert_eq!(sizes(&world), ["web:1 0", "web:2 5"]);
     assert_eq!(condition(&world, "Progressing").1, "NewReplicaSetAvailable");
@@ -282,12 +282,12 @@ fn deployment_history_limit() {
         settle_all(&mut world);
     }
     assert_eq!(sizes(&world), ["web:3 0", "web:4 0", "web:5 4"]);
-    world.patch(AT, json!({"spec": {"revisionHistoryLimit": 0}}));
+    world.patch(DEPLOYMENT, json!({"spec": {"revisionHistoryLimit": 0}}));
     settle_all(&mut world);
     assert_eq!(sizes(&world), ["web:5 4"]);
 }
 
-fn with_stray(image: &str) -> World {
+fn world_with_orphan(image: &str) -> World {
     let mut world = world(&json!({}));
     let set = json!({
         "metadata": {"name": "stray", "namespace": "default", "labels": {"app": "web"}},
@@ -299,8 +299,8 @@ fn with_stray(image: &str) -> World {
 }
 
 #[test]
-fn it_adopts_replica_sets_that_match() {
-    let world = with_stray("web:1");
+fn matching_replica_sets_are_adopted() {
+    let world = world_with_orphan("web:1");
     assert_eq!(world.names::<ReplicaSet>(), ["stray"]);
     assert_eq!(sizes(&world), ["web:1 4"]);
 }
@@ -308,7 +308,7 @@ fn it_adopts_replica_sets_that_match() {
 /// It adopts a ReplicaSet of another template, and replaces its pods.
 #[test]
 fn deployment_rolling() {
-    let world = with_stray("web:0");
+    let world = world_with_orphan("web:0");
     let stray = world.get("replicasets.apps/default/stray").unwrap();
     assert_eq!(
         stray["metadata"]["ownerReferences"][0]["kind"],
@@ -324,7 +324,7 @@ fn deployment_rollover() {
     let mut world = world(&json!({}));
     settle_all(&mut world);
     set_image(&mut world, "broken");
-    world.settle(&ALL);
+    world.settle(&CONTROLLERS);
     assert_eq!(sizes(&world), ["broken 2", "web:1 3"]);
     set_image(&mut world, "web:2");
     settle_all(&mut world);
@@ -334,23 +334,23 @@ fn deployment_rollover() {
 #[test]
 fn deployment_lifecycle() {
     let mut world = world(&json!({}));
-    let ready = |world: &World| world.get(AT).unwrap()["status"]["readyReplicas"].clone();
+    let ready = |world: &World| world.get(DEPLOYMENT).unwrap()["status"]["readyReplicas"].clone();
     settle_all(&mut world);
     assert_eq!(ready(&world), 4);
     set_image(&mut world, "web:2");
     world.patch(
-        AT,
+        DEPLOYMENT,
         json!({"spec": {"replicas": 2}, "metadata": {"labels": {"a": "b"}}}),
     );
     settle_all(&mut world);
     assert_eq!(ready(&world), 2);
     assert_eq!(sizes(&world), ["web:1 0", "web:2 2"]);
     // A wrong status, which another client has written, is corrected.
-    world.merge(AT, json!({"status": {"readyReplicas": 9}}));
+    world.merge(DEPLOYMENT, json!({"status": {"readyReplicas": 9}}));
     settle_all(&mut world);
     assert_eq!(ready(&world), 2);
-    world.delete(AT, "Background");
-    assert!(world.get(AT).is_none());
+    world.delete(DEPLOYMENT, "Background");
+    assert!(world.get(DEPLOYMENT).is_none());
 }
 
 #[test]
@@ -379,7 +379,7 @@ fn bounds_are_rounded_as_in_kubernetes() {
 
 /// One thing that can happen next.
 #[derive(Clone, Debug)]
-enum Happening {
+enum Action {
     Deployment,
     ReplicaSet(usize),
     PodStarts(usize),
@@ -387,43 +387,43 @@ enum Happening {
     Image(u8),
 }
 
-fn happening() -> impl Strategy<Value = Happening> {
+fn action() -> impl Strategy<Value = Action> {
     prop_oneof![
-        6 => Just(Happening::Deployment),
-        6 => (0_usize..8).prop_map(Happening::ReplicaSet),
-        6 => (0_usize..32).prop_map(Happening::PodStarts),
-        4 => (0_usize..32).prop_map(Happening::PodEnds),
-        1 => (0_u8..3).prop_map(Happening::Image),
+        6 => Just(Action::Deployment),
+        6 => (0_usize..8).prop_map(Action::ReplicaSet),
+        6 => (0_usize..32).prop_map(Action::PodStarts),
+        4 => (0_usize..32).prop_map(Action::PodEnds),
+        1 => (0_u8..3).prop_map(Action::Image),
     ]
 }
 
-fn happen(world: &mut World, happening: &Happening) {
-    match happening {
-        Happening::Deployment => {
+fn apply_action(world: &mut World, action: &Action) {
+    match action {
+        Action::Deployment => {
             world.reconcile(&Deployments, &key("web"));
         }
-        Happening::ReplicaSet(at) => {
+        Action::ReplicaSet(index) => {
             let names = world.names::<ReplicaSet>();
-            if let Some(name) = names.get(at % names.len().max(1)) {
+            if let Some(name) = names.get(index % names.len().max(1)) {
                 world.reconcile(&ReplicaSets, &key(name));
             }
         }
-        Happening::PodStarts(at) => {
+        Action::PodStarts(index) => {
             let pods = world.pods();
-            let mut new = pods.iter().filter(|(_, pod)| !is_bound(pod));
-            if let Some((key, _)) = new.nth(at % pods.len().max(1)) {
+            let mut unbound = pods.iter().filter(|(_, pod)| !is_bound(pod));
+            if let Some((key, _)) = unbound.nth(index % pods.len().max(1)) {
                 world.run_pod(&key.name, "n1");
             }
         }
-        Happening::PodEnds(at) => {
+        Action::PodEnds(index) => {
             let pods = world.pods();
-            let going = |pod: &Pod| pod.metadata.deletion_timestamp.is_some();
-            let mut going = pods.iter().filter(|(_, pod)| going(pod));
-            if let Some((key, _)) = going.nth(at % pods.len().max(1)) {
+            let terminating = |pod: &Pod| pod.metadata.deletion_timestamp.is_some();
+            let mut terminating = pods.iter().filter(|(_, pod)| terminating(pod));
+            if let Some((key, _)) = terminating.nth(index % pods.len().max(1)) {
                 world.remove(&format!("pods/default/{}", key.name));
             }
         }
-        Happening::Image(version) => set_image(world, &format!("web:{version}")),
+        Action::Image(version) => set_image(world, &format!("web:{version}")),
     }
 }
 
@@ -436,22 +436,22 @@ proptest! {
         replicas in 1_usize..8,
         surge in 0_usize..4,
         unavailable in 0_usize..4,
-        happenings in proptest::collection::vec(happening(), 1..150),
+        actions in proptest::collection::vec(action(), 1..150),
     ) {
-        keeps_bounds(replicas, surge, unavailable, &happenings);
+        assert_within_bounds(replicas, surge, unavailable, &actions);
     }
 }
 
 /// There are never more pods than replicas + maxSurge, and never fewer available than replicas − maxUnavailable; and
 /// the roll-out ends.
-fn keeps_bounds(replicas: usize, surge: usize, unavailable: usize, happenings: &[Happening]) {
-    // Validation refuses it if both are 0.
+fn assert_within_bounds(replicas: usize, surge: usize, unavailable: usize, actions: &[Action]) {
+    // Validation rejects a spec in which both are 0.
     let unavailable = unavailable.max(usize::from(surge == 0));
     let bounds = json!({"maxSurge": surge, "maxUnavailable": unavailable});
     let mut world = world(&json!({"replicas": replicas, "strategy": {"rollingUpdate": bounds}}));
     settle_all(&mut world);
-    for (at, one) in happenings.iter().enumerate() {
-        happen(&mut world, one);
+    for (index, action) in actions.iter().enumerate() {
+        apply_action(&mut world, action);
         let pods = world.pods();
         let active = pods.iter().filter(|(_, pod)| is_active(pod)).count();
         let serving = pods
@@ -460,11 +460,11 @@ fn keeps_bounds(replicas: usize, surge: usize, unavailable: usize, happenings: &
             .count();
         assert!(
             active <= replicas + surge,
-            "{active} pods after {at} of {happenings:?}"
+            "{active} pods after {index} of {actions:?}"
         );
         assert!(
             serving + unavailable >= replicas,
-            "{serving} serve after {at} of {happenings:?}"
+            "{serving} serve after {index} of {actions:?}"
         );
     }
     settle_all(&mut world);
@@ -478,8 +478,8 @@ fn keeps_bounds(replicas: usize, surge: usize, unavailable: usize, happenings: &
 /// grew too early.
 #[test]
 fn a_pod_just_made_counts_before_its_replica_set_has_counted_it() {
-    use Happening::{Deployment, Image, ReplicaSet};
-    let happenings = [
+    use Action::{Deployment, Image, ReplicaSet};
+    let actions = [
         Image(0),
         Deployment,
         Deployment,
@@ -494,19 +494,19 @@ fn a_pod_just_made_counts_before_its_replica_set_has_counted_it() {
         Deployment,
         ReplicaSet(0),
     ];
-    keeps_bounds(1, 0, 0, &happenings);
+    assert_within_bounds(1, 0, 0, &actions);
 }
 
 /// No pod ever becomes ready, so no roll-out completes.
 #[test]
 fn revisions_are_bounded_also_while_no_roll_out_completes() {
     let mut world = world(&json!({"revisionHistoryLimit": 2}));
-    world.settle(&ALL);
+    world.settle(&CONTROLLERS);
     for n in 2..40 {
         set_image(&mut world, &format!("web:{n}"));
-        world.settle(&ALL);
+        world.settle(&CONTROLLERS);
         world.end_pods();
-        world.settle(&ALL);
+        world.settle(&CONTROLLERS);
     }
     let sizes = sizes(&world);
     assert!((2..=12).contains(&sizes.len()), "{sizes:?}");
@@ -514,7 +514,7 @@ fn revisions_are_bounded_also_while_no_roll_out_completes() {
 
 /// Such a Deployment can only come from a snapshot of an earlier version.
 #[test]
-fn a_selector_that_no_replica_set_can_match_makes_none() {
+fn no_replica_set_is_created_for_a_selector_with_the_hash_label() {
     let mut world = world(&json!({"paused": true, "replicas": 0}));
     let labels = json!({"app": "web", "pod-template-hash": "x"});
     let spec = json!({
@@ -522,7 +522,7 @@ fn a_selector_that_no_replica_set_can_match_makes_none() {
         "selector": {"matchLabels": labels},
         "template": template(&labels, "web:1"),
     });
-    world.merge(AT, json!({ "spec": spec }));
+    world.merge(DEPLOYMENT, json!({ "spec": spec }));
     let refused = Deployments.reconcile(&world.cache, &key("web"), world.now, &mut world.entropy);
     assert!(
         refused

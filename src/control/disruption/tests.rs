@@ -27,12 +27,12 @@ fn settle(world: &mut World) {
     world.settle(&[&ReplicaSets, &DisruptionBudgets]);
 }
 
-fn allowed(world: &World) -> Value {
+fn disruptions_allowed(world: &World) -> Value {
     world.get(BUDGET).unwrap()["status"]["disruptionsAllowed"].clone()
 }
 
 /// Writes into the budget that the eviction of this pod has used its last disruption.
-fn use_up(world: &mut World, pod: &str) {
+fn use_up_budget(world: &mut World, pod: &str) {
     let now = world.now;
     let status = json!({"disruptionsAllowed": 0, "disruptedPods": {pod: now}});
     world.merge(BUDGET, json!({ "status": status }));
@@ -48,7 +48,7 @@ fn eviction(pod: &str) -> Request {
 }
 
 /// Plans a request on the present state.
-fn planned(world: &World, request: &Request) -> Result<Plan, Status> {
+fn plan_request(world: &World, request: &Request) -> Result<Plan, Status> {
     let mut stamp = Stamp {
         now: world.now,
         entropy: &mut world.entropy.clone(),
@@ -59,7 +59,7 @@ fn planned(world: &World, request: &Request) -> Result<Plan, Status> {
 
 fn evict(world: &mut World, pod: &str) -> Result<(), Status> {
     let request = eviction(pod);
-    planned(world, &request)?;
+    plan_request(world, &request)?;
     world.submit(&request);
     Ok(())
 }
@@ -73,17 +73,17 @@ fn pdb_status_computed() {
         (json!({"maxUnavailable": "34%"}), 2, 1),
         (json!({"minAvailable": 3}), 0, 3),
     ];
-    for (spec, spare, desired) in cases {
+    for (spec, allowed, desired) in cases {
         let world = world(spec.clone());
         let status = world.get(BUDGET).unwrap()["status"].clone();
-        assert_eq!(status["disruptionsAllowed"], spare, "{spec}");
+        assert_eq!(status["disruptionsAllowed"], allowed, "{spec}");
         assert_eq!(status["desiredHealthy"], desired, "{spec}");
         assert_eq!(
             (&status["currentHealthy"], &status["expectedPods"]),
             (&json!(3), &json!(3))
         );
         let reason = &status["conditions"][0]["reason"];
-        assert_eq!(reason == "SufficientPods", spare > 0);
+        assert_eq!(reason == "SufficientPods", allowed > 0);
     }
 }
 
@@ -92,7 +92,7 @@ fn pdb_blocks_eviction() {
     let mut world = world(json!({"minAvailable": 2}));
     let pods = world.names::<Pod>();
     evict(&mut world, &pods[0]).unwrap();
-    assert_eq!(allowed(&world), 0);
+    assert_eq!(disruptions_allowed(&world), 0);
     let pod = world.get(&format!("pods/default/{}", pods[0])).unwrap();
     let conditions = pod["status"]["conditions"].as_array().unwrap();
     assert!(
@@ -100,7 +100,7 @@ fn pdb_blocks_eviction() {
             .iter()
             .any(|c| c["type"] == "DisruptionTarget" && c["status"] == "True")
     );
-    evict(&mut world, &pods[0]).expect("the same one again costs nothing");
+    evict(&mut world, &pods[0]).expect("a repeated eviction needs no budget");
     let refused = evict(&mut world, &pods[1]).unwrap_err();
     assert_eq!(refused.code, 429);
     assert!(
@@ -126,7 +126,7 @@ fn pdb_blocks_eviction() {
 }
 
 #[test]
-fn a_roll_out_does_not_count_twice() {
+fn a_roll_out_counts_the_deployments_replicas_once() {
     let mut world = World::new();
     let labels = json!({"app": "web"});
     let deployment = json!({"metadata": {"name": "web", "namespace": "default"}, "spec": {
@@ -138,14 +138,14 @@ fn a_roll_out_does_not_count_twice() {
         "poddisruptionbudgets.policy",
         json!({"metadata": meta, "spec": spec}),
     );
-    let all: [&dyn Controller; 3] = [&Deployments, &ReplicaSets, &DisruptionBudgets];
-    world.settle(&all);
+    let controllers: [&dyn Controller; 3] = [&Deployments, &ReplicaSets, &DisruptionBudgets];
+    world.settle(&controllers);
     world.run_pods();
-    world.settle(&all);
+    world.settle(&controllers);
     let containers = json!([{"name": "c", "image": "web:2"}]);
     let patch = json!({"spec": {"template": {"spec": {"containers": containers}}}});
     world.patch("deployments.apps/default/web", patch);
-    world.settle(&all);
+    world.settle(&controllers);
     assert_eq!(world.names::<ReplicaSet>().len(), 2);
     let status = world.get(BUDGET).unwrap()["status"].clone();
     assert_eq!(
@@ -155,7 +155,7 @@ fn a_roll_out_does_not_count_twice() {
 }
 
 #[test]
-fn a_pod_that_does_not_serve_may_always_go() {
+fn an_unready_pod_may_always_be_evicted() {
     let mut world =
         world(json!({"maxUnavailable": 0, "unhealthyPodEvictionPolicy": "AlwaysAllow"}));
     let pods = world.names::<Pod>();
@@ -173,23 +173,23 @@ fn a_pod_that_does_not_serve_may_always_go() {
 fn an_eviction_that_deletes_nothing_is_forgotten() {
     let mut world = world(json!({"minAvailable": 2}));
     let pods = world.names::<Pod>();
-    use_up(&mut world, &pods[0]);
+    use_up_budget(&mut world, &pods[0]);
     settle(&mut world);
-    assert_eq!(allowed(&world), 0);
-    let wait = DisruptionBudgets.reconcile(&world.cache, &key("b"), world.now, &mut world.entropy);
-    assert_eq!(wait.unwrap().requeue_after, Some(Duration::from_secs(120)));
+    assert_eq!(disruptions_allowed(&world), 0);
+    let outcome = DisruptionBudgets.reconcile(&world.cache, &key("b"), world.now, &mut world.entropy);
+    assert_eq!(outcome.unwrap().requeue_after, Some(Duration::from_secs(120)));
     world.pass(Duration::from_secs(120));
     settle(&mut world);
-    assert_eq!(allowed(&world), 1);
+    assert_eq!(disruptions_allowed(&world), 1);
 }
 
 #[test]
 fn of_two_evictions_at_once_only_one_uses_the_budget() {
     let world = world(json!({"minAvailable": 2}));
     for pod in world.names::<Pod>() {
-        let eviction = planned(&world, &eviction(&pod)).unwrap();
+        let eviction = plan_request(&world, &eviction(&pod)).unwrap();
         let [transaction] = &eviction.transactions[..] else {
-            panic!("one could be committed without the other");
+            panic!("the eviction and the budget must share one transaction");
         };
         let compared = transaction.compare.iter();
         let compared: Vec<&str> = compared.map(|compare| compare.key.as_str()).collect();
@@ -198,11 +198,11 @@ fn of_two_evictions_at_once_only_one_uses_the_budget() {
 }
 
 #[test]
-fn a_pod_needs_a_disruption_of_its_own() {
+fn a_new_pod_cannot_reuse_the_disruption_of_its_namesake() {
     let mut world = world(json!({"minAvailable": 2}));
     let pods = world.names::<Pod>();
     // An earlier pod of this name was evicted (as in a StatefulSet), and the controller has not recounted since.
-    use_up(&mut world, &pods[0]);
+    use_up_budget(&mut world, &pods[0]);
     assert_eq!(evict(&mut world, &pods[0]).unwrap_err().code, 429);
 }
 
@@ -215,10 +215,10 @@ fn an_outdated_count_does_not_undo_an_eviction() {
         &format!("pods/default/{}", pods[2]),
         json!({"status": {"conditions": conditions}}),
     );
-    let counted = DisruptionBudgets
+    let stale_outcome = DisruptionBudgets
         .reconcile(&world.cache, &key("b"), world.now, &mut world.entropy)
         .unwrap();
     evict(&mut world, &pods[0]).unwrap();
-    let refused = planned(&world, &counted.writes[0].request).unwrap_err();
+    let refused = plan_request(&world, &stale_outcome.writes[0].request).unwrap_err();
     assert_eq!(refused.code, 409, "{refused}");
 }

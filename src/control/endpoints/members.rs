@@ -29,11 +29,11 @@ pub(super) fn pods<'a>(
 /// The pod's addresses, the preferred one first.
 pub(super) fn addresses(pod: &Pod) -> impl Iterator<Item = &str> {
     let status = pod.status.as_ref();
-    let several = status.into_iter().flat_map(|s| s.pod_ips.iter().flatten());
-    let several = several.map(|address| address.ip.as_str());
-    let one = status.and_then(|status| status.pod_ip.as_deref());
-    let is_other = move |address: &&str| one != Some(*address);
-    let all = one.into_iter().chain(several.filter(is_other));
+    let listed = status.into_iter().flat_map(|s| s.pod_ips.iter().flatten());
+    let listed = listed.map(|address| address.ip.as_str());
+    let primary = status.and_then(|status| status.pod_ip.as_deref());
+    let is_other = move |address: &&str| primary != Some(*address);
+    let all = primary.into_iter().chain(listed.filter(is_other));
     all.filter(|address| !address.is_empty())
 }
 
@@ -47,10 +47,10 @@ pub(super) fn groups(
 ) -> Vec<Group> {
     let mut groups: BTreeMap<Vec<(String, i32)>, Group> = BTreeMap::new();
     for pod in pods {
-        let is_six = family == "IPv6";
-        let own = addresses(pod).filter(|address| address.contains(':') == is_six);
-        let own: Vec<String> = own.take(1).map(str::to_owned).collect();
-        if own.is_empty() {
+        let is_ipv6 = family == "IPv6";
+        let pod_addresses = addresses(pod).filter(|address| address.contains(':') == is_ipv6);
+        let pod_addresses: Vec<String> = pod_addresses.take(1).map(str::to_owned).collect();
+        if pod_addresses.is_empty() {
             continue;
         }
         let ports = ports(service, pod);
@@ -61,7 +61,7 @@ pub(super) fn groups(
         let group = groups
             .entry(key.collect())
             .or_insert_with(|| Group::new(family, ports));
-        group.add(endpoint(cache, service, pod, own));
+        group.add(endpoint(cache, service, pod, pod_addresses));
     }
     groups.into_values().collect()
 }
@@ -75,7 +75,7 @@ pub(super) fn ports(service: &Service, pod: &Pod) -> Vec<EndpointPort> {
     let resolved = ports.filter_map(|port| {
         Some(EndpointPort {
             name: Some(port.name.clone().unwrap_or_default()),
-            port: Some(number(port, pod)?),
+            port: Some(resolve_target_port(port, pod)?),
             protocol: port.protocol.clone(),
             app_protocol: port.app_protocol.clone(),
         })
@@ -83,8 +83,8 @@ pub(super) fn ports(service: &Service, pod: &Pod) -> Vec<EndpointPort> {
     resolved.collect()
 }
 
-fn number(port: &ServicePort, pod: &Pod) -> Option<i32> {
-    let wanted = match &port.target_port {
+fn resolve_target_port(port: &ServicePort, pod: &Pod) -> Option<i32> {
+    let port_name = match &port.target_port {
         None => return Some(port.port),
         Some(IntOrString::Int(number)) => return Some(*number),
         Some(IntOrString::String(name)) => name,
@@ -95,10 +95,10 @@ fn number(port: &ServicePort, pod: &Pod) -> Option<i32> {
     let containers = spec.containers.iter().chain(sidecars);
     let mut ports = containers.flat_map(|container| container.ports.iter().flatten());
     let protocol = |protocol: &Option<String>| protocol.clone().unwrap_or_else(|| "TCP".into());
-    let found = ports.find(|own| {
-        own.name.as_ref() == Some(wanted) && protocol(&own.protocol) == protocol(&port.protocol)
+    let matching = ports.find(|declared| {
+        declared.name.as_ref() == Some(port_name) && protocol(&declared.protocol) == protocol(&port.protocol)
     });
-    found.map(|own| own.container_port)
+    matching.map(|declared| declared.container_port)
 }
 
 fn endpoint(cache: &Cache, service: &Service, pod: &Pod, addresses: Vec<String>) -> Endpoint {
@@ -109,7 +109,7 @@ fn endpoint(cache: &Cache, service: &Service, pod: &Pod, addresses: Vec<String>)
     Endpoint {
         addresses,
         conditions: Some(EndpointConditions {
-            ready: Some(publishes_all(service) || serving && !terminating),
+            ready: Some(publishes_not_ready(service) || serving && !terminating),
             serving: Some(serving),
             terminating: Some(terminating),
         }),
@@ -122,7 +122,7 @@ fn endpoint(cache: &Cache, service: &Service, pod: &Pod, addresses: Vec<String>)
 }
 
 /// Whether pods count as ready from the start, e.g. because they find each other through the Service.
-pub(super) fn publishes_all(service: &Service) -> bool {
+pub(super) fn publishes_not_ready(service: &Service) -> bool {
     let spec = service.spec.as_ref();
     spec.and_then(|spec| spec.publish_not_ready_addresses) == Some(true)
 }
@@ -130,8 +130,8 @@ pub(super) fn publishes_all(service: &Service) -> bool {
 /// The name that a pod has within the Service, in DNS.
 pub(super) fn hostname(service: &Service, pod: &Pod) -> Option<String> {
     let spec = pod.spec.as_ref()?;
-    let own = spec.hostname.clone().filter(|name| !name.is_empty());
-    own.filter(|_| spec.subdomain.is_some() && spec.subdomain == service.metadata.name)
+    let name = spec.hostname.clone().filter(|name| !name.is_empty());
+    name.filter(|_| spec.subdomain.is_some() && spec.subdomain == service.metadata.name)
 }
 
 pub(super) fn reference(pod: &Pod) -> ObjectReference {

@@ -18,9 +18,9 @@ const WRITER: Writer = Writer {
     user: "system:kagero:endpointslicemirroring-controller",
 };
 /// Label of Endpoints that are not to be copied.
-const SKIP: &str = "endpointslice.kubernetes.io/skip-mirror";
+const SKIP_MIRROR_LABEL: &str = "endpointslice.kubernetes.io/skip-mirror";
 /// Annotation of Endpoints that programs used to elect a leader, before there were Leases.
-const LEADER: &str = "control-plane.alpha.kubernetes.io/leader";
+const LEADER_ANNOTATION: &str = "control-plane.alpha.kubernetes.io/leader";
 /// The maximum number of addresses copied from each subset, as in Kubernetes.
 const SUBSET_ADDRESSES_MAX: usize = 1_000;
 
@@ -59,10 +59,10 @@ impl Controller for Mirror {
             return Ok(outcome);
         };
         let service = cache.get::<Service>(key).filter(|s| is_live(&***s));
-        let service = service.filter(|service| is_wanted(endpoints, service));
+        let service = service.filter(|service| should_mirror(endpoints, service));
         let mut groups = Vec::new();
         if let Some(service) = service {
-            adopt(key, endpoints, service, &mut outcome);
+            add_owner(key, endpoints, service, &mut outcome);
             let subsets = endpoints.subsets.iter().flatten();
             groups.extend(subsets.flat_map(|subset| ["IPv4", "IPv6"].map(|f| group(subset, f))));
         }
@@ -73,26 +73,26 @@ impl Controller for Mirror {
             service: key.clone(),
             owner: controller_reference("v1", "Endpoints", meta),
             labels: meta.labels.clone().unwrap_or_default(),
-            always: Vec::new(),
+            required_families: Vec::new(),
         };
         owner.sync(cache, groups, &mut outcome);
         Ok(outcome)
     }
 }
 
-fn is_wanted(endpoints: &Endpoints, service: &Service) -> bool {
+fn should_mirror(endpoints: &Endpoints, service: &Service) -> bool {
     let meta = &endpoints.metadata;
-    let skip = meta.labels.as_ref().and_then(|labels| labels.get(SKIP));
+    let skip = meta.labels.as_ref().and_then(|labels| labels.get(SKIP_MIRROR_LABEL));
     let annotations = meta.annotations.as_ref();
-    let elects = annotations.is_some_and(|annotations| annotations.contains_key(LEADER));
+    let is_leader_lock = annotations.is_some_and(|annotations| annotations.contains_key(LEADER_ANNOTATION));
     let spec = service.spec.as_ref();
     let selector = spec.and_then(|spec| spec.selector.as_ref());
     let has_selector = selector.is_some_and(|selector| !selector.is_empty());
-    !has_selector && !elects && skip.is_none_or(|skip| skip != "true")
+    !has_selector && !is_leader_lock && skip.is_none_or(|skip| skip != "true")
 }
 
 /// Makes the Service the owner, so that its Endpoints are deleted with it, as in Kubernetes.
-fn adopt(key: &ObjectKey, endpoints: &Endpoints, service: &Service, outcome: &mut Outcome) {
+fn add_owner(key: &ObjectKey, endpoints: &Endpoints, service: &Service, outcome: &mut Outcome) {
     let meta = &endpoints.metadata;
     let mut owners = meta.owner_references.clone().unwrap_or_default();
     if owners
@@ -118,8 +118,8 @@ fn group(subset: &EndpointSubset, family: &'static str) -> Group {
     });
     let mut group = Group::new(family, ports.collect());
     let ready = subset.addresses.iter().flatten().map(|a| (a, true));
-    let others = subset.not_ready_addresses.iter().flatten();
-    let all = ready.chain(others.map(|address| (address, false)));
+    let not_ready = subset.not_ready_addresses.iter().flatten();
+    let all = ready.chain(not_ready.map(|address| (address, false)));
     for (address, ready) in all.take(SUBSET_ADDRESSES_MAX) {
         if address.ip.contains(':') == (family == "IPv6") {
             group.add(endpoint(address, ready));

@@ -20,7 +20,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 pub use mirror::Mirror;
 pub(super) use packing::{Group, SliceOwner};
 pub use slices::EndpointSlices;
-pub(super) use whole::Whole;
+pub(super) use whole::DesiredEndpoints;
 pub use whole::WholeEndpoints;
 
 use crate::resource::cache::{Cached, Change, SERVICE_NAME};
@@ -47,14 +47,14 @@ fn selects(selector: &BTreeMap<String, String>, labels: &BTreeMap<String, String
 /// The Services that a changed pod belongs to, or belonged to before.
 fn services_of(change: &Change, cache: &Cache) -> Vec<ObjectKey> {
     let pod = cache.get::<Pod>(&change.key);
-    let now = pod.and_then(|pod| pod.metadata.labels.as_ref());
-    let labels: Vec<_> = now.into_iter().chain(&change.labels_before).collect();
-    let has = |service: &Service| {
+    let current = pod.and_then(|pod| pod.metadata.labels.as_ref());
+    let labels: Vec<_> = current.into_iter().chain(&change.labels_before).collect();
+    let selects_pod = |service: &Service| {
         let selector = selector(service);
         selector.is_some_and(|selector| labels.iter().any(|labels| selects(selector, labels)))
     };
     let services = cache.in_namespace::<Service>(&change.key.namespace);
-    let services = services.filter(|(_, service)| has(service));
+    let services = services.filter(|(_, service)| selects_pod(service));
     services.map(|(key, _)| key.clone()).collect()
 }
 
@@ -79,18 +79,18 @@ fn is_live<T: Cached>(object: &T) -> bool {
 
 /// The changes that a merge patch makes to a map so that it has exactly these entries; `None` if it has them.
 fn map_patch(
-    now: Option<&BTreeMap<String, String>>,
+    current: Option<&BTreeMap<String, String>>,
     wanted: &BTreeMap<String, String>,
 ) -> Option<serde_json::Value> {
     let empty = BTreeMap::new();
-    let now = now.unwrap_or(&empty);
-    let gone = now.keys().filter(|key| !wanted.contains_key(*key));
-    let gone = gone.map(|key| (key.clone(), serde_json::Value::Null));
-    let set = wanted
+    let current = current.unwrap_or(&empty);
+    let removed = current.keys().filter(|key| !wanted.contains_key(*key));
+    let removed = removed.map(|key| (key.clone(), serde_json::Value::Null));
+    let updated = wanted
         .iter()
-        .filter(|(key, value)| now.get(*key) != Some(value));
-    let set = set.map(|(key, value)| (key.clone(), value.as_str().into()));
-    let changes: serde_json::Map<_, _> = gone.chain(set).collect();
+        .filter(|(key, value)| current.get(*key) != Some(value));
+    let updated = updated.map(|(key, value)| (key.clone(), value.as_str().into()));
+    let changes: serde_json::Map<_, _> = removed.chain(updated).collect();
     (!changes.is_empty()).then(|| changes.into())
 }
 

@@ -47,18 +47,18 @@ impl Group {
 
 /// The groups that have endpoints. Groups with the same ports are merged; otherwise each would take over the other's
 /// slices.
-fn joined(groups: Vec<Group>) -> Vec<Group> {
-    let mut joined: Vec<Group> = Vec::new();
+fn merge_groups(groups: Vec<Group>) -> Vec<Group> {
+    let mut merged: Vec<Group> = Vec::new();
     for group in groups.into_iter().filter(|g| !g.endpoints.is_empty()) {
-        let same = joined
+        let same = merged
             .iter_mut()
             .find(|other| other.family == group.family && other.ports == group.ports);
         match same {
             Some(same) => same.endpoints.extend(group.endpoints),
-            None => joined.push(group),
+            None => merged.push(group),
         }
     }
-    joined
+    merged
 }
 
 /// The stable identity of an endpoint: its pod's name, or its address.
@@ -78,7 +78,7 @@ pub(in crate::control) struct SliceOwner {
     /// Labels in addition to those that identify the slices' Service and controller.
     pub(in crate::control) labels: BTreeMap<String, String>,
     /// The families in which there is a slice even if it has no endpoints.
-    pub(in crate::control) always: Vec<&'static str>,
+    pub(in crate::control) required_families: Vec<&'static str>,
 }
 
 /// The desired content of a slice.
@@ -104,27 +104,27 @@ impl SliceOwner {
         let mut existing: Vec<_> = existing
             .filter(|(_, slice)| slice.metadata.deletion_timestamp.is_none())
             .collect();
-        let mut missing = std::mem::take(&mut self.always);
-        missing.retain(|family| {
+        let mut missing_families = std::mem::take(&mut self.required_families);
+        missing_families.retain(|family| {
             groups
                 .iter()
                 .all(|group| group.family != *family || group.endpoints.is_empty())
         });
-        for group in joined(groups) {
-            let (own, others) = existing
+        for group in merge_groups(groups) {
+            let (matching, others) = existing
                 .into_iter()
                 .partition(|(_, slice)| group.fits(slice));
             existing = others;
-            self.pack(group, own, outcome);
+            self.pack(group, matching, outcome);
         }
         for (key, slice) in existing {
             // The last slice stays as the empty one, so it is there when pods come back.
-            let kept = missing
+            let kept = missing_families
                 .iter()
                 .position(|family| slice.address_type == *family);
             match kept {
-                Some(at) => {
-                    missing.remove(at);
+                Some(index) => {
+                    missing_families.remove(index);
                     self.write(
                         Packed {
                             key,
@@ -140,7 +140,7 @@ impl SliceOwner {
                 }
             }
         }
-        for family in missing {
+        for family in missing_families {
             self.create(&Group::new(family, Vec::new()), Vec::new(), outcome);
         }
     }
@@ -148,13 +148,13 @@ impl SliceOwner {
     fn pack(
         &self,
         mut group: Group,
-        own: Vec<(&ObjectKey, &Arc<EndpointSlice>)>,
+        matching: Vec<(&ObjectKey, &Arc<EndpointSlice>)>,
         outcome: &mut Outcome,
     ) {
         let mut slices: Vec<Packed<'_>> = Vec::new();
-        for (key, slice) in own {
-            let known = slice.endpoints.iter();
-            let endpoints: Vec<_> = known
+        for (key, slice) in matching {
+            let current = slice.endpoints.iter();
+            let endpoints: Vec<_> = current
                 .filter_map(|endpoint| group.endpoints.remove(&identity(endpoint)))
                 .collect();
             slices.push(Packed {
@@ -164,23 +164,23 @@ impl SliceOwner {
                 endpoints,
             });
         }
-        let mut new: Vec<Endpoint> = std::mem::take(&mut group.endpoints).into_values().collect();
-        let room = |slice: &Packed<'_>| SLICE_ENDPOINTS_MAX.saturating_sub(slice.endpoints.len());
+        let mut unplaced: Vec<Endpoint> = std::mem::take(&mut group.endpoints).into_values().collect();
+        let free_space = |slice: &Packed<'_>| SLICE_ENDPOINTS_MAX.saturating_sub(slice.endpoints.len());
         for slice in slices.iter_mut().filter(|slice| slice.changed) {
-            let taken = new.len().min(room(slice));
-            slice.endpoints.extend(new.drain(..taken));
+            let taken = unplaced.len().min(free_space(slice));
+            slice.endpoints.extend(unplaced.drain(..taken));
         }
-        while new.len() >= SLICE_ENDPOINTS_MAX {
-            self.create(&group, new.drain(..SLICE_ENDPOINTS_MAX).collect(), outcome);
+        while unplaced.len() >= SLICE_ENDPOINTS_MAX {
+            self.create(&group, unplaced.drain(..SLICE_ENDPOINTS_MAX).collect(), outcome);
         }
-        if !new.is_empty() {
-            let with_room = slices.iter_mut().filter(|slice| room(slice) >= new.len());
-            match with_room.min_by_key(|slice| room(slice)) {
+        if !unplaced.is_empty() {
+            let with_room = slices.iter_mut().filter(|slice| free_space(slice) >= unplaced.len());
+            match with_room.min_by_key(|slice| free_space(slice)) {
                 Some(slice) => {
                     slice.changed = true;
-                    slice.endpoints.append(&mut new);
+                    slice.endpoints.append(&mut unplaced);
                 }
-                None => self.create(&group, new, outcome),
+                None => self.create(&group, unplaced, outcome),
             }
         }
         for slice in slices {

@@ -55,8 +55,8 @@ impl Controller for EndpointSlices {
         if let Some(selector) = selector(service) {
             let pods: Vec<_> = members::pods(cache, &key.namespace, selector).collect();
             families = families_of(service);
-            let of = |family: &&'static str| members::groups(cache, service, &pods, family);
-            groups.extend(families.iter().flat_map(of));
+            let groups_of = |family: &&'static str| members::groups(cache, service, &pods, family);
+            groups.extend(families.iter().flat_map(groups_of));
         } else if !is_external_name(service) {
             return Ok(outcome);
         }
@@ -66,7 +66,7 @@ impl Controller for EndpointSlices {
             service: key.clone(),
             owner: controller_reference("v1", "Service", &service.metadata),
             labels: labels_of(service),
-            always: families,
+            required_families: families,
         };
         owner.sync(cache, groups, &mut outcome);
         Ok(outcome)
@@ -82,9 +82,9 @@ fn is_external_name(service: &Service) -> bool {
 /// The families of the Service's addresses.
 fn families_of(service: &Service) -> Vec<&'static str> {
     let spec = service.spec.as_ref();
-    let stated = spec.and_then(|spec| spec.ip_families.as_deref());
-    let has = |family: &str| stated.is_some_and(|list| list.iter().any(|one| one == family));
+    let configured = spec.and_then(|spec| spec.ip_families.as_deref());
+    let has = |family: &str| configured.is_some_and(|list| list.iter().any(|listed| listed == family));
     let mut families = vec!["IPv4", "IPv6"];
-    families.retain(|family| has(family) || stated.is_none() && *family == "IPv4");
+    families.retain(|family| has(family) || configured.is_none() && *family == "IPv4");
     families
 }

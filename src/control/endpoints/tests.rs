@@ -12,20 +12,20 @@ use crate::control::world::{World, key};
 use crate::control::{Controller, GarbageCollector};
 use crate::resource::cache::pods::is_ready;
 
-fn service(world: &mut World, name: &str, spec: Value) {
-    let mut all = json!({"selector": {"app": "web"}, "ports": [{"port": 80}]});
-    json_patch::merge(&mut all, &spec);
+fn create_service(world: &mut World, name: &str, spec: Value) {
+    let mut full_spec = json!({"selector": {"app": "web"}, "ports": [{"port": 80}]});
+    json_patch::merge(&mut full_spec, &spec);
     let meta = json!({"name": name, "namespace": "default", "labels": {"team": "a"}});
-    world.create("services", json!({"metadata": meta, "spec": all}));
+    world.create("services", json!({"metadata": meta, "spec": full_spec}));
 }
 
 /// A running pod with an address, and a port `http` at 8080.
-fn pod(world: &mut World, name: &str, address: &str, spec: Value) {
+fn create_pod(world: &mut World, name: &str, address: &str, spec: Value) {
     let port = json!({"name": "http", "containerPort": 8080});
-    let mut all = json!({"containers": [{"name": "c", "image": "i", "ports": [port]}]});
-    json_patch::merge(&mut all, &spec);
+    let mut full_spec = json!({"containers": [{"name": "c", "image": "i", "ports": [port]}]});
+    json_patch::merge(&mut full_spec, &spec);
     let meta = json!({"name": name, "namespace": "default", "labels": {"app": "web"}});
-    world.create("pods", json!({"metadata": meta, "spec": all}));
+    world.create("pods", json!({"metadata": meta, "spec": full_spec}));
     world.run_pod(name, "n1");
     let addresses = json!({"podIP": address, "podIPs": [{"ip": address}]});
     world.merge(
@@ -34,7 +34,7 @@ fn pod(world: &mut World, name: &str, address: &str, spec: Value) {
     );
 }
 
-fn ready(world: &mut World, name: &str, is_ready: bool) {
+fn set_ready(world: &mut World, name: &str, is_ready: bool) {
     let status = if is_ready { "True" } else { "False" };
     let condition = json!({"type": "Ready", "status": status});
     let path = format!("pods/default/{name}");
@@ -86,11 +86,11 @@ fn ready_endpoints(world: &World) -> Vec<String> {
 fn endpointslice_for_pods_and_endpoints_for_pods() {
     let mut world = World::new();
     let ports = json!([{"name": "a", "port": 80, "targetPort": "http"}, {"name": "b", "port": 81, "targetPort": 81}]);
-    service(&mut world, "web", json!({ "ports": ports }));
-    pod(&mut world, "p1", "10.42.0.1", json!({}));
+    create_service(&mut world, "web", json!({ "ports": ports }));
+    create_pod(&mut world, "p1", "10.42.0.1", json!({}));
     let other =
         json!([{"name": "c", "image": "i", "ports": [{"name": "http", "containerPort": 9090}]}]);
-    pod(
+    create_pod(
         &mut world,
         "p2",
         "10.42.0.2",
@@ -132,7 +132,7 @@ fn endpointslice_for_pods_and_endpoints_for_pods() {
 #[test]
 fn endpointslice_no_pods_and_endpoints_no_pods() {
     let mut world = World::new();
-    service(&mut world, "web", json!({}));
+    create_service(&mut world, "web", json!({}));
     settle(&mut world);
     let all = slices(&world);
     assert_eq!((all.len(), all[0].endpoints.len()), (1, 0));
@@ -146,14 +146,14 @@ fn endpointslice_no_pods_and_endpoints_no_pods() {
 #[test]
 fn service_endpoints_follow_pods() {
     let mut world = World::new();
-    service(
+    create_service(
         &mut world,
         "web",
         json!({"ports": [{"port": 80, "targetPort": "http"}]}),
     );
     let mut steps = vec![ready_endpoints(&world)];
     for (name, address) in [("a", "10.42.0.1"), ("b", "10.42.0.2")] {
-        pod(&mut world, name, address, json!({}));
+        create_pod(&mut world, name, address, json!({}));
         settle(&mut world);
         steps.push(ready_endpoints(&world));
     }
@@ -171,11 +171,11 @@ fn service_endpoints_follow_pods() {
 fn service_multiport() {
     let mut world = World::new();
     let ports = json!([{"name": "one", "port": 80, "targetPort": "one"}, {"name": "two", "port": 81, "targetPort": "two"}]);
-    service(&mut world, "web", json!({ "ports": ports }));
+    create_service(&mut world, "web", json!({ "ports": ports }));
     for (name, address, port) in [("one", "10.42.0.1", 100), ("two", "10.42.0.2", 101)] {
         let ports = json!([{"name": name, "containerPort": port}]);
         let containers = json!([{"name": "c", "image": "i", "ports": ports}]);
-        pod(
+        create_pod(
             &mut world,
             name,
             address,
@@ -192,8 +192,8 @@ fn service_multiport() {
 #[test]
 fn conditions_follow_the_pod() {
     let mut world = World::new();
-    service(&mut world, "web", json!({}));
-    pod(&mut world, "p", "10.42.0.1", json!({}));
+    create_service(&mut world, "web", json!({}));
+    create_pod(&mut world, "p", "10.42.0.1", json!({}));
     let conditions = |world: &World| {
         let all = slices(world);
         let endpoint = all.iter().flat_map(|slice| slice.endpoints.clone()).next();
@@ -204,7 +204,7 @@ fn conditions_follow_the_pod() {
     };
     settle(&mut world);
     assert_eq!(conditions(&world), Some((true, true, false)));
-    ready(&mut world, "p", false);
+    set_ready(&mut world, "p", false);
     settle(&mut world);
     assert_eq!(conditions(&world), Some((false, false, false)));
     let subsets = world.get("endpoints/default/web").unwrap()["subsets"].clone();
@@ -219,7 +219,7 @@ fn conditions_follow_the_pod() {
         "services/default/web",
         json!({"spec": {"publishNotReadyAddresses": false}}),
     );
-    ready(&mut world, "p", true);
+    set_ready(&mut world, "p", true);
     world.delete("pods/default/p", "Background");
     settle(&mut world);
     assert_eq!(conditions(&world), Some((false, true, true)));
@@ -231,7 +231,7 @@ fn conditions_follow_the_pod() {
 #[test]
 fn endpointslice_mirroring() {
     let mut world = World::new();
-    service(&mut world, "db", json!({"selector": null}));
+    create_service(&mut world, "db", json!({"selector": null}));
     let subset =
         |address: &str| json!([{"addresses": [{"ip": address}], "ports": [{"port": 5432}]}]);
     let meta = json!({"name": "db", "namespace": "default"});
@@ -268,8 +268,8 @@ fn endpointslice_mirroring() {
 #[test]
 fn a_pod_is_found_by_the_labels_that_it_had() {
     let mut world = World::new();
-    service(&mut world, "web", json!({}));
-    pod(&mut world, "p", "10.42.0.1", json!({}));
+    create_service(&mut world, "web", json!({}));
+    create_pod(&mut world, "p", "10.42.0.1", json!({}));
     let change = |labels_before: Option<BTreeMap<String, String>>, name: &str| Change {
         prefix: Pod::PREFIX.into(),
         key: key(name),
@@ -289,22 +289,22 @@ fn a_pod_is_found_by_the_labels_that_it_had() {
     }
 }
 
-/// A Deployment of 1,000 pods is replaced, ten pods at a time. Each slice has its endpoints written, and no other.
+/// A Deployment of 1,000 pods is replaced, ten pods at a time. Each step writes only the slice of these pods.
 #[test]
 fn a_rollout_writes_few_slices() {
     let mut world = World::new();
-    service(&mut world, "web", json!({}));
+    create_service(&mut world, "web", json!({}));
     let name = |n: usize| format!("p-{n:04}");
     let address = |n: usize| format!("10.42.{}.{}", n / 250, n % 250 + 1);
     for n in 0..1_000 {
-        pod(&mut world, &name(n), &address(n), json!({}));
+        create_pod(&mut world, &name(n), &address(n), json!({}));
     }
     world.settle(&[&EndpointSlices]);
-    assert_eq!(slices(&world).len(), 10, "split at a hundred");
+    assert_eq!(slices(&world).len(), 10, "a slice holds 100 endpoints");
     let mut writes = 0;
     for step in 0..100 {
         for n in step * 10..step * 10 + 10 {
-            pod(&mut world, &name(n + 1_000), &address(n + 1_000), json!({}));
+            create_pod(&mut world, &name(n + 1_000), &address(n + 1_000), json!({}));
             world.remove(&format!("pods/default/{}", name(n)));
         }
         let outcome =
@@ -320,9 +320,9 @@ fn a_rollout_writes_few_slices() {
 #[test]
 fn large_endpoints_are_written_less_often() {
     let mut world = World::new();
-    service(&mut world, "web", json!({}));
+    create_service(&mut world, "web", json!({}));
     for n in 0..200 {
-        pod(
+        create_pod(
             &mut world,
             &format!("p-{n}"),
             &format!("10.42.0.{n}"),
@@ -330,7 +330,7 @@ fn large_endpoints_are_written_less_often() {
         );
     }
     world.reconcile(&WholeEndpoints, &key("web"));
-    ready(&mut world, "p-1", false);
+    set_ready(&mut world, "p-1", false);
     let outcome =
         WholeEndpoints.reconcile(&world.cache, &key("web"), world.now, &mut world.entropy);
     let outcome = outcome.unwrap();
@@ -348,15 +348,15 @@ proptest! {
         steps in prop::collection::vec((0..6_u8, 0..8_usize), 1..40),
     ) {
         let mut world = World::new();
-        service(&mut world, "web", json!({}));
-        for (what, n) in steps {
+        create_service(&mut world, "web", json!({}));
+        for (action, n) in steps {
             let name = format!("p{n}");
             let path = format!("pods/default/{name}");
             let exists = world.get(&path).is_some();
-            match what {
-                0 if !exists => pod(&mut world, &name, &format!("10.42.0.{}", n + 1), json!({})),
-                1 if exists => ready(&mut world, &name, false),
-                2 if exists => ready(&mut world, &name, true),
+            match action {
+                0 if !exists => create_pod(&mut world, &name, &format!("10.42.0.{}", n + 1), json!({})),
+                1 if exists => set_ready(&mut world, &name, false),
+                2 if exists => set_ready(&mut world, &name, true),
                 3 if exists => world.merge(&path, json!({"metadata": {"labels": {"app": "other"}}})),
                 4 if exists => world.delete(&path, "Background"),
                 5 if exists => world.remove(&path),

@@ -28,11 +28,11 @@ const ADDRESSES_MAX: usize = 1_000;
 /// Annotation of an object whose addresses were truncated.
 const OVER_CAPACITY: &str = "endpoints.kubernetes.io/over-capacity";
 /// Annotation: when the addresses were written last.
-const WRITTEN: &str = "endpoints.kubernetes.io/last-change-trigger-time";
+const LAST_CHANGE_TIME: &str = "endpoints.kubernetes.io/last-change-trigger-time";
 /// An object with at most this many addresses, some 20 KB, is written at once.
-const SMALL_MAX: usize = 100;
+const UNTHROTTLED_ADDRESSES_MAX: usize = 100;
 /// A larger one is written again after this time for each address: 1,000 addresses once in 5 s.
-const PAUSE_PER_ADDRESS: SignedDuration = SignedDuration::from_millis(5);
+const DELAY_PER_ADDRESS: SignedDuration = SignedDuration::from_millis(5);
 
 /// The controller of Services' Endpoints. Its keys are Services, which have the same names.
 #[derive(Debug, Default)]
@@ -71,14 +71,14 @@ impl Controller for WholeEndpoints {
         };
         let pods = members::pods(cache, &key.namespace, selector);
         let (subsets, is_complete) = subsets(service, pods.map(|pod| &**pod));
-        let whole = Whole {
+        let desired = DesiredEndpoints {
             key,
             service,
             subsets,
             is_complete,
             labels: BTreeMap::new(),
         };
-        whole.write(cache, now, &mut outcome);
+        desired.write(cache, now, &mut outcome);
         Ok(outcome)
     }
 }
@@ -90,14 +90,14 @@ fn subsets<'a>(
 ) -> (Vec<EndpointSubset>, bool) {
     let spec = service.spec.as_ref();
     let family = spec.and_then(|spec| spec.ip_families.as_ref()?.first().cloned());
-    let is_six = family.as_deref() == Some("IPv6");
+    let is_ipv6 = family.as_deref() == Some("IPv6");
     let has_ports = spec.is_some_and(|spec| spec.ports.as_ref().is_some_and(|p| !p.is_empty()));
-    let all = members::publishes_all(service);
+    let include_not_ready = members::publishes_not_ready(service);
     let mut groups: BTreeMap<Vec<(String, i32)>, EndpointSubset> = BTreeMap::new();
     let mut count = 0;
-    for pod in pods.filter(|pod| all || !is_terminating(pod)) {
-        let mut own = members::addresses(pod);
-        let Some(address) = own.find(|address| address.contains(':') == is_six) else {
+    for pod in pods.filter(|pod| include_not_ready || !is_terminating(pod)) {
+        let mut addresses = members::addresses(pod);
+        let Some(address) = addresses.find(|address| address.contains(':') == is_ipv6) else {
             continue;
         };
         let ports = members::ports(service, pod);
@@ -119,7 +119,7 @@ fn subsets<'a>(
         let key = ports.iter().map(|port| (name(port), port.port)).collect();
         let subset = groups.entry(key).or_default();
         subset.ports = (!ports.is_empty()).then_some(ports);
-        let list = if all || is_ready(pod) {
+        let list = if include_not_ready || is_ready(pod) {
             &mut subset.addresses
         } else {
             &mut subset.not_ready_addresses
@@ -135,7 +135,7 @@ fn subsets<'a>(
 }
 
 /// The desired Endpoints of a Service.
-pub(in crate::control) struct Whole<'a> {
+pub(in crate::control) struct DesiredEndpoints<'a> {
     pub(in crate::control) key: &'a ObjectKey,
     pub(in crate::control) service: &'a Service,
     pub(in crate::control) subsets: Vec<EndpointSubset>,
@@ -145,7 +145,7 @@ pub(in crate::control) struct Whole<'a> {
     pub(in crate::control) labels: BTreeMap<String, String>,
 }
 
-impl Whole<'_> {
+impl DesiredEndpoints<'_> {
     /// Writes what differs from the stored object.
     pub(in crate::control) fn write(
         mut self,
@@ -178,7 +178,7 @@ impl Whole<'_> {
         if !is_live(&**current) || !changed && labels.is_none() && is_owned {
             return;
         }
-        if let Some(wait) = pause(current, now) {
+        if let Some(wait) = remaining_delay(current, now) {
             outcome.requeue_within(wait);
             return;
         }
@@ -193,26 +193,26 @@ impl Whole<'_> {
     }
 
     fn annotations(&self, now: Timestamp) -> Value {
-        let over = (!self.is_complete).then_some("truncated");
-        json!({OVER_CAPACITY: over, WRITTEN: time::text(now)})
+        let over_capacity = (!self.is_complete).then_some("truncated");
+        json!({OVER_CAPACITY: over_capacity, LAST_CHANGE_TIME: time::text(now)})
     }
 }
 
 /// How long a large object must still wait for its next write.
-fn pause(current: &Endpoints, now: Timestamp) -> Option<Duration> {
+fn remaining_delay(current: &Endpoints, now: Timestamp) -> Option<Duration> {
     let subsets = current.subsets.iter().flatten();
     let count = |list: &Option<Vec<EndpointAddress>>| list.as_ref().map_or(0, Vec::len);
     let size: usize = subsets
         .map(|subset| count(&subset.addresses) + count(&subset.not_ready_addresses))
         .sum();
-    if size <= SMALL_MAX {
+    if size <= UNTHROTTLED_ADDRESSES_MAX {
         return None;
     }
-    let written = current.metadata.annotations.as_ref()?.get(WRITTEN)?;
+    let written = current.metadata.annotations.as_ref()?.get(LAST_CHANGE_TIME)?;
     let written: Timestamp = written.parse().ok()?;
-    let pause = PAUSE_PER_ADDRESS * i32::try_from(size).unwrap_or(i32::MAX);
+    let delay = DELAY_PER_ADDRESS * i32::try_from(size).unwrap_or(i32::MAX);
     // A time in the future is a client's mistake, and must not stop all writes.
-    let past = now.duration_since(written).max(SignedDuration::ZERO);
-    let left = Duration::try_from(pause - past).ok()?;
-    (!left.is_zero()).then_some(left)
+    let elapsed = now.duration_since(written).max(SignedDuration::ZERO);
+    let remaining = Duration::try_from(delay - elapsed).ok()?;
+    (!remaining.is_zero()).then_some(remaining)
 }

@@ -112,17 +112,17 @@ fn release_owner<T: Cached>(
     outcome: &mut Outcome,
 ) {
     let uid = meta.uid.as_deref().unwrap_or_default();
-    let done = if has_finalizer(meta, ORPHAN) {
+    let is_released = if has_finalizer(meta, ORPHAN) {
         !any_dependent(cache, uid, &|_| true)
     } else {
         let blocks = |r: &OwnerReference| r.block_owner_deletion == Some(true);
         has_finalizer(meta, FOREGROUND) && !any_dependent(cache, uid, &blocks)
     };
-    if !done {
+    if !is_released {
         return;
     }
-    let released = without_finalizers(meta, &[ORPHAN, FOREGROUND]);
-    outcome.write(WRITER.patch::<T>(key, released));
+    let patch = without_finalizers(meta, &[ORPHAN, FOREGROUND]);
+    outcome.write(WRITER.patch::<T>(key, patch));
 }
 
 /// Deletes an object if all its owners are gone or wait for it. Removes its references to owners that are gone or that
@@ -141,12 +141,12 @@ fn collect_dependent<T: Cached>(
         .iter()
         .map(|r| (r, owner(cache, &key.namespace, r)))
         .collect();
-    let keeps = |state: &Owner| matches!(state, Owner::Present | Owner::Orphaning);
-    if owners.iter().any(|(_, state)| keeps(state)) {
-        let solid = owners.iter().filter(|(_, state)| *state == Owner::Present);
-        let solid: Vec<_> = solid.map(|(r, _)| (*r).clone()).collect();
-        if solid.len() < references.len() {
-            outcome.write(WRITER.patch::<T>(key, set_owners(meta, &solid)));
+    let keeps_dependent = |state: &Owner| matches!(state, Owner::Present | Owner::Orphaning);
+    if owners.iter().any(|(_, state)| keeps_dependent(state)) {
+        let present = owners.iter().filter(|(_, state)| *state == Owner::Present);
+        let present: Vec<_> = present.map(|(r, _)| (*r).clone()).collect();
+        if present.len() < references.len() {
+            outcome.write(WRITER.patch::<T>(key, set_owners(meta, &present)));
         }
         return;
     }
@@ -156,19 +156,19 @@ fn collect_dependent<T: Cached>(
         return;
     }
     let uid = meta.uid.as_deref().unwrap_or_default();
-    let waited_for = owners.iter().any(|(_, state)| *state == Owner::Waiting);
-    let foreground = waited_for && any_dependent(cache, uid, &|_| true);
+    let is_awaited = owners.iter().any(|(_, state)| *state == Owner::Waiting);
+    let foreground = is_awaited && any_dependent(cache, uid, &|_| true);
     let mut blocking = references
         .iter()
         .filter(|r| r.block_owner_deletion == Some(true));
     if foreground && blocking.next().is_some() && any_waiting_dependent(cache, uid) {
         // The owners may form a cycle, in which each would wait for the next forever. So this object stops blocking the
         // deletion of its owners.
-        let free = |r: &OwnerReference| OwnerReference {
+        let unblock = |r: &OwnerReference| OwnerReference {
             block_owner_deletion: Some(false),
             ..r.clone()
         };
-        let references: Vec<_> = references.iter().map(free).collect();
+        let references: Vec<_> = references.iter().map(unblock).collect();
         outcome.write(WRITER.patch::<T>(key, set_owners(meta, &references)));
         return;
     }

@@ -9,7 +9,7 @@ use crate::control::{Bootstrap, Controller, DEPENDENTS_MAX, controllers};
 use crate::resource::ObjectKey;
 use crate::resource::cache::Partial;
 
-const AT: &str = "deployments.apps/default/web";
+const DEPLOYMENT: &str = "deployments.apps/default/web";
 
 fn settle(world: &mut World) {
     let all = controllers(Bootstrap::default());
@@ -18,7 +18,7 @@ fn settle(world: &mut World) {
 }
 
 /// A world with a ready node.
-fn with_node() -> World {
+fn world_with_node() -> World {
     let mut world = World::new();
     world.create("nodes", json!({"metadata": {"name": "n1"}}));
     world.merge(
@@ -30,7 +30,7 @@ fn with_node() -> World {
 
 /// A Deployment of two running pods.
 fn world() -> World {
-    let mut world = with_node();
+    let mut world = world_with_node();
     let spec = json!({
         "replicas": 2,
         "selector": {"matchLabels": {"app": "web"}},
@@ -58,20 +58,20 @@ fn reference(name: &str, uid: &str) -> Value {
 #[test]
 fn gc_background_deployment() {
     let mut world = world();
-    world.delete(AT, "Background");
+    world.delete(DEPLOYMENT, "Background");
     assert!(world.names::<Deployment>().is_empty());
     settle(&mut world);
     assert!(world.names::<ReplicaSet>().is_empty());
-    assert_eq!(world.pods().len(), 2, "pods end with grace");
+    assert_eq!(world.pods().len(), 2, "pods terminate gracefully");
     world.end_pods();
     settle(&mut world);
     assert!(world.names::<Pod>().is_empty());
 }
 
 #[test]
-fn in_the_foreground_the_owner_goes_last() {
+fn foreground_deletion_removes_the_owner_last() {
     let mut world = world();
-    world.delete(AT, "Foreground");
+    world.delete(DEPLOYMENT, "Foreground");
     settle(&mut world);
     assert_eq!(world.names::<Deployment>(), ["web"]);
     assert_eq!(world.names::<ReplicaSet>().len(), 1);
@@ -91,7 +91,7 @@ fn in_the_foreground_the_owner_goes_last() {
 #[test]
 fn gc_orphan_deployment() {
     let mut world = world();
-    world.delete(AT, "Orphan");
+    world.delete(DEPLOYMENT, "Orphan");
     settle(&mut world);
     assert!(world.names::<Deployment>().is_empty());
     let name = world.names::<ReplicaSet>().remove(0);
@@ -103,8 +103,8 @@ fn gc_orphan_deployment() {
 }
 
 /// ReplicationControllers with two running pods each.
-fn controllers_of_pods(names: &[&str]) -> World {
-    let mut world = with_node();
+fn world_with_controllers(names: &[&str]) -> World {
+    let mut world = world_with_node();
     for name in names {
         let template = template(&json!({"app": name}), "web:1");
         let meta = json!({"name": name, "namespace": "default"});
@@ -121,22 +121,22 @@ fn controllers_of_pods(names: &[&str]) -> World {
     world
 }
 
-fn is_ending(pod: &Pod) -> bool {
+fn is_terminating(pod: &Pod) -> bool {
     pod.metadata.deletion_timestamp.is_some()
 }
 
 #[test]
 fn gc_background_rc_and_gc_foreground_rc() {
     for policy in ["Background", "Foreground"] {
-        let mut world = controllers_of_pods(&["a"]);
+        let mut world = world_with_controllers(&["a"]);
         world.delete("replicationcontrollers/default/a", policy);
         settle(&mut world);
-        assert!(world.pods().iter().all(|(_, pod)| is_ending(pod)));
-        let stays = usize::from(policy == "Foreground");
+        assert!(world.pods().iter().all(|(_, pod)| is_terminating(pod)));
+        let remaining_owners = usize::from(policy == "Foreground");
         assert_eq!(
             world.names::<ReplicationController>().len(),
-            stays,
-            "until its pods are gone"
+            remaining_owners,
+            "a foreground deletion keeps the owner until its pods are gone"
         );
         world.end_pods();
         settle(&mut world);
@@ -146,53 +146,53 @@ fn gc_background_rc_and_gc_foreground_rc() {
 
 #[test]
 fn gc_orphan_rc() {
-    let mut world = controllers_of_pods(&["a"]);
+    let mut world = world_with_controllers(&["a"]);
     world.delete("replicationcontrollers/default/a", "Orphan");
     settle(&mut world);
     assert!(world.names::<ReplicationController>().is_empty());
     assert_eq!(world.pods().len(), 2);
-    assert!(!world.pods().iter().any(|(_, pod)| is_ending(pod)));
+    assert!(!world.pods().iter().any(|(_, pod)| is_terminating(pod)));
 }
 
 #[test]
 fn gc_second_owner() {
-    let mut world = controllers_of_pods(&["a", "b"]);
+    let mut world = world_with_controllers(&["a", "b"]);
     let uid = world.get("replicationcontrollers/default/b").unwrap()["metadata"]["uid"].clone();
     let shared = world
         .names::<Pod>()
         .into_iter()
         .find(|name| name.starts_with("a-"))
         .unwrap();
-    let at = format!("pods/default/{shared}");
-    let mut owners = world.get(&at).unwrap()["metadata"]["ownerReferences"].clone();
+    let path = format!("pods/default/{shared}");
+    let mut owners = world.get(&path).unwrap()["metadata"]["ownerReferences"].clone();
     let second =
         json!({"apiVersion": "v1", "kind": "ReplicationController", "name": "b", "uid": uid});
     owners.as_array_mut().unwrap().push(second);
-    world.patch(&at, json!({"metadata": {"ownerReferences": owners}}));
+    world.patch(&path, json!({"metadata": {"ownerReferences": owners}}));
     world.delete("replicationcontrollers/default/a", "Foreground");
     settle(&mut world);
     world.end_pods();
     settle(&mut world);
     assert_eq!(world.names::<ReplicationController>(), ["b"]);
-    let left = world.pods();
-    assert_eq!(left.len(), 3);
-    assert!(left.iter().any(|(key, _)| key.name == shared));
-    assert!(!left.iter().any(|(_, pod)| is_ending(pod)));
+    let remaining = world.pods();
+    assert_eq!(remaining.len(), 3);
+    assert!(remaining.iter().any(|(key, _)| key.name == shared));
+    assert!(!remaining.iter().any(|(_, pod)| is_terminating(pod)));
 }
 
 /// Pods that own each other in a cycle are all deleted, whatever the first one waits for.
 #[test]
 fn gc_owner_cycle() {
     for policy in ["Background", "Foreground"] {
-        let mut world = with_node();
+        let mut world = world_with_node();
         let names = ["a", "b", "c"];
         let uids = names.map(|name| {
             let meta = json!({"name": name, "namespace": "default"});
             let spec = json!({"containers": [{"name": "c", "image": "i"}]});
             world.create("pods", json!({"metadata": meta, "spec": spec}))
         });
-        for (at, name) in names.iter().enumerate() {
-            let owner = (at + 2) % 3;
+        for (index, name) in names.iter().enumerate() {
+            let owner = (index + 2) % 3;
             let owner = json!([{
                 "apiVersion": "v1", "kind": "Pod", "name": names[owner], "uid": uids[owner],
                 "controller": true, "blockOwnerDeletion": true,
@@ -234,7 +234,7 @@ fn one_living_owner_keeps_a_dependent_and_dead_ones_are_dropped() {
 }
 
 #[test]
-fn an_owner_of_a_kind_that_cannot_be_judged_keeps_its_dependents() {
+fn an_owner_of_an_unknown_kind_keeps_its_dependents() {
     let mut world = World::new();
     let owner =
         json!([{"apiVersion": "example.com/v1", "kind": "Widget", "name": "w", "uid": "u"}]);
@@ -256,16 +256,16 @@ fn namespace_delete_order() {
     world.create("pods", json!({"metadata": meta, "spec": spec}));
     world.delete("namespaces//mine", "Background");
     settle(&mut world);
-    let at = ObjectKey::new("", "mine");
+    let namespace = ObjectKey::new("", "mine");
     assert!(
-        world.cache.get::<Namespace>(&at).is_some(),
-        "its pod is still going"
+        world.cache.get::<Namespace>(&namespace).is_some(),
+        "the namespace waits for its pod"
     );
     assert!(world.get("configmaps/mine/a").is_some());
     world.patch("pods/mine/p", json!({"metadata": {"finalizers": null}}));
     settle(&mut world);
     assert!(world.get("pods/mine/p").is_none());
-    assert!(world.cache.get::<Namespace>(&at).is_none());
+    assert!(world.cache.get::<Namespace>(&namespace).is_none());
     for gone in ["configmaps/mine/a", "serviceaccounts/mine/default"] {
         assert!(world.get(gone).is_none(), "{gone}");
     }
@@ -279,7 +279,7 @@ fn namespace_delete_order() {
 /// A namespace that is created again has none of the old one's objects.
 #[test]
 fn namespace_delete_pods_and_namespace_delete_services() {
-    let mut world = with_node();
+    let mut world = world_with_node();
     let objects = ["pods/mine/p", "services/mine/s"];
     world.create("namespaces", json!({"metadata": {"name": "mine"}}));
     let spec = json!({"containers": [{"name": "c", "image": "i"}]});
@@ -344,7 +344,7 @@ fn a_change_queues_the_object_and_its_owners_and_a_deletion_its_dependents() {
 
 /// With 90,000 dependents, a single search delayed the leader for more than a second.
 #[test]
-fn dependents_are_found_some_at_a_time() {
+fn dependents_are_found_in_batches() {
     let mut world = World::new();
     let owner = world.create("configmaps", config_map("owner", &json!([])));
     let owners = json!([reference("owner", &owner)]);
@@ -352,13 +352,13 @@ fn dependents_are_found_some_at_a_time() {
         world.create("configmaps", config_map(&format!("c{n:04}"), &owners));
     }
     let collector = super::GarbageCollector::<Partial<ConfigMap>>::default();
-    let (mut found, mut parts) = (Vec::new(), Vec::new());
-    while parts.last().is_none_or(|part| *part == DEPENDENTS_MAX) {
-        let part = collector.dependents(&owner, &world.cache, found.last());
-        parts.push(part.len());
-        found.extend(part);
+    let (mut found, mut batch_sizes) = (Vec::new(), Vec::new());
+    while batch_sizes.last().is_none_or(|part| *part == DEPENDENTS_MAX) {
+        let batch = collector.dependents(&owner, &world.cache, found.last());
+        batch_sizes.push(batch.len());
+        found.extend(batch);
     }
-    assert_eq!(parts, [500, 500, 200]);
+    assert_eq!(batch_sizes, [500, 500, 200]);
     found.dedup();
     assert_eq!(found.len(), 1_200);
 }
@@ -386,8 +386,8 @@ fn terminating_object_with_other_finalizers_is_left_alone() {
     settle(&mut world);
     assert_eq!(world.names::<Partial<ConfigMap>>(), ["a", "b", "c"]);
     for held in ["b", "c"] {
-        let free = json!({"metadata": {"finalizers": null}});
-        world.patch(&format!("configmaps/default/{held}"), free);
+        let remove_finalizers = json!({"metadata": {"finalizers": null}});
+        world.patch(&format!("configmaps/default/{held}"), remove_finalizers);
         settle(&mut world);
     }
     assert!(world.names::<Partial<ConfigMap>>().is_empty());

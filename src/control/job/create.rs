@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::policy::{ended_at, was_disrupted};
 use super::tally::{INDEX, INDEX_FAILURES, Tally, index_of};
-use super::{Owned, Run, TRACKING};
+use super::{OwnedPod, JobSync, TRACKING};
 use crate::control::Outcome;
 use crate::control::pod_control::{BURST_PODS_MAX, PodControl};
 use crate::control::replicas::deletion_order;
@@ -18,85 +18,85 @@ use crate::resource::cache::pods::{has_left_nothing, is_terminated, phase};
 use crate::resource::schema::json::{items, member};
 
 /// The pause after the first failure, and the longest one; each is twice as long as the one before. Kubernetes' numbers.
-const BACKOFF_FIRST: Duration = Duration::from_secs(10);
+const BACKOFF_INITIAL: Duration = Duration::from_secs(10);
 const BACKOFF_MAX: Duration = Duration::from_secs(600);
 
-impl Run<'_> {
+impl JobSync<'_> {
     /// Whether the Job has this completion index.
     pub(super) fn has_index(&self, index: i32) -> bool {
         index < self.spec.completions.unwrap_or_default()
     }
 
     /// Creates the missing pods, or deletes some if there are too many.
-    pub(super) fn resize(
+    pub(super) fn sync_pods(
         &self,
         tally: &Tally<'_>,
         control: &mut PodControl<'_>,
         outcome: &mut Outcome,
     ) {
-        let active: Vec<Owned<'_>> = self.active().collect();
+        let active: Vec<OwnedPod<'_>> = self.active().collect();
         let parallelism = self.spec.parallelism.unwrap_or(1);
-        let wanted = match self.spec.completions {
+        let desired = match self.spec.completions {
             // After the first success the others may end, but no new ones begin.
             None if tally.all_succeeded > 0 => active.len(),
             None => usize::try_from(parallelism).unwrap_or_default(),
             Some(completions) => {
-                let left = parallelism.min(completions - tally.all_succeeded);
-                usize::try_from(left).unwrap_or_default()
+                let remaining = parallelism.min(completions - tally.all_succeeded);
+                usize::try_from(remaining).unwrap_or_default()
             }
         };
-        let surplus = self.surplus(&active, tally, wanted);
+        let surplus = self.surplus(&active, tally, desired);
         if !surplus.is_empty() {
             for (key, pod) in surplus.into_iter().take(BURST_PODS_MAX) {
                 control.delete(key, pod, Deletion::default(), outcome);
             }
             return;
         }
-        let waits = self.spec.pod_replacement_policy.as_deref() == Some("Failed");
-        let terminating = if waits { self.terminating().count() } else { 0 };
-        let missing = wanted.saturating_sub(active.len() + terminating);
+        let waits_for_terminating = self.spec.pod_replacement_policy.as_deref() == Some("Failed");
+        let terminating = if waits_for_terminating { self.terminating().count() } else { 0 };
+        let missing = desired.saturating_sub(active.len() + terminating);
         if missing == 0 {
             return;
         }
         if self.is_indexed() {
-            return self.create_indexed(missing, waits, tally, control, outcome);
+            return self.create_indexed(missing, waits_for_terminating, tally, control, outcome);
         }
-        let pause = self.pause();
-        if !pause.is_zero() {
-            return outcome.requeue_within(pause);
+        let backoff = self.remaining_backoff();
+        if !backoff.is_zero() {
+            return outcome.requeue_within(backoff);
         }
         for _ in 0..missing {
             if control.is_full() {
                 return;
             }
             let pod = control.generated(self.cache, Some(&self.spec.template));
-            control.create(tracked(pod), outcome);
+            control.create(with_tracking_finalizer(pod), outcome);
         }
     }
 
     /// Pods that are too many, and those whose index another pod has or the Job no longer needs.
     fn surplus<'p>(
         &self,
-        active: &[Owned<'p>],
+        active: &[OwnedPod<'p>],
         tally: &Tally<'_>,
-        wanted: usize,
-    ) -> Vec<Owned<'p>> {
-        let mut order = active.to_vec();
-        order.sort_by(|a, b| deletion_order((a.1, 0), (b.1, 0)));
-        let (mut surplus, mut left) = (Vec::new(), order);
+        desired: usize,
+    ) -> Vec<OwnedPod<'p>> {
+        let mut sorted = active.to_vec();
+        sorted.sort_by(|a, b| deletion_order((a.1, 0), (b.1, 0)));
+        let (mut surplus, mut candidates) = (Vec::new(), sorted);
         if self.is_indexed() {
             let mut seen = BTreeSet::new();
             // The last pod in deletion order is the most useful one, so it keeps the index.
-            left.reverse();
-            let keeps = |(_, pod): &Owned<'_>| {
+            candidates.reverse();
+            let keeps_index = |(_, pod): &OwnedPod<'_>| {
                 let index = index_of(pod).filter(|index| self.has_index(*index));
                 index.is_some_and(|index| !tally.completed.contains(index) && seen.insert(index))
             };
-            (left, surplus) = left.into_iter().partition(keeps);
-            left.reverse();
+            (candidates, surplus) = candidates.into_iter().partition(keeps_index);
+            candidates.reverse();
         }
-        left.truncate(left.len().saturating_sub(wanted));
-        surplus.extend(left);
+        candidates.truncate(candidates.len().saturating_sub(desired));
+        surplus.extend(candidates);
         surplus
     }
 
@@ -104,38 +104,38 @@ impl Run<'_> {
     fn create_indexed(
         &self,
         missing: usize,
-        waits: bool,
+        waits_for_terminating: bool,
         tally: &Tally<'_>,
         control: &mut PodControl<'_>,
         outcome: &mut Outcome,
     ) {
         let per_index = self.spec.backoff_limit_per_index.is_some();
-        let pause = if per_index {
+        let backoff = if per_index {
             Duration::ZERO
         } else {
-            self.pause()
+            self.remaining_backoff()
         };
-        if !pause.is_zero() {
-            return outcome.requeue_within(pause);
+        if !backoff.is_zero() {
+            return outcome.requeue_within(backoff);
         }
-        let busy = self.active().chain(self.terminating().filter(|_| waits));
+        let busy = self.active().chain(self.terminating().filter(|_| waits_for_terminating));
         let busy: BTreeSet<i32> = busy.filter_map(|(_, pod)| index_of(pod)).collect();
         let end = self.spec.completions.unwrap_or_default();
-        let free = tally.completed.missing(end);
-        let free = free.filter(|i| !busy.contains(i) && !tally.failed_indexes.contains(*i));
-        for index in free.take(missing) {
+        let pending = tally.completed.missing(end);
+        let pending = pending.filter(|i| !busy.contains(i) && !tally.failed_indexes.contains(*i));
+        for index in pending.take(missing) {
             if control.is_full() {
                 return;
             }
-            let before = tally.to_replace.get(&index);
-            if let Some(before) = before {
-                let pause = pause_after(before.owned.1, before.failures, self.now);
-                if !pause.is_zero() {
-                    outcome.requeue_within(pause);
+            let previous = tally.to_replace.get(&index);
+            if let Some(previous) = previous {
+                let backoff = backoff_after(previous.pod_entry.1, previous.failures, self.now);
+                if !backoff.is_zero() {
+                    outcome.requeue_within(backoff);
                     continue;
                 }
             }
-            let failures = per_index.then(|| before.map_or(0, |before| before.failures));
+            let failures = per_index.then(|| previous.map_or(0, |previous| previous.failures));
             let pod = self.indexed_pod(index, failures, control);
             control.create(pod, outcome);
         }
@@ -148,11 +148,11 @@ impl Run<'_> {
         control: &mut PodControl<'_>,
     ) -> Value {
         let host = format!("{}-{index}", self.key.name);
-        let start = format!("{host}-");
-        let name = control.free_name(self.cache, &start);
-        let mut pod = tracked(control.pod(Some(&self.spec.template), &name));
+        let prefix = format!("{host}-");
+        let name = control.free_name(self.cache, &prefix);
+        let mut pod = with_tracking_finalizer(control.pod(Some(&self.spec.template), &name));
         let metadata = &mut pod["metadata"];
-        metadata["generateName"] = start.into();
+        metadata["generateName"] = prefix.into();
         member(metadata, "labels")[INDEX] = json!(index.to_string());
         let annotations = member(metadata, "annotations");
         annotations[INDEX] = json!(index.to_string());
@@ -164,16 +164,16 @@ impl Run<'_> {
         for list in ["initContainers", "containers"] {
             for container in items(spec, list) {
                 let env = &mut container["env"];
-                let named = env.as_array().into_iter().flatten();
-                let is_named = named
+                let variables = env.as_array().into_iter().flatten();
+                let is_set = variables
                     .into_iter()
-                    .any(|variable| variable["name"] == VARIABLE);
-                if is_named {
+                    .any(|variable| variable["name"] == INDEX_VARIABLE);
+                if is_set {
                     continue;
                 }
                 let path = format!("metadata.annotations['{INDEX}']");
                 let variable =
-                    json!({"name": VARIABLE, "valueFrom": {"fieldRef": {"fieldPath": path}}});
+                    json!({"name": INDEX_VARIABLE, "valueFrom": {"fieldRef": {"fieldPath": path}}});
                 match env.as_array_mut() {
                     Some(env) => env.push(variable),
                     None => *env = json!([variable]),
@@ -184,39 +184,39 @@ impl Run<'_> {
     }
 
     /// How long no pods are created, because the last ones failed. Pods that were deleted cause no pause.
-    fn pause(&self) -> Duration {
+    fn remaining_backoff(&self) -> Duration {
         let ended = self.pods.iter().filter(|(_, pod)| is_terminated(pod));
         let mut ended: Vec<(Timestamp, &Pod)> =
             ended.map(|(_, pod)| (ended_at(pod), &***pod)).collect();
         ended.sort_by_key(|(at, _)| std::cmp::Reverse(*at));
-        let since = ended
+        let since_success = ended
             .iter()
             .take_while(|(_, pod)| phase(pod) != "Succeeded");
-        let mut failed = since.filter(|(_, pod)| !was_disrupted(pod) || has_left_nothing(pod));
+        let mut failed = since_success.filter(|(_, pod)| !was_disrupted(pod) || has_left_nothing(pod));
         let Some((_, last)) = failed.next() else {
             return Duration::ZERO;
         };
-        pause_after(last, 1 + failed.count() as i32, self.now)
+        backoff_after(last, 1 + failed.count() as i32, self.now)
     }
 }
 
 /// The variable with a pod's completion index.
-const VARIABLE: &str = "JOB_COMPLETION_INDEX";
+const INDEX_VARIABLE: &str = "JOB_COMPLETION_INDEX";
 
 /// The remaining back-off after this pod, given the number of consecutive failures.
-fn pause_after(pod: &Pod, failures: i32, now: Timestamp) -> Duration {
+fn backoff_after(pod: &Pod, failures: i32, now: Timestamp) -> Duration {
     /// After six doublings the back-off exceeds its maximum.
     const DOUBLINGS_MAX: u32 = 6;
     let Some(doublings) = u32::try_from(failures - 1).ok() else {
         return Duration::ZERO;
     };
-    let pause = BACKOFF_FIRST * 2_u32.pow(doublings.min(DOUBLINGS_MAX));
-    let passed = Duration::try_from(now.duration_since(ended_at(pod))).unwrap_or_default();
-    pause.min(BACKOFF_MAX).saturating_sub(passed)
+    let backoff = BACKOFF_INITIAL * 2_u32.pow(doublings.min(DOUBLINGS_MAX));
+    let elapsed = Duration::try_from(now.duration_since(ended_at(pod))).unwrap_or_default();
+    backoff.min(BACKOFF_MAX).saturating_sub(elapsed)
 }
 
 /// The pod with the finalizer that it keeps until it is counted.
-fn tracked(mut pod: Value) -> Value {
+fn with_tracking_finalizer(mut pod: Value) -> Value {
     let finalizers = &mut pod["metadata"]["finalizers"];
     match finalizers.as_array_mut() {
         Some(finalizers) => finalizers.push(TRACKING.into()),

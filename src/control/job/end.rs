@@ -10,7 +10,7 @@ use k8s_openapi::api::core::v1::ContainerStatus;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use super::tally::Tally;
-use super::{Run, condition};
+use super::{JobSync, condition};
 use crate::control::pod_control::PodControl;
 use crate::control::{Level, Outcome};
 use crate::resource::Request;
@@ -19,13 +19,13 @@ use crate::resource::request::time::whole_second;
 
 /// The result of a Job.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct End {
+pub(super) struct JobResult {
     failed: bool,
     reason: String,
     message: String,
 }
 
-impl End {
+impl JobResult {
     fn failed(reason: &str, message: &str) -> Self {
         Self {
             failed: true,
@@ -51,7 +51,7 @@ impl End {
         }
     }
 
-    fn interim(&self) -> &'static str {
+    fn interim_condition(&self) -> &'static str {
         if self.failed {
             "FailureTarget"
         } else {
@@ -60,49 +60,49 @@ impl End {
     }
 }
 
-impl Run<'_> {
+impl JobSync<'_> {
     /// The Job's result, if there is one. It never changes again.
-    pub(super) fn end(&self, tally: &Tally<'_>, outcome: &mut Outcome) -> Option<End> {
-        let known = self.condition("FailureTarget").map(|c| End::of(c, true));
-        let known = known.or_else(|| {
+    pub(super) fn result(&self, tally: &Tally<'_>, outcome: &mut Outcome) -> Option<JobResult> {
+        let recorded = self.condition("FailureTarget").map(|c| JobResult::of(c, true));
+        let recorded = recorded.or_else(|| {
             let condition = self.condition("SuccessCriteriaMet")?;
-            Some(End::of(condition, false))
+            Some(JobResult::of(condition, false))
         });
-        known
+        recorded
             .or_else(|| self.failure(tally, outcome))
             .or_else(|| self.success(tally))
     }
 
-    fn failure(&self, tally: &Tally<'_>, outcome: &mut Outcome) -> Option<End> {
-        if let Some(message) = &tally.fatal {
-            return Some(End::failed("PodFailurePolicy", message));
+    fn failure(&self, tally: &Tally<'_>, outcome: &mut Outcome) -> Option<JobResult> {
+        if let Some(message) = &tally.failure_message {
+            return Some(JobResult::failed("PodFailurePolicy", message));
         }
-        if tally.all_failed > self.retries() || self.is_restarted_too_often() {
+        if tally.all_failed > self.backoff_limit() || self.is_restarted_too_often() {
             let message = "Job has reached the specified backoff limit";
-            return Some(End::failed("BackoffLimitExceeded", message));
+            return Some(JobResult::failed("BackoffLimitExceeded", message));
         }
         if self.is_past_deadline(outcome) {
             let message = "Job was active longer than specified deadline";
-            return Some(End::failed("DeadlineExceeded", message));
+            return Some(JobResult::failed("DeadlineExceeded", message));
         }
         let failed = tally.failed_indexes.len();
-        let most = self
+        let max_failed = self
             .spec
             .max_failed_indexes
-            .and_then(|most| usize::try_from(most).ok());
-        if most.is_some_and(|most| failed > most) {
+            .and_then(|max_failed| usize::try_from(max_failed).ok());
+        if max_failed.is_some_and(|max_failed| failed > max_failed) {
             let message = "Job has exceeded the specified maximal number of failed indexes";
-            return Some(End::failed("MaxFailedIndexesExceeded", message));
+            return Some(JobResult::failed("MaxFailedIndexesExceeded", message));
         }
-        let all = usize::try_from(self.spec.completions?).unwrap_or_default();
-        (failed > 0 && failed + tally.completed.len() >= all)
-            .then(|| End::failed("FailedIndexes", "Job has failed indexes"))
+        let completions = usize::try_from(self.spec.completions?).unwrap_or_default();
+        (failed > 0 && failed + tally.completed.len() >= completions)
+            .then(|| JobResult::failed("FailedIndexes", "Job has failed indexes"))
     }
 
-    fn retries(&self) -> i32 {
+    fn backoff_limit(&self) -> i32 {
         /// Kubernetes' default.
-        const RETRIES: i32 = 6;
-        self.spec.backoff_limit.unwrap_or(RETRIES)
+        const DEFAULT_BACKOFF_LIMIT: i32 = 6;
+        self.spec.backoff_limit.unwrap_or(DEFAULT_BACKOFF_LIMIT)
     }
 
     /// Whether the containers of running pods were restarted as often as the Job may retry (`restartPolicy: OnFailure`).
@@ -116,10 +116,10 @@ impl Run<'_> {
             statuses.map(|status| i64::from(status.restart_count)).sum()
         };
         let pods = self.active().filter_map(|(_, pod)| pod.status.as_ref());
-        let all: i64 = pods
+        let total: i64 = pods
             .map(|s| restarts(&s.init_container_statuses) + restarts(&s.container_statuses))
             .sum();
-        all > 0 && all >= i64::from(self.retries())
+        total > 0 && total >= i64::from(self.backoff_limit())
     }
 
     /// Whether the Job has been active for too long. If not, it is checked again at its deadline.
@@ -134,59 +134,59 @@ impl Run<'_> {
             return false;
         };
         let deadline = Duration::from_secs(u64::try_from(deadline).unwrap_or_default());
-        let active = Duration::try_from(self.now.duration_since(start.0)).unwrap_or_default();
-        if active < deadline {
-            outcome.requeue_within(deadline.saturating_sub(active));
+        let elapsed = Duration::try_from(self.now.duration_since(start.0)).unwrap_or_default();
+        if elapsed < deadline {
+            outcome.requeue_within(deadline.saturating_sub(elapsed));
         }
-        active >= deadline
+        elapsed >= deadline
     }
 
-    fn success(&self, tally: &Tally<'_>) -> Option<End> {
+    fn success(&self, tally: &Tally<'_>) -> Option<JobResult> {
         let policy = self
             .spec
             .success_policy
             .as_ref()
             .filter(|_| self.is_indexed());
         let rules = policy.into_iter().flat_map(|policy| &policy.rules);
-        if let Some(at) = rules
+        if let Some(index) = rules
             .into_iter()
             .position(|rule| is_met(rule, &tally.completed))
         {
-            let message = format!("Matched rules at index {at}");
-            return Some(End::succeeded("SuccessPolicy", &message));
+            let message = format!("Matched rules at index {index}");
+            return Some(JobResult::succeeded("SuccessPolicy", &message));
         }
-        let enough = match self.spec.completions {
+        let has_enough = match self.spec.completions {
             Some(completions) => tally.all_succeeded >= completions,
             // The first success decides; the other pods end by themselves.
             None => tally.all_succeeded > 0 && self.active().next().is_none(),
         };
         let message = "Reached expected number of succeeded pods";
-        enough.then(|| End::succeeded("CompletionsReached", message))
+        has_enough.then(|| JobResult::succeeded("CompletionsReached", message))
     }
 
     /// Records the result in the status. Declares the Job finished if all its pods have ended and are counted, and
     /// returns the Event about that.
     pub(super) fn finish(
         &self,
-        end: &End,
+        result: &JobResult,
         tally: &Tally<'_>,
         status: &mut JobStatus,
         control: &mut PodControl<'_>,
     ) -> Option<Request> {
         let conditions = status.conditions.get_or_insert_default();
         let mut add = |kind: &str| {
-            conditions.push(condition(kind, "True", &end.reason, &end.message, self.now));
+            conditions.push(condition(kind, "True", &result.reason, &result.message, self.now));
         };
-        if self.condition(end.interim()).is_none() {
-            add(end.interim());
+        if self.condition(result.interim_condition()).is_none() {
+            add(result.interim_condition());
         }
-        let runs_on = self.active().next().is_some() || self.terminating().next().is_some();
-        if runs_on || !tally.is_settled() {
+        let has_running_pods = self.active().next().is_some() || self.terminating().next().is_some();
+        if has_running_pods || !tally.is_settled() {
             return None;
         }
-        if end.failed {
+        if result.failed {
             add("Failed");
-            return Some(control.event(Level::Warning, &end.reason, &end.message));
+            return Some(control.event(Level::Warning, &result.reason, &result.message));
         }
         add("Complete");
         status.completion_time = Some(Time(whole_second(self.now)));
@@ -195,14 +195,14 @@ impl Run<'_> {
 }
 
 fn is_met(rule: &SuccessPolicyRule, completed: &Indexes) -> bool {
-    let named = rule.succeeded_indexes.as_deref().map(Indexes::parse);
+    let required = rule.succeeded_indexes.as_deref().map(Indexes::parse);
     let count = rule
         .succeeded_count
         .and_then(|count| usize::try_from(count).ok());
-    match named {
+    match required {
         // Validation rejects such a rule.
         Some(Err(_)) => false,
-        Some(Ok(named)) => completed.common(&named) >= count.unwrap_or(named.len()),
+        Some(Ok(required)) => completed.common(&required) >= count.unwrap_or(required.len()),
         None => count.is_some_and(|count| completed.len() >= count),
     }
 }

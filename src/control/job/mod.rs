@@ -21,7 +21,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use rand::RngCore;
 use serde_json::{Value, json};
 
-use super::claim::{Claimed, ControllerRefManager, adopters, is_free, managers};
+use super::claim::{Claimed, ControllerRefManager, adopters, is_orphan, managers};
 use super::kinds::has_finalizer;
 use super::patches::omit_zero;
 use super::pod_control::{BURST_PODS_MAX, Maker, PodControl, is_ending};
@@ -45,7 +45,7 @@ const WRITER: Writer = Writer {
 /// The finalizer of pods that their Job has not counted yet.
 pub(crate) const TRACKING: &str = "batch.kubernetes.io/job-tracking";
 /// The `managedBy` value of the Jobs that this controller manages.
-const OURS: &str = "kubernetes.io/job-controller";
+const CONTROLLER_NAME: &str = "kubernetes.io/job-controller";
 
 /// The controller of Jobs.
 #[derive(Debug, Default)]
@@ -65,7 +65,7 @@ impl Controller for Jobs {
     }
 
     fn may_adopt(&self, change: &Change, cache: &Cache) -> bool {
-        is_free::<Pod>(change, cache)
+        is_orphan::<Pod>(change, cache)
     }
 
     fn adopters(&self, pod: &ObjectKey, cache: &Cache, last: Option<&ObjectKey>) -> Adopters {
@@ -89,7 +89,7 @@ impl Controller for Jobs {
         };
         let spec = job.spec.as_ref();
         let spec = spec.ok_or_else(|| ReconcileError::no_spec::<Job>(key))?;
-        if spec.managed_by.as_deref().is_some_and(|by| by != OURS) {
+        if spec.managed_by.as_deref().is_some_and(|by| by != CONTROLLER_NAME) {
             return Ok(outcome);
         }
         let owner = ControllerRefManager::of(WRITER, key, &**job)?;
@@ -98,7 +98,7 @@ impl Controller for Jobs {
             // Adopting and releasing pods comes first: a second write to the same version would conflict.
             return Ok(outcome);
         }
-        let run = Run {
+        let job_sync = JobSync {
             cache,
             key,
             job,
@@ -108,18 +108,18 @@ impl Controller for Jobs {
         };
         let mut control = PodControl::new(MAKER, key, &job.metadata, now, entropy);
         if job.metadata.deletion_timestamp.is_some() || is_ending(cache, &key.namespace) {
-            run.release_all(&mut outcome);
-        } else if let Some(end) = run.condition("Complete").or(run.condition("Failed")) {
-            run.clean_up(end, &mut control, &mut outcome);
+            job_sync.release_all(&mut outcome);
+        } else if let Some(finished) = job_sync.condition("Complete").or(job_sync.condition("Failed")) {
+            job_sync.clean_up(finished, &mut control, &mut outcome);
         } else {
-            run.advance(&mut control, &mut outcome);
+            job_sync.advance(&mut control, &mut outcome);
         }
         Ok(outcome)
     }
 }
 
 /// A Job with its pods.
-struct Run<'a> {
+struct JobSync<'a> {
     cache: &'a Cache,
     key: &'a ObjectKey,
     job: &'a Job,
@@ -128,10 +128,10 @@ struct Run<'a> {
     now: Timestamp,
 }
 
-type Owned<'a> = (&'a ObjectKey, &'a Arc<Pod>);
+type OwnedPod<'a> = (&'a ObjectKey, &'a Arc<Pod>);
 
 /// Whether the pod's result is known, or can no longer be reported.
-fn is_over(pod: &Pod) -> bool {
+fn has_ended(pod: &Pod) -> bool {
     // A pod that was deleted without a grace period does not run any more. Only a finalizer keeps it.
     is_terminated(pod) || pod.metadata.deletion_grace_period_seconds == Some(0)
 }
@@ -140,7 +140,7 @@ fn is_tracked(pod: &Pod) -> bool {
     has_finalizer(&pod.metadata, TRACKING)
 }
 
-impl<'a> Run<'a> {
+impl<'a> JobSync<'a> {
     /// The condition of this type, if it is true.
     fn condition(&self, kind: &str) -> Option<&'a JobCondition> {
         let status = self.job.status.as_ref();
@@ -158,40 +158,40 @@ impl<'a> Run<'a> {
     }
 
     /// Pods that may still succeed, and that are not being deleted.
-    fn active(&self) -> impl Iterator<Item = Owned<'a>> {
+    fn active(&self) -> impl Iterator<Item = OwnedPod<'a>> {
         self.pods.iter().copied().filter(|(_, pod)| is_active(pod))
     }
 
     /// Pods that were deleted and have not ended yet.
-    fn terminating(&self) -> impl Iterator<Item = Owned<'a>> {
+    fn terminating(&self) -> impl Iterator<Item = OwnedPod<'a>> {
         let pods = self.pods.iter().copied();
-        pods.filter(|(_, pod)| is_terminating(pod) && !is_over(pod))
+        pods.filter(|(_, pod)| is_terminating(pod) && !has_ended(pod))
     }
 
     /// One step towards the end of the Job.
     fn advance(&self, control: &mut PodControl<'_>, outcome: &mut Outcome) {
         let tally = Tally::of(self);
-        let end = self.end(&tally, outcome);
-        let mut status = self.counted(&tally);
-        let mut event = self.note_suspension(&mut status, end.is_none(), control);
-        if let Some(end) = &end {
-            event = self.finish(end, &tally, &mut status, control).or(event);
+        let result = self.result(&tally, outcome);
+        let mut status = self.status_with_counts(&tally);
+        let mut event = self.sync_suspension(&mut status, result.is_none(), control);
+        if let Some(result) = &result {
+            event = self.finish(result, &tally, &mut status, control).or(event);
         }
         // Write the status first. A pod that the status does not count yet must keep its finalizer.
-        self.write(&status, event, outcome);
-        for (key, pod) in &tally.counted {
+        self.write_status(&status, event, outcome);
+        for (key, pod) in &tally.to_release {
             outcome.write(release(key, pod));
         }
-        if end.is_some() || self.is_suspended() {
-            self.stop(control, outcome);
+        if result.is_some() || self.is_suspended() {
+            self.delete_active_pods(control, outcome);
         } else {
-            self.resize(&tally, control, outcome);
+            self.sync_pods(&tally, control, outcome);
         }
         self.track_adopted(outcome);
     }
 
     /// The present status with new counts.
-    fn counted(&self, tally: &Tally<'_>) -> JobStatus {
+    fn status_with_counts(&self, tally: &Tally<'_>) -> JobStatus {
         let count = |pods: usize| Some(pods as i32);
         let before = self.job.status.clone().unwrap_or_default();
         let active = self.active().count();
@@ -216,20 +216,20 @@ impl<'a> Run<'a> {
     }
 
     /// Keeps the condition `Suspended` and the start time, from which the deadline counts. Returns the Event about it.
-    fn note_suspension(
+    fn sync_suspension(
         &self,
         status: &mut JobStatus,
-        goes_on: bool,
+        is_unfinished: bool,
         control: &mut PodControl<'_>,
     ) -> Option<Request> {
         let was_suspended = self.condition("Suspended").is_some();
-        let is_suspended = self.is_suspended() && goes_on;
+        let is_suspended = self.is_suspended() && is_unfinished;
         if is_suspended {
             status.start_time = None;
-        } else if status.start_time.is_none() || was_suspended && goes_on {
+        } else if status.start_time.is_none() || was_suspended && is_unfinished {
             status.start_time = Some(Time(whole_second(self.now)));
         }
-        if !goes_on || was_suspended == is_suspended {
+        if !is_unfinished || was_suspended == is_suspended {
             return None;
         }
         let (value, reason, message) = if is_suspended {
@@ -239,12 +239,12 @@ impl<'a> Run<'a> {
         };
         let conditions = status.conditions.get_or_insert_default();
         conditions.retain(|condition| condition.type_ != "Suspended");
-        let (of, now) = (format!("Job{reason}"), self.now);
-        conditions.push(condition("Suspended", value, &of, message, now));
+        let (condition_reason, now) = (format!("Job{reason}"), self.now);
+        conditions.push(condition("Suspended", value, &condition_reason, message, now));
         Some(control.event(Level::Normal, reason, message))
     }
 
-    fn write(&self, status: &JobStatus, event: Option<Request>, outcome: &mut Outcome) {
+    fn write_status(&self, status: &JobStatus, event: Option<Request>, outcome: &mut Outcome) {
         if self.job.status.as_ref() == Some(status) {
             return;
         }
@@ -271,7 +271,7 @@ impl<'a> Run<'a> {
     }
 
     /// Deletes the pods that still run.
-    fn stop(&self, control: &mut PodControl<'_>, outcome: &mut Outcome) {
+    fn delete_active_pods(&self, control: &mut PodControl<'_>, outcome: &mut Outcome) {
         for (key, pod) in self.active().take(BURST_PODS_MAX) {
             control.delete(key, pod, Deletion::default(), outcome);
         }
@@ -288,20 +288,20 @@ impl<'a> Run<'a> {
     }
 
     /// Cleans up a finished Job: stops pods that still run, and deletes the Job when its TTL has expired.
-    fn clean_up(&self, end: &JobCondition, control: &mut PodControl<'_>, outcome: &mut Outcome) {
+    fn clean_up(&self, finished: &JobCondition, control: &mut PodControl<'_>, outcome: &mut Outcome) {
         self.release_all(outcome);
-        self.stop(control, outcome);
+        self.delete_active_pods(control, outcome);
         let Some(ttl) = self.spec.ttl_seconds_after_finished else {
             return;
         };
-        let ended = end
+        let ended = finished
             .last_transition_time
             .as_ref()
             .map_or(self.now, |at| at.0);
-        let lived = Duration::try_from(self.now.duration_since(ended)).unwrap_or_default();
+        let elapsed = Duration::try_from(self.now.duration_since(ended)).unwrap_or_default();
         let ttl = Duration::from_secs(u64::try_from(ttl).unwrap_or_default());
-        if lived < ttl {
-            return outcome.requeue_within(ttl.saturating_sub(lived));
+        if elapsed < ttl {
+            return outcome.requeue_within(ttl.saturating_sub(elapsed));
         }
         let deletion = Deletion {
             propagation_policy: Some("Foreground".into()),

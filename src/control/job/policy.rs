@@ -14,7 +14,7 @@ use crate::resource::cache::pods::{condition, has_left_nothing, phase};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
     /// It succeeded.
-    Succeeds,
+    Succeeded,
     /// It is replaced, and does not use up a retry.
     Ignored,
     /// It is replaced, and uses up a retry.
@@ -28,18 +28,18 @@ pub(super) enum Verdict {
 /// Judges a pod that has ended.
 pub(super) fn verdict(spec: &JobSpec, key: &ObjectKey, pod: &Pod) -> Verdict {
     if phase(pod) == "Succeeded" {
-        return Verdict::Succeeds;
+        return Verdict::Succeeded;
     }
     let policy = spec.pod_failure_policy.as_ref();
     let rules = policy.map_or(&[][..], |policy| &policy.rules);
     let matching = rules
         .iter()
         .enumerate()
-        .find_map(|(at, rule)| Some((&rule.action, at, matches(rule, pod)?)));
+        .find_map(|(index, rule)| Some((&rule.action, index, describe_match(rule, pod)?)));
     match matching {
-        Some((action, at, what)) => match action.as_str() {
+        Some((action, index, description)) => match action.as_str() {
             "FailJob" => {
-                let message = format!("{what} matching FailJob rule at index {at}");
+                let message = format!("{description} matching FailJob rule at index {index}");
                 Verdict::FailsJob(message.replacen("POD", &key.to_string(), 1))
             }
             "FailIndex" => Verdict::FailsIndex,
@@ -54,13 +54,13 @@ pub(super) fn verdict(spec: &JobSpec, key: &ObjectKey, pod: &Pod) -> Verdict {
 /// Whether the pod ended without its own fault: it was deleted, or its node rejected, evicted or lost it.
 pub(super) fn was_disrupted(pod: &Pod) -> bool {
     let is_target = condition(pod, "DisruptionTarget").is_some_and(|c| c.status == "True");
-    let lost = |(_, state): (_, &ContainerStateTerminated)| {
+    let is_lost = |(_, state): (_, &ContainerStateTerminated)| {
         state.reason.as_deref() == Some("ContainerStatusUnknown")
     };
     was_deleted_before_its_end(pod)
         || is_target
         || has_left_nothing(pod)
-        || terminated(pod).any(lost)
+        || terminated(pod).any(is_lost)
 }
 
 /// Whether the pod was deleted while it ran, and not after it had failed.
@@ -78,9 +78,9 @@ fn was_deleted_before_its_end(pod: &Pod) -> bool {
 pub(super) fn ended_at(pod: &Pod) -> Timestamp {
     let ends = terminated(pod).filter_map(|(_, state)| state.finished_at.as_ref());
     let ends = ends.map(|end| end.0).max();
-    let judged = condition(pod, "Ready").and_then(|c| c.last_transition_time.as_ref());
+    let ready_changed = condition(pod, "Ready").and_then(|c| c.last_transition_time.as_ref());
     let created = pod.metadata.creation_timestamp.as_ref();
-    let created = judged.or(created).map(|time| time.0);
+    let created = ready_changed.or(created).map(|time| time.0);
     ends.or(created).unwrap_or(Timestamp::UNIX_EPOCH)
 }
 
@@ -97,11 +97,11 @@ pub(super) fn terminated(
 }
 
 /// A message that describes how the pod matches the rule, with `POD` in place of its name.
-fn matches(rule: &PodFailurePolicyRule, pod: &Pod) -> Option<String> {
+fn describe_match(rule: &PodFailurePolicyRule, pod: &Pod) -> Option<String> {
     if let Some(codes) = &rule.on_exit_codes {
         let (status, state) = terminated(pod).find(|(status, state)| {
-            let named = codes.container_name.as_ref();
-            named.is_none_or(|name| *name == status.name) && has_code(codes, state.exit_code)
+            let container_name = codes.container_name.as_ref();
+            container_name.is_none_or(|name| *name == status.name) && has_code(codes, state.exit_code)
         })?;
         let (name, code) = (&status.name, state.exit_code);
         return Some(format!(
@@ -117,6 +117,6 @@ fn matches(rule: &PodFailurePolicyRule, pod: &Pod) -> Option<String> {
 
 /// Whether a rule names this exit code. No rule matches a success.
 fn has_code(codes: &PodFailurePolicyOnExitCodesRequirement, code: i32) -> bool {
-    let named = codes.values.contains(&code);
-    code != 0 && named == (codes.operator == "In")
+    let is_listed = codes.values.contains(&code);
+    code != 0 && is_listed == (codes.operator == "In")
 }

@@ -52,19 +52,19 @@ fn conditions(world: &World) -> Vec<String> {
 }
 
 /// Names of the pods that run or wait, by their completion index.
-fn active(world: &World) -> BTreeMap<i32, String> {
+fn active_by_index(world: &World) -> BTreeMap<i32, String> {
     let pods = world.pods().into_iter().filter(|(_, pod)| is_active(pod));
     let index = |pod: &Pod| super::tally::index_of(pod).unwrap_or(-1);
     pods.map(|(key, pod)| (index(&pod), key.name)).collect()
 }
 
-fn names(world: &World) -> Vec<String> {
+fn active_names(world: &World) -> Vec<String> {
     let pods = world.pods().into_iter().filter(|(_, pod)| is_active(pod));
     pods.map(|(key, _)| key.name).collect()
 }
 
 /// Ends a pod's container with this exit code.
-fn end(world: &mut World, pod: &str, code: i32) {
+fn end_pod(world: &mut World, pod: &str, code: i32) {
     let state = json!({"terminated": {"exitCode": code, "finishedAt": world.now}});
     let container = json!({"name": "c", "image": "i", "imageID": "", "ready": false, "restartCount": 0,
         "containerID": "docker://1", "state": state});
@@ -75,7 +75,7 @@ fn end(world: &mut World, pod: &str, code: i32) {
 }
 
 /// Removes a pod as the eviction from a lost node does: without asking the node.
-fn lose(world: &mut World, pod: &str) {
+fn lose_pod(world: &mut World, pod: &str) {
     let object = world.cache.get::<Pod>(&key(pod)).unwrap().clone();
     let deletion = Deletion {
         grace_period_seconds: Some(0),
@@ -85,10 +85,10 @@ fn lose(world: &mut World, pod: &str) {
 }
 
 /// Fails all active pods with odd indexes and lets the others succeed, again and again, with pauses between.
-fn fail_odd_ones(world: &mut World, code: i32) {
+fn fail_odd_indexes(world: &mut World, code: i32) {
     for _ in 0..10 {
-        for (index, name) in active(world) {
-            end(world, &name, if index % 2 == 1 { code } else { 0 });
+        for (index, name) in active_by_index(world) {
+            end_pod(world, &name, if index % 2 == 1 { code } else { 0 });
         }
         settle(world);
         world.pass(Duration::from_secs(700));
@@ -98,9 +98,9 @@ fn fail_odd_ones(world: &mut World, code: i32) {
 
 const INDEXED: &str = r#"{"completionMode": "Indexed", "completions": 4, "parallelism": 4}"#;
 
-fn indexed(more: Value) -> Value {
+fn indexed(overrides: Value) -> Value {
     let mut spec = serde_json::from_str(INDEXED).unwrap();
-    json_patch::merge(&mut spec, &more);
+    json_patch::merge(&mut spec, &overrides);
     spec
 }
 
@@ -109,11 +109,11 @@ fn runs_as_many_pods_as_it_may_until_enough_have_succeeded() {
     let mut world = world(json!({"completions": 3, "parallelism": 2}));
     assert_eq!(status(&world)["active"], 2);
     assert!(!status(&world)["startTime"].is_null());
-    for left in [2, 1, 0] {
-        let name = names(&world).remove(0);
-        end(&mut world, &name, 0);
+    for remaining in [2, 1, 0] {
+        let name = active_names(&world).remove(0);
+        end_pod(&mut world, &name, 0);
         settle(&mut world);
-        assert_eq!(names(&world).len(), left);
+        assert_eq!(active_names(&world).len(), remaining);
     }
     let status = status(&world);
     assert_eq!(status["succeeded"], 3);
@@ -140,20 +140,20 @@ fn runs_as_many_pods_as_it_may_until_enough_have_succeeded() {
 fn fails_when_its_retries_are_used_up_and_pauses_before_each() {
     let mut world = world(json!({"backoffLimit": 2}));
     for pause in [10, 20] {
-        let name = names(&world).remove(0);
-        end(&mut world, &name, 1);
+        let name = active_names(&world).remove(0);
+        end_pod(&mut world, &name, 1);
         settle(&mut world);
-        assert_eq!(names(&world), [""; 0], "it pauses");
-        let wait = Jobs.reconcile(&world.cache, &key("j"), world.now, &mut world.entropy);
+        assert_eq!(active_names(&world), [""; 0], "the Job backs off");
+        let outcome = Jobs.reconcile(&world.cache, &key("j"), world.now, &mut world.entropy);
         assert_eq!(
-            wait.unwrap().requeue_after,
+            outcome.unwrap().requeue_after,
             Some(Duration::from_secs(pause))
         );
         world.pass(Duration::from_secs(pause));
         settle(&mut world);
     }
-    let name = names(&world).remove(0);
-    end(&mut world, &name, 1);
+    let name = active_names(&world).remove(0);
+    end_pod(&mut world, &name, 1);
     settle(&mut world);
     assert_eq!(status(&world)["failed"], 3);
     let reason = "BackoffLimitExceeded";
@@ -171,23 +171,23 @@ fn fails_when_its_retries_are_used_up_and_pauses_before_each() {
 fn a_lost_machine_costs_no_retry_and_no_result() {
     let mut world = world(json!({"completions": 2, "parallelism": 1, "backoffLimit": 0}));
     for _ in 0..5 {
-        let name = names(&world).remove(0);
+        let name = active_names(&world).remove(0);
         world.run_pod(&name, "n1");
         settle(&mut world);
-        lose(&mut world, &name);
+        lose_pod(&mut world, &name);
         settle(&mut world);
         assert!(world.get(&format!("pods/default/{name}")).is_none());
     }
     assert_eq!(status(&world)["failed"], Value::Null);
     // The pod succeeds, and its machine is lost before the controller has counted it.
-    let name = names(&world).remove(0);
-    end(&mut world, &name, 0);
-    lose(&mut world, &name);
+    let name = active_names(&world).remove(0);
+    end_pod(&mut world, &name, 0);
+    lose_pod(&mut world, &name);
     settle(&mut world);
     assert_eq!(status(&world)["succeeded"], 1);
     assert!(world.get(&format!("pods/default/{name}")).is_none());
-    let name = names(&world).remove(0);
-    end(&mut world, &name, 0);
+    let name = active_names(&world).remove(0);
+    end_pod(&mut world, &name, 0);
     settle(&mut world);
     assert_eq!(status(&world)["succeeded"], 2);
     assert_eq!(conditions(&world).len(), 2);
@@ -196,16 +196,16 @@ fn a_lost_machine_costs_no_retry_and_no_result() {
 #[test]
 fn without_completions_the_first_success_decides() {
     let mut world = world(json!({"completions": null, "parallelism": 3}));
-    let all = names(&world);
-    end(&mut world, &all[0], 0);
+    let pods = active_names(&world);
+    end_pod(&mut world, &pods[0], 0);
     settle(&mut world);
     assert_eq!(
-        names(&world).len(),
+        active_names(&world).len(),
         2,
         "the others go on, and no new one begins"
     );
-    end(&mut world, &all[1], 1);
-    end(&mut world, &all[2], 0);
+    end_pod(&mut world, &pods[1], 1);
+    end_pod(&mut world, &pods[2], 0);
     settle(&mut world);
     assert_eq!(conditions(&world)[1], "Complete CompletionsReached");
 }
@@ -213,16 +213,16 @@ fn without_completions_the_first_success_decides() {
 #[test]
 fn a_suspended_job_has_no_pods_and_no_deadline() {
     let mut world = world(json!({"suspend": true, "activeDeadlineSeconds": 60}));
-    assert_eq!(names(&world), [""; 0]);
+    assert_eq!(active_names(&world), [""; 0]);
     assert_eq!(conditions(&world), ["Suspended JobSuspended"]);
     world.pass(Duration::from_secs(600));
     world.patch(JOB, json!({"spec": {"suspend": false}}));
     settle(&mut world);
-    assert_eq!(names(&world).len(), 1);
+    assert_eq!(active_names(&world).len(), 1);
     assert_eq!(conditions(&world), [""; 0]);
     world.patch(JOB, json!({"spec": {"suspend": true}}));
     settle(&mut world);
-    assert_eq!(names(&world), [""; 0]);
+    assert_eq!(active_names(&world), [""; 0]);
     assert_eq!(status(&world)["failed"], Value::Null);
     world.patch(JOB, json!({"spec": {"suspend": false}}));
     settle(&mut world);
@@ -234,8 +234,8 @@ fn a_suspended_job_has_no_pods_and_no_deadline() {
 #[test]
 fn a_finished_job_is_deleted_after_its_ttl() {
     let mut world = world(json!({"ttlSecondsAfterFinished": 5}));
-    let name = names(&world).remove(0);
-    end(&mut world, &name, 0);
+    let name = active_names(&world).remove(0);
+    end_pod(&mut world, &name, 0);
     settle(&mut world);
     assert_eq!(conditions(&world).len(), 2);
     world.pass(Duration::from_secs(5));
@@ -247,13 +247,13 @@ fn a_finished_job_is_deleted_after_its_ttl() {
 #[test]
 fn job_delete() {
     let mut world = world(json!({"completions": 2, "parallelism": 2}));
-    assert_eq!(names(&world).len(), 2);
+    assert_eq!(active_names(&world).len(), 2);
     world.run_pods();
     world.delete(JOB, "Background");
     settle(&mut world);
     assert_eq!(world.get(JOB), None);
     for name in world.names::<Pod>() {
-        lose(&mut world, &name);
+        lose_pod(&mut world, &name);
     }
     settle(&mut world);
     assert_eq!(world.names::<Pod>(), [""; 0], "no finalizer keeps them");
@@ -262,14 +262,14 @@ fn job_delete() {
 #[test]
 fn job_adopt_release() {
     let mut world = world(json!({}));
-    let name = names(&world).remove(0);
+    let name = active_names(&world).remove(0);
     let pod = format!("pods/default/{name}");
     world.merge(&pod, json!({"metadata": {"ownerReferences": null}}));
     settle(&mut world);
     let meta = world.get(&pod).unwrap()["metadata"].clone();
     assert_eq!(meta["ownerReferences"][0]["name"], "j");
     assert_eq!(meta["finalizers"], json!([TRACKING]));
-    assert_eq!(names(&world).len(), 1);
+    assert_eq!(active_names(&world).len(), 1);
     world.merge(
         &pod,
         json!({"metadata": {"labels": {"batch.kubernetes.io/controller-uid": "x"}}}),
@@ -280,14 +280,14 @@ fn job_adopt_release() {
         (&meta["ownerReferences"], &meta["finalizers"]),
         (&Value::Null, &Value::Null)
     );
-    assert_eq!(names(&world).len(), 2, "another one takes its place");
+    assert_eq!(active_names(&world).len(), 2, "a new pod replaces the released one");
 }
 
 #[test]
 fn job_local_restart() {
     let template = json!({"spec": {"restartPolicy": "OnFailure"}});
     let mut world = world(json!({"template": template, "backoffLimit": 3}));
-    let name = names(&world).remove(0);
+    let name = active_names(&world).remove(0);
     let restarted = |count: i32| {
         let container =
             json!({"name": "c", "image": "i", "imageID": "", "ready": true, "restartCount": count});
@@ -295,10 +295,10 @@ fn job_local_restart() {
     };
     world.merge(&format!("pods/default/{name}"), restarted(2));
     settle(&mut world);
-    assert_eq!(names(&world), std::slice::from_ref(&name));
+    assert_eq!(active_names(&world), std::slice::from_ref(&name));
     let mut other = world.get(&format!("pods/default/{name}")).unwrap();
     json_patch::merge(&mut other, &restarted(3));
-    end(&mut world, &name, 0);
+    end_pod(&mut world, &name, 0);
     settle(&mut world);
     assert_eq!(conditions(&world)[1], "Complete CompletionsReached");
 }
@@ -307,7 +307,7 @@ fn job_local_restart() {
 fn restarts_in_place_use_up_retries() {
     let template = json!({"spec": {"restartPolicy": "OnFailure"}});
     let mut world = world(json!({"template": template, "backoffLimit": 3}));
-    let name = names(&world).remove(0);
+    let name = active_names(&world).remove(0);
     let container =
         json!({"name": "c", "image": "i", "imageID": "", "ready": true, "restartCount": 3});
     let status = json!({"phase": "Running", "containerStatuses": [container]});
@@ -320,7 +320,7 @@ fn restarts_in_place_use_up_retries() {
 fn job_indexed() {
     let mut world = world(indexed(json!({"parallelism": 2})));
     for _ in 0..4 {
-        let (index, name) = active(&world).pop_first().unwrap();
+        let (index, name) = active_by_index(&world).pop_first().unwrap();
         let pod = world.get(&format!("pods/default/{name}")).unwrap();
         let text = index.to_string();
         assert!(name.starts_with(&format!("j-{index}-")), "{name}");
@@ -333,7 +333,7 @@ fn job_indexed() {
             env["valueFrom"]["fieldRef"]["fieldPath"],
             "metadata.annotations['batch.kubernetes.io/job-completion-index']"
         );
-        end(&mut world, &name, 0);
+        end_pod(&mut world, &name, 0);
         settle(&mut world);
     }
     assert_eq!(status(&world)["completedIndexes"], "0-3");
@@ -347,15 +347,15 @@ fn job_ignore_disruption() {
     let policy = json!({"rules": [rule]});
     let spec = json!({"parallelism": 3, "backoffLimit": 2, "podFailurePolicy": policy});
     let mut world = world(indexed(spec));
-    for name in names(&world) {
+    for name in active_names(&world) {
         let condition = json!({"type": "DisruptionTarget", "status": "True"});
-        end(&mut world, &name, 143);
+        end_pod(&mut world, &name, 143);
         let pod = format!("pods/default/{name}");
         world.merge(&pod, json!({"status": {"conditions": [condition]}}));
     }
     settle(&mut world);
-    while let Some(name) = names(&world).pop() {
-        end(&mut world, &name, 0);
+    while let Some(name) = active_names(&world).pop() {
+        end_pod(&mut world, &name, 0);
         settle(&mut world);
     }
     assert_eq!(conditions(&world)[1], "Complete CompletionsReached");
@@ -367,16 +367,16 @@ fn job_fail_on_exit_code() {
     let codes = json!({"containerName": "c", "operator": "In", "values": [42]});
     let policy = json!({"rules": [{"action": "FailJob", "onExitCodes": codes}]});
     let mut world = world(json!({"parallelism": 2, "completions": 2, "podFailurePolicy": policy}));
-    let all = names(&world);
-    end(&mut world, &all[0], 42);
+    let pods = active_names(&world);
+    end_pod(&mut world, &pods[0], 42);
     settle(&mut world);
     let message = format!(
         "Container c for pod default/{} failed with exit code 42 matching FailJob rule at index 0",
-        all[0]
+        pods[0]
     );
-    let found = status(&world)["conditions"][0].clone();
+    let condition = status(&world)["conditions"][0].clone();
     assert_eq!(
-        (&found["type"], &found["message"]),
+        (&condition["type"], &condition["message"]),
         (&json!("FailureTarget"), &json!(message))
     );
     settle(&mut world);
@@ -386,7 +386,7 @@ fn job_fail_on_exit_code() {
 #[test]
 fn job_backoff_per_index() {
     let mut world = world(indexed(json!({"backoffLimitPerIndex": 1})));
-    fail_odd_ones(&mut world, 1);
+    fail_odd_indexes(&mut world, 1);
     let status = status(&world);
     assert_eq!(status["completedIndexes"], "0,2");
     assert_eq!(status["failedIndexes"], "1,3");
@@ -400,16 +400,16 @@ fn job_backoff_per_index() {
 #[test]
 fn the_failures_of_an_index_survive_the_loss_of_its_machine() {
     let mut world = world(indexed(json!({"backoffLimitPerIndex": 1})));
-    let name = active(&world)[&1].clone();
-    end(&mut world, &name, 1);
+    let name = active_by_index(&world)[&1].clone();
+    end_pod(&mut world, &name, 1);
     settle(&mut world);
     world.pass(Duration::from_secs(1));
-    lose(&mut world, &name);
+    lose_pod(&mut world, &name);
     settle(&mut world);
-    assert!(!active(&world).contains_key(&1), "it pauses");
+    assert!(!active_by_index(&world).contains_key(&1), "the Job backs off");
     world.pass(Duration::from_secs(10));
     settle(&mut world);
-    let next = active(&world)[&1].clone();
+    let next = active_by_index(&world)[&1].clone();
     let annotations =
         &world.get(&format!("pods/default/{next}")).unwrap()["metadata"]["annotations"];
     assert_eq!(annotations[INDEX_FAILURES], "1");
@@ -423,32 +423,32 @@ fn job_fail_index() {
     let policy = json!({"rules": [{"action": "FailIndex", "onExitCodes": codes}]});
     let spec = json!({"backoffLimitPerIndex": 1, "podFailurePolicy": policy});
     let mut world = world(indexed(spec));
-    fail_odd_ones(&mut world, 42);
+    fail_odd_indexes(&mut world, 42);
     assert_eq!(status(&world)["failedIndexes"], "1,3");
-    assert_eq!(status(&world)["failed"], 2, "none was tried again");
+    assert_eq!(status(&world)["failed"], 2, "no index was retried");
 }
 
 #[test]
 fn job_max_failed_indexes() {
     let spec = json!({"backoffLimitPerIndex": 0, "maxFailedIndexes": 0});
     let mut world = world(indexed(spec));
-    let name = active(&world)[&1].clone();
-    end(&mut world, &name, 1);
+    let name = active_by_index(&world)[&1].clone();
+    end_pod(&mut world, &name, 1);
     settle(&mut world);
-    assert_eq!(names(&world), [""; 0], "the others are stopped");
+    assert_eq!(active_names(&world), [""; 0], "the others are stopped");
     assert_eq!(conditions(&world)[1], "Failed MaxFailedIndexesExceeded");
 }
 
 /// Ends a Job by its success policy after these indexes have succeeded.
-fn succeeds(rule: Value, done: &[i32]) {
+fn assert_success_policy(rule: Value, done: &[i32]) {
     let mut world = world(indexed(json!({"successPolicy": {"rules": [rule]}})));
     for index in done {
         assert_eq!(conditions(&world), [""; 0]);
-        let name = active(&world)[index].clone();
-        end(&mut world, &name, 0);
+        let name = active_by_index(&world)[index].clone();
+        end_pod(&mut world, &name, 0);
         settle(&mut world);
     }
-    assert_eq!(names(&world), [""; 0], "the others are stopped");
+    assert_eq!(active_names(&world), [""; 0], "the others are stopped");
     assert_eq!(
         conditions(&world),
         ["SuccessCriteriaMet SuccessPolicy", "Complete SuccessPolicy"]
@@ -458,32 +458,32 @@ fn succeeds(rule: Value, done: &[i32]) {
 
 #[test]
 fn job_success_all() {
-    succeeds(json!({"succeededIndexes": "0-3"}), &[0, 1, 2, 3]);
+    assert_success_policy(json!({"succeededIndexes": "0-3"}), &[0, 1, 2, 3]);
 }
 
 #[test]
 fn job_success_count() {
-    succeeds(json!({"succeededCount": 1}), &[2]);
+    assert_success_policy(json!({"succeededCount": 1}), &[2]);
 }
 
 #[test]
 fn job_success_indexes() {
-    succeeds(json!({"succeededIndexes": "1,3"}), &[3, 1]);
+    assert_success_policy(json!({"succeededIndexes": "1,3"}), &[3, 1]);
 }
 
 #[test]
 fn the_replacement_policy_decides_when_a_terminating_pod_is_replaced() {
     for (policy, pods) in [("TerminatingOrFailed", 1), ("Failed", 0)] {
         let mut world = world(json!({ "podReplacementPolicy": policy }));
-        let name = names(&world).remove(0);
+        let name = active_names(&world).remove(0);
         world.run_pod(&name, "n1");
         world.delete(&format!("pods/default/{name}"), "Background");
         settle(&mut world);
-        assert_eq!(names(&world).len(), pods, "{policy}");
+        assert_eq!(active_names(&world).len(), pods, "{policy}");
         assert_eq!(status(&world)["terminating"], 1);
-        lose(&mut world, &name);
+        lose_pod(&mut world, &name);
         settle(&mut world);
-        assert_eq!(names(&world).len(), 1);
+        assert_eq!(active_names(&world).len(), 1);
         assert_eq!(phase(&world.pods()[0].1), "Pending");
     }
 }

@@ -19,7 +19,7 @@ use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use rand::RngCore;
 use serde_json::{Value, json};
 
-use super::claim::{ControllerRefManager, adopters, is_free, managers};
+use super::claim::{ControllerRefManager, adopters, is_orphan, managers};
 use super::history::{self, History, REVISION_LABEL};
 use super::pod_control::{Maker, PodControl, is_ending};
 use super::replicas::available_in;
@@ -68,7 +68,7 @@ impl Controller for StatefulSets {
     }
 
     fn may_adopt(&self, change: &Change, cache: &Cache) -> bool {
-        is_free::<Pod>(change, cache)
+        is_orphan::<Pod>(change, cache)
     }
 
     fn adopters(&self, pod: &ObjectKey, cache: &Cache, last: Option<&ObjectKey>) -> Adopters {

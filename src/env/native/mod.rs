@@ -21,7 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use kagero_containers::{Containers, Found, Settings, State};
+use kagero_containers::{Containers, ContainerInfo, Settings, State};
 use kagero_images::{Credentials, ImageError, ImageStore, Progress};
 use tokio::sync::{mpsc, watch};
 use tracing::warn;
@@ -240,7 +240,7 @@ impl Parts {
         })
     }
 
-    fn record(&self, found: Found) -> Option<ContainerRecord> {
+    fn record(&self, found: ContainerInfo) -> Option<ContainerRecord> {
         let identity = Identity::parse(&found.labels)?;
         let own = identity.container?;
         let uid = &identity.pod.uid;

@@ -160,7 +160,7 @@ async fn left_keeper(keeper: PlainProcesses, kept: PathBuf) -> io::Result<()> {
 
 /// How a process has ended. Its exit code is unknown if its keeper died before it.
 fn exit(directory: &ContainerDirectory, cgroups: Cgroups, now: Timestamp) -> SavedExit {
-    let Some((code, finished_at)) = PlainProcesses::ended(&directory.kept()) else {
+    let Some((code, finished_at)) = PlainProcesses::exit_record(&directory.kept()) else {
         return SavedExit {
             code: EXIT_CODE_UNKNOWN,
             finished_at: now,

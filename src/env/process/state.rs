@@ -115,7 +115,7 @@ impl ContainerDirectory {
 
     /// Its process, once the command was executed.
     pub(super) fn started(&self) -> Option<Started> {
-        let Some((pid, start_ticks, started_at)) = PlainProcesses::started(&self.kept()) else {
+        let Some((pid, start_ticks, started_at)) = PlainProcesses::start_record(&self.kept()) else {
             // Older versions, which had no keeper, saved it in the state file.
             return load(&self.state());
         };

@@ -22,18 +22,18 @@ use common::{Node, shell};
 use kagero_containers::{ContainerDescription, Resources, SandboxDescription};
 
 const CONTAINERS: usize = 100;
-const AT_ONCE: usize = 8;
+const CONCURRENCY: usize = 8;
 const ROUNDS: usize = 3;
 const MEMORY: u64 = 64 << 20;
 const IMAGE: &str = "kagero-bench-containers";
 const SCRIPT: &str = "exec sleep 1000";
 
-/// Calls `work` with each container's number, `AT_ONCE` at a time.
-fn for_all(work: impl Fn(usize) + Sync) -> Duration {
-    let begun = Instant::now();
+/// Calls `work` with each container's number, `CONCURRENCY` at a time.
+fn time_for_all(work: impl Fn(usize) + Sync) -> Duration {
+    let start = Instant::now();
     let next = AtomicUsize::new(0);
     std::thread::scope(|scope| {
-        for _ in 0..AT_ONCE {
+        for _ in 0..CONCURRENCY {
             scope.spawn(|| {
                 loop {
                     let number = next.fetch_add(1, Ordering::Relaxed);
@@ -45,11 +45,11 @@ fn for_all(work: impl Fn(usize) + Sync) -> Duration {
             });
         }
     });
-    begun.elapsed()
+    start.elapsed()
 }
 
 /// The memory of all processes whose program is one of these, each page counted once, in MB.
-fn memory(programs: &[&str]) -> f64 {
+fn memory_megabytes(programs: &[&str]) -> f64 {
     let mut kilobytes = 0.0;
     for entry in fs::read_dir("/proc").unwrap() {
         let process = entry.unwrap().path();
@@ -66,21 +66,21 @@ fn memory(programs: &[&str]) -> f64 {
 }
 
 struct Round {
-    started: Duration,
-    removed: Duration,
+    start_time: Duration,
+    remove_time: Duration,
     megabytes: f64,
 }
 
-fn own(node: &Node) -> Round {
+fn kagero_round(node: &Node) -> Round {
     let containers = node.containers();
-    let started = for_all(|number| {
+    let start_time = time_for_all(|number| {
         let id = format!("c{number}");
         let description = SandboxDescription {
             hostname: id.clone(),
             ..SandboxDescription::default()
         };
         let sandbox = containers.create_sandbox(&id, &description).unwrap();
-        let wanted = ContainerDescription {
+        let container = ContainerDescription {
             resources: Resources {
                 memory_bytes: Some(MEMORY),
                 ..Resources::default()
@@ -88,23 +88,23 @@ fn own(node: &Node) -> Round {
             namespaces: sandbox.namespaces(),
             ..shell(SCRIPT)
         };
-        node.start(&id, &wanted);
+        node.start(&id, &container);
     });
-    let megabytes = memory(&[&format!("keeper {}", node.settings.state.display())]);
-    let removed = for_all(|number| {
+    let megabytes = memory_megabytes(&[&format!("keeper {}", node.settings.state.display())]);
+    let remove_time = time_for_all(|number| {
         let id = format!("c{number}");
         containers.remove(&id).unwrap();
         containers.remove_sandbox(&id).unwrap();
     });
     Round {
-        started,
-        removed,
+        start_time,
+        remove_time,
         megabytes,
     }
 }
 
 /// Sends a request to the Docker engine and expects success.
-fn engine(method: &str, path: &str, body: &str) -> String {
+fn docker_request(method: &str, path: &str, body: &str) -> String {
     let mut engine = UnixStream::connect("/var/run/docker.sock").expect("needs a Docker engine");
     let length = body.len();
     let request = format!(
@@ -118,29 +118,29 @@ fn engine(method: &str, path: &str, body: &str) -> String {
     answer
 }
 
-fn docker() -> Round {
-    let started = for_all(|number| {
+fn docker_round() -> Round {
+    let start_time = time_for_all(|number| {
         let host = format!(r#"{{"NetworkMode":"none","Memory":{MEMORY}}}"#);
         let command = format!(r#"["/bin/sh","-c","{SCRIPT}"]"#);
         let body = format!(r#"{{"Image":"{IMAGE}","Cmd":{command},"HostConfig":{host}}}"#);
-        engine(
+        docker_request(
             "POST",
             &format!("/containers/create?name={IMAGE}-{number}"),
             &body,
         );
-        engine("POST", &format!("/containers/{IMAGE}-{number}/start"), "");
+        docker_request("POST", &format!("/containers/{IMAGE}-{number}/start"), "");
     });
-    let megabytes = memory(&["dockerd", "containerd"]);
-    let removed = for_all(|number| {
-        engine(
+    let megabytes = memory_megabytes(&["dockerd", "containerd"]);
+    let remove_time = time_for_all(|number| {
+        docker_request(
             "DELETE",
             &format!("/containers/{IMAGE}-{number}?force=1"),
             "",
         );
     });
     Round {
-        started,
-        removed,
+        start_time,
+        remove_time,
         megabytes,
     }
 }
@@ -149,16 +149,16 @@ fn main() {
     let node = Node::new();
     node.import_to_docker(IMAGE);
     println!(
-        "{CONTAINERS} containers, {AT_ONCE} at a time: seconds to start, to remove; MB beside the containers"
+        "{CONTAINERS} containers, {CONCURRENCY} at a time: seconds to start, to remove; MB beside the containers"
     );
     for _ in 0..ROUNDS {
-        for (name, round) in [("kagero", own(&node)), ("docker", docker())] {
-            let (started, removed) = (round.started.as_secs_f64(), round.removed.as_secs_f64());
+        for (name, round) in [("kagero", kagero_round(&node)), ("docker", docker_round())] {
+            let (start_time, remove_time) = (round.start_time.as_secs_f64(), round.remove_time.as_secs_f64());
             println!(
-                "{name}  {started:6.2}  {removed:6.2}  {:6.1}",
+                "{name}  {start_time:6.2}  {remove_time:6.2}  {:6.1}",
                 round.megabytes
             );
         }
     }
-    engine("DELETE", &format!("/images/{IMAGE}"), "");
+    docker_request("DELETE", &format!("/images/{IMAGE}"), "");
 }

@@ -22,7 +22,7 @@ use kagero_containers::{
 };
 use tempfile::TempDir;
 
-pub const LONG: Duration = Duration::from_secs(20);
+pub const TIMEOUT: Duration = Duration::from_secs(20);
 
 pub struct Node {
     pub containers: Option<Containers>,
@@ -32,30 +32,30 @@ pub struct Node {
 }
 
 fn make_image(directory: &Path) -> Vec<PathBuf> {
-    let (low, high) = (directory.join("low"), directory.join("high"));
+    let (lower, upper) = (directory.join("low"), directory.join("high"));
     for path in ["bin", "etc", "tmp", "proc", "home/ann"] {
-        fs::create_dir_all(low.join(path)).unwrap();
+        fs::create_dir_all(lower.join(path)).unwrap();
     }
-    fs::set_permissions(low.join("tmp"), fs::Permissions::from_mode(0o1777)).unwrap();
-    fs::copy("/usr/bin/busybox", low.join("bin/busybox")).expect("needs busybox-static");
+    fs::set_permissions(lower.join("tmp"), fs::Permissions::from_mode(0o1777)).unwrap();
+    fs::copy("/usr/bin/busybox", lower.join("bin/busybox")).expect("needs busybox-static");
     let applets = Command::new("/usr/bin/busybox")
         .arg("--list")
         .output()
         .unwrap();
     for applet in String::from_utf8(applets.stdout).unwrap().lines() {
         if applet != "busybox" {
-            symlink("busybox", low.join("bin").join(applet)).unwrap();
+            symlink("busybox", lower.join("bin").join(applet)).unwrap();
         }
     }
-    fs::create_dir_all(high.join("etc")).unwrap();
+    fs::create_dir_all(upper.join("etc")).unwrap();
     let passwd = "root:x:0:0:root:/root:/bin/sh\nann:x:1000:1000::/home/ann:/bin/sh\n";
-    fs::write(high.join("etc/passwd"), passwd).unwrap();
+    fs::write(upper.join("etc/passwd"), passwd).unwrap();
     fs::write(
-        high.join("etc/group"),
+        upper.join("etc/group"),
         "root:x:0:\nann:x:1000:\nwheel:x:10:ann\n",
     )
     .unwrap();
-    vec![low, high]
+    vec![lower, upper]
 }
 
 impl Node {
@@ -104,30 +104,30 @@ impl Node {
         &self,
         id: &str,
         image: &ImageConfig,
-        wanted: &ContainerDescription,
+        container: &ContainerDescription,
     ) -> Result<State, StartError> {
         self.containers()
-            .start(id, image, &self.layers, wanted, Output::Log)
+            .start(id, image, &self.layers, container, Output::Log)
     }
 
-    pub fn start(&self, id: &str, wanted: &ContainerDescription) -> State {
-        let started = self.try_start(id, &ImageConfig::default(), wanted);
+    pub fn start(&self, id: &str, container: &ContainerDescription) -> State {
+        let started = self.try_start(id, &ImageConfig::default(), container);
         started.unwrap_or_else(|error| panic!("{id}: {error}"))
     }
 
     /// Waits until a container's log is exactly this text.
     pub fn wait_for_output(&self, id: &str, text: &str) {
-        let begun = Instant::now();
+        let start = Instant::now();
         while self.log_text(id) != text {
-            assert!(begun.elapsed() < LONG, "{id} said {:?}", self.log_text(id));
+            assert!(start.elapsed() < TIMEOUT, "{id} said {:?}", self.log_text(id));
             std::thread::sleep(Duration::from_millis(5));
         }
     }
 
     /// Runs a container to its end. Returns how it ended, and its output.
-    pub fn run(&self, id: &str, wanted: &ContainerDescription) -> (Exit, String) {
-        self.start(id, wanted);
-        let exit = self.containers().wait(id, LONG).unwrap().expect("it ends");
+    pub fn run(&self, id: &str, container: &ContainerDescription) -> (Exit, String) {
+        self.start(id, container);
+        let exit = self.containers().wait(id, TIMEOUT).unwrap().expect("the container exits in time");
         (exit, self.log_text(id))
     }
 
@@ -143,14 +143,14 @@ impl Node {
 
     /// Imports the same files into the Docker engine as an image.
     pub fn import_to_docker(&self, image: &str) {
-        let mut pack = Command::new("tar")
+        let mut tar = Command::new("tar")
             .arg("-C")
             .arg(&self.layers[0])
             .args(["-c", "."])
             .stdout(Stdio::piped())
             .spawn()
             .unwrap();
-        let files = pack.stdout.take().unwrap();
+        let files = tar.stdout.take().unwrap();
         let imported = Command::new("docker")
             .args(["import", "-", image])
             .stdin(files)
@@ -158,7 +158,7 @@ impl Node {
             .expect("needs the docker command");
         let errors = String::from_utf8_lossy(&imported.stderr);
         assert!(imported.status.success(), "needs a Docker engine: {errors}");
-        pack.wait().unwrap();
+        tar.wait().unwrap();
     }
 
     /// The container's log, without times.
@@ -172,8 +172,8 @@ impl Node {
 impl Drop for Node {
     fn drop(&mut self) {
         let containers = self.containers.take().unwrap();
-        for found in containers.list().unwrap() {
-            containers.remove(&found.id).unwrap();
+        for container in containers.list().unwrap() {
+            containers.remove(&container.id).unwrap();
         }
         containers.shut_down().unwrap();
     }
