@@ -20,7 +20,7 @@ use super::{Controller, Outcome, ReconcileError, RootCa};
 use crate::resource::cache::{Cached, Change, CustomObject};
 use crate::resource::flow;
 use crate::resource::kinds::flow_control;
-use crate::resource::plan::{MAKES_TOKENS, SERVICE_RANGE};
+use crate::resource::plan::{TOKENS_ANNOTATION, SERVICE_RANGE};
 use crate::resource::validate::priority_class::SYSTEM_CLASSES;
 use crate::resource::{Cache, ObjectKey, ResourceName, Writer};
 
@@ -107,7 +107,7 @@ impl Controller for Bootstrap {
             // No pod can be created before the ServiceCIDR either. So it can record, for all new pods, whether this
             // cluster issues tokens.
             if self.root_ca.exists() {
-                range["metadata"]["annotations"] = json!({MAKES_TOKENS: "true"});
+                range["metadata"]["annotations"] = json!({TOKENS_ANNOTATION: "true"});
             }
             outcome.write(WRITER.create(ResourceName::of::<ServiceCIDR>(), "", range));
         }
@@ -156,7 +156,7 @@ impl Controller for Bootstrap {
 }
 
 fn create_flow_objects(cache: &Cache, outcome: &mut Outcome) {
-    for (plural, object) in flow_control::standard() {
+    for (plural, object) in flow_control::default_objects() {
         let name = object["metadata"]["name"].as_str().unwrap_or_default();
         let exists = match plural {
             "flowschemas" => cache.get::<FlowSchema>(&ObjectKey::new("", name)).is_some(),

@@ -12,7 +12,7 @@ use super::kinds::has_finalizer;
 use super::patches::without_finalizers;
 use super::{Controller, Outcome, ReconcileError};
 use crate::resource::cache::{Cached, Change, CustomDefinition, CustomObject};
-use crate::resource::plan::CLEANUP;
+use crate::resource::plan::CLEANUP_FINALIZER;
 use crate::resource::{Cache, Deletion, ObjectKey, Writer};
 
 const WRITER: Writer = Writer {
@@ -71,7 +71,7 @@ impl Controller for CustomResources {
             }
             return Ok(outcome);
         }
-        if !has_finalizer(meta, CLEANUP) {
+        if !has_finalizer(meta, CLEANUP_FINALIZER) {
             return Ok(outcome);
         }
         let own = |key: &ObjectKey, of: &str| CustomObject::names(key).0 == of;
@@ -93,7 +93,7 @@ impl Controller for CustomResources {
             }
         }
         if !left {
-            let released = without_finalizers(meta, &[CLEANUP]);
+            let released = without_finalizers(meta, &[CLEANUP_FINALIZER]);
             outcome.write(WRITER.patch::<CustomDefinition>(key, released));
         }
         Ok(outcome)

@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 
 use super::{Controller, Outcome, ReconcileError};
 use crate::resource::cache::{Cached, Change, Partial};
-use crate::resource::plan::{MAKES_TOKENS, ROOT_CA};
+use crate::resource::plan::{TOKENS_ANNOTATION, ROOT_CA};
 use crate::resource::request::FRONT_PROXY;
 use crate::resource::{Cache, ObjectKey, ResourceName, Writer};
 
@@ -183,8 +183,8 @@ fn enable_tokens(cache: &Cache, outcome: &mut Outcome) {
         return;
     };
     let annotations = range.metadata.annotations.as_ref();
-    if annotations.is_none_or(|all| !all.contains_key(MAKES_TOKENS)) {
-        let patch = json!({"metadata": {"annotations": {MAKES_TOKENS: "true"}}});
+    if annotations.is_none_or(|all| !all.contains_key(TOKENS_ANNOTATION)) {
+        let patch = json!({"metadata": {"annotations": {TOKENS_ANNOTATION: "true"}}});
         outcome.write(WRITER.patch::<ServiceCIDR>(&key, patch));
     }
 }
@@ -216,6 +216,6 @@ mod tests {
         let range = world
             .get("servicecidrs.networking.k8s.io//kubernetes")
             .unwrap();
-        assert_eq!(range["metadata"]["annotations"][MAKES_TOKENS], "true");
+        assert_eq!(range["metadata"]["annotations"][TOKENS_ANNOTATION], "true");
     }
 }

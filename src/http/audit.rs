@@ -19,7 +19,7 @@ use super::context::Context;
 use super::identity::Identity;
 use super::metrics::Label;
 use crate::env::audit::AuditLevel;
-use crate::resource::limits::shown;
+use crate::resource::limits::truncated;
 use crate::resource::request::{names, time};
 
 /// The response header with the id of the request's audit record, as in Kubernetes.
@@ -137,15 +137,15 @@ fn describe(
     let id = names::uid(&mut context.state.entropy.clone());
     let extensions = request.extensions();
     let identity = extensions.get::<Identity>();
-    let user = identity.map(|identity| shown(&identity.user.name));
-    let sender = identity.and_then(|identity| Some(shown(&identity.sender.as_ref()?.name)));
+    let user = identity.map(|identity| truncated(&identity.user.name));
+    let sender = identity.and_then(|identity| Some(truncated(&identity.sender.as_ref()?.name)));
     let mut line = json!({
         "time": time::text(context.wall()),
         "auditId": id,
         "user": sender.as_ref().or(user.as_ref()),
         "from": request.peer_addr().map(|peer| peer.ip().to_string()),
         "verb": label.verb,
-        "path": shown(path),
+        "path": truncated(path),
         "code": code,
         "ms": took.as_millis() as u64,
     });

@@ -72,7 +72,7 @@ pub(super) fn make(path: &str) -> Option<Vec<u8>> {
 /// The registered kinds in the form that `openapi` needs.
 pub(super) fn served() -> Vec<Served<'static>> {
     let served = |kind: &'static registry::Kind| Served {
-        idle: kind.idle(),
+        no_effect_reason: kind.no_effect_reason(),
         ..Served::of(kind)
     };
     registry::kinds().iter().map(served).collect()

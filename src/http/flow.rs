@@ -80,7 +80,7 @@ impl Flows {
 
     /// Loads the FlowSchemas and priority levels from a view.
     pub(super) fn read(&self, view: &View) {
-        let [schemas, levels] = flow::stored(view);
+        let [schemas, levels] = flow::stored_objects(view);
         self.schemas.replace(Schemas::new(&schemas, &levels));
         wake(self.seats.borrow_mut().configure(&levels));
     }

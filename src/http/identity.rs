@@ -162,7 +162,7 @@ fn not_from_a_web_page(headers: &HeaderMap) -> Result<(), Status> {
     };
     let why = format!(
         "{:?} is not this machine, and this cluster has no secret that would tell its friends: use localhost",
-        limits::shown(page)
+        limits::truncated(page)
     );
     Err(Status::new(403, "Forbidden", why))
 }
@@ -251,13 +251,13 @@ fn decoded(key: &str) -> Result<String, Status> {
     let query = web::Query::<Vec<(String, String)>>::from_query(&plain);
     let pair = query.ok().and_then(|pairs| pairs.into_inner().pop());
     let key = pair.map(|(key, _)| key.to_lowercase());
-    key.ok_or_else(|| Status::bad_request(format!("{EXTRA}{}: not a key", limits::shown(&plain))))
+    key.ok_or_else(|| Status::bad_request(format!("{EXTRA}{}: not a key", limits::truncated(&plain))))
 }
 
 /// Refuses the user names of Kagero's own components, which may do more than any client.
 fn check_name(name: &str) -> Result<(), Status> {
     if name.starts_with(OWN_USERS) {
-        let name = limits::shown(name);
+        let name = limits::truncated(name);
         let why = format!("{name:?} is a part of the control plane, and no client can be it");
         return Err(Status::new(403, "Forbidden", why));
     }

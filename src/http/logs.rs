@@ -20,7 +20,7 @@ use super::read;
 use super::upgrade::UpgradeRequest;
 use crate::actors::protocol::messages::{Consistency, LogOptions, LogStream, OpenLog};
 use crate::resource::Status;
-use crate::resource::limits::shown;
+use crate::resource::limits::truncated;
 
 type LogPiece = Result<Bytes, Status>;
 
@@ -140,7 +140,7 @@ fn since(query: &Query, now: jiff::Timestamp) -> Result<Option<u64>, Status> {
         return Err(Status::bad_request(message));
     }
     let time: jiff::Timestamp = time.parse().map_err(|error: jiff::Error| {
-        let (time, error) = (shown(time), shown(&error.to_string()));
+        let (time, error) = (truncated(time), truncated(&error.to_string()));
         Status::bad_request(format!("sinceTime: Invalid value: {time:?}: {error}"))
     })?;
     let seconds = now.as_second().saturating_sub(time.as_second());
@@ -164,7 +164,7 @@ pub(super) fn container(pod: &Value, asked: &str) -> Result<String, Status> {
         if all.any(|name| name == asked) {
             return Ok(asked.to_owned());
         }
-        let asked = shown(asked);
+        let asked = truncated(asked);
         let message = format!("container {asked} is not valid for pod {name}");
         return Err(Status::bad_request(message));
     }

@@ -39,7 +39,7 @@ async fn answer_v2(request: &HttpRequest, context: &Context) -> Result<HttpRespo
         ("openapi v2", "application/json")
     };
     let served = documents::served();
-    let make = move |custom: &[Resource], _| openapi::v2::hashed(&served, custom, is_protobuf);
+    let make = move |custom: &[Resource], _| openapi::v2::hashed_document(&served, custom, is_protobuf);
     let view = context.definitions().await?;
     let mut hash = context
         .cached_response(view, form, Vec::new(), make)

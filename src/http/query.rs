@@ -4,7 +4,7 @@
 
 use actix_web::web;
 
-use crate::resource::limits::{QUERY_BYTES_MAX, QUERY_PARAMETERS_MAX, shown};
+use crate::resource::limits::{QUERY_BYTES_MAX, QUERY_PARAMETERS_MAX, truncated};
 use crate::resource::validate::Causes;
 use crate::resource::{Options, PatchType, Status};
 
@@ -30,7 +30,7 @@ impl Query {
         if let Some((name, _)) = pairs.get(QUERY_PARAMETERS_MAX) {
             return Err(Status::bad_request(format!(
                 "{}: Too many: a query may have at most {QUERY_PARAMETERS_MAX} parameters",
-                shown(name)
+                truncated(name)
             )));
         }
         Ok(Self(pairs))
@@ -89,7 +89,7 @@ impl Query {
             return Ok(None);
         };
         let number = text.parse().map_err(|_| {
-            let text = shown(text);
+            let text = truncated(text);
             Status::bad_request(format!(
                 "{name}: Invalid value: {text:?}: must be {expected}"
             ))
@@ -130,7 +130,7 @@ impl Query {
             return Err(Status::bad_request(format!(
                 "fieldManager: Invalid value: {:?}: must be printable and of at most \
                  {FIELD_MANAGER_BYTES_MAX} bytes",
-                shown(manager)
+                truncated(manager)
             )));
         }
         Ok(Options {
@@ -147,7 +147,7 @@ impl Query {
 fn longest(text: &str) -> String {
     let pairs = text.split('&');
     let longest = pairs.max_by_key(|pair| pair.len()).unwrap_or_default();
-    shown(longest.split('=').next().unwrap_or_default())
+    truncated(longest.split('=').next().unwrap_or_default())
 }
 
 /// Checks a value of `dryRun`. Only `All` is valid.
@@ -157,7 +157,7 @@ pub(super) fn check_dry_run(value: &str) -> Result<(), Status> {
     }
     Err(Status::bad_request(format!(
         "dryRun: Unsupported value: {:?}: supported values: \"All\"",
-        shown(value)
+        truncated(value)
     )))
 }
 

@@ -9,7 +9,7 @@ use super::usage::{self, UsageTarget};
 use crate::resource::Status;
 use crate::resource::discovery::{extensions, measured};
 use crate::resource::kinds::registry::{AnyKind, find_served};
-use crate::resource::limits::{PATH_BYTES_MAX, shown};
+use crate::resource::limits::{PATH_BYTES_MAX, truncated};
 use crate::store::View;
 
 /// A request's URI as the client sent it. Servers in pods may treat `/a` and `/a/` differently.
@@ -54,7 +54,7 @@ pub(super) fn check_length(path: &str) -> Result<(), Status> {
     }
     Err(Status::bad_request(format!(
         "path: Too long: may have at most {PATH_BYTES_MAX} bytes: {}",
-        shown(path)
+        truncated(path)
     )))
 }
 

@@ -68,9 +68,9 @@ impl Text {
     /// Appends a stored object with its resourceVersion.
     pub(super) fn put_object(&mut self, value: &Bytes, revision: Revision) {
         if value.len() < SHARED_BYTES_MIN {
-            return codec::serve_into(&mut self.own, value, revision);
+            return codec::write_with_revision(&mut self.own, value, revision);
         }
-        let rest = codec::open_into(&mut self.own, value, revision);
+        let rest = codec::write_start(&mut self.own, value, revision);
         let mut own = std::mem::take(&mut self.own);
         own.shrink_to_fit();
         self.bytes += own.len() + value.len() - rest;

@@ -134,7 +134,7 @@ mod tests {
         assert_eq!(pod["restartPolicy"], "Always");
         assert!(
             pod.get("serviceAccountName").is_none(),
-            "an admission of pods, not of templates"
+            "only pods get a default ServiceAccount; templates do not"
         );
     }
 

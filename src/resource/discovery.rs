@@ -21,8 +21,8 @@ pub fn git_version(version: &str) -> String {
     format!("v1.{KUBERNETES_MINOR}.0+kagero.{version}")
 }
 
-/// `/api` (`core`) or `/apis`, as `apidiscovery.k8s.io/v2 APIGroupDiscoveryList`.
-pub fn aggregated(core: bool, custom: &[Resource]) -> Value {
+/// `/api` (`is_core`) or `/apis`, as `apidiscovery.k8s.io/v2 APIGroupDiscoveryList`.
+pub fn aggregated(is_core: bool, custom: &[Resource]) -> Value {
     let item = |(group, rows): &(&str, Vec<Row<'_>>)| {
         let versions: Vec<Value> = versions(rows, group)
             .iter()
@@ -36,8 +36,8 @@ pub fn aggregated(core: bool, custom: &[Resource]) -> Value {
         json!({"metadata": metadata, "versions": versions})
     };
     let groups = by_group(rows(custom));
-    let items = groups.iter().filter(|(group, _)| group.is_empty() == core);
-    let items = items.map(item).chain((!core).then(measured::aggregated));
+    let items = groups.iter().filter(|(group, _)| group.is_empty() == is_core);
+    let items = items.map(item).chain((!is_core).then(measured::aggregated));
     json!({
         "kind": "APIGroupDiscoveryList",
         "apiVersion": "apidiscovery.k8s.io/v2",
@@ -47,7 +47,7 @@ pub fn aggregated(core: bool, custom: &[Resource]) -> Value {
 }
 
 fn aggregated_version(rows: &[Row<'_>], group: &str, version: &str) -> Value {
-    let resources: Vec<Value> = of(rows, group, version).map(aggregated_resource).collect();
+    let resources: Vec<Value> = rows_in(rows, group, version).map(aggregated_resource).collect();
     json!({"version": version, "resources": resources, "freshness": "Current"})
 }
 
@@ -67,7 +67,7 @@ fn aggregated_resource(kind: &Row<'_>) -> Value {
         "singularResource": kind.singular,
         "verbs": kind.verbs,
     });
-    put_names(&mut resource, kind);
+    add_aliases(&mut resource, kind);
     if !kind.subresources.is_empty() {
         resource["subresources"] = kind.subresources.iter().map(sub).collect();
     }
@@ -98,8 +98,8 @@ pub fn api_group_list(custom: &[Resource]) -> Value {
 pub fn api_group(name: &str, custom: &[Resource]) -> Option<Value> {
     let rows = rows(custom);
     let is_measured = name == measured::GROUP;
-    let known = !name.is_empty() && (is_measured || rows.iter().any(|row| row.group == name));
-    known.then(|| {
+    let is_served = !name.is_empty() && (is_measured || rows.iter().any(|row| row.group == name));
+    is_served.then(|| {
         let group = if is_measured {
             measured::group()
         } else {
@@ -126,7 +126,7 @@ pub fn api_resource_list(group: &str, version: &str, custom: &[Resource]) -> Opt
         return Some(measured::resources());
     }
     let rows = rows(custom);
-    let resources: Vec<Value> = of(&rows, group, version).flat_map(resources).collect();
+    let resources: Vec<Value> = rows_in(&rows, group, version).flat_map(resources).collect();
     if resources.is_empty() {
         return None;
     }
@@ -152,7 +152,7 @@ fn resources<'a>(kind: &'a Row<'_>) -> impl Iterator<Item = Value> + use<'a> {
         "kind": kind.kind,
         "verbs": kind.verbs,
     });
-    put_names(&mut main, kind);
+    add_aliases(&mut main, kind);
     let sub = |sub: &Subresource| {
         let (group, version, sub_kind) = kind_of(sub, kind);
         let mut resource = json!({
@@ -179,7 +179,7 @@ fn kind_of<'a>(sub: &'a Subresource, kind: &Row<'a>) -> (&'a str, &'a str, &'a s
     (sub.group, sub.version, sub.kind)
 }
 
-fn put_names(resource: &mut Value, kind: &Row<'_>) {
+fn add_aliases(resource: &mut Value, kind: &Row<'_>) {
     let (short_names, categories) = match kind.rules.custom {
         Some(custom) => {
             let definition = custom.definition();
@@ -201,13 +201,13 @@ fn rows(custom: &[Resource]) -> Vec<Row<'_>> {
     rows
 }
 
-fn of<'a, 'b>(
+fn rows_in<'a, 'b>(
     rows: &'a [Row<'b>],
     group: &str,
     version: &str,
 ) -> impl Iterator<Item = &'a Row<'b>> {
-    let is = move |kind: &&Row<'_>| kind.group == group && kind.version == version;
-    rows.iter().filter(is)
+    let is_in_version = move |kind: &&Row<'_>| kind.group == group && kind.version == version;
+    rows.iter().filter(is_in_version)
 }
 
 /// Groups the rows by API group, in order of first appearance. There may be thousands of groups, one for each
@@ -240,7 +240,7 @@ fn versions<'a>(rows: &[Row<'a>], group: &str) -> Vec<&'a str> {
 mod tests {
     use super::*;
 
-    fn by<'a>(list: &'a Value, field: &str, name: &str) -> &'a Value {
+    fn find_by<'a>(list: &'a Value, field: &str, name: &str) -> &'a Value {
         let found = list
             .as_array()
             .unwrap()
@@ -250,16 +250,16 @@ mod tests {
     }
 
     #[test]
-    fn aggregated_lists_core_and_groups_apart() {
+    fn aggregated_discovery_lists_core_and_other_groups_separately() {
         let core = aggregated(true, &[]);
         let items = core["items"].as_array().unwrap();
         assert_eq!(items.len(), 1);
-        let pods = by(&items[0]["versions"][0]["resources"], "resource", "pods");
+        let pods = find_by(&items[0]["versions"][0]["resources"], "resource", "pods");
         assert_eq!(pods["shortNames"], json!(["po"]));
         assert_eq!(pods["categories"], json!(["all"]));
         assert_eq!(pods["singularResource"], "pod");
         assert_eq!(pods["scope"], "Namespaced");
-        let eviction = by(&pods["subresources"], "subresource", "eviction");
+        let eviction = find_by(&pods["subresources"], "subresource", "eviction");
         assert_eq!(
             eviction["responseKind"],
             json!({"group": "policy", "version": "v1", "kind": "Eviction"})
@@ -267,8 +267,8 @@ mod tests {
         let groups = aggregated(false, &[]);
         let apps = &groups["items"][0];
         assert_eq!(apps["metadata"]["name"], "apps");
-        let scale = by(&apps["versions"][0]["resources"], "resource", "deployments");
-        let scale = by(&scale["subresources"], "subresource", "scale");
+        let scale = find_by(&apps["versions"][0]["resources"], "resource", "deployments");
+        let scale = find_by(&scale["subresources"], "subresource", "scale");
         assert_eq!(scale["responseKind"]["group"], "autoscaling");
         assert_eq!(scale["verbs"], json!(["get", "patch", "update"]));
     }
@@ -278,7 +278,7 @@ mod tests {
         assert_eq!(api_versions()["versions"], json!(["v1"]));
         let groups = api_group_list(&[]);
         assert_eq!(
-            by(&groups["groups"], "name", "apps")["preferredVersion"]["groupVersion"],
+            find_by(&groups["groups"], "name", "apps")["preferredVersion"]["groupVersion"],
             "apps/v1"
         );
         assert_eq!(
@@ -288,13 +288,13 @@ mod tests {
         assert!(api_group("", &[]).is_none() && api_group("frogs.example.com", &[]).is_none());
         let list = api_resource_list("apps", "v1", &[]).unwrap();
         assert_eq!(list["groupVersion"], "apps/v1");
-        let scale = by(&list["resources"], "name", "deployments/scale");
+        let scale = find_by(&list["resources"], "name", "deployments/scale");
         assert_eq!(
             (&scale["group"], &scale["version"]),
             (&json!("autoscaling"), &json!("v1"))
         );
         assert!(
-            by(&list["resources"], "name", "deployments/status")
+            find_by(&list["resources"], "name", "deployments/status")
                 .get("group")
                 .is_none()
         );
@@ -303,25 +303,25 @@ mod tests {
 
     #[test]
     fn both_forms_name_every_resource() {
-        let mut both = [Vec::new(), Vec::new()];
-        for core in [true, false] {
-            let list = aggregated(core, &[]);
+        let mut names_by_form = [Vec::new(), Vec::new()];
+        for is_core in [true, false] {
+            let list = aggregated(is_core, &[]);
             let items = list["items"].as_array().unwrap().iter();
             // The metrics API is not in the registry.
             let items = items.filter(|item| item["metadata"]["name"] != measured::GROUP);
             for version in items.flat_map(|item| item["versions"].as_array().unwrap()) {
                 for resource in version["resources"].as_array().unwrap() {
-                    both[0].push(resource["resource"].as_str().unwrap().to_owned());
+                    names_by_form[0].push(resource["resource"].as_str().unwrap().to_owned());
                 }
             }
         }
         for kind in served() {
             let list = api_resource_list(kind.group, kind.version, &[]).unwrap();
-            by(&list["resources"], "name", kind.plural);
-            both[1].push(kind.plural.to_owned());
+            find_by(&list["resources"], "name", kind.plural);
+            names_by_form[1].push(kind.plural.to_owned());
         }
-        both[0].sort();
-        both[1].sort();
-        assert_eq!(both[0], both[1]);
+        names_by_form[0].sort();
+        names_by_form[1].sort();
+        assert_eq!(names_by_form[0], names_by_form[1]);
     }
 }

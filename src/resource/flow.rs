@@ -84,7 +84,7 @@ struct ResourceRule {
 pub type Objects = BTreeMap<String, Value>;
 
 /// The FlowSchemas and the PriorityLevelConfigurations in a view. `plan/read_by_all.rs` limits their number and size.
-pub fn stored(view: &View) -> [Objects; 2] {
+pub fn stored_objects(view: &View) -> [Objects; 2] {
     ["flowschemas", "prioritylevelconfigurations"].map(|plural| {
         let prefix = format!("{plural}.{GROUP}/");
         view.range(&prefix)
@@ -126,7 +126,7 @@ impl Schemas {
             return self.0.iter().find(|schema| schema.name == EXEMPT);
         }
         let matches = |rule: &Rule| rule.matches(user, access);
-        self.0.iter().find(|one| one.rules.iter().any(matches))
+        self.0.iter().find(|schema| schema.rules.iter().any(matches))
     }
 }
 
@@ -143,13 +143,13 @@ impl Schema {
     }
 }
 
-fn matches_name(written: &str, name: &str) -> bool {
-    written == "*" || written == name
+fn matches_name(pattern: &str, name: &str) -> bool {
+    pattern == "*" || pattern == name
 }
 
 impl Rule {
     fn matches(&self, user: &User, access: &Access<'_>) -> bool {
-        if !self.subjects.iter().any(|subject| subject.is(user)) {
+        if !self.subjects.iter().any(|subject| subject.matches(user)) {
             return false;
         }
         let Target::Resource { namespace, .. } = access.target else {
@@ -159,31 +159,31 @@ impl Rule {
                 .any(|rule| rule.allows(access));
         };
         self.resource_rules.iter().any(|rule| {
-            let is_there = match namespace {
+            let is_in_scope = match namespace {
                 "" => rule.cluster_scope,
                 _ => rule
                     .namespaces
                     .iter()
-                    .any(|one| matches_name(one, namespace)),
+                    .any(|pattern| matches_name(pattern, namespace)),
             };
-            is_there && rule.rbac_rule.allows(access)
+            is_in_scope && rule.rbac_rule.allows(access)
         })
     }
 }
 
 impl Subject {
-    fn is(&self, user: &User) -> bool {
+    fn matches(&self, user: &User) -> bool {
         match (&self.user, &self.group, &self.service_account) {
-            (Some(one), ..) => matches_name(&one.name, &user.name),
-            (_, Some(one), _) => user
+            (Some(subject), ..) => matches_name(&subject.name, &user.name),
+            (_, Some(subject), _) => user
                 .groups
                 .iter()
-                .any(|group| matches_name(&one.name, group)),
-            (.., Some(one)) => {
+                .any(|group| matches_name(&subject.name, group)),
+            (.., Some(subject)) => {
                 let account = user.name.strip_prefix(SERVICE_ACCOUNT);
                 let account = account.and_then(|account| account.split_once(':'));
-                account.is_some_and(|(place, name)| {
-                    place == one.namespace && matches_name(&one.name, name)
+                account.is_some_and(|(namespace, name)| {
+                    namespace == subject.namespace && matches_name(&subject.name, name)
                 })
             }
             _ => false,

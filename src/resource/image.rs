@@ -65,7 +65,7 @@ pub fn parse(text: &str) -> Result<Reference<'_>, ReferenceError> {
     if path.bytes().any(|b| b.is_ascii_uppercase()) {
         return Err(ReferenceError::Uppercase);
     }
-    let good = registry.is_none_or(is_host_and_port)
+    let is_valid = registry.is_none_or(is_host_and_port)
         && path.len() <= PATH_BYTES_MAX
         && path.split('/').all(is_component)
         && tag.is_none_or(is_tag)
@@ -76,7 +76,7 @@ pub fn parse(text: &str) -> Result<Reference<'_>, ReferenceError> {
         tag,
         digest,
     };
-    good.then_some(reference).ok_or(ReferenceError::Format)
+    is_valid.then_some(reference).ok_or(ReferenceError::Format)
 }
 
 /// Whether the part before the first `/` is a registry and not the start of the path.
@@ -96,8 +96,8 @@ fn is_host_and_port(text: &str) -> bool {
         let Some((address, port)) = rest.split_once(']') else {
             return false;
         };
-        let digits = |b: u8| b.is_ascii_hexdigit() || b == b':';
-        return !address.is_empty() && address.bytes().all(digits) && is_port(port);
+        let is_ipv6_char = |b: u8| b.is_ascii_hexdigit() || b == b':';
+        return !address.is_empty() && address.bytes().all(is_ipv6_char) && is_port(port);
     }
     let (host, port) = text.split_at(text.find(':').unwrap_or(text.len()));
     let is_label = |label: &str| {
@@ -113,14 +113,14 @@ fn is_host_and_port(text: &str) -> bool {
 
 /// Whether the text consists of lower-case letters and digits, with `.`, `_`, `__` or any number of `-` between them.
 fn is_component(text: &str) -> bool {
-    let is_inner = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit();
+    let is_alphanumeric = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit();
     let bytes = text.as_bytes();
     let (Some(first), Some(last)) = (bytes.first(), bytes.last()) else {
         return false;
     };
     let is_separator =
         |run: &[u8]| matches!(run, b"" | b"." | b"_" | b"__") || run.iter().all(|b| *b == b'-');
-    is_inner(*first) && is_inner(*last) && bytes.split(|b| is_inner(*b)).all(is_separator)
+    is_alphanumeric(*first) && is_alphanumeric(*last) && bytes.split(|b| is_alphanumeric(*b)).all(is_separator)
 }
 
 fn is_tag(text: &str) -> bool {
@@ -131,11 +131,11 @@ fn is_tag(text: &str) -> bool {
 }
 
 fn is_digest(text: &str) -> bool {
-    let known = |(name, digits): &(&str, usize)| {
+    let matches_algorithm = |(name, digits): &(&str, usize)| {
         let hash = text.strip_prefix(name).and_then(|t| t.strip_prefix(':'));
         hash.is_some_and(|hash| hash.len() == *digits && hash.bytes().all(is_hex))
     };
-    DIGESTS.iter().any(known)
+    DIGESTS.iter().any(matches_algorithm)
 }
 
 fn is_hex(byte: u8) -> bool {
@@ -149,16 +149,16 @@ mod tests {
     const HASH: &str = "dbcc1c35ac38df41fd2f5e4130b32ffdb93ebae8b3dbe638c23575912276fc9c";
 
     #[test]
-    fn names_are_taken_apart() {
+    fn a_reference_is_split_into_its_parts() {
         let digest = format!("sha256:{HASH}");
-        let whole = format!("registry.example:5000/a/b-c:1.0@{digest}");
+        let full_name = format!("registry.example:5000/a/b-c:1.0@{digest}");
         let parts = Reference {
             registry: Some("registry.example:5000"),
             path: "a/b-c",
             tag: Some("1.0"),
             digest: Some(&digest),
         };
-        assert_eq!(parse(&whole), Ok(parts));
+        assert_eq!(parse(&full_name), Ok(parts));
         for (text, registry, path, tag) in [
             ("busybox", None, "busybox", None),
             ("busybox:1.36", None, "busybox", Some("1.36")),

@@ -17,7 +17,7 @@ impl Indexes {
     /// Parses `1,3-5,7`. As in Kubernetes, each number must be greater than the one before.
     pub fn parse(text: &str) -> Result<Self, IndexesError> {
         let mut indexes = Self::default();
-        let mut before = -1;
+        let mut previous = -1;
         for part in text.split(',').filter(|_| !text.is_empty()) {
             let number = |text: &str| {
                 let number = text.parse::<i32>().ok().filter(|number| *number >= 0);
@@ -25,12 +25,12 @@ impl Indexes {
             };
             let (first, last) = part.split_once('-').unwrap_or((part, part));
             let (first, last) = (number(first)?, number(last)?);
-            if first <= before || last < first {
+            if first <= previous || last < first {
                 let text = format!("indexes must be in ascending order, at {part:?}");
                 return Err(IndexesError(text));
             }
             indexes.add(first, last);
-            before = last;
+            previous = last;
         }
         Ok(indexes)
     }
@@ -88,17 +88,17 @@ impl Indexes {
     }
 
     /// The number of indexes that are also in the other set.
-    pub fn common(&self, other: &Self) -> usize {
-        let mut theirs = other.0.iter().copied().peekable();
+    pub fn count_common(&self, other: &Self) -> usize {
+        let mut other_intervals = other.0.iter().copied().peekable();
         let mut count = 0;
         for (first, last) in &self.0 {
-            while let Some((start, end)) = theirs.peek().copied() {
+            while let Some((start, end)) = other_intervals.peek().copied() {
                 let overlap = (last.min(&end) - first.max(&start) + 1).max(0);
                 count += overlap as usize;
                 if end > *last {
                     break;
                 }
-                theirs.next();
+                other_intervals.next();
             }
         }
         count
@@ -126,8 +126,8 @@ impl Indexes {
 
 impl fmt::Display for Indexes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (at, (first, last)) in self.0.iter().enumerate() {
-            let comma = if at == 0 { "" } else { "," };
+        for (position, (first, last)) in self.0.iter().enumerate() {
+            let comma = if position == 0 { "" } else { "," };
             write!(f, "{comma}{first}")?;
             if last > first {
                 write!(f, "-{last}")?;
@@ -156,7 +156,7 @@ mod tests {
 
     /// For any order of insertion, it behaves like an ordinary set of numbers.
     #[test]
-    fn is_a_set() {
+    fn behaves_like_a_set_of_numbers() {
         let order = [5, 3, 4, 9, 0, 1, 8, 4, 12, 10];
         let (mut indexes, mut model) = (Indexes::default(), BTreeSet::new());
         for index in order {
@@ -172,12 +172,12 @@ mod tests {
             }
             let missing: Vec<i32> = (0..11).filter(|n| !model.contains(n)).collect();
             assert_eq!(indexes.missing(11).collect::<Vec<_>>(), missing);
-            let again = Indexes::parse(&indexes.to_string()).unwrap();
-            assert_eq!(again, indexes, "the invariant holds");
+            let reparsed = Indexes::parse(&indexes.to_string()).unwrap();
+            assert_eq!(reparsed, indexes, "the intervals must stay sorted and merged");
             let others = Indexes::parse("1-4,9,11-20").unwrap();
             let common = model.iter().filter(|n| others.contains(**n)).count();
             assert_eq!(
-                (indexes.common(&others), others.common(&indexes)),
+                (indexes.count_common(&others), others.count_common(&indexes)),
                 (common, common)
             );
         }

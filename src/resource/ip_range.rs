@@ -16,37 +16,37 @@ impl Range {
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let (address, bits) = text.split_once('/')?;
         let (address, bits): (IpAddr, u32) = (address.parse().ok()?, bits.parse().ok()?);
-        let host_bits = width(address).checked_sub(bits)?;
+        let host_bits = address_bits(address).checked_sub(bits)?;
         let mask = u128::MAX.checked_shl(host_bits).unwrap_or(0);
         Some(Self {
-            first: in_family_of(address, number(address) & mask),
+            first: in_family_of(address, to_number(address) & mask),
             host_bits,
         })
     }
 
     /// The address at this distance from the first.
     pub(crate) fn at(&self, distance: u128) -> IpAddr {
-        in_family_of(self.first, number(self.first).wrapping_add(distance))
+        in_family_of(self.first, to_number(self.first).wrapping_add(distance))
     }
 
     /// The offset of an address from the first one; `None` if it is lower, or of the other family.
     pub(crate) fn distance(&self, address: IpAddr) -> Option<u128> {
-        let distance = number(address).checked_sub(number(self.first));
+        let distance = to_number(address).checked_sub(to_number(self.first));
         distance.filter(|_| address.is_ipv4() == self.first.is_ipv4())
     }
 }
 
 impl std::fmt::Display for Range {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{}/{}", self.first, width(self.first) - self.host_bits)
+        write!(f, "{}/{}", self.first, address_bits(self.first) - self.host_bits)
     }
 }
 
-fn width(address: IpAddr) -> u32 {
+fn address_bits(address: IpAddr) -> u32 {
     if address.is_ipv4() { 32 } else { 128 }
 }
 
-fn number(address: IpAddr) -> u128 {
+fn to_number(address: IpAddr) -> u128 {
     match address {
         IpAddr::V4(address) => u32::from(address).into(),
         IpAddr::V6(address) => address.into(),

@@ -124,7 +124,7 @@ pub const SHOWN_CHARS_MAX: usize = 120;
 pub const MESSAGE_BYTES_MAX: usize = 16 * 1024;
 
 /// The beginning of a client's text, for an error message.
-pub fn shown(text: &str) -> String {
+pub fn truncated(text: &str) -> String {
     match text.char_indices().nth(SHOWN_CHARS_MAX) {
         Some((end, _)) => format!("{}…", &text[..end]),
         None => text.to_owned(),
@@ -133,7 +133,7 @@ pub fn shown(text: &str) -> String {
 
 /// Shortens a message to [`MESSAGE_BYTES_MAX`]. It begins with the field and ends with the reason, so the middle is
 /// left out.
-pub fn message(text: String) -> String {
+pub fn shorten_message(text: String) -> String {
     without_middle(text, MESSAGE_BYTES_MAX)
 }
 
@@ -204,7 +204,7 @@ pub struct Meter {
 
 impl Meter {
     /// Counts one value. `depth` is the number of lists and objects around it.
-    pub fn value(&self, depth: usize) -> Result<(), Bound> {
+    pub fn count_value(&self, depth: usize) -> Result<(), Bound> {
         self.values.set(self.values.get() + 1);
         if self.values.get() > VALUES_MAX {
             return Err(Bound::Values);
@@ -216,7 +216,7 @@ impl Meter {
     }
 
     /// Counts a text that is a value.
-    pub fn text(&self, text: &str) -> Result<(), Bound> {
+    pub fn count_text(&self, text: &str) -> Result<(), Bound> {
         self.text_bytes.set(self.text_bytes.get() + text.len());
         if self.text_bytes.get() > BODY_BYTES_MAX {
             return Err(Bound::Text);
@@ -225,10 +225,10 @@ impl Meter {
     }
 
     /// Counts a field name or map key.
-    pub fn key(&self, key: &str) -> Result<(), Bound> {
+    pub fn count_key(&self, key: &str) -> Result<(), Bound> {
         if key.len() > KEY_BYTES_MAX {
             return Err(Bound::Key);
         }
-        self.text(key)
+        self.count_text(key)
     }
 }

@@ -62,12 +62,12 @@ impl NodeObjects {
     pub fn update(&mut self, view: &View) -> bool {
         let prefix = |group, plural| {
             let kind = registry::find(group, "v1", plural);
-            kind.expect("it is in the registry").key_prefix(None)
+            kind.expect("the kind is in the registry").key_prefix(None)
         };
         let bundles = prefix("certificates.k8s.io", "clustertrustbundles");
         let classes = prefix("node.k8s.io", "runtimeclasses");
-        let both = view.range(&bundles).chain(view.range(&classes));
-        let version = both.fold((0, 0), |(count, newest), (_, record)| {
+        let records = view.range(&bundles).chain(view.range(&classes));
+        let version = records.fold((0, 0), |(count, newest), (_, record)| {
             (count + 1, newest.max(record.mod_revision))
         });
         if version == self.version {
@@ -88,22 +88,22 @@ impl NodeObjects {
     }
 
     /// The data for a pod, under the keys [`HANDLER`] and [`bundle_key`]. Objects that do not exist have no entry.
-    pub fn find(&self, wanted: &NodeReads) -> BTreeMap<String, ByteString> {
-        let class = wanted.class.as_ref().and_then(|name| {
+    pub fn find(&self, reads: &NodeReads) -> BTreeMap<String, ByteString> {
+        let class = reads.class.as_ref().and_then(|name| {
             let mut classes = self.classes.iter();
             let class = classes.find(|class| class["metadata"]["name"] == *name)?;
             let handler = class["handler"].as_str()?.as_bytes().to_vec();
             Some((HANDLER.to_owned(), ByteString(handler)))
         });
-        let bundles = wanted.bundles.iter().filter_map(|source| {
-            let pem = self.trusted(source)?;
+        let bundles = reads.bundles.iter().filter_map(|source| {
+            let pem = self.trusted_pem(source)?;
             Some((bundle_key(source), ByteString(pem.into_bytes())))
         });
         class.into_iter().chain(bundles).collect()
     }
 
     /// All certificates that a source selects, each once.
-    fn trusted(&self, source: &ClusterTrustBundleProjection) -> Option<String> {
+    fn trusted_pem(&self, source: &ClusterTrustBundleProjection) -> Option<String> {
         let labels = source.label_selector.as_ref().map(Labels::of);
         // As in Kubernetes, an absent selector matches no bundle, and an empty selector matches all.
         let labels = labels.transpose().ok()?;
@@ -141,9 +141,9 @@ pub fn bundle_key(source: &ClusterTrustBundleProjection) -> String {
 }
 
 fn pem(der: &[u8]) -> String {
-    const LINE: usize = 64;
+    const LINE_LENGTH: usize = 64;
     let text = STANDARD.encode(der);
-    let lines = text.as_bytes().chunks(LINE);
+    let lines = text.as_bytes().chunks(LINE_LENGTH);
     let lines = lines.map(|line| std::str::from_utf8(line).expect("base64 is ASCII"));
     let lines = lines.collect::<Vec<_>>().join("\n");
     format!("-----BEGIN CERTIFICATE-----\n{lines}\n-----END CERTIFICATE-----\n")
@@ -173,23 +173,23 @@ mod tests {
             ],
             Vec::new(),
         );
-        let of = |source: Value| {
+        let select = |source: Value| {
             let mut source = source;
             source["path"] = json!("p");
             let source = serde_json::from_value(source).unwrap();
-            let text = objects.trusted(&source)?;
+            let text = objects.trusted_pem(&source)?;
             let lines = text.lines().filter(|line| !line.starts_with('-'));
             Some(lines.collect::<String>())
         };
-        let by = |selector: Value| json!({"signerName": "a/s", "labelSelector": selector});
-        assert_eq!(of(json!({"name": "one"})).as_deref(), Some("AAAA"));
-        assert_eq!(of(json!({"name": "gone"})), None);
-        assert_eq!(of(by(json!({}))).as_deref(), Some("BBBBCCCC"));
+        let by_signer = |selector: Value| json!({"signerName": "a/s", "labelSelector": selector});
+        assert_eq!(select(json!({"name": "one"})).as_deref(), Some("AAAA"));
+        assert_eq!(select(json!({"name": "gone"})), None);
+        assert_eq!(select(by_signer(json!({}))).as_deref(), Some("BBBBCCCC"));
         assert_eq!(
-            of(by(json!({"matchLabels": {"is": "live"}}))).as_deref(),
+            select(by_signer(json!({"matchLabels": {"is": "live"}}))).as_deref(),
             Some("BBBB")
         );
-        assert_eq!(of(by(json!({"matchLabels": {"is": "new"}}))), None);
-        assert_eq!(of(by(Value::Null)), None);
+        assert_eq!(select(by_signer(json!({"matchLabels": {"is": "new"}}))), None);
+        assert_eq!(select(by_signer(Value::Null)), None);
     }
 }

@@ -14,7 +14,7 @@ use serde_json::Value;
 use super::schema::json::{filled_text, hash};
 
 /// The default port of a webhook's Service.
-const HTTPS: u16 = 443;
+const HTTPS_PORT: u16 = 443;
 
 /// A server's response as JSON, or the reason why there is none.
 pub type Answer = Result<Value, String>;
@@ -29,7 +29,7 @@ pub struct Question {
     /// The body.
     pub body: Value,
     /// How long to wait for the answer.
-    pub seconds_max: u32,
+    pub timeout_seconds: u32,
 }
 
 /// A server that answers by HTTPS: the `clientConfig` of a webhook.
@@ -71,13 +71,13 @@ impl Server {
             None => Address::Service {
                 namespace: text(&service["namespace"]),
                 name: text(&service["name"]),
-                port: port.and_then(|port| port.try_into().ok()).unwrap_or(HTTPS),
+                port: port.and_then(|port| port.try_into().ok()).unwrap_or(HTTPS_PORT),
                 path: filled_text(&service["path"]).unwrap_or("/").to_owned(),
             },
         };
         Self {
             address,
-            ca_bundle: decoded(&config["caBundle"]),
+            ca_bundle: decode_base64(&config["caBundle"]),
         }
     }
 
@@ -96,7 +96,7 @@ impl Server {
 }
 
 /// Decodes a base64 string. The result is empty if the value is not valid base64.
-pub(crate) fn decoded(text: &Value) -> Vec<u8> {
+pub(crate) fn decode_base64(text: &Value) -> Vec<u8> {
     use base64::Engine;
     let engine = base64::engine::general_purpose::STANDARD;
     let decoded = text.as_str().and_then(|text| engine.decode(text).ok());
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn a_service_is_asked_at_its_own_port() {
+    fn a_client_config_gives_the_url_with_default_port_and_path() {
         let server =
             Server::read(&json!({"service": {"namespace": "a", "name": "b"}, "caBundle": "eA=="}));
         assert_eq!(server.url(), "https://b.a.svc:443/");

@@ -51,7 +51,7 @@ pub enum Subject {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reading {
     /// The name of the object that the value describes; "" if there is none.
-    pub of: String,
+    pub object_name: String,
     /// The value in thousandths. A negative value becomes 0, because a number of replicas cannot be negative.
     pub millis: u64,
 }
@@ -66,17 +66,17 @@ pub type OutsideMetrics = Arc<BTreeMap<MetricQuery, Readings>>;
 impl MetricQuery {
     /// The server that has the metric, and the path and query of the request for it.
     pub fn server_and_path(&self, view: &View) -> Result<(Extension, String), String> {
-        let (what, versions): (_, &[&str]) = match self.subject {
+        let (api, versions): (_, &[&str]) = match self.subject {
             Subject::External => ("external", &["v1beta1"]),
             _ => ("custom", &["v1beta2", "v1beta1"]),
         };
-        let group = format!("{what}.metrics.k8s.io");
+        let group = format!("{api}.metrics.k8s.io");
         let mut servers = versions
             .iter()
             .filter_map(|version| Extension::at(view, &format!("/apis/{group}/{version}")));
         let server = servers
             .next()
-            .ok_or_else(|| format!("no {what} metrics API ({group}) registered"))?;
+            .ok_or_else(|| format!("no {api} metrics API ({group}) registered"))?;
         if let Some(complaint) = names::path_segment(&self.metric) {
             return Err(format!("the metric's name {complaint}"));
         }
@@ -105,14 +105,14 @@ impl MetricQuery {
             ];
             path.extend(start).extend(parts).push(&self.metric);
         }
-        let (of_pods, of_metric) = match &self.subject {
+        let (label_selector, metric_selector) = match &self.subject {
             Subject::Pods(selector) => (selector.as_str(), self.selector.as_str()),
             Subject::Object { .. } => ("", self.selector.as_str()),
             Subject::External => (self.selector.as_str(), ""),
         };
         for (name, selector) in [
-            ("labelSelector", of_pods),
-            ("metricLabelSelector", of_metric),
+            ("labelSelector", label_selector),
+            ("metricLabelSelector", metric_selector),
         ] {
             if !selector.is_empty() {
                 url.query_pairs_mut().append_pair(name, selector);
@@ -124,8 +124,8 @@ impl MetricQuery {
     }
 
     /// Reads the answer: a `MetricValueList` or an `ExternalMetricValueList`.
-    pub fn read(&self, answer: &Value) -> Readings {
-        let items = answer["items"].as_array();
+    pub fn read(&self, response: &Value) -> Readings {
+        let items = response["items"].as_array();
         let items = items.ok_or("the answer of the metrics API is not a list")?;
         if items.len() > READINGS_MAX {
             return Err(format!(
@@ -137,9 +137,9 @@ impl MetricQuery {
             let value = Quantity::parse(value).map_err(|error| {
                 format!("the metrics API sent a value that is no quantity: {error}")
             })?;
-            let of = item["describedObject"]["name"].as_str();
+            let object_name = item["describedObject"]["name"].as_str();
             Ok(Reading {
-                of: of.unwrap_or_default().to_owned(),
+                object_name: object_name.unwrap_or_default().to_owned(),
                 millis: value.millis(),
             })
         };
@@ -183,8 +183,8 @@ mod tests {
         let missing = locate(&world, Subject::External);
         let why = "no external metrics API (external.metrics.k8s.io) registered";
         assert_eq!(missing, Err(why.to_owned()));
-        for what in ["custom", "external"] {
-            let group = format!("{what}.metrics.k8s.io");
+        for api in ["custom", "external"] {
+            let group = format!("{api}.metrics.k8s.io");
             let service = json!({"namespace": "default", "name": "adapter"});
             let spec = json!({"group": group, "version": "v1beta1", "service": service, "insecureSkipTLSVerify": true,
                 "groupPriorityMinimum": 1, "versionPriority": 1});
@@ -226,18 +226,18 @@ mod tests {
     }
 
     #[test]
-    fn values_are_read() {
+    fn a_response_is_parsed_into_readings() {
         let item =
             |name: &str, value: &str| json!({"describedObject": {"name": name}, "value": value});
         let list = json!({"items": [item("a", "1500m"), item("b", "2")]});
-        let of = |name: &str, millis: u64| Reading {
-            of: name.to_owned(),
+        let reading = |name: &str, millis: u64| Reading {
+            object_name: name.to_owned(),
             millis,
         };
         let pods = query(Subject::Pods(String::new()));
         assert_eq!(
             pods.read(&list),
-            Ok([of("a", 1_500), of("b", 2_000)].into())
+            Ok([reading("a", 1_500), reading("b", 2_000)].into())
         );
         let object = Subject::Object {
             api_version: "v1".to_owned(),

@@ -10,7 +10,7 @@ mod strategic;
 
 use serde_json::Value;
 
-use super::limits::shown;
+use super::limits::truncated;
 use super::request::PatchType;
 use super::schema::Type;
 use super::schema::document;
@@ -75,14 +75,14 @@ pub fn apply(
     patch_type: PatchType,
     patch: &Value,
 ) -> Result<Value, PatchError> {
-    let patched = apply_own(ty, current, patch_type, patch)?;
+    let patched = apply_unlimited(ty, current, patch_type, patch)?;
     document::check(&patched).map_err(|exceeded| PatchError::TooLarge(exceeded.to_string()))?;
     Ok(patched)
 }
 
 /// Like [`apply`], for patches that this program made itself. The result may exceed the limits for a client's document,
 /// for example when a status is added to a pod that already has the maximum number of fields.
-pub(super) fn apply_own(
+pub(super) fn apply_unlimited(
     ty: Option<&Type>,
     current: &Value,
     patch_type: PatchType,
@@ -108,7 +108,7 @@ pub(super) fn apply_own(
 
 /// The beginning of a value's JSON, for error messages.
 fn excerpt(value: &Value) -> String {
-    shown(&value.to_string())
+    truncated(&value.to_string())
 }
 
 #[cfg(test)]

@@ -60,10 +60,10 @@ mod unsupported_fields;
 mod update;
 mod webhooks;
 
-pub use account::{MAKES_TOKENS, ROOT_CA};
+pub use account::{TOKENS_ANNOTATION, ROOT_CA};
 pub use admission::charged_namespace;
 pub use allocation::{SERVICE_RANGE, first_service_address};
-pub use definitions::CLEANUP;
+pub use definitions::CLEANUP_FINALIZER;
 pub use delete::{FOREGROUND, ORPHAN};
 pub use subresources::scale_of;
 pub use webhooks::concern;
@@ -78,7 +78,7 @@ const OBJECT_BYTES_MAX: usize = 3 << 19;
 /// Extra bytes that the control plane may add to an object. Without them, a status that does not fit would be retried
 /// for ever, or never stored. The largest pod status takes 900 KB: the most containers, all with the longest image
 /// names.
-const OWN_BYTES_MAX: usize = 1 << 20;
+const STATUS_RESERVE_BYTES: usize = 1 << 20;
 
 /// Plans a write against a view.
 ///
@@ -89,9 +89,9 @@ pub fn plan(view: &View, request: &Request, stamp: &mut Stamp<'_>) -> Result<Pla
     plan_again(view, request, stamp, view.revision())
 }
 
-/// Plans a write again because another write changed an object in between. `began` is the revision of the first plan.
+/// Plans a write again because another write changed an object in between. `first_revision` is the revision of the first plan.
 ///
-/// A request for a whole collection ignores objects created after `began`. Otherwise it could delete an object a second
+/// A request for a whole collection ignores objects created after `first_revision`. Otherwise it could delete an object a second
 /// time, after a client has created it again.
 ///
 /// # Errors
@@ -100,9 +100,9 @@ pub fn plan_again(
     view: &View,
     request: &Request,
     stamp: &mut Stamp<'_>,
-    began: Revision,
+    first_revision: Revision,
 ) -> Result<Plan, Status> {
-    let (plan, questions) = plan_with_questions(view, request, stamp, began);
+    let (plan, questions) = plan_with_questions(view, request, stamp, first_revision);
     if questions.is_empty() {
         return plan;
     }
@@ -130,9 +130,9 @@ fn plan_with_questions(
     view: &View,
     request: &Request,
     stamp: &mut Stamp<'_>,
-    began: Revision,
+    first_revision: Revision,
 ) -> (Result<Plan, Status>, Vec<Question>) {
-    let open = RefCell::default();
+    let questions = RefCell::default();
     let plan = match &request.options.heard {
         // Use the same time and random numbers in each attempt, so that the stored answers still match the questions.
         Some(heard) => {
@@ -142,44 +142,44 @@ fn plan_with_questions(
                 entropy: &mut entropy,
                 pod_security: stamp.pod_security,
             };
-            plan_once(view, request, &mut stamp, began, &open)
+            plan_once(view, request, &mut stamp, first_revision, &questions)
         }
-        None => plan_once(view, request, stamp, began, &open),
+        None => plan_once(view, request, stamp, first_revision, &questions),
     };
-    (plan, open.into_inner())
+    (plan, questions.into_inner())
 }
 
 fn plan_once(
     view: &View,
     request: &Request,
     stamp: &mut Stamp<'_>,
-    began: Revision,
-    open: &RefCell<Vec<Question>>,
+    first_revision: Revision,
+    questions: &RefCell<Vec<Question>>,
 ) -> Result<Plan, Status> {
     let resource = &request.resource;
     let kind = AnyKind::find(view, &resource.group, &resource.version, &resource.plural);
     let kind = kind.ok_or_else(|| Status::not_served(&resource.group, &resource.plural, None))?;
-    let kind = conversion::as_stored(view, request, kind);
-    let job = Job {
+    let kind = conversion::in_stored_version(view, request, kind);
+    let ctx = Context {
         view,
         request,
         kind: &kind.row(),
-        began,
-        open,
-        is_unheard: Cell::new(false),
+        first_revision,
+        questions,
+        needs_webhook_call: Cell::new(false),
         steps: Steps::for_objects(match &request.verb {
             // A whole collection gets only ten times the budget of one object.
             Verb::DeleteCollection { .. } => 10,
             _ => 1,
         }),
-        said: RefCell::default(),
+        warnings: RefCell::default(),
         notes: RefCell::default(),
         authorizer: OnceCell::new(),
         namespace_object: OnceCell::new(),
     };
-    job.check()?;
-    let planned = plan_verb(&job, stamp);
-    let annotations = job.notes.take().finish();
+    ctx.check_verb_and_scope()?;
+    let planned = plan_verb(&ctx, stamp);
+    let annotations = ctx.notes.take().finish();
     let mut plan = match planned {
         Ok(plan) => plan,
         Err(status) => {
@@ -190,39 +190,39 @@ fn plan_once(
         }
     };
     plan.reply.annotations = annotations;
-    if job.is_unheard.get() {
+    if ctx.needs_webhook_call.get() {
         return Err(Status::unheard());
     }
-    plan.reply.warnings.extend(job.said.take());
+    plan.reply.warnings.extend(ctx.warnings.take());
     let deprecation = |custom: &custom::Resource| custom.version().deprecation.clone();
     plan.reply
         .warnings
-        .extend(job.kind.rules.custom.and_then(deprecation));
+        .extend(ctx.kind.rules.custom.and_then(deprecation));
     Ok(plan)
 }
 
-fn plan_verb(job: &Job<'_>, stamp: &mut Stamp<'_>) -> Result<Plan, Status> {
-    let request = job.request;
+fn plan_verb(ctx: &Context<'_>, stamp: &mut Stamp<'_>) -> Result<Plan, Status> {
+    let request = ctx.request;
     match (&request.verb, request.subresource.as_deref()) {
-        (Verb::Create(body), None) => create::plan(job, body, stamp),
-        (Verb::Update(body), None) => update::plan(job, body, stamp),
-        (Verb::Patch(how, body), None) => patch::plan(job, *how, body, stamp),
-        (Verb::Delete(deletion), None) => delete::plan(job, deletion, stamp.now),
-        (Verb::DeleteCollection { .. }, None) => delete::plan_collection(job, stamp.now),
+        (Verb::Create(body), None) => create::plan(ctx, body, stamp),
+        (Verb::Update(body), None) => update::plan(ctx, body, stamp),
+        (Verb::Patch(patch_type, body), None) => patch::plan(ctx, *patch_type, body, stamp),
+        (Verb::Delete(deletion), None) => delete::plan(ctx, deletion, stamp.now),
+        (Verb::DeleteCollection { .. }, None) => delete::plan_collection(ctx, stamp.now),
         (Verb::Connect(options), _) => {
-            webhooks::may_connect(job, options)?;
-            Ok(job.finish(Vec::new(), reply(200, Bytes::new(), None), None, true))
+            webhooks::may_connect(ctx, options)?;
+            Ok(ctx.finish(Vec::new(), reply(200, Bytes::new(), None), None, true))
         }
-        (_, Some(name)) => subresources::plan(job, name, stamp),
+        (_, Some(name)) => subresources::plan(ctx, name, stamp),
     }
 }
 
 /// Estimates how many bytes planning a request reads: the request's body and its object. The caller uses this to
 /// separate short work from long work. A whole collection counts as long.
 pub fn work_bytes(view: &View, request: &Request) -> usize {
-    let brought = match &request.verb {
+    let body_bytes = match &request.verb {
         // A few bytes of patch can copy an object many times.
-        Verb::Patch(PatchType::Json, patch) if copies(patch) => COLLECTION_WORK_BYTES,
+        Verb::Patch(PatchType::Json, patch) if has_copy_or_move(patch) => COLLECTION_WORK_BYTES,
         Verb::Create(body) | Verb::Update(body) | Verb::Patch(_, body) => bytes_at_least(body),
         Verb::Delete(_) | Verb::Connect(_) => 0,
         Verb::DeleteCollection { .. } => COLLECTION_WORK_BYTES,
@@ -241,20 +241,20 @@ pub fn work_bytes(view: &View, request: &Request) -> usize {
     let is_long = is_custom
         || is_judged
         || ["customresourcedefinitions", "namespaces"].contains(&&*resource.plural);
-    let stored = kind.zip(request.name.as_deref()).and_then(|(kind, name)| {
+    let stored_bytes = kind.zip(request.name.as_deref()).and_then(|(kind, name)| {
         let key = kind.row().key(request.namespace.as_deref(), name);
         let record = view.get(&key)?;
         Some(record.value.len())
     });
     // Authorizing these requests reads all roles and bindings.
-    let creates = request.name.is_some() && stored.is_none();
-    let asks_roles = !request.groups.is_empty()
-        && (creates || resource.group == rbac::GROUP || resource.plural == "services");
-    if is_long || asks_roles {
+    let may_create = request.name.is_some() && stored_bytes.is_none();
+    let reads_roles = !request.groups.is_empty()
+        && (may_create || resource.group == rbac::GROUP || resource.plural == "services");
+    if is_long || reads_roles {
         return COLLECTION_WORK_BYTES;
     }
-    let bytes = brought + stored.unwrap_or(0) + admission_bytes(view, request);
-    bytes + bytes * shifts(&request.verb) / SHIFTS_PER_PLAN
+    let bytes = body_bytes + stored_bytes.unwrap_or(0) + admission_bytes(view, request);
+    bytes + bytes * count_shifts(&request.verb) / SHIFTS_PER_PLAN
 }
 
 /// The total size of the quotas and LimitRanges in the request's namespace. Each write there reads them.
@@ -272,18 +272,18 @@ fn admission_bytes(view: &View, request: &Request) -> usize {
 }
 
 /// How many operations of a JSON patch insert into a list or remove from it. Each shifts all elements that follow.
-fn shifts(verb: &Verb) -> usize {
+fn count_shifts(verb: &Verb) -> usize {
     let Verb::Patch(PatchType::Json, patch) = verb else {
         return 0;
     };
     let is_shift = |operation: &&Value| {
-        let place = operation["path"]
+        let segment = operation["path"]
             .as_str()
             .and_then(|path| path.rsplit('/').next());
-        let in_list = place.is_some_and(|place| {
+        let in_list = segment.is_some_and(|segment| {
             // `-` is the position after the last element, and `-1` is the last element.
-            place != "-"
-                && place
+            segment != "-"
+                && segment
                     .bytes()
                     .all(|byte| byte == b'-' || byte.is_ascii_digit())
         });
@@ -297,7 +297,7 @@ fn shifts(verb: &Verb) -> usize {
         .count()
 }
 
-fn copies(patch: &Value) -> bool {
+fn has_copy_or_move(patch: &Value) -> bool {
     let mut operations = patch.as_array().into_iter().flatten();
     operations.any(|operation| matches!(operation["op"].as_str(), Some("copy" | "move")))
 }
@@ -307,8 +307,8 @@ impl PlannedReply {
     pub fn finish(self, committed: Revision) -> Reply {
         let body = match self.splice {
             None => self.object,
-            Some(Splice::Committed) => codec::serve(&self.object, committed),
-            Some(Splice::Known(revision)) => codec::serve(&self.object, revision),
+            Some(Splice::Committed) => codec::with_revision(&self.object, committed),
+            Some(Splice::Known(revision)) => codec::with_revision(&self.object, revision),
         };
         Reply {
             code: self.code,
@@ -320,31 +320,31 @@ impl PlannedReply {
     }
 }
 
-/// A request that is being planned.
-struct Job<'a> {
+/// A request that is being planned, with the state that the planning steps share.
+struct Context<'a> {
     view: &'a View,
     request: &'a Request,
     kind: &'a Row<'a>,
     /// The revision at which the request was first planned.
-    began: Revision,
+    first_revision: Revision,
     /// The questions that must be answered before the request can be planned.
-    open: &'a RefCell<Vec<Question>>,
+    questions: &'a RefCell<Vec<Question>>,
     /// Whether a webhook must be called although the request was not prepared for webhook calls.
-    is_unheard: Cell<bool>,
+    needs_webhook_call: Cell<bool>,
     /// The remaining evaluation budget for policies and match conditions.
     steps: Steps,
     /// The webhooks' warnings for the client.
-    said: RefCell<Vec<String>>,
+    warnings: RefCell<Vec<String>>,
     /// The webhooks' annotations for the audit log.
     notes: RefCell<Notes>,
-    /// See [`Job::authorizer`].
+    /// See [`Context::authorizer`].
     authorizer: OnceCell<Authorizer<'a>>,
-    /// See [`Job::namespace_object`].
+    /// See [`Context::namespace_object`].
     namespace_object: OnceCell<Result<Option<Value>, Status>>,
 }
 
 /// Adds changes of other objects to the plan's first transaction, so that all are written or none.
-fn join(transactions: &mut [Transaction], changes: impl IntoIterator<Item = (Compare, Operation)>) {
+fn add_changes(transactions: &mut [Transaction], changes: impl IntoIterator<Item = (Compare, Operation)>) {
     let Some(transaction) = transactions.first_mut() else {
         return;
     };
@@ -371,12 +371,12 @@ impl Stored {
     }
 }
 
-impl<'a> Job<'a> {
+impl<'a> Context<'a> {
     /// The sender's permissions, for CEL rules that use `authorizer`.
     fn authorizer(&self) -> &Authorizer<'a> {
         self.authorizer.get_or_init(|| {
-            let everything = || User::new(&self.request.user, &[MASTERS]);
-            Authorizer::new(self.view, self.limited_user().unwrap_or_else(everything))
+            let superuser = || User::new(&self.request.user, &[MASTERS]);
+            Authorizer::new(self.view, self.limited_user().unwrap_or_else(superuser))
         })
     }
 
@@ -392,7 +392,7 @@ impl<'a> Job<'a> {
     }
 
     /// Checks that the resource supports the verb, and that the path fits the resource's scope.
-    fn check(&self) -> Result<(), Status> {
+    fn check_verb_and_scope(&self) -> Result<(), Status> {
         let request = self.request;
         let verbs = match &request.subresource {
             None => self.kind.verbs,
@@ -403,8 +403,8 @@ impl<'a> Job<'a> {
                     .verbs
             }
         };
-        let connects = matches!(request.verb, Verb::Connect(_));
-        if !connects && !verbs.contains(&verb(&request.verb)) {
+        let is_connect = matches!(request.verb, Verb::Connect(_));
+        if !is_connect && !verbs.contains(&verb_name(&request.verb)) {
             return Err(Status::method_not_allowed());
         }
         if self.kind.namespaced != request.namespace.is_some() {
@@ -444,7 +444,7 @@ impl<'a> Job<'a> {
         let record = record.ok_or_else(|| Status::not_found(self.kind, name))?;
         let mut object = parse(&record.value)?;
         if let Some(resource) = self.kind.rules.custom {
-            object = conversion::shown(self, resource, object)?;
+            object = conversion::to_request_version(self, resource, object)?;
         }
         Ok(Stored {
             object,
@@ -454,15 +454,15 @@ impl<'a> Job<'a> {
     }
 
     /// A plan that replaces `stored` with `object`, or writes nothing if they are equal.
-    fn put(&self, stored: Stored, object: &Value, conditional: bool) -> Result<Plan, Status> {
+    fn put(&self, stored: Stored, object: &Value, is_conditional: bool) -> Result<Plan, Status> {
         let value = codec::encode(object);
-        bounded(value.len(), self.bytes_max(&stored))?;
+        check_size(value.len(), self.bytes_max(&stored))?;
         let revision = stored.revision;
         let before = self.view.get(&stored.key);
         let (changed, stored_value) = match self.kind.rules.custom {
             // A write that changes nothing may still convert the object to another storage version, or keep a default.
             Some(_) => {
-                let value = conversion::to_store(self, object, &value)?;
+                let value = conversion::encode_for_store(self, object, &value)?;
                 (before.is_none_or(|before| before.value != value), value)
             }
             None => (*object != stored.object, value.clone()),
@@ -476,7 +476,7 @@ impl<'a> Job<'a> {
         };
         let reply = reply(200, value, Some(Splice::Committed));
         let transactions = changed.then_some(transaction).into_iter().collect();
-        Ok(self.finish(transactions, reply, Some(revision), !conditional))
+        Ok(self.finish(transactions, reply, Some(revision), !is_conditional))
     }
 
     /// Adds the object's validation errors to `causes`. `before` is the stored object, if there is one.
@@ -497,15 +497,15 @@ impl<'a> Job<'a> {
     /// The maximum size of an object that replaces `stored`, in bytes. An object that is already above the limit for
     /// clients can still be made smaller. It can also be deleted, although that adds a deletion timestamp.
     fn bytes_max(&self, stored: &Stored) -> usize {
-        let deletes = matches!(
+        let is_delete = matches!(
             self.request.verb,
             Verb::Delete(_) | Verb::DeleteCollection { .. }
         );
         if self.request.is_own()
-            || deletes
+            || is_delete
             || self.request.subresource.as_deref() == Some("eviction")
         {
-            return OBJECT_BYTES_MAX + OWN_BYTES_MAX;
+            return OBJECT_BYTES_MAX + STATUS_RESERVE_BYTES;
         }
         let before = self.view.get(&stored.key);
         before
@@ -514,7 +514,7 @@ impl<'a> Job<'a> {
     }
 
     /// A plan that removes `stored`.
-    fn remove(&self, stored: Stored, mut reply: PlannedReply, conditional: bool) -> Plan {
+    fn remove(&self, stored: Stored, mut reply: PlannedReply, is_conditional: bool) -> Plan {
         let revision = stored.revision;
         let mut operations: Vec<_> = allocation::release(self.kind, &stored.object).collect();
         let compare = vec![stored.compare()];
@@ -524,7 +524,7 @@ impl<'a> Job<'a> {
             operations,
         };
         reply.warnings.clear();
-        self.finish(vec![transaction], reply, Some(revision), !conditional)
+        self.finish(vec![transaction], reply, Some(revision), !is_conditional)
     }
 
     /// Removes the transaction if this is a dry run. The reply then has the unchanged revision.
@@ -550,7 +550,7 @@ impl<'a> Job<'a> {
 }
 
 /// The verb's name in the registry.
-fn verb(verb: &Verb) -> &'static str {
+fn verb_name(verb: &Verb) -> &'static str {
     match verb {
         Verb::Create(_) => "create",
         Verb::Update(_) => "update",
@@ -566,7 +566,7 @@ fn parse(value: &[u8]) -> Result<Value, Status> {
         .map_err(|error| Status::internal(format!("a stored object cannot be read: {error}")))
 }
 
-fn bounded(bytes: usize, bytes_max: usize) -> Result<(), Status> {
+fn check_size(bytes: usize, bytes_max: usize) -> Result<(), Status> {
     if bytes > bytes_max {
         return Err(Status::too_large(format!(
             "the object would take at least {bytes} bytes; the limit is {bytes_max}"

@@ -9,7 +9,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use serde_json::Value;
 
 use super::kinds::row::{Row, SelectableField};
-use super::limits::{SELECTOR_REQUIREMENTS_MAX, SELECTOR_VALUES_MAX, shown};
+use super::limits::{SELECTOR_REQUIREMENTS_MAX, SELECTOR_VALUES_MAX, truncated};
 use super::request::Status;
 use super::request::names;
 
@@ -32,7 +32,7 @@ impl Selector {
         })?;
         let fields = parse_fields(kind, field).map_err(|why| {
             let resource = format!("{}/{}, Resource={}", kind.group, kind.version, kind.plural);
-            let (label, field) = (shown(label), shown(field));
+            let (label, field) = (truncated(label), truncated(field));
             Status::bad_request(format!(
                 "Unable to find {resource:?} that match label selector {label:?}, field selector {field:?}: {why}"
             ))
@@ -139,7 +139,7 @@ impl Labels {
                 (other, _) => {
                     return Err(SelectorError(format!(
                         "{:?} is not a valid label selector operator",
-                        shown(other)
+                        truncated(other)
                     )));
                 }
             };
@@ -152,7 +152,7 @@ impl Labels {
     /// Parses an object's selector given as JSON (`spec.selector`).
     pub fn of_json(selector: &Value) -> Result<Self, SelectorError> {
         let selector: LabelSelector = serde_json::from_value(selector.clone())
-            .map_err(|error| SelectorError(shown(&error.to_string())))?;
+            .map_err(|error| SelectorError(truncated(&error.to_string())))?;
         Self::of(&selector)
     }
 
@@ -265,7 +265,7 @@ impl Requirement {
         if let Some(why) = names::qualified(&self.key) {
             return Err(SelectorError(format!(
                 "invalid label key {:?}: {why}",
-                shown(&self.key)
+                truncated(&self.key)
             )));
         }
         if let Operator::In(values) | Operator::NotIn(values) = &self.operator {
@@ -273,7 +273,7 @@ impl Requirement {
                 if let Some(why) = names::label_value(value) {
                     return Err(SelectorError(format!(
                         "invalid label value {:?}: {why}",
-                        shown(value)
+                        truncated(value)
                     )));
                 }
             }
@@ -380,7 +380,7 @@ fn is_sign(token: &str) -> bool {
 }
 
 fn unexpected(found: &str, expected: &str) -> SelectorError {
-    SelectorError(format!("found '{}', expected: {expected}", shown(found)))
+    SelectorError(format!("found '{}', expected: {expected}", truncated(found)))
 }
 
 #[derive(Debug)]
@@ -441,7 +441,7 @@ fn parse_field(kind: &Row<'_>, part: &str) -> Result<FieldRequirement, String> {
     } else {
         return Err(format!(
             "invalid selector: '{part}'; can't understand '{part}'",
-            part = shown(part)
+            part = truncated(part)
         ));
     };
     let known = METADATA
@@ -459,7 +459,7 @@ fn parse_field(kind: &Row<'_>, part: &str) -> Result<FieldRequirement, String> {
         }
         None => match custom() {
             Some((_, pointer)) => (vec![Cow::Owned(pointer.clone())], ""),
-            None => return Err(format!("field label not supported: {}", shown(label))),
+            None => return Err(format!("field label not supported: {}", truncated(label))),
         },
     };
     Ok(FieldRequirement {

@@ -62,12 +62,12 @@ impl Webhooks {
 
     /// Calls a webhook, and returns within its timeout. `view` is used to find the endpoints of a Service.
     pub async fn ask(&self, view: &View, question: &Question) -> Answer {
-        let limit = Duration::from_secs(question.seconds_max.into());
+        let limit = Duration::from_secs(question.timeout_seconds.into());
         match timeout(limit, self.exchange(view, question)).await {
             Ok(answer) => answer.map_err(|error| error.to_string()),
             Err(_) => Err(format!(
                 "context deadline exceeded: no answer within {} s",
-                question.seconds_max
+                question.timeout_seconds
             )),
         }
     }
@@ -82,7 +82,7 @@ impl Webhooks {
         let stream = tls.secure(stream).await?;
         let body = question.body.to_string();
         let request =
-            hyper::Request::post(format!("{}?timeout={}s", url.path(), question.seconds_max));
+            hyper::Request::post(format!("{}?timeout={}s", url.path(), question.timeout_seconds));
         let request = request
             .header(HOST, url.authority())
             .header(ACCEPT, "application/json")

@@ -422,7 +422,7 @@ impl Handler<Received> for NodeSession {
         if let ToLeader::Refused(reason) = message {
             tracing::info!(
                 node = self.target.name,
-                reason = limits::shown(&reason),
+                reason = limits::truncated(&reason),
                 "the node refused the session"
             );
             self.outbox = None;

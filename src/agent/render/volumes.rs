@@ -21,7 +21,7 @@ use super::{ConfigError, Context, field, server};
 use crate::resource::account_token::token_key;
 use crate::resource::cache::pods::shared;
 use crate::resource::cache::storage::{self, Claimed};
-use crate::resource::limits::shown;
+use crate::resource::limits::truncated;
 use crate::resource::node_reads::bundle_key;
 use crate::resource::pod_certificate::{Part, Source, carrier};
 use crate::resource::schema::quantity::Quantity;
@@ -333,7 +333,7 @@ impl Files<'_> {
 fn not_deep(path: &str) -> Result<(), ConfigError> {
     let parts = path.split('/').filter(|part| !part.is_empty());
     if parts.count() > PATH_PARTS_MAX {
-        return Err(ConfigError::Deep(shown(path)));
+        return Err(ConfigError::Deep(truncated(path)));
     }
     Ok(())
 }

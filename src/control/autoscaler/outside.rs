@@ -151,7 +151,7 @@ fn of_pods(
 ) -> Result<Measured, String> {
     let wanted = millis(source.goal.average_value.as_ref());
     let wanted = wanted.ok_or("the target has no averageValue")?;
-    let known: BTreeMap<&str, u64> = readings.iter().map(|it| (&*it.of, it.millis)).collect();
+    let known: BTreeMap<&str, u64> = readings.iter().map(|it| (&*it.object_name, it.millis)).collect();
     let is_meant = |pod: &&&Pod| !is_terminating(pod) && phase(pod) != "Failed";
     let sample = |pod: &&Pod| Sample {
         used: known

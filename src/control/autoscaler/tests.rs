@@ -187,7 +187,7 @@ fn metrics_of_other_servers_scale_a_workload() {
         world.settle(&[&Autoscalers]);
     };
     let reading = |of: &str, millis: u64| Reading {
-        of: of.to_owned(),
+        object_name: of.to_owned(),
         millis,
     };
     let missing = "no custom metrics API (custom.metrics.k8s.io) registered";

@@ -202,7 +202,7 @@ fn is_met(rule: &SuccessPolicyRule, completed: &Indexes) -> bool {
     match named {
         // Validation rejects such a rule.
         Some(Err(_)) => false,
-        Some(Ok(named)) => completed.common(&named) >= count.unwrap_or(named.len()),
+        Some(Ok(named)) => completed.count_common(&named) >= count.unwrap_or(named.len()),
         None => count.is_some_and(|count| completed.len() >= count),
     }
 }

@@ -85,7 +85,7 @@ impl CustomDefinition {
             other.metadata.name != self.metadata.name
                 && other.spec.group == *group
                 && other.is_established()
-                && names.taken_by(&other.spec.names.all()).is_some()
+                && names.find_conflict(&other.spec.names.all()).is_some()
         })
     }
 

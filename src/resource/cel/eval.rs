@@ -93,7 +93,7 @@ impl<'a, 's> Scope<'a, 's> {
             }
             Expression::Matches(of, pattern) => match self.eval(of)? {
                 Val::Text(text) => {
-                    self.steps.spend(pattern.work(&text) / 16)?;
+                    self.steps.spend(pattern.max_steps(&text) / 16)?;
                     Ok(Val::Bool(pattern.matches(&text)))
                 }
                 other => Err(no_overload("matches", &[&other])),

@@ -16,7 +16,7 @@ use super::duration::duration;
 use super::steps::Steps;
 use super::value::{Val, no_overload};
 use crate::resource::custom::pattern::Patterns;
-use crate::resource::limits::shown;
+use crate::resource::limits::truncated;
 use crate::resource::schema::quantity::Quantity;
 use net::{has, masked, of_url, range};
 
@@ -328,14 +328,14 @@ fn read_text<'a>(name: &str, text: &str) -> Option<Computed<'a>> {
             return Some(
                 text.parse()
                     .map(Val::Int)
-                    .map_err(|_| format!("{:?} is not an int", shown(text))),
+                    .map_err(|_| format!("{:?} is not an int", truncated(text))),
             );
         }
         "double" => {
             return Some(
                 text.parse()
                     .map(Val::Double)
-                    .map_err(|_| format!("{:?} is not a double", shown(text))),
+                    .map_err(|_| format!("{:?} is not a double", truncated(text))),
             );
         }
         "duration" => return Some(parsed(name, text, duration(text).map(Val::Duration))),
@@ -371,7 +371,7 @@ fn read_text<'a>(name: &str, text: &str) -> Option<Computed<'a>> {
 }
 
 fn parsed<'a>(what: &str, text: &str, value: Option<Val<'a>>) -> Computed<'a> {
-    value.ok_or_else(|| format!("{:?} is not a {what}", shown(text)))
+    value.ok_or_else(|| format!("{:?} is not a {what}", truncated(text)))
 }
 
 fn url<'a>(text: &str) -> Option<Val<'a>> {
@@ -391,7 +391,7 @@ fn search<'a>(
     }
     steps.spend(PATTERN_STEPS)?;
     let pattern = Patterns::default().compile(pattern)?;
-    steps.spend(pattern.work(text) / 16)?;
+    steps.spend(pattern.max_steps(text) / 16)?;
     Ok(match name {
         "find" => Val::text(pattern.find(text)),
         "findAll" => {

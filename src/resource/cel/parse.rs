@@ -8,7 +8,7 @@ use super::CompileError;
 use super::functions;
 use super::tokens::{Token, syntax, tokens};
 use crate::resource::custom::pattern::{Pattern, Patterns};
-use crate::resource::limits::shown;
+use crate::resource::limits::truncated;
 
 /// The maximum nesting depth, so that a hostile expression cannot overflow the stack.
 const DEPTH_MAX: usize = 64;
@@ -488,7 +488,7 @@ fn known(name: String, arguments: Vec<Expression>) -> Parsed {
     if functions::exists(&name) {
         return Ok(Expression::Call { name, arguments });
     }
-    Err(CompileError::UnknownFunction(shown(&name)))
+    Err(CompileError::UnknownFunction(truncated(&name)))
 }
 
 fn looped(kind: LoopKind, over: Expression, mut arguments: Vec<Expression>) -> Parsed {

@@ -1,7 +1,7 @@
 //! Splits the text of an expression into tokens.
 
 use super::CompileError;
-use crate::resource::limits::shown;
+use crate::resource::limits::truncated;
 
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Token {
@@ -75,7 +75,7 @@ pub(super) fn tokens(text: &str) -> Result<Vec<Token>, CompileError> {
 }
 
 fn number(text: &str) -> Result<(Token, &str), CompileError> {
-    let wrong = || syntax(format!("{:?} is not a number", shown(text)));
+    let wrong = || syntax(format!("{:?} is not a number", truncated(text)));
     if let Some(hex) = text.strip_prefix("0x") {
         let end = hex
             .find(|c: char| !c.is_ascii_hexdigit())

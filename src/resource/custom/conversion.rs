@@ -113,7 +113,7 @@ impl Resource {
                     "objects": objects,
                 },
             }),
-            seconds_max: SECONDS_MAX,
+            timeout_seconds: SECONDS_MAX,
         })
     }
 

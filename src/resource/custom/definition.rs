@@ -14,7 +14,7 @@ use super::columns::Column;
 use super::conversion::Converter;
 use super::json_path::JsonPath;
 use super::rivals;
-use super::structure::{Schema, Structure};
+use super::structure::{Schema, SchemaParser};
 use crate::resource::fnv;
 
 /// A custom resource's definition.
@@ -290,10 +290,10 @@ impl Definition {
     pub(super) fn schemas(&self) -> &[Schema] {
         let schemas = self.schemas.get_or_init(|| {
             let object: Value = serde_json::from_slice(&self.source).unwrap_or_default();
-            let mut structure = Structure::default();
+            let mut structure = SchemaParser::default();
             let schema = |at| {
                 let schema = &object["spec"]["versions"][at]["schema"]["openAPIV3Schema"];
-                structure.schema(schema, "")
+                structure.parse_root(schema, "")
             };
             let all = (0..self.versions.len()).map(schema).collect();
             let bytes = structure.patterns.bytes;

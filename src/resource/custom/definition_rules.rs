@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 
 use super::json_path::JsonPath;
-use super::structure::Structure;
+use super::structure::SchemaParser;
 use crate::resource::kinds::registry::kinds;
 use crate::resource::request::names;
 use crate::resource::schema::json::{filled_text, items, set_default};
@@ -13,13 +13,13 @@ use crate::resource::validate::webhook::client_config;
 use crate::resource::validate::{Causes, complain};
 
 /// The annotation that a definition in one of Kubernetes' own groups must have. Its value refers to the approval.
-const APPROVED: &str = "api-approved.kubernetes.io";
+const APPROVAL_ANNOTATION: &str = "api-approved.kubernetes.io";
 /// The maximum number of versions in one definition. The largest operators have five.
 const VERSIONS_MAX: usize = 64;
 /// The maximum number of table columns. Each column's path is evaluated for every object that is shown.
 const COLUMNS_MAX: usize = 64;
 /// The maximum number of fields that selectors may use, as in Kubernetes.
-const SELECTABLE_MAX: usize = 8;
+const SELECTABLE_FIELDS_MAX: usize = 8;
 
 pub(in crate::resource) fn default(object: &mut Value) {
     let names = &mut object["spec"]["names"];
@@ -44,7 +44,7 @@ pub(in crate::resource) fn validate(object: &Value, causes: &mut Causes) {
         let detail = "must be spec.names.plural+\".\"+spec.group";
         causes.invalid("metadata.name", &object["metadata"]["name"], detail);
     }
-    self::group(&group, &object["metadata"]["annotations"], causes);
+    self::validate_group(&group, &object["metadata"]["annotations"], causes);
     match spec["scope"].as_str() {
         None | Some("") => causes.required("spec.scope", ""),
         Some("Cluster" | "Namespaced") => {}
@@ -55,12 +55,12 @@ pub(in crate::resource) fn validate(object: &Value, causes: &mut Causes) {
                       x-kubernetes-preserve-unknown-fields to true in the schema instead";
         causes.invalid("spec.preserveUnknownFields", &json!(true), detail);
     }
-    self::names(&spec["names"], causes);
-    conversion(&spec["conversion"], causes);
-    versions(&spec["versions"], causes);
+    self::validate_names(&spec["names"], causes);
+    validate_conversion(&spec["conversion"], causes);
+    validate_versions(&spec["versions"], causes);
 }
 
-fn conversion(conversion: &Value, causes: &mut Causes) {
+fn validate_conversion(conversion: &Value, causes: &mut Causes) {
     const PATH: &str = "spec.conversion";
     let webhook = &conversion["webhook"];
     match conversion["strategy"].as_str() {
@@ -73,8 +73,8 @@ fn conversion(conversion: &Value, causes: &mut Causes) {
         Some("Webhook") => {}
         Some(_) => {
             let strategies = ["None", "Webhook"];
-            let at = format!("{PATH}.strategy");
-            return causes.not_supported(at, &conversion["strategy"], &strategies);
+            let path = format!("{PATH}.strategy");
+            return causes.not_supported(path, &conversion["strategy"], &strategies);
         }
     }
     if webhook["clientConfig"].is_null() {
@@ -85,14 +85,14 @@ fn conversion(conversion: &Value, causes: &mut Causes) {
         client_config(&webhook["clientConfig"], &path, causes);
     }
     let versions = webhook["conversionReviewVersions"].as_array();
-    let known = |version: &Value| version == "v1" || version == "v1beta1";
-    if !versions.into_iter().flatten().any(known) {
+    let is_supported = |version: &Value| version == "v1" || version == "v1beta1";
+    if !versions.into_iter().flatten().any(is_supported) {
         let detail = "must include at least one of v1, v1beta1";
         causes.required(format!("{PATH}.webhook.conversionReviewVersions"), detail);
     }
 }
 
-fn group(group: &str, annotations: &Value, causes: &mut Causes) {
+fn validate_group(group: &str, annotations: &Value, causes: &mut Causes) {
     if group.is_empty() {
         return causes.required("spec.group", "");
     }
@@ -105,19 +105,19 @@ fn group(group: &str, annotations: &Value, causes: &mut Causes) {
         let detail = "the cluster itself serves this group";
         causes.invalid("spec.group", &json!(group), detail);
     }
-    let protected = ["k8s.io", "kubernetes.io"];
-    let protected = protected.iter().any(|end| {
-        let rest = group.strip_suffix(end);
+    let protected_domains = ["k8s.io", "kubernetes.io"];
+    let protected = protected_domains.iter().any(|domain| {
+        let rest = group.strip_suffix(domain);
         rest.is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
     });
-    if protected && filled_text(&annotations[APPROVED]).is_none() {
+    if protected && filled_text(&annotations[APPROVAL_ANNOTATION]).is_none() {
         let detail = "protected groups must have approval annotation \"api-approved.kubernetes.io\", see \
                       https://github.com/kubernetes/enhancements/pull/1111";
-        causes.required(format!("metadata.annotations[{APPROVED}]"), detail);
+        causes.required(format!("metadata.annotations[{APPROVAL_ANNOTATION}]"), detail);
     }
 }
 
-fn names(names: &Value, causes: &mut Causes) {
+fn validate_names(names: &Value, causes: &mut Causes) {
     for field in ["plural", "singular", "kind", "listKind"] {
         let path = format!("spec.names.{field}");
         match filled_text(&names[field]) {
@@ -129,8 +129,8 @@ fn names(names: &Value, causes: &mut Causes) {
         }
     }
     for field in ["shortNames", "categories"] {
-        for (at, name) in names[field].as_array().into_iter().flatten().enumerate() {
-            let path = format!("spec.names.{field}[{at}]");
+        for (index, name) in names[field].as_array().into_iter().flatten().enumerate() {
+            let path = format!("spec.names.{field}[{index}]");
             complain(
                 causes,
                 path,
@@ -145,24 +145,24 @@ fn names(names: &Value, causes: &mut Causes) {
     }
 }
 
-fn versions(versions: &Value, causes: &mut Causes) {
+fn validate_versions(versions: &Value, causes: &mut Causes) {
     let versions = versions.as_array().map_or(&[][..], Vec::as_slice);
-    let stored = versions
+    let storage_count = versions
         .iter()
         .filter(|version| version["storage"] == true)
         .count();
-    if stored != 1 {
+    if storage_count != 1 {
         let detail = "must have exactly one version marked as storage version";
-        causes.invalid("spec.versions", &json!(stored), detail);
+        causes.invalid("spec.versions", &json!(storage_count), detail);
     }
     if versions.len() > VERSIONS_MAX {
         causes.too_many("spec.versions", versions.len(), VERSIONS_MAX as u64);
         return;
     }
     let mut seen = BTreeSet::new();
-    let mut structure = Structure::default();
-    for (at, version) in versions.iter().enumerate() {
-        let path = format!("spec.versions[{at}]");
+    let mut parser = SchemaParser::default();
+    for (index, version) in versions.iter().enumerate() {
+        let path = format!("spec.versions[{index}]");
         let name = version["name"].as_str().unwrap_or_default();
         complain(causes, format!("{path}.name"), name, names::dns_1035_label);
         if !seen.insert(name) {
@@ -177,15 +177,15 @@ fn versions(versions: &Value, causes: &mut Causes) {
         if schema.is_null() {
             causes.required(schema_path, "schemas are required");
         } else {
-            structure.schema(schema, &schema_path);
+            parser.parse_root(schema, &schema_path);
         }
-        paths(version, &path, causes);
+        validate_json_paths(version, &path, causes);
     }
-    causes.append(structure.causes);
+    causes.append(parser.causes);
 }
 
 /// Checks the JSON paths of a version.
-fn paths(version: &Value, path: &str, causes: &mut Causes) {
+fn validate_json_paths(version: &Value, path: &str, causes: &mut Causes) {
     let columns = version["additionalPrinterColumns"]
         .as_array()
         .map_or(&[][..], Vec::as_slice);
@@ -194,8 +194,8 @@ fn paths(version: &Value, path: &str, causes: &mut Causes) {
         causes.too_many(path, columns.len(), COLUMNS_MAX as u64);
         return;
     }
-    for (at, column) in columns.iter().enumerate() {
-        let path = format!("{path}.additionalPrinterColumns[{at}]");
+    for (index, column) in columns.iter().enumerate() {
+        let path = format!("{path}.additionalPrinterColumns[{index}]");
         let json_path = &column["jsonPath"];
         if JsonPath::parse(json_path.as_str().unwrap_or_default()).is_none() {
             causes.invalid(
@@ -210,19 +210,19 @@ fn paths(version: &Value, path: &str, causes: &mut Causes) {
         }
     }
     let scale = &version["subresources"]["scale"];
-    let of_scale = [
+    let scale_paths = [
         ("specReplicasPath", ".spec.", true),
         ("statusReplicasPath", ".status.", true),
         ("labelSelectorPath", ".", false),
     ];
-    for (field, start, required) in of_scale.into_iter().filter(|_| !scale.is_null()) {
+    for (field, prefix, is_required) in scale_paths.into_iter().filter(|_| !scale.is_null()) {
         let path = format!("{path}.subresources.scale.{field}");
         match filled_text(&scale[field]) {
-            None if required => causes.required(path, ""),
+            None if is_required => causes.required(path, ""),
             None => {}
-            Some(text) if is_plain(text) && text.starts_with(start) => {}
+            Some(text) if is_simple_path(text) && text.starts_with(prefix) => {}
             Some(text) => {
-                let detail = format!("should be a json path under {start}, without array notation");
+                let detail = format!("should be a json path under {prefix}, without array notation");
                 causes.invalid(path, &json!(text), &detail);
             }
         }
@@ -230,24 +230,24 @@ fn paths(version: &Value, path: &str, causes: &mut Causes) {
     let fields = version["selectableFields"]
         .as_array()
         .map_or(&[][..], Vec::as_slice);
-    if fields.len() > SELECTABLE_MAX {
+    if fields.len() > SELECTABLE_FIELDS_MAX {
         causes.too_many(
             format!("{path}.selectableFields"),
             fields.len(),
-            SELECTABLE_MAX as u64,
+            SELECTABLE_FIELDS_MAX as u64,
         );
     }
-    for (at, field) in fields.iter().enumerate() {
+    for (index, field) in fields.iter().enumerate() {
         let json_path = field["jsonPath"].as_str().unwrap_or_default();
-        if !is_plain(json_path) {
-            let path = format!("{path}.selectableFields[{at}].jsonPath");
+        if !is_simple_path(json_path) {
+            let path = format!("{path}.selectableFields[{index}].jsonPath");
             causes.invalid(path, &field["jsonPath"], "must be a simple path to a field");
         }
     }
 }
 
 /// Whether a path consists only of field names.
-fn is_plain(path: &str) -> bool {
+fn is_simple_path(path: &str) -> bool {
     path.len() > 1 && path.starts_with('.') && !path.contains(['[', ']', '\\', '*'])
 }
 
@@ -258,21 +258,21 @@ pub(in crate::resource) fn validate_update(new: &Value, current: &Value, causes:
         "/spec/group",
         "/spec/names/plural",
     ] {
-        let now = new.pointer(pointer).unwrap_or(&Value::Null);
-        if current.pointer(pointer) != Some(now) {
+        let new_value = new.pointer(pointer).unwrap_or(&Value::Null);
+        if current.pointer(pointer) != Some(new_value) {
             let path = pointer[1..].replace('/', ".");
-            causes.invalid(path, now, "field is immutable");
+            causes.invalid(path, new_value, "field is immutable");
         }
     }
     let versions = new["spec"]["versions"].as_array().into_iter().flatten();
     let names: Vec<&Value> = versions.map(|version| &version["name"]).collect();
-    let stored = current["status"]["storedVersions"]
+    let stored_versions = current["status"]["storedVersions"]
         .as_array()
         .into_iter()
         .flatten();
-    for (at, version) in stored.enumerate() {
+    for (index, version) in stored_versions.enumerate() {
         if !names.contains(&version) {
-            let path = format!("status.storedVersions[{at}]");
+            let path = format!("status.storedVersions[{index}]");
             causes.invalid(path, version, "must appear in spec.versions");
         }
     }
@@ -283,18 +283,18 @@ pub(in crate::resource) fn warn(object: &Value, before: Option<&Value>) -> Vec<S
     if before.is_some_and(|before| before["spec"]["versions"] == object["spec"]["versions"]) {
         return Vec::new();
     }
-    let mut structure = Structure::default();
+    let mut parser = SchemaParser::default();
     let versions = object["spec"]["versions"].as_array().into_iter().flatten();
-    for (at, version) in versions.enumerate() {
-        let path = format!("spec.versions[{at}].schema.openAPIV3Schema");
-        structure.schema(&version["schema"]["openAPIV3Schema"], &path);
+    for (index, version) in versions.enumerate() {
+        let path = format!("spec.versions[{index}].schema.openAPIV3Schema");
+        parser.parse_root(&version["schema"]["openAPIV3Schema"], &path);
     }
-    let unknown = structure
+    let unknown = parser
         .unknown
         .iter()
         .map(|path| format!("unknown field {path:?}"));
     let mut warnings: Vec<String> = unknown.collect();
-    if let [first, rest @ ..] = structure.unchecked.as_slice() {
+    if let [first, rest @ ..] = parser.unchecked.as_slice() {
         let more = if rest.is_empty() {
             String::new()
         } else {

@@ -16,42 +16,42 @@ const STEPS_MAX: usize = 5_000_000;
 /// Adds a cause for each violated rule. Values that are the same in `before` are checked only by transition rules, as
 /// in Kubernetes.
 pub(super) fn check(object: &Value, before: Option<&Value>, schema: &Schema, causes: &mut Causes) {
-    let mut check = Check {
+    let mut check = Checker {
         causes,
         path: String::new(),
-        steps: STEPS_MAX,
+        steps_left: STEPS_MAX,
         is_unchanged: false,
     };
-    check.value(object, before, schema);
+    check.check_value(object, before, schema);
 }
 
-struct Check<'a> {
+struct Checker<'a> {
     causes: &'a mut Causes,
     path: String,
-    steps: usize,
+    steps_left: usize,
     /// Whether the value at `path`, or a value that contains it, is unchanged.
     is_unchanged: bool,
 }
 
-impl Check<'_> {
+impl Checker<'_> {
     /// Checks a field or an item.
-    fn at(
+    fn check_child(
         &mut self,
-        step: std::fmt::Arguments<'_>,
+        segment: std::fmt::Arguments<'_>,
         value: &Value,
         before: Option<&Value>,
         schema: &Schema,
     ) {
         let (length, is_unchanged) = (self.path.len(), self.is_unchanged);
         self.path
-            .write_fmt(step)
+            .write_fmt(segment)
             .expect("a string can always be written to");
-        self.value(value, before, schema);
+        self.check_value(value, before, schema);
         self.path.truncate(length);
         self.is_unchanged = is_unchanged;
     }
 
-    fn value(&mut self, value: &Value, before: Option<&Value>, schema: &Schema) {
+    fn check_value(&mut self, value: &Value, before: Option<&Value>, schema: &Schema) {
         if !schema.has_expressions || value.is_null() {
             return;
         }
@@ -60,8 +60,8 @@ impl Check<'_> {
             if self.is_unchanged && !rule.is_transition {
                 continue;
             }
-            if let Some(why) = rule.judge(value, before, &mut self.steps) {
-                self.report(rule, value, &why);
+            if let Some(message) = rule.check(value, before, &mut self.steps_left) {
+                self.report(rule, value, &message);
             }
         }
         match value {
@@ -70,30 +70,30 @@ impl Check<'_> {
                 for (name, value) in members {
                     if let Some(schema) = schema.member(name) {
                         let before = before.and_then(|before| before.get(name));
-                        self.at(format_args!("{dot}{name}"), value, before, schema);
+                        self.check_child(format_args!("{dot}{name}"), value, before, schema);
                     }
                 }
             }
             Value::Array(items) => {
-                let Some(schema_of_item) = &schema.items else {
+                let Some(item_schema) = &schema.items else {
                     return;
                 };
-                for (at, (item, before)) in schema.ownership.with_earlier(items, before).enumerate()
+                for (index, (item, before)) in schema.ownership.zip_with_old(items, before).enumerate()
                 {
-                    self.at(format_args!("[{at}]"), item, before, schema_of_item);
+                    self.check_child(format_args!("[{index}]"), item, before, item_schema);
                 }
             }
             _ => {}
         }
     }
 
-    fn report(&mut self, rule: &Rule, value: &Value, why: &str) {
+    fn report(&mut self, rule: &Rule, value: &Value, message: &str) {
         let field = format!("{}{}", self.path, rule.field);
         let field = field.trim_start_matches('.');
         match rule.reason.as_str() {
-            "FieldValueRequired" => self.causes.required(field, why),
-            "FieldValueForbidden" => self.causes.forbidden(field, why),
-            _ => self.causes.invalid(field, &type_name(value).into(), why),
+            "FieldValueRequired" => self.causes.required(field, message),
+            "FieldValueForbidden" => self.causes.forbidden(field, message),
+            _ => self.causes.invalid(field, &type_name(value).into(), message),
         }
     }
 }

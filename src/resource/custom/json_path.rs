@@ -20,7 +20,7 @@ enum Step {
     Slice(Option<i64>, Option<i64>),
     Element(i64),
     All,
-    Where {
+    Filter {
         path: JsonPath,
         /// The operator and the value to compare with. If `None`, the path only has to exist.
         compare: Option<(Operator, Value)>,
@@ -57,12 +57,12 @@ impl JsonPath {
         let (mut steps, mut rest) = (Vec::new(), text);
         while !rest.is_empty() {
             rest = if let Some(inner) = rest.strip_prefix('[') {
-                let end = closing(inner)?;
-                steps.push(bracket(inner[..end].trim())?);
+                let end = closing_bracket(inner)?;
+                steps.push(parse_bracket(inner[..end].trim())?);
                 &inner[end + 1..]
             } else {
                 let inner = rest.strip_prefix('.')?;
-                let (name, after) = field(inner);
+                let (name, after) = parse_field(inner);
                 match name.as_str() {
                     // `.[0]`, and `.` alone for the whole object.
                     "" if after.starts_with('[') || after.is_empty() && steps.is_empty() => {}
@@ -83,12 +83,12 @@ impl JsonPath {
 }
 
 /// Parses a field name, up to the next step. A backslash escapes the next character.
-fn field(text: &str) -> (String, &str) {
+fn parse_field(text: &str) -> (String, &str) {
     let mut name = String::new();
     let mut chars = text.char_indices();
-    while let Some((at, c)) = chars.next() {
+    while let Some((index, c)) = chars.next() {
         match c {
-            '.' | '[' => return (name, &text[at..]),
+            '.' | '[' => return (name, &text[index..]),
             '\\' => name.extend(chars.next().map(|(_, c)| c)),
             c => name.push(c),
         }
@@ -97,14 +97,14 @@ fn field(text: &str) -> (String, &str) {
 }
 
 /// The position of the closing bracket. `text` begins right after the opening bracket.
-fn closing(text: &str) -> Option<usize> {
+fn closing_bracket(text: &str) -> Option<usize> {
     let (mut depth, mut quote) = (0, None);
-    for (at, c) in text.char_indices() {
+    for (index, c) in text.char_indices() {
         match (quote, c) {
             (Some(open), c) if c == open => quote = None,
             (None, '\'' | '"') => quote = Some(c),
             (None, '[') => depth += 1,
-            (None, ']') if depth == 0 => return Some(at),
+            (None, ']') if depth == 0 => return Some(index),
             (None, ']') => depth -= 1,
             _ => {}
         }
@@ -112,14 +112,14 @@ fn closing(text: &str) -> Option<usize> {
     None
 }
 
-fn bracket(text: &str) -> Option<Step> {
+fn parse_bracket(text: &str) -> Option<Step> {
     if text == "*" {
         return Some(Step::All);
     }
     if let Some(condition) = text.strip_prefix("?(") {
-        return condition_of(condition.strip_suffix(')')?.trim());
+        return parse_filter(condition.strip_suffix(')')?.trim());
     }
-    if let Some(Value::String(name)) = literal(text) {
+    if let Some(Value::String(name)) = parse_literal(text) {
         return Some(Step::Field(name));
     }
     let number = |text: &str| match text.trim() {
@@ -132,23 +132,23 @@ fn bracket(text: &str) -> Option<Step> {
     }
 }
 
-fn condition_of(text: &str) -> Option<Step> {
-    let found = OPERATORS.iter().find_map(|(sign, operator)| {
-        let (path, other) = text.split_once(sign)?;
-        Some((path, Some((*operator, literal(other.trim())?))))
+fn parse_filter(text: &str) -> Option<Step> {
+    let comparison = OPERATORS.iter().find_map(|(symbol, operator)| {
+        let (path, other) = text.split_once(symbol)?;
+        Some((path, Some((*operator, parse_literal(other.trim())?))))
     });
-    let (path, compare) = found.unwrap_or((text, None));
+    let (path, compare) = comparison.unwrap_or((text, None));
     let path = path.trim().strip_prefix('@')?;
     let path = if path.is_empty() {
         JsonPath::default()
     } else {
         JsonPath::parse(path)?
     };
-    Some(Step::Where { path, compare })
+    Some(Step::Filter { path, compare })
 }
 
 /// A quoted text, a number, true or false.
-fn literal(text: &str) -> Option<Value> {
+fn parse_literal(text: &str) -> Option<Value> {
     for quote in ['\'', '"'] {
         let inner = text
             .strip_prefix(quote)
@@ -166,43 +166,43 @@ fn find<'a>(steps: &[Step], value: &'a Value) -> Option<&'a Value> {
     let Some((step, rest)) = steps.split_first() else {
         return Some(value);
     };
-    let within = |items: &'a [Value]| items.iter().find_map(|item| find(rest, item));
+    let find_in = |items: &'a [Value]| items.iter().find_map(|item| find(rest, item));
     match (step, value) {
         (Step::Field(name), Value::Object(members)) => find(rest, members.get(name)?),
-        (Step::All, Value::Array(items)) => within(items),
+        (Step::All, Value::Array(items)) => find_in(items),
         (Step::All, Value::Object(members)) => {
             members.values().find_map(|member| find(rest, member))
         }
-        (Step::Element(at), Value::Array(items)) => {
-            find(rest, items.get(absolute_index(*at, items.len()))?)
+        (Step::Element(index), Value::Array(items)) => {
+            find(rest, items.get(absolute_index(*index, items.len()))?)
         }
         (Step::Slice(first, last), Value::Array(items)) => {
-            let first = first.map_or(0, |at| absolute_index(at, items.len()));
-            let last = last.map_or(items.len(), |at| absolute_index(at, items.len()));
-            within(items.get(first..last.min(items.len()))?)
+            let first = first.map_or(0, |index| absolute_index(index, items.len()));
+            let last = last.map_or(items.len(), |index| absolute_index(index, items.len()));
+            find_in(items.get(first..last.min(items.len()))?)
         }
-        (Step::Where { path, compare }, Value::Array(items)) => items
+        (Step::Filter { path, compare }, Value::Array(items)) => items
             .iter()
-            .filter(|item| holds(path, compare.as_ref(), item))
+            .filter(|item| matches_filter(path, compare.as_ref(), item))
             .find_map(|item| find(rest, item)),
         _ => None,
     }
 }
 
-fn absolute_index(at: i64, items: usize) -> usize {
+fn absolute_index(index: i64, items: usize) -> usize {
     let from_end =
-        || items.saturating_sub(usize::try_from(at.unsigned_abs()).unwrap_or(usize::MAX));
-    usize::try_from(at).unwrap_or_else(|_| from_end())
+        || items.saturating_sub(usize::try_from(index.unsigned_abs()).unwrap_or(usize::MAX));
+    usize::try_from(index).unwrap_or_else(|_| from_end())
 }
 
-fn holds(path: &JsonPath, compare: Option<&(Operator, Value)>, item: &Value) -> bool {
+fn matches_filter(path: &JsonPath, compare: Option<&(Operator, Value)>, item: &Value) -> bool {
     let Some(found) = path.find(item) else {
         return false;
     };
     let Some((operator, other)) = compare else {
         return true;
     };
-    let order = match (found, other) {
+    let ordering = match (found, other) {
         (Value::String(a), Value::String(b)) => Some(a.cmp(b)),
         (Value::Number(a), Value::Number(b)) => a
             .as_f64()
@@ -211,13 +211,13 @@ fn holds(path: &JsonPath, compare: Option<&(Operator, Value)>, item: &Value) -> 
         (Value::Bool(a), Value::Bool(b)) => Some(a.cmp(b)),
         _ => None,
     };
-    order.is_some_and(|order| match operator {
-        Operator::Equal => order.is_eq(),
-        Operator::NotEqual => order.is_ne(),
-        Operator::Less => order.is_lt(),
-        Operator::LessOrEqual => order.is_le(),
-        Operator::Greater => order.is_gt(),
-        Operator::GreaterOrEqual => order.is_ge(),
+    ordering.is_some_and(|ordering| match operator {
+        Operator::Equal => ordering.is_eq(),
+        Operator::NotEqual => ordering.is_ne(),
+        Operator::Less => ordering.is_lt(),
+        Operator::LessOrEqual => ordering.is_le(),
+        Operator::Greater => ordering.is_gt(),
+        Operator::GreaterOrEqual => ordering.is_ge(),
     })
 }
 
@@ -264,8 +264,8 @@ mod tests {
             let found = JsonPath::parse(path).unwrap().find(&object).cloned();
             assert_eq!(found.unwrap_or_default(), expected, "{path}");
         }
-        for wrong in ["", "spec", ".a..b", ".a[", ".a[x]", ".a[?(b==1)]", "{.a}"] {
-            assert_eq!(JsonPath::parse(wrong), None, "{wrong}");
+        for invalid in ["", "spec", ".a..b", ".a[", ".a[x]", ".a[?(b==1)]", "{.a}"] {
+            assert_eq!(JsonPath::parse(invalid), None, "{invalid}");
         }
     }
 }

@@ -10,10 +10,10 @@ use regex_lite::{Regex, RegexBuilder};
 /// The size limits that are tried when an expression is compiled, in bytes. The smallest one that suffices counts as
 /// its size, because the crate does not report the real size. Without the last limit, `(.{1000}){1000}` takes
 /// gigabytes.
-const SIZES: [usize; 4] = [4 << 10, 16 << 10, 64 << 10, 256 << 10];
+const SIZE_LIMITS: [usize; 4] = [4 << 10, 16 << 10, 64 << 10, 256 << 10];
 /// The memory for all regular expressions of one definition, also those in CEL, in bytes. Most definitions have fewer
 /// than ten different ones.
-const ALL_BYTES_MAX: usize = 4 << 20;
+const TOTAL_BYTES_MAX: usize = 4 << 20;
 /// Estimated memory for one instruction of a compiled expression.
 const INSTRUCTION_BYTES: usize = 32;
 
@@ -41,7 +41,7 @@ impl Pattern {
     }
 
     /// The maximum number of steps that matching this text takes.
-    pub(in crate::resource) fn work(&self, text: &str) -> usize {
+    pub(in crate::resource) fn max_steps(&self, text: &str) -> usize {
         (text.len() + 1) * (self.bytes / INSTRUCTION_BYTES)
     }
 }
@@ -51,14 +51,14 @@ impl Pattern {
 #[derive(Debug, Default)]
 pub struct Patterns {
     compiled: BTreeMap<String, Arc<Pattern>>,
-    /// Memory that they take.
+    /// The memory that all expressions take, in bytes.
     pub(super) bytes: usize,
 }
 
 impl Patterns {
     /// Counts memory that an expression takes.
     pub(in crate::resource) fn reserve(&mut self, bytes: usize) -> Result<(), String> {
-        if self.bytes + bytes > ALL_BYTES_MAX {
+        if self.bytes + bytes > TOTAL_BYTES_MAX {
             return Err("all expressions together would take too much memory".to_owned());
         }
         self.bytes += bytes;
@@ -71,13 +71,13 @@ impl Patterns {
             return Ok(known.clone());
         }
         let translated = translate(text);
-        let compiled = |size: &usize| {
+        let compile_within = |size: &usize| {
             let regex = RegexBuilder::new(&translated).size_limit(*size).build();
             regex.map(|regex| (regex, *size))
         };
-        let mut built = compiled(&SIZES[0]);
-        for size in &SIZES[1..] {
-            built = built.or_else(|_| compiled(size));
+        let mut built = compile_within(&SIZE_LIMITS[0]);
+        for size in &SIZE_LIMITS[1..] {
+            built = built.or_else(|_| compile_within(size));
         }
         let (regex, bytes) = built.map_err(|error| error.to_string())?;
         self.reserve(bytes)?;
@@ -167,8 +167,8 @@ mod tests {
         let mut patterns = Patterns::default();
         assert!(patterns.compile("(.{1000}){1000}").is_err());
         assert!(patterns.compile("(").is_err());
-        let many = (0..10_000).find_map(|n| patterns.compile(&format!("a{n}.{{900}}")).err());
-        assert!(many.is_some_and(|why| why.contains("too much memory")));
-        assert!(patterns.bytes <= ALL_BYTES_MAX);
+        let first_error = (0..10_000).find_map(|n| patterns.compile(&format!("a{n}.{{900}}")).err());
+        assert!(first_error.is_some_and(|why| why.contains("too much memory")));
+        assert!(patterns.bytes <= TOTAL_BYTES_MAX);
     }
 }

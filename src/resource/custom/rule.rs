@@ -21,28 +21,28 @@ pub(super) struct Rule {
     /// Whether the rule compares with the previous value (`oldSelf`). Kubernetes calls this a "transition rule".
     pub(super) is_transition: bool,
     /// `oldSelf` may be absent.
-    optional_before: bool,
+    is_old_self_optional: bool,
 }
 
 impl Rule {
     /// Reads a rule.
-    pub(super) fn read(rule: &Value, memory: &mut Patterns) -> Result<Self, CompileError> {
+    pub(super) fn read(rule: &Value, patterns: &mut Patterns) -> Result<Self, CompileError> {
         let text = |field: &str| rule[field].as_str().unwrap_or_default();
         let message = Some(text("message").to_owned()).filter(|message| !message.is_empty());
-        let computed = Some(text("messageExpression")).filter(|text| !text.is_empty());
-        let program = Program::parse(text("rule"), memory)?;
-        let optional_before = rule["optionalOldSelf"] == true;
+        let message_expression = Some(text("messageExpression")).filter(|text| !text.is_empty());
+        let program = Program::parse(text("rule"), patterns)?;
+        let is_old_self_optional = rule["optionalOldSelf"] == true;
         Ok(Self {
             is_transition: program.uses("oldSelf"),
             program,
             text: text("rule").trim().replace('\n', " "),
             message,
-            message_program: computed
-                .map(|text| Program::parse(text, memory))
+            message_program: message_expression
+                .map(|text| Program::parse(text, patterns))
                 .transpose()?,
             reason: text("reason").to_owned(),
             field: text("fieldPath").to_owned(),
-            optional_before,
+            is_old_self_optional,
         })
     }
 
@@ -53,7 +53,7 @@ impl Rule {
     ) -> BTreeMap<&'a str, Val<'a>> {
         let mut variables = BTreeMap::from([("self", cel::object(value))]);
         let before = before.map(cel::object);
-        if self.optional_before {
+        if self.is_old_self_optional {
             variables.insert("oldSelf", Val::Optional(before.map(Rc::new)));
         } else if let Some(before) = before {
             variables.insert("oldSelf", before);
@@ -62,13 +62,13 @@ impl Rule {
     }
 
     /// The error message if the value violates the rule; `None` otherwise.
-    pub(super) fn judge(
+    pub(super) fn check(
         &self,
         value: &Value,
         before: Option<&Value>,
         steps: &mut usize,
     ) -> Option<String> {
-        if self.is_transition && !self.optional_before && before.is_none() {
+        if self.is_transition && !self.is_old_self_optional && before.is_none() {
             return None;
         }
         match self.program.run(self.variables(value, before), steps) {
@@ -83,11 +83,11 @@ impl Rule {
                 _ => None,
             }
         });
-        let plain = || {
+        let static_message = || {
             self.message
                 .clone()
                 .unwrap_or_else(|| format!("failed rule: {}", self.text))
         };
-        Some(computed.unwrap_or_else(plain))
+        Some(computed.unwrap_or_else(static_message))
     }
 }

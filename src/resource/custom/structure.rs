@@ -21,12 +21,12 @@ const LIST_KEYS_MAX: usize = 16;
 /// The maximum size of the defaults of those key fields, in bytes.
 const LIST_KEYS_DEFAULTS_BYTES_MAX: usize = 1_024;
 /// The maximum number of unknown fields, and of unchecked rules, that warnings name.
-const NAMED_MAX: usize = 100;
+const WARNINGS_MAX: usize = 100;
 
 /// The schema of a value, including the schemas of its fields and items.
 #[expect(
     clippy::struct_excessive_bools,
-    reason = "each is a word of its own in a schema"
+    reason = "each is a separate schema keyword"
 )]
 #[derive(Debug, Default)]
 pub struct Schema {
@@ -50,7 +50,7 @@ pub struct Schema {
     pub(in crate::resource) ownership: Ownership,
     /// Rules in CEL.
     pub(super) expressions: Vec<Rule>,
-    /// Whether it or any schema in it has such rules.
+    /// Whether this schema or a nested one has CEL rules.
     pub(super) has_expressions: bool,
     /// Other rules for the value; most fields have none.
     pub(super) rules: Option<Box<Rules>>,
@@ -111,16 +111,16 @@ impl Ownership {
     }
 
     /// Pairs each item of a list with its previous value in `before`. Only items with an identity can be found there.
-    pub(super) fn with_earlier<'a>(
+    pub(super) fn zip_with_old<'a>(
         &'a self,
         items: &'a [Value],
         before: Option<&'a Value>,
     ) -> impl Iterator<Item = (&'a Value, Option<&'a Value>)> {
         let identity = |item| Some(self.identity(item)?.to_string());
-        let earlier = before.and_then(Value::as_array).into_iter().flatten();
-        let earlier = earlier.filter_map(|item| Some((identity(item)?, item)));
-        let earlier: BTreeMap<_, _> = earlier.collect();
-        let find = move |item| earlier.get(&identity(item)?).copied();
+        let old_items = before.and_then(Value::as_array).into_iter().flatten();
+        let old_items = old_items.filter_map(|item| Some((identity(item)?, item)));
+        let old_items: BTreeMap<_, _> = old_items.collect();
+        let find = move |item| old_items.get(&identity(item)?).copied();
         items.iter().map(move |item| (item, find(item)))
     }
 }
@@ -146,7 +146,7 @@ pub(super) struct Rules {
 }
 
 /// Schema keywords that are allowed but do not constrain values.
-const INFORMATIONAL: [&str; 6] = [
+const DOC_KEYWORDS: [&str; 6] = [
     "description",
     "example",
     "externalDocs",
@@ -155,7 +155,7 @@ const INFORMATIONAL: [&str; 6] = [
     "id",
 ];
 /// Schema keywords that Kubernetes forbids for custom resources.
-const FORBIDDEN: [&str; 6] = [
+const FORBIDDEN_KEYWORDS: [&str; 6] = [
     "$ref",
     "additionalItems",
     "definitions",
@@ -164,7 +164,7 @@ const FORBIDDEN: [&str; 6] = [
     "patternProperties",
 ];
 /// Fields that are forbidden under `allOf` and the like.
-const ONLY_OUTSIDE: [(&str, &str); 10] = [
+const STRUCTURAL_ONLY_KEYWORDS: [(&str, &str); 10] = [
     ("type", "must be empty to be structural"),
     ("additionalProperties", "must be undefined to be structural"),
     ("default", "must be undefined to be structural"),
@@ -203,7 +203,7 @@ enum SchemaPosition {
 
 /// Reads the schemas of a definition.
 #[derive(Debug, Default)]
-pub(super) struct Structure {
+pub(super) struct SchemaParser {
     pub patterns: Patterns,
     /// The validation errors in the schemas.
     pub causes: Causes,
@@ -213,9 +213,9 @@ pub(super) struct Structure {
     pub unchecked: Vec<String>,
 }
 
-impl Structure {
+impl SchemaParser {
     /// Parses the schema of one version. `path` is its location in the definition, for error messages.
-    pub(super) fn schema(&mut self, value: &Value, path: &str) -> Schema {
+    pub(super) fn parse_root(&mut self, value: &Value, path: &str) -> Schema {
         self.read(value, path, SchemaPosition::Root)
     }
 
@@ -230,7 +230,7 @@ impl Structure {
             int_or_string: flag("x-kubernetes-int-or-string"),
             preserves_unknown: flag("x-kubernetes-preserve-unknown-fields"),
             embedded: flag("x-kubernetes-embedded-resource"),
-            ownership: self.ownership(members, path),
+            ownership: self.parse_ownership(members, path),
             ..Schema::default()
         };
         let mut rules = Rules::default();
@@ -238,8 +238,8 @@ impl Structure {
         for (name, value) in members {
             let at = || format!("{path}.{name}");
             match name.as_str() {
-                "type" => schema.ty = self.ty(value, &at()),
-                "properties" => schema.properties = self.properties(value, &at(), pos),
+                "type" => schema.ty = self.parse_type(value, &at()),
+                "properties" => schema.properties = self.parse_properties(value, &at(), pos),
                 "items" if value.is_array() => {
                     self.causes
                         .forbidden(at(), "items must be a schema object and not an array");
@@ -248,63 +248,63 @@ impl Structure {
                     schema.items = Some(Box::new(self.read(
                         value,
                         &at(),
-                        inside(pos, SchemaPosition::Items),
+                        child_position(pos, SchemaPosition::Items),
                     )));
                 }
                 "additionalProperties" => schema.additional = self.additional(value, &at(), pos),
                 "default" => schema.default = Some(Box::new(without_zero_fraction(value))),
-                "x-kubernetes-validations" => schema.expressions = self.expressions(value, &at()),
+                "x-kubernetes-validations" => schema.expressions = self.parse_cel(value, &at()),
                 "uniqueItems" if *value == json!(true) => {
                     let detail = "uniqueItems cannot be set to true since the runtime complexity becomes quadratic";
                     self.causes.forbidden(at(), detail);
                 }
-                name if FORBIDDEN.contains(&name) => {
+                name if FORBIDDEN_KEYWORDS.contains(&name) => {
                     self.causes
                         .forbidden(at(), &format!("{name} is not supported"));
                 }
-                name if name.starts_with("x-kubernetes-") || INFORMATIONAL.contains(&name) => {}
+                name if name.starts_with("x-kubernetes-") || DOC_KEYWORDS.contains(&name) => {}
                 "nullable" | "uniqueItems" => {}
-                _ => has_rules |= self.rule(&mut rules, name, value, &at(), members),
+                _ => has_rules |= self.parse_constraint(&mut rules, name, value, &at(), members),
             }
         }
         if has_rules {
             schema.rules = Some(Box::new(rules));
         }
         schema.has_expressions =
-            schema.any_inner(|inner| inner.has_expressions) || !schema.expressions.is_empty();
+            schema.any_child(|inner| inner.has_expressions) || !schema.expressions.is_empty();
         schema.has_defaults =
-            schema.any_inner(|inner| inner.has_defaults || inner.default.is_some());
+            schema.any_child(|inner| inner.has_defaults || inner.default.is_some());
         let properties = schema.properties.iter().enumerate();
         let defaults = properties.filter(|(_, (_, property))| property.default.is_some());
-        schema.defaults = defaults.map(|(at, _)| at).collect();
+        schema.defaults = defaults.map(|(index, _)| index).collect();
         if pos == SchemaPosition::Rule {
-            for (name, detail) in ONLY_OUTSIDE {
+            for (name, detail) in STRUCTURAL_ONLY_KEYWORDS {
                 let is_set = members.get(name).is_some_and(|value| !is_zero(value));
                 if is_set && !is_int_or_string_rule(members, path) {
                     self.causes.forbidden(format!("{path}.{name}"), detail);
                 }
             }
         } else {
-            self.check(&schema, path, pos);
+            self.check_consistency(&schema, path, pos);
         }
         schema
     }
 
-    fn expressions(&mut self, value: &Value, path: &str) -> Vec<Rule> {
+    fn parse_cel(&mut self, value: &Value, path: &str) -> Vec<Rule> {
         let mut rules = Vec::new();
-        for (at, rule) in value.as_array().into_iter().flatten().enumerate() {
+        for (index, rule) in value.as_array().into_iter().flatten().enumerate() {
             match Rule::read(rule, &mut self.patterns) {
                 Ok(rule) => rules.push(rule),
                 Err(CompileError::UnknownFunction(name)) => {
-                    if self.unchecked.len() < NAMED_MAX {
-                        let what = format!("{path}[{at}]: function {name:?}");
-                        self.unchecked.push(what);
+                    if self.unchecked.len() < WARNINGS_MAX {
+                        let warning = format!("{path}[{index}]: function {name:?}");
+                        self.unchecked.push(warning);
                     }
                 }
                 Err(error) => {
                     let detail = format!("compilation failed: {error}");
                     self.causes
-                        .invalid(format!("{path}[{at}].rule"), &rule["rule"], &detail);
+                        .invalid(format!("{path}[{index}].rule"), &rule["rule"], &detail);
                 }
             }
         }
@@ -312,23 +312,23 @@ impl Structure {
     }
 
     /// Checks the rules that involve several parts of a schema.
-    fn check(&mut self, schema: &Schema, path: &str, pos: SchemaPosition) {
-        let ty = format!("{path}.type");
-        let any = schema.int_or_string || schema.preserves_unknown;
+    fn check_consistency(&mut self, schema: &Schema, path: &str, pos: SchemaPosition) {
+        let type_path = format!("{path}.type");
+        let is_type_optional = schema.int_or_string || schema.preserves_unknown;
         match (schema.ty, pos) {
             (None, SchemaPosition::Root) => {
-                self.causes.required(ty, "must not be empty at the root");
+                self.causes.required(type_path, "must not be empty at the root");
             }
-            (None, SchemaPosition::Items) if !any => {
+            (None, SchemaPosition::Items) if !is_type_optional => {
                 self.causes
-                    .required(ty, "must not be empty for specified array items");
+                    .required(type_path, "must not be empty for specified array items");
             }
-            (None, _) if !any => self
+            (None, _) if !is_type_optional => self
                 .causes
-                .required(ty, "must not be empty for specified object fields"),
+                .required(type_path, "must not be empty for specified object fields"),
             (Some(other), SchemaPosition::Root) if other != Type::Object => {
                 self.causes
-                    .invalid(ty, &other.name().into(), "must be object at the root");
+                    .invalid(type_path, &other.name().into(), "must be object at the root");
             }
             (Some(Type::Array), _) if schema.items.is_none() => {
                 self.causes
@@ -349,7 +349,7 @@ impl Structure {
             self.causes
                 .forbidden(format!("{path}.additionalProperties"), detail);
         }
-        self.list_keys(schema, path);
+        self.check_list_keys(schema, path);
         if schema.int_or_string && schema.preserves_unknown {
             let path = format!("{path}.x-kubernetes-preserve-unknown-fields");
             let detail = "must be false if x-kubernetes-int-or-string is true";
@@ -357,7 +357,7 @@ impl Structure {
         }
     }
 
-    fn list_keys(&mut self, schema: &Schema, path: &str) {
+    fn check_list_keys(&mut self, schema: &Schema, path: &str) {
         let Ownership::Map(keys) = &schema.ownership else {
             return;
         };
@@ -377,7 +377,7 @@ impl Structure {
         }
     }
 
-    fn ty(&mut self, value: &Value, path: &str) -> Option<Type> {
+    fn parse_type(&mut self, value: &Value, path: &str) -> Option<Type> {
         let name = value.as_str().unwrap_or_default();
         let found = Type::ALL.iter().find(|(known, _)| *known == name);
         if found.is_none() && !name.is_empty() || !value.is_string() {
@@ -387,20 +387,20 @@ impl Structure {
         found.map(|(_, ty)| *ty)
     }
 
-    fn properties(
+    fn parse_properties(
         &mut self,
         value: &Value,
         path: &str,
         pos: SchemaPosition,
     ) -> Box<[(Box<str>, Schema)]> {
-        let pos = inside(pos, SchemaPosition::Field);
+        let pos = child_position(pos, SchemaPosition::Field);
         let members = value.as_object().into_iter().flatten();
         // A `Map` is sorted by its keys.
-        let read = members.map(|(name, schema)| {
+        let properties = members.map(|(name, schema)| {
             let schema = self.read(schema, &format!("{path}[{name}]"), pos);
             (name.as_str().into(), schema)
         });
-        read.collect()
+        properties.collect()
     }
 
     /// `true` allows any values, and `false` is the same as absent.
@@ -419,12 +419,12 @@ impl Structure {
             value => Some(Box::new(self.read(
                 value,
                 path,
-                inside(pos, SchemaPosition::Field),
+                child_position(pos, SchemaPosition::Field),
             ))),
         }
     }
 
-    fn ownership(&mut self, members: &Map<String, Value>, path: &str) -> Ownership {
+    fn parse_ownership(&mut self, members: &Map<String, Value>, path: &str) -> Ownership {
         let text = |name: &str| members.get(name).and_then(Value::as_str);
         let keys = members
             .get("x-kubernetes-list-map-keys")
@@ -462,7 +462,7 @@ impl Structure {
     }
 
     /// Parses one keyword that constrains the value. Returns false if it adds no constraint.
-    fn rule(
+    fn parse_constraint(
         &mut self,
         rules: &mut Rules,
         name: &str,
@@ -470,7 +470,7 @@ impl Structure {
         path: &str,
         siblings: &Map<String, Value>,
     ) -> bool {
-        let excludes = |name: &str| siblings.get(name) == Some(&Value::Bool(true));
+        let is_set = |name: &str| siblings.get(name) == Some(&Value::Bool(true));
         match name {
             "required" => {
                 let names = value.as_array().into_iter().flatten();
@@ -488,27 +488,27 @@ impl Structure {
             "minimum" => {
                 rules.minimum = value
                     .as_f64()
-                    .map(|least| (least, excludes("exclusiveMinimum")));
+                    .map(|min| (min, is_set("exclusiveMinimum")));
             }
             "maximum" => {
                 rules.maximum = value
                     .as_f64()
-                    .map(|most| (most, excludes("exclusiveMaximum")));
+                    .map(|max| (max, is_set("exclusiveMaximum")));
             }
             "exclusiveMinimum" | "exclusiveMaximum" => return false,
-            "multipleOf" => rules.multiple_of = value.as_f64().filter(|of| *of > 0.0),
+            "multipleOf" => rules.multiple_of = value.as_f64().filter(|factor| *factor > 0.0),
             "minLength" => rules.length.0 = value.as_u64(),
             "maxLength" => rules.length.1 = value.as_u64(),
             "minItems" => rules.items.0 = value.as_u64(),
             "maxItems" => rules.items.1 = value.as_u64(),
             "minProperties" => rules.members.0 = value.as_u64(),
             "maxProperties" => rules.members.1 = value.as_u64(),
-            "allOf" => rules.all_of = self.alternatives(value, path),
-            "anyOf" => rules.any_of = self.alternatives(value, path),
-            "oneOf" => rules.one_of = self.alternatives(value, path),
+            "allOf" => rules.all_of = self.parse_subschemas(value, path),
+            "anyOf" => rules.any_of = self.parse_subschemas(value, path),
+            "oneOf" => rules.one_of = self.parse_subschemas(value, path),
             "not" => rules.not = Some(self.read(value, path, SchemaPosition::Rule)),
             _ => {
-                if self.unknown.len() < NAMED_MAX {
+                if self.unknown.len() < WARNINGS_MAX {
                     self.unknown.push(path.to_owned());
                 }
                 return false;
@@ -517,15 +517,15 @@ impl Structure {
         true
     }
 
-    fn alternatives(&mut self, value: &Value, path: &str) -> Vec<Schema> {
+    fn parse_subschemas(&mut self, value: &Value, path: &str) -> Vec<Schema> {
         let items = value.as_array().into_iter().flatten().enumerate();
-        let read =
-            items.map(|(at, item)| self.read(item, &format!("{path}[{at}]"), SchemaPosition::Rule));
-        read.collect()
+        let schemas =
+            items.map(|(index, item)| self.read(item, &format!("{path}[{index}]"), SchemaPosition::Rule));
+        schemas.collect()
     }
 }
 
-fn inside(pos: SchemaPosition, next: SchemaPosition) -> SchemaPosition {
+fn child_position(pos: SchemaPosition, next: SchemaPosition) -> SchemaPosition {
     if pos == SchemaPosition::Rule {
         pos
     } else {
@@ -546,20 +546,20 @@ fn is_int_or_string_rule(members: &Map<String, Value>, path: &str) -> bool {
 
 impl Schema {
     /// Whether the predicate holds for any direct child of this schema.
-    fn any_inner(&self, holds: impl Fn(&Self) -> bool) -> bool {
-        let of_properties = self.properties.iter().map(|(_, schema)| schema);
+    fn any_child(&self, predicate: impl Fn(&Self) -> bool) -> bool {
+        let properties = self.properties.iter().map(|(_, schema)| schema);
         let others = [&self.items, &self.additional];
         let others = others.into_iter().filter_map(|schema| schema.as_deref());
-        of_properties.chain(others).any(holds)
+        properties.chain(others).any(predicate)
     }
 
     /// The schema of a field.
     pub(in crate::resource) fn property(&self, name: &str) -> Option<&Self> {
-        let at = self
+        let index = self
             .properties
             .binary_search_by(|(known, _)| (**known).cmp(name))
             .ok()?;
-        Some(&self.properties[at].1)
+        Some(&self.properties[index].1)
     }
 
     /// The schema of a field; for an undeclared field, the schema of `additionalProperties`.

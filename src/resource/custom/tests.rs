@@ -23,7 +23,7 @@ fn invalid_fields(schema: &Value, before: Value, after: Value) -> Vec<String> {
     causes.iter().map(|cause| cause.field.clone()).collect()
 }
 
-fn legs(list_type: &str, length: Value) -> Value {
+fn legs_schema(list_type: &str, length: Value) -> Value {
     let leg =
         json!({"type": "object", "properties": {"name": {"type": "string"}, "length": length}});
     let mut list = json!({"type": "array", "items": leg, "x-kubernetes-list-type": list_type});
@@ -39,28 +39,28 @@ fn an_unchanged_item_of_a_list_with_keys_need_not_fit_a_stricter_schema() {
     for length in [json!({"type": "integer", "maximum": 5}), by_rule] {
         let leg = |name, length| json!({"name": name, "length": length});
         let before = json!([leg("left", 9), leg("right", 1)]);
-        let change = |list_type, after| {
-            invalid_fields(&legs(list_type, length.clone()), before.clone(), after)
+        let errors_after = |list_type, after| {
+            invalid_fields(&legs_schema(list_type, length.clone()), before.clone(), after)
         };
         let moved = json!([leg("right", 2), leg("left", 9)]);
-        assert_eq!(change("map", moved.clone()), [""; 0]);
-        assert_eq!(change("map", json!([leg("left", 8)])), ["spec[0].length"]);
+        assert_eq!(errors_after("map", moved.clone()), [""; 0]);
+        assert_eq!(errors_after("map", json!([leg("left", 8)])), ["spec[0].length"]);
         assert_eq!(
-            change("atomic", moved),
+            errors_after("atomic", moved),
             ["spec[1].length"],
-            "its items have no identity"
+            "the items of an atomic list have no keys, so a moved item is checked again"
         );
-        assert_eq!(change("atomic", before.clone()), [""; 0]);
+        assert_eq!(errors_after("atomic", before.clone()), [""; 0]);
     }
 }
 
 #[test]
 fn a_transition_rule_holds_for_unchanged_values_too() {
-    let grows =
+    let must_grow =
         json!({"type": "integer", "x-kubernetes-validations": [{"rule": "self > oldSelf"}]});
-    assert_eq!(invalid_fields(&grows, Value::Null, json!(1)), [""; 0]);
-    assert_eq!(invalid_fields(&grows, json!(1), json!(2)), [""; 0]);
-    assert_eq!(invalid_fields(&grows, json!(1), json!(1)), ["spec"]);
+    assert_eq!(invalid_fields(&must_grow, Value::Null, json!(1)), [""; 0]);
+    assert_eq!(invalid_fields(&must_grow, json!(1), json!(2)), [""; 0]);
+    assert_eq!(invalid_fields(&must_grow, json!(1), json!(1)), ["spec"]);
 }
 
 #[test]

@@ -16,40 +16,40 @@ use crate::resource::validate::Causes;
 /// character with one part of a regular expression. Nested schemas could otherwise keep a node busy for minutes.
 const STEPS_MAX: usize = 20_000_000;
 /// How many steps it costs to name an allowed value in a message.
-const LISTED_STEPS: usize = 100;
+const STEPS_PER_ENUM_VALUE: usize = 100;
 
 /// Adds a cause for each schema violation. Values that are the same in `before` are not checked.
 pub(super) fn check(object: &Value, before: Option<&Value>, schema: &Schema, causes: &mut Causes) {
-    let mut check = Check {
+    let mut check = Checker {
         causes,
         path: String::new(),
         steps: 0,
     };
-    check.value(object, before, schema);
+    check.check_value(object, before, schema);
     if check.steps > STEPS_MAX {
         let detail = "takes too long to compare with the schema of its kind; make it smaller, or the schema simpler";
         causes.forbidden("", detail);
     }
 }
 
-struct Check<'a> {
+struct Checker<'a> {
     causes: &'a mut Causes,
     path: String,
     steps: usize,
 }
 
-impl Check<'_> {
+impl Checker<'_> {
     /// Runs `then` with one more step appended to the path.
-    fn at(&mut self, step: std::fmt::Arguments<'_>, then: impl FnOnce(&mut Self)) {
-        let before = self.path.len();
+    fn with_path(&mut self, segment: std::fmt::Arguments<'_>, then: impl FnOnce(&mut Self)) {
+        let parent_len = self.path.len();
         self.path
-            .write_fmt(step)
+            .write_fmt(segment)
             .expect("a string can always be written to");
         then(self);
-        self.path.truncate(before);
+        self.path.truncate(parent_len);
     }
 
-    fn value(&mut self, value: &Value, before: Option<&Value>, schema: &Schema) {
+    fn check_value(&mut self, value: &Value, before: Option<&Value>, schema: &Schema) {
         self.steps += 1;
         if self.steps > STEPS_MAX || before == Some(value) {
             return;
@@ -57,44 +57,44 @@ impl Check<'_> {
         if value.is_null() && schema.nullable {
             return;
         }
-        if let Some(wanted) = wrong_type(value, schema) {
-            return self.wrong_type(value, wanted);
+        if let Some(expected) = type_mismatch(value, schema) {
+            return self.report_wrong_type(value, expected);
         }
         if let Some(rules) = &schema.rules {
-            self.rules(value, rules);
+            self.check_rules(value, rules);
         }
         if schema.embedded {
-            self.embedded(value);
+            self.check_embedded(value);
         }
-        self.unique(value, &schema.ownership);
-        self.within(value, before, schema);
+        self.check_unique(value, &schema.ownership);
+        self.check_children(value, before, schema);
     }
 
     /// Checks the members or items of a value.
-    fn within(&mut self, value: &Value, before: Option<&Value>, schema: &Schema) {
+    fn check_children(&mut self, value: &Value, before: Option<&Value>, schema: &Schema) {
         match value {
             Value::Object(members) => {
                 for (name, value) in members {
                     // The metadata of every object has rules of its own.
-                    let own = self.path.is_empty() && name == "metadata";
-                    let Some(schema) = schema.member(name).filter(|_| !own) else {
+                    let is_root_metadata = self.path.is_empty() && name == "metadata";
+                    let Some(schema) = schema.member(name).filter(|_| !is_root_metadata) else {
                         continue;
                     };
                     let dot = if self.path.is_empty() { "" } else { "." };
                     let before = before.and_then(|before| before.get(name));
-                    self.at(format_args!("{dot}{name}"), |check| {
-                        check.value(value, before, schema);
+                    self.with_path(format_args!("{dot}{name}"), |check| {
+                        check.check_value(value, before, schema);
                     });
                 }
             }
             Value::Array(items) => {
-                let Some(schema_of_item) = schema.items.as_deref() else {
+                let Some(item_schema) = schema.items.as_deref() else {
                     return;
                 };
-                for (at, (item, before)) in schema.ownership.with_earlier(items, before).enumerate()
+                for (index, (item, before)) in schema.ownership.zip_with_old(items, before).enumerate()
                 {
-                    self.at(format_args!("[{at}]"), |check| {
-                        check.value(item, before, schema_of_item);
+                    self.with_path(format_args!("[{index}]"), |check| {
+                        check.check_value(item, before, item_schema);
                     });
                 }
             }
@@ -102,41 +102,41 @@ impl Check<'_> {
         }
     }
 
-    fn wrong_type(&mut self, value: &Value, wanted: &str) {
+    fn report_wrong_type(&mut self, value: &Value, expected: &str) {
         let found = type_name(value);
         let path = &self.path;
-        let detail = format!("{path} in body must be of type {wanted}: {found:?}");
+        let detail = format!("{path} in body must be of type {expected}: {found:?}");
         self.causes.invalid_type(path, &found.into(), &detail);
     }
 
-    fn invalid(&mut self, value: &Value, what: &str) {
+    fn invalid(&mut self, value: &Value, problem: &str) {
         let path = &self.path;
-        let detail = format!("{path} in body {what}");
+        let detail = format!("{path} in body {problem}");
         self.causes.invalid(path, value, &detail);
     }
 
-    fn rules(&mut self, value: &Value, rules: &Rules) {
+    fn check_rules(&mut self, value: &Value, rules: &Rules) {
         self.steps += rules.allowed.len() + rules.required.len();
         if !rules.allowed.is_empty() && !rules.allowed.contains(value) {
-            self.steps += rules.allowed.len() * LISTED_STEPS;
-            let allowed: Vec<String> = rules.allowed.iter().map(plain).collect();
+            self.steps += rules.allowed.len() * STEPS_PER_ENUM_VALUE;
+            let allowed: Vec<String> = rules.allowed.iter().map(unquoted).collect();
             let allowed: Vec<&str> = allowed.iter().map(String::as_str).collect();
             self.causes.not_supported(&self.path, value, &allowed);
         }
         match value {
-            Value::String(text) => self.text(text, value, rules),
-            Value::Number(number) => self.number(number.as_f64().unwrap_or_default(), value, rules),
+            Value::String(text) => self.check_string(text, value, rules),
+            Value::Number(number) => self.check_number(number.as_f64().unwrap_or_default(), value, rules),
             Value::Array(items) => {
-                let (least, most) = rules.items;
-                if least.is_some_and(|least| (items.len() as u64) < least) {
-                    let least = least.unwrap_or_default();
+                let (min, max) = rules.items;
+                if min.is_some_and(|min| (items.len() as u64) < min) {
+                    let min = min.unwrap_or_default();
                     self.invalid(
                         &json!(items.len()),
-                        &format!("should have at least {least} items"),
+                        &format!("should have at least {min} items"),
                     );
                 }
-                if let Some(most) = most.filter(|most| items.len() as u64 > *most) {
-                    self.causes.too_many(&self.path, items.len(), most);
+                if let Some(max) = max.filter(|max| items.len() as u64 > *max) {
+                    self.causes.too_many(&self.path, items.len(), max);
                 }
             }
             Value::Object(members) => {
@@ -147,37 +147,37 @@ impl Check<'_> {
                             .required(format!("{}{dot}{name}", self.path), "");
                     }
                 }
-                let (least, most) = rules.members;
-                if least.is_some_and(|least| (members.len() as u64) < least) {
-                    let least = least.unwrap_or_default();
+                let (min, max) = rules.members;
+                if min.is_some_and(|min| (members.len() as u64) < min) {
+                    let min = min.unwrap_or_default();
                     self.invalid(
                         &json!(members.len()),
-                        &format!("should have at least {least} properties"),
+                        &format!("should have at least {min} properties"),
                     );
                 }
-                if let Some(most) = most.filter(|most| members.len() as u64 > *most) {
-                    self.causes.too_many(&self.path, members.len(), most);
+                if let Some(max) = max.filter(|max| members.len() as u64 > *max) {
+                    self.causes.too_many(&self.path, members.len(), max);
                 }
             }
             _ => {}
         }
-        self.alternatives(value, rules);
+        self.check_subschemas(value, rules);
     }
 
-    fn text(&mut self, text: &str, value: &Value, rules: &Rules) {
-        let (least, most) = rules.length;
-        if least.is_some() || most.is_some() {
+    fn check_string(&mut self, text: &str, value: &Value, rules: &Rules) {
+        let (min, max) = rules.length;
+        if min.is_some() || max.is_some() {
             let chars = text.chars().count() as u64;
-            if let Some(least) = least.filter(|least| chars < *least) {
-                self.invalid(value, &format!("should be at least {least} chars long"));
+            if let Some(min) = min.filter(|min| chars < *min) {
+                self.invalid(value, &format!("should be at least {min} chars long"));
             }
-            if let Some(most) = most.filter(|most| chars > *most) {
+            if let Some(max) = max.filter(|max| chars > *max) {
                 self.causes
-                    .too_long(&self.path, usize::try_from(most).unwrap_or(usize::MAX));
+                    .too_long(&self.path, usize::try_from(max).unwrap_or(usize::MAX));
             }
         }
         if let Some(pattern) = &rules.pattern {
-            self.steps += pattern.work(text);
+            self.steps += pattern.max_steps(text);
             if self.steps <= STEPS_MAX && !pattern.matches(text) {
                 self.invalid(value, &format!("should match '{}'", pattern.text));
             }
@@ -191,49 +191,49 @@ impl Check<'_> {
         }
     }
 
-    fn number(&mut self, number: f64, value: &Value, rules: &Rules) {
-        if let Some((least, excluded)) = rules.minimum
-            && (number < least || excluded && number <= least)
+    fn check_number(&mut self, number: f64, value: &Value, rules: &Rules) {
+        if let Some((min, is_exclusive)) = rules.minimum
+            && (number < min || is_exclusive && number <= min)
         {
-            let or_equal = if excluded { "" } else { " or equal to" };
-            self.invalid(value, &format!("should be greater than{or_equal} {least}"));
+            let or_equal = if is_exclusive { "" } else { " or equal to" };
+            self.invalid(value, &format!("should be greater than{or_equal} {min}"));
         }
-        if let Some((most, excluded)) = rules.maximum
-            && (number > most || excluded && number >= most)
+        if let Some((max, is_exclusive)) = rules.maximum
+            && (number > max || is_exclusive && number >= max)
         {
-            let or_equal = if excluded { "" } else { " or equal to" };
-            self.invalid(value, &format!("should be less than{or_equal} {most}"));
+            let or_equal = if is_exclusive { "" } else { " or equal to" };
+            self.invalid(value, &format!("should be less than{or_equal} {max}"));
         }
-        if let Some(of) = rules.multiple_of {
-            let times = number / of;
-            if (times - times.round()).abs() > 1e-9 {
-                self.invalid(value, &format!("should be a multiple of {of}"));
+        if let Some(factor) = rules.multiple_of {
+            let quotient = number / factor;
+            if (quotient - quotient.round()).abs() > 1e-9 {
+                self.invalid(value, &format!("should be a multiple of {factor}"));
             }
         }
-        let small = i32::try_from(value.as_i64().unwrap_or_default()).is_ok();
-        if rules.format.as_deref() == Some("int32") && !small {
+        let fits_int32 = i32::try_from(value.as_i64().unwrap_or_default()).is_ok();
+        if rules.format.as_deref() == Some("int32") && !fits_int32 {
             self.invalid(value, "must be of type int32");
         }
     }
 
-    fn alternatives(&mut self, value: &Value, rules: &Rules) {
+    fn check_subschemas(&mut self, value: &Value, rules: &Rules) {
         for schema in &rules.all_of {
-            self.value(value, None, schema);
+            self.check_value(value, None, schema);
         }
         let path = self.path.clone();
-        if !rules.any_of.is_empty() && !rules.any_of.iter().any(|schema| self.holds(value, schema))
+        if !rules.any_of.is_empty() && !rules.any_of.iter().any(|schema| self.is_valid(value, schema))
         {
             let detail = format!("{path:?} must validate at least one schema (anyOf)");
             self.causes.invalid(&path, value, &detail);
         }
         if !rules.one_of.is_empty() {
-            let valid = rules
+            let valid_count = rules
                 .one_of
                 .iter()
-                .filter(|schema| self.holds(value, schema))
+                .filter(|schema| self.is_valid(value, schema))
                 .count();
-            if valid != 1 {
-                let found = if valid == 0 { "none" } else { "several" };
+            if valid_count != 1 {
+                let found = if valid_count == 0 { "none" } else { "several" };
                 let detail = format!(
                     "{path:?} must validate one and only one schema (oneOf). Found {found} valid"
                 );
@@ -241,28 +241,28 @@ impl Check<'_> {
             }
         }
         if let Some(not) = &rules.not
-            && self.holds(value, not)
+            && self.is_valid(value, not)
         {
             let detail = format!("{path:?} must not validate the schema (not)");
             self.causes.invalid(&path, value, &detail);
         }
     }
 
-    fn holds(&mut self, value: &Value, schema: &Schema) -> bool {
+    fn is_valid(&mut self, value: &Value, schema: &Schema) -> bool {
         let mut causes = Causes::default();
-        let mut check = Check {
+        let mut check = Checker {
             causes: &mut causes,
             // A path that is not empty, so that the value is not taken for the root, whose metadata is skipped.
             path: ".".to_owned(),
             steps: self.steps,
         };
-        check.value(value, None, schema);
+        check.check_value(value, None, schema);
         self.steps = check.steps;
         causes.is_empty()
     }
 
     /// Checks that an embedded object has a kind and valid metadata.
-    fn embedded(&mut self, object: &Value) {
+    fn check_embedded(&mut self, object: &Value) {
         for field in ["apiVersion", "kind"] {
             if object[field].as_str().is_none_or(str::is_empty) {
                 self.causes
@@ -280,29 +280,29 @@ impl Check<'_> {
     }
 
     /// Checks that no item of a set, and no key of a list with keys, occurs twice.
-    fn unique(&mut self, value: &Value, ownership: &Ownership) {
+    fn check_unique(&mut self, value: &Value, ownership: &Ownership) {
         let Value::Array(items) = value else { return };
         let mut seen = BTreeSet::new();
-        for (at, item) in items.iter().enumerate() {
+        for (index, item) in items.iter().enumerate() {
             let Some(identity) = ownership.identity(item) else {
                 return;
             };
             if !seen.insert(identity.to_string()) {
                 self.causes
-                    .duplicate(format!("{}[{at}]", self.path), &identity);
+                    .duplicate(format!("{}[{index}]", self.path), &identity);
             }
         }
     }
 }
 
 /// The expected type, if the value has a different one.
-fn wrong_type(value: &Value, schema: &Schema) -> Option<&'static str> {
+fn type_mismatch(value: &Value, schema: &Schema) -> Option<&'static str> {
     if schema.int_or_string {
         let fits = value.is_string() || value.is_i64() || value.is_u64();
         return (!fits).then_some("integer,string");
     }
-    let wanted = schema.ty?;
-    let fits = match wanted {
+    let expected = schema.ty?;
+    let fits = match expected {
         Type::Array => value.is_array(),
         Type::Boolean => value.is_boolean(),
         Type::Integer => value.as_f64().is_some_and(|number| number.fract() == 0.0),
@@ -310,7 +310,7 @@ fn wrong_type(value: &Value, schema: &Schema) -> Option<&'static str> {
         Type::Object => value.is_object(),
         Type::String => value.is_string(),
     };
-    (!fits).then(|| wanted.name())
+    (!fits).then(|| expected.name())
 }
 
 pub(super) fn type_name(value: &Value) -> &'static str {
@@ -326,7 +326,7 @@ pub(super) fn type_name(value: &Value) -> &'static str {
 }
 
 /// A text without its quotes, any other value as JSON.
-fn plain(value: &Value) -> String {
+fn unquoted(value: &Value) -> String {
     value
         .as_str()
         .map_or_else(|| value.to_string(), str::to_owned)
@@ -343,8 +343,8 @@ fn has_format(text: &str, format: &str) -> bool {
         "cidr" => text.split_once('/').is_some_and(|(address, bits)| {
             let address = address.parse::<std::net::IpAddr>();
             address.is_ok_and(|address| {
-                let most = if address.is_ipv4() { 32 } else { 128 };
-                bits.parse::<u8>().is_ok_and(|bits| bits <= most)
+                let max = if address.is_ipv4() { 32 } else { 128 };
+                bits.parse::<u8>().is_ok_and(|bits| bits <= max)
             })
         }),
         "hostname" => names::dns_subdomain(&text.to_lowercase()).is_none(),
@@ -353,8 +353,8 @@ fn has_format(text: &str, format: &str) -> bool {
             .is_some_and(|(name, host)| !name.is_empty() && !host.is_empty()),
         "uri" => text.starts_with('/') || url::Url::parse(text).is_ok(),
         "uuid" | "uuid3" | "uuid4" | "uuid5" => {
-            let plain = text.replace('-', "");
-            plain.len() == 32 && is_hex(&plain)
+            let digits = text.replace('-', "");
+            digits.len() == 32 && is_hex(&digits)
         }
         "byte" => {
             use base64::Engine as _;

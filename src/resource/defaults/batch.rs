@@ -16,14 +16,14 @@ pub(crate) const JOB_NAME: [&str; 2] = ["batch.kubernetes.io/job-name", "job-nam
 /// `batch/v1 Job`.
 pub(crate) fn job(object: &mut Value) {
     job_spec(member(object, "spec"));
-    label(object);
+    inherit_labels(object);
 }
 
 /// Copies the labels of the pod template to a Job that has no labels.
-fn label(object: &mut Value) {
+fn inherit_labels(object: &mut Value) {
     let labels = object["spec"]["template"]["metadata"]["labels"].clone();
-    let own = object["metadata"]["labels"].as_object();
-    if labels.is_object() && own.is_none_or(serde_json::Map::is_empty) {
+    let job_labels = object["metadata"]["labels"].as_object();
+    if labels.is_object() && job_labels.is_none_or(serde_json::Map::is_empty) {
         object["metadata"]["labels"] = labels;
     }
 }
@@ -56,12 +56,12 @@ fn job_spec(spec: &mut Value) {
     set_default(spec, "suspend", false);
     set_default(spec, "manualSelector", false);
     let has_policy = !spec["podFailurePolicy"].is_null();
-    let replaced = if has_policy {
+    let replacement_policy = if has_policy {
         "Failed"
     } else {
         "TerminatingOrFailed"
     };
-    set_default(spec, "podReplacementPolicy", replaced);
+    set_default(spec, "podReplacementPolicy", replacement_policy);
     if has_policy {
         for rule in items(&mut spec["podFailurePolicy"], "rules") {
             for pattern in items(rule, "onPodConditions") {
@@ -95,7 +95,7 @@ pub(crate) fn generate_selector(object: &mut Value) {
     set_default(selector, CONTROLLER_UID[0], uid);
     // The template may have got its first labels just now, so copy them now. Otherwise later defaulting would copy
     // them, and writing the unchanged Job back would change it.
-    label(object);
+    inherit_labels(object);
 }
 
 #[cfg(test)]
@@ -107,9 +107,9 @@ mod tests {
         let mut object = json!({"metadata": {"name": "j", "uid": "u"},
             "spec": {"template": {"metadata": {"labels": {"a": "b"}}, "spec": {}}}});
         job(&mut object);
-        let mut again = object.clone();
-        job(&mut again);
-        assert_eq!(again, object, "defaulting twice changes nothing");
+        let mut defaulted_twice = object.clone();
+        job(&mut defaulted_twice);
+        assert_eq!(defaulted_twice, object, "defaulting twice changes nothing");
         assert_eq!(object["metadata"]["labels"], json!({"a": "b"}));
         generate_selector(&mut object);
         let mut spec = object["spec"].clone();
@@ -132,9 +132,9 @@ mod tests {
         job(&mut object);
         generate_selector(&mut object);
         assert_eq!(object["metadata"]["labels"]["job-name"], "j");
-        let mut again = object.clone();
-        job(&mut again);
-        assert_eq!(again, object);
+        let mut defaulted_twice = object.clone();
+        job(&mut defaulted_twice);
+        assert_eq!(defaulted_twice, object);
     }
 
     #[test]

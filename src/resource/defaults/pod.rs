@@ -28,7 +28,7 @@ pub(crate) fn spec(spec: &mut Value) {
             requests_from_limits(&mut container["resources"]);
         }
     }
-    super::shared::requests(spec);
+    super::shared::default_requests(spec);
 }
 
 /// Defaults for `PodTemplateSpec.spec`.
@@ -43,12 +43,12 @@ pub(super) fn template(spec: &mut Value) {
     member(spec, "securityContext");
     let host_network = spec["hostNetwork"] == true;
     for list in ["initContainers", "containers", "ephemeralContainers"] {
-        for one in items(spec, list) {
-            container(one, host_network);
+        for container_spec in items(spec, list) {
+            container(container_spec, host_network);
         }
     }
-    for one in items(spec, "volumes") {
-        volume(one);
+    for volume_spec in items(spec, "volumes") {
+        volume(volume_spec);
     }
 }
 
@@ -71,8 +71,8 @@ fn container(container: &mut Value, host_network: bool) {
         }
     }
     for name in ["livenessProbe", "readinessProbe", "startupProbe"] {
-        if let Some(found) = container.get_mut(name) {
-            probe(found);
+        if let Some(probe_spec) = container.get_mut(name) {
+            probe(probe_spec);
         }
     }
     for hook in ["/lifecycle/postStart/httpGet", "/lifecycle/preStop/httpGet"] {
@@ -121,12 +121,12 @@ fn volume(volume: &mut Value) {
         set_default(path, "type", "");
     }
     if let Some(downward) = volume.get_mut("downwardAPI") {
-        field_versions(downward);
+        default_field_refs(downward);
     }
     if let Some(projected) = volume.get_mut("projected") {
         for source in items(projected, "sources") {
             if let Some(downward) = source.get_mut("downwardAPI") {
-                field_versions(downward);
+                default_field_refs(downward);
             }
             if let Some(token) = source.get_mut("serviceAccountToken") {
                 set_default(token, "expirationSeconds", 3_600);
@@ -135,7 +135,7 @@ fn volume(volume: &mut Value) {
     }
 }
 
-fn field_versions(downward: &mut Value) {
+fn default_field_refs(downward: &mut Value) {
     for item in items(downward, "items") {
         if let Some(field) = item.get_mut("fieldRef") {
             set_default(field, "apiVersion", "v1");
@@ -175,34 +175,34 @@ pub(crate) fn pull_policy(image: &str) -> &'static str {
 /// `BestEffort` if no container has any of them, else `Burstable`. If the pod has pod-level resources, only these
 /// count.
 pub(crate) fn quality_of_service(spec: &Value) -> &'static str {
-    let (mut has_any, mut guaranteed) = (false, true);
+    let (mut has_any, mut is_guaranteed) = (false, true);
     let lists = ["initContainers", "containers"].map(|list| spec[list].as_array());
     let containers = lists.into_iter().flatten().flatten();
     let is_filled = |part: &str| {
         let amounts = spec["resources"][part].as_object();
         amounts.is_some_and(|amounts| !amounts.is_empty())
     };
-    let all: Vec<&Value> = if is_filled("requests") || is_filled("limits") {
+    let all_resources: Vec<&Value> = if is_filled("requests") || is_filled("limits") {
         vec![&spec["resources"]]
     } else {
         containers
             .map(|container| &container["resources"])
             .collect()
     };
-    for resources in all {
+    for resources in all_resources {
         for name in ["cpu", "memory"] {
-            let amount = |of: &str| {
-                let text = resources[of][name].as_str()?;
+            let amount = |part: &str| {
+                let text = resources[part][name].as_str()?;
                 Quantity::parse(text)
                     .ok()
                     .filter(|q| *q != Quantity::default())
             };
             let (request, limit) = (amount("requests"), amount("limits"));
             has_any |= request.is_some() || limit.is_some();
-            guaranteed &= limit.is_some() && request == limit;
+            is_guaranteed &= limit.is_some() && request == limit;
         }
     }
-    match (has_any, guaranteed) {
+    match (has_any, is_guaranteed) {
         (false, _) => "BestEffort",
         (true, true) => "Guaranteed",
         (true, false) => "Burstable",
@@ -214,7 +214,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn images_are_pulled_by_their_tag() {
+    fn the_pull_policy_depends_on_the_image_tag() {
         let digest = format!("sha256:{}", "0".repeat(64));
         let (by_digest, by_both) = (format!("nginx@{digest}"), format!("nginx:latest@{digest}"));
         let cases = [
@@ -267,9 +267,9 @@ mod tests {
             "serviceAccountName": "default", "serviceAccount": "default",
         });
         assert_eq!(pod, expected);
-        let mut again = pod.clone();
-        spec(&mut again);
-        assert_eq!(again, pod, "defaulting twice changes nothing");
+        let mut defaulted_twice = pod.clone();
+        spec(&mut defaulted_twice);
+        assert_eq!(defaulted_twice, pod, "defaulting twice changes nothing");
     }
 
     #[test]
@@ -301,8 +301,8 @@ mod tests {
                 class,
                 "{resources}"
             );
-            let whole = json!({"containers": [{}], "resources": resources});
-            assert_eq!(quality_of_service(&whole), class, "{resources}");
+            let pod_level = json!({"containers": [{}], "resources": resources});
+            assert_eq!(quality_of_service(&pod_level), class, "{resources}");
         }
     }
 }

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use crate::resource::schema::json::{filled_text, is_filled, items, member, remove, set_default};
 
 /// The default timeout of session affinity, in seconds.
-const AFFINITY_SECONDS: i64 = 10_800;
+const AFFINITY_TIMEOUT_SECONDS: i64 = 10_800;
 
 /// `v1 Service`.
 pub(crate) fn service(object: &mut Value) {
@@ -18,7 +18,7 @@ pub(crate) fn service(object: &mut Value) {
         Some("None") => remove(spec, "sessionAffinityConfig"),
         Some("ClientIP") => {
             let client = member(member(spec, "sessionAffinityConfig"), "clientIP");
-            set_default(client, "timeoutSeconds", AFFINITY_SECONDS);
+            set_default(client, "timeoutSeconds", AFFINITY_TIMEOUT_SECONDS);
         }
         _ => {}
     }
@@ -27,18 +27,18 @@ pub(crate) fn service(object: &mut Value) {
         if port["targetPort"] == 0 {
             remove(port, "targetPort");
         }
-        let same = port["port"].clone();
-        set_default(port, "targetPort", same);
+        let port_number = port["port"].clone();
+        set_default(port, "targetPort", port_number);
         if port["nodePort"] == 0 {
             remove(port, "nodePort");
         }
     }
-    for absent in ["clusterIP", "externalTrafficPolicy"] {
-        if spec[absent] == "" {
-            remove(spec, absent);
+    for field in ["clusterIP", "externalTrafficPolicy"] {
+        if spec[field] == "" {
+            remove(spec, field);
         }
     }
-    if is_reached_from_outside(spec) {
+    if is_externally_accessible(spec) {
         set_default(spec, "externalTrafficPolicy", "Cluster");
     }
     if spec["type"] != "ExternalName" {
@@ -74,7 +74,7 @@ pub(crate) fn endpoint_slice(object: &mut Value) {
 }
 
 /// Whether traffic from outside can reach a Service with this spec.
-pub(crate) fn is_reached_from_outside(spec: &Value) -> bool {
+pub(crate) fn is_externally_accessible(spec: &Value) -> bool {
     has_node_ports(spec) || spec["type"] == "ClusterIP" && is_filled(&spec["externalIPs"])
 }
 
@@ -104,8 +104,8 @@ pub(crate) fn keep_allocated(new: &mut Value, current: &Value) {
 
 fn keep_addresses(spec: &mut Value, before: &Value) {
     const ALLOCATED: [&str; 4] = ["clusterIP", "clusterIPs", "ipFamilies", "ipFamilyPolicy"];
-    let needs = |spec: &Value| spec["type"] != "ExternalName";
-    if needs(spec) && needs(before) {
+    let needs_address = |spec: &Value| spec["type"] != "ExternalName";
+    if needs_address(spec) && needs_address(before) {
         for field in ALLOCATED.iter().filter(|field| !before[**field].is_null()) {
             set_default(spec, field, before[*field].clone());
         }
@@ -124,22 +124,22 @@ fn keep_ports(spec: &mut Value, before: &Value) {
         let used = node_ports(spec);
         let ports = before["ports"].as_array().into_iter().flatten();
         let name = |port: &Value| port["name"].as_str().unwrap_or_default().to_owned();
-        let known: BTreeMap<String, i64> = ports
+        let old_node_ports: BTreeMap<String, i64> = ports
             .filter_map(|port| Some((name(port), port["nodePort"].as_i64()?)))
             .filter(|(_, node_port)| !used.contains(node_port))
             .collect();
         for port in items(spec, "ports") {
-            if let Some(node_port) = known.get(&name(port)) {
+            if let Some(node_port) = old_node_ports.get(&name(port)) {
                 set_default(port, "nodePort", *node_port);
             }
         }
     }
-    let check = &before["healthCheckNodePort"];
-    if has_health_check(spec) && has_health_check(before) && !check.is_null() {
+    let health_check_port = &before["healthCheckNodePort"];
+    if has_health_check(spec) && has_health_check(before) && !health_check_port.is_null() {
         if spec["healthCheckNodePort"] == 0 {
             remove(spec, "healthCheckNodePort");
         }
-        set_default(spec, "healthCheckNodePort", check.clone());
+        set_default(spec, "healthCheckNodePort", health_check_port.clone());
     }
 }
 
@@ -149,10 +149,10 @@ fn node_ports(spec: &Value) -> BTreeSet<i64> {
 }
 
 /// A rule of [`drop_unused_fields`]: a test for whether a spec needs certain fields, and those fields.
-type Need = (fn(&Value) -> bool, &'static [&'static str]);
+type FieldRule = (fn(&Value) -> bool, &'static [&'static str]);
 
 fn drop_unused_fields(spec: &mut Value, before: &Value) {
-    let needs: [Need; 4] = [
+    let needs: [FieldRule; 4] = [
         (
             |spec| spec["type"] != "ExternalName",
             &["clusterIP", "clusterIPs", "ipFamilies", "ipFamilyPolicy"],
@@ -162,7 +162,7 @@ fn drop_unused_fields(spec: &mut Value, before: &Value) {
             |spec| spec["type"] == "LoadBalancer",
             &["allocateLoadBalancerNodePorts", "loadBalancerClass"],
         ),
-        (is_reached_from_outside, &["externalTrafficPolicy"]),
+        (is_externally_accessible, &["externalTrafficPolicy"]),
     ];
     for (needs, fields) in needs {
         if !needs(before) || needs(spec) {
@@ -174,8 +174,8 @@ fn drop_unused_fields(spec: &mut Value, before: &Value) {
             }
         }
     }
-    let had = has_node_ports(before) && !has_node_ports(spec);
-    if had && node_ports(spec).is_subset(&node_ports(before)) {
+    let lost_node_ports = has_node_ports(before) && !has_node_ports(spec);
+    if lost_node_ports && node_ports(spec).is_subset(&node_ports(before)) {
         for port in items(spec, "ports") {
             remove(port, "nodePort");
         }
@@ -243,7 +243,7 @@ mod tests {
         assert_eq!(
             ports[1].get("nodePort"),
             None,
-            "another one is to be allocated"
+            "the second port must get a new node port"
         );
     }
 
@@ -268,7 +268,7 @@ mod tests {
         let spec = updated(&stored, new);
         assert_eq!(
             spec["clusterIP"], "10.43.0.8",
-            "a contradiction is for validation to refuse"
+            "a changed address is kept, so that validation refuses it"
         );
     }
 }

@@ -11,7 +11,7 @@ use crate::resource::schema::json::{member, set_default};
 use crate::resource::schema::quantity::Quantity;
 
 /// The totals of the containers' requests or limits, for the resources that can be set at pod level.
-pub(crate) fn of_containers(spec: &Value, part: Part) -> BTreeMap<String, Quantity> {
+pub(crate) fn container_totals(spec: &Value, part: Part) -> BTreeMap<String, Quantity> {
     let containers = json!({
         "containers": spec["containers"], "initContainers": spec["initContainers"],
     });
@@ -26,12 +26,12 @@ pub(crate) fn of_containers(spec: &Value, part: Part) -> BTreeMap<String, Quanti
 }
 
 /// Sets the default requests of a pod with pod-level limits: the total that its containers request, or else the limit.
-pub(super) fn requests(spec: &mut Value) {
+pub(super) fn default_requests(spec: &mut Value) {
     let limits = spec.pointer("/resources/limits").and_then(Value::as_object);
     let Some(limits) = limits.filter(|limits| !limits.is_empty()).cloned() else {
         return;
     };
-    let sums = of_containers(spec, Part::Requests);
+    let sums = container_totals(spec, Part::Requests);
     let requests = member(&mut spec["resources"], "requests");
     for (name, sum) in sums {
         set_default(requests, &name, quota::text(&name, sum));
@@ -66,13 +66,13 @@ mod tests {
                 json!({"cpu": "1"}),
             ),
         ];
-        for (of_pod, own, expected) in cases {
-            let container = |name: &str| json!({"name": name, "image": "i", "resources": own});
+        for (pod_resources, container_resources, expected) in cases {
+            let container = |name: &str| json!({"name": name, "image": "i", "resources": container_resources});
             let mut spec = json!({
-                "containers": [container("a"), container("b")], "resources": of_pod,
+                "containers": [container("a"), container("b")], "resources": pod_resources,
             });
             for _ in 0..2 {
-                requests(&mut spec);
+                default_requests(&mut spec);
                 assert_eq!(spec["resources"]["requests"], expected);
             }
         }

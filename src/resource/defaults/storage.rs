@@ -18,7 +18,7 @@ pub(crate) fn volume(object: &mut Value) {
 
 /// Gives a new volume its protection finalizer and its initial status.
 pub(crate) fn new_volume(object: &mut Value) {
-    protect(object, VOLUME_PROTECTION);
+    add_finalizer(object, VOLUME_PROTECTION);
     object["status"] = json!({"phase": "Pending"});
 }
 
@@ -29,7 +29,7 @@ pub(crate) fn claim(object: &mut Value) {
 
 /// Gives a new claim its protection finalizer and its initial status.
 pub(crate) fn new_claim(object: &mut Value) {
-    protect(object, CLAIM_PROTECTION);
+    add_finalizer(object, CLAIM_PROTECTION);
     object["status"] = json!({"phase": "Pending"});
 }
 
@@ -39,7 +39,7 @@ pub(crate) fn class(object: &mut Value) {
     set_default(object, "volumeBindingMode", "Immediate");
 }
 
-fn protect(object: &mut Value, finalizer: &str) {
+fn add_finalizer(object: &mut Value, finalizer: &str) {
     let finalizers = &mut object["metadata"]["finalizers"];
     if finalizers.is_null() {
         *finalizers = json!([]);

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use super::measured;
 use crate::resource::custom::rank;
 use crate::resource::kinds::registry::served;
-use crate::resource::outside::decoded;
+use crate::resource::outside::decode_base64;
 use crate::store::{Record, Revision, View};
 
 const PREFIX: &str = "apiservices.apiregistration.k8s.io//";
@@ -60,7 +60,7 @@ impl Extension {
             service: (text(&service["namespace"])?, text(&service["name"])?),
             port: port.map_or(Some(PORT), |port| u16::try_from(port).ok())?,
             authorities: (spec["insecureSkipTLSVerify"] != true)
-                .then(|| decoded(&spec["caBundle"])),
+                .then(|| decode_base64(&spec["caBundle"])),
             group_priority: number("groupPriorityMinimum"),
             priority: number("versionPriority"),
         })
@@ -81,8 +81,8 @@ impl Extension {
     pub fn all(view: &View, group: Option<&str>) -> Vec<Self> {
         let all = view.range(PREFIX);
         let all = all.filter_map(|(key, record)| Self::read(key, record));
-        let is_meant = |one: &Self| group.is_none_or(|group| group == one.group);
-        all.filter(|one| is_meant(one) && !is_built_in(&one.group))
+        let is_in_group = |extension: &Self| group.is_none_or(|group| group == extension.group);
+        all.filter(|extension| is_in_group(extension) && !is_built_in(&extension.group))
             .collect()
     }
 
@@ -99,10 +99,10 @@ fn by_group(extensions: &[Extension]) -> Vec<(&str, Vec<&Extension>)> {
         groups.entry(&extension.group).or_default().push(extension);
     }
     for versions in groups.values_mut() {
-        versions.sort_by_key(|one| (Reverse(one.priority), rank(&one.version)));
+        versions.sort_by_key(|extension| (Reverse(extension.priority), rank(&extension.version)));
     }
     let mut groups: Vec<_> = groups.into_iter().collect();
-    let highest = |versions: &[&Extension]| versions.iter().map(|one| one.group_priority).max();
+    let highest = |versions: &[&Extension]| versions.iter().map(|extension| extension.group_priority).max();
     groups.sort_by_key(|(_, versions)| Reverse(highest(versions)));
     groups
 }
@@ -110,7 +110,7 @@ fn by_group(extensions: &[Extension]) -> Vec<(&str, Vec<&Extension>)> {
 /// The groups of other servers, as `/apis` lists them.
 pub fn groups(extensions: &[Extension]) -> Vec<Value> {
     let version =
-        |one: &&Extension| json!({"groupVersion": one.group_version(), "version": one.version});
+        |extension: &&Extension| json!({"groupVersion": extension.group_version(), "version": extension.version});
     let group = |(name, versions): (&str, Vec<&Extension>)| {
         let versions: Vec<Value> = versions.iter().map(version).collect();
         json!({"name": name, "versions": versions, "preferredVersion": versions[0]})
@@ -124,11 +124,11 @@ pub fn aggregated(
     extensions: &[Extension],
     last_response: impl Fn(&Extension) -> (Vec<Value>, bool),
 ) -> Vec<Value> {
-    let version = |one: &&Extension| {
-        let (resources, is_current) = last_response(one);
+    let version = |extension: &&Extension| {
+        let (resources, is_current) = last_response(extension);
         // Clients then know that something is missing, and look up everything else.
         let freshness = if is_current { "Current" } else { "Stale" };
-        json!({"version": one.version, "freshness": freshness, "resources": resources})
+        json!({"version": extension.version, "freshness": freshness, "resources": resources})
     };
     let group = |(name, versions): (&str, Vec<&Extension>)| {
         let versions: Vec<Value> = versions.iter().map(version).collect();
@@ -145,57 +145,57 @@ pub fn merge(groups: &mut Vec<Value>, others: Vec<Value>) {
         name.as_str().unwrap_or_default().to_owned()
     };
     for other in others {
-        let of_other = name(&other);
-        let Some(known) = groups.iter_mut().find(|group| name(group) == of_other) else {
+        let other_name = name(&other);
+        let Some(existing) = groups.iter_mut().find(|group| name(group) == other_name) else {
             groups.push(other);
             continue;
         };
         let added = other["versions"].as_array().cloned().unwrap_or_default();
-        if let Some(versions) = known["versions"].as_array_mut() {
-            versions.retain(|own| !added.iter().any(|one| one["version"] == own["version"]));
+        if let Some(versions) = existing["versions"].as_array_mut() {
+            versions.retain(|old| !added.iter().any(|new| new["version"] == old["version"]));
             versions.extend(added);
         }
     }
 }
 
 /// Converts a server's resource list to the aggregated form, where subresources are nested in their resource.
-pub fn resources(extension: &Extension, all: &[APIResource]) -> Vec<Value> {
-    let kind = |one: &APIResource| {
-        let or = |own: &Option<String>, other: &str| match own.as_deref() {
-            None | Some("") => other.to_owned(),
+pub fn resources(extension: &Extension, entries: &[APIResource]) -> Vec<Value> {
+    let kind = |entry: &APIResource| {
+        let or_default = |own: &Option<String>, default: &str| match own.as_deref() {
+            None | Some("") => default.to_owned(),
             Some(own) => own.to_owned(),
         };
         let (group, version) = (&extension.group, &extension.version);
-        json!({"group": or(&one.group, group), "version": or(&one.version, version), "kind": one.kind})
+        json!({"group": or_default(&entry.group, group), "version": or_default(&entry.version, version), "kind": entry.kind})
     };
-    let resource = |one: &APIResource| {
-        let parts = all.iter().filter_map(|part| {
-            let name = part.name.strip_prefix(&one.name)?.strip_prefix('/')?;
-            Some(json!({"subresource": name, "responseKind": kind(part), "verbs": part.verbs}))
+    let resource = |entry: &APIResource| {
+        let subresources = entries.iter().filter_map(|subresource| {
+            let name = subresource.name.strip_prefix(&entry.name)?.strip_prefix('/')?;
+            Some(json!({"subresource": name, "responseKind": kind(subresource), "verbs": subresource.verbs}))
         });
-        let parts: Vec<Value> = parts.collect();
+        let subresources: Vec<Value> = subresources.collect();
         let mut resource = json!({
-            "resource": one.name,
-            "responseKind": kind(one),
-            "scope": if one.namespaced { "Namespaced" } else { "Cluster" },
-            "singularResource": one.singular_name,
-            "verbs": one.verbs,
+            "resource": entry.name,
+            "responseKind": kind(entry),
+            "scope": if entry.namespaced { "Namespaced" } else { "Cluster" },
+            "singularResource": entry.singular_name,
+            "verbs": entry.verbs,
         });
         for (field, names) in [
-            ("shortNames", &one.short_names),
-            ("categories", &one.categories),
+            ("shortNames", &entry.short_names),
+            ("categories", &entry.categories),
         ] {
             if let Some(names) = names {
                 resource[field] = json!(names);
             }
         }
-        if !parts.is_empty() {
-            resource["subresources"] = parts.into();
+        if !subresources.is_empty() {
+            resource["subresources"] = subresources.into();
         }
         resource
     };
-    let whole = all.iter().filter(|one| !one.name.contains('/'));
-    whole.map(resource).collect()
+    let top_level = entries.iter().filter(|entry| !entry.name.contains('/'));
+    top_level.map(resource).collect()
 }
 
 #[cfg(test)]
@@ -227,7 +227,7 @@ mod tests {
         let seen: Vec<_> = by_group(&all)
             .into_iter()
             .map(|(group, versions)| {
-                let versions: Vec<_> = versions.iter().map(|one| one.version.as_str()).collect();
+                let versions: Vec<_> = versions.iter().map(|extension| extension.version.as_str()).collect();
                 format!("{group} {}", versions.join(" "))
             })
             .collect();
@@ -240,7 +240,7 @@ mod tests {
 
     #[test]
     fn a_group_may_have_versions_of_several_servers() {
-        let version = |version: &str, of: &str| json!({"version": version, "of": of});
+        let version = |version: &str, server: &str| json!({"version": version, "of": server});
         for list in [
             |versions: Value| json!({"name": "a", "versions": versions}),
             |versions: Value| json!({"metadata": {"name": "a"}, "versions": versions}),
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn both_forms_of_discovery_name_the_same() {
+    fn a_resource_list_converts_to_the_aggregated_form() {
         let list: Vec<APIResource> = serde_json::from_value(json!([
             {"name": "frogs", "singularName": "frog", "kind": "Frog", "namespaced": true, "verbs": ["get"], "shortNames": ["fr"]},
             {"name": "frogs/status", "singularName": "", "kind": "Frog", "namespaced": true, "verbs": ["patch"]},
@@ -274,7 +274,7 @@ mod tests {
             {"resource": "frogspawns", "singularResource": "", "scope": "Cluster", "verbs": ["get"],
                 "responseKind": kind("v2", "Spawn")},
         ]);
-        let of = extension("v1", "a.b", 1, 1);
-        assert_eq!(json!(resources(&of, &list)), expected);
+        let server = extension("v1", "a.b", 1, 1);
+        assert_eq!(json!(resources(&server, &list)), expected);
     }
 }

@@ -3,9 +3,9 @@
 
 use serde_json::{Value, json};
 
-/// Its group.
+/// The API group of the metrics API.
 pub const GROUP: &str = "metrics.k8s.io";
-/// Its version.
+/// The version of the metrics API.
 pub const VERSION: &str = "v1beta1";
 /// Group and version.
 pub const API_VERSION: &str = "metrics.k8s.io/v1beta1";

@@ -30,7 +30,7 @@ pub struct Served<'a> {
     /// Whether its objects live in namespaces.
     pub namespaced: bool,
     /// The reason why objects of this kind have no effect in Kagero, if that is so.
-    pub idle: Option<&'a str>,
+    pub no_effect_reason: Option<&'a str>,
     /// What clients may do, as discovery names it, e.g. `deletecollection`.
     pub verbs: &'a [&'a str],
     /// The paths below an object, e.g. `scale`.
@@ -38,7 +38,7 @@ pub struct Served<'a> {
 }
 
 impl<'a> Served<'a> {
-    /// Describes the kind of this row, with `idle` unset.
+    /// Describes the kind of this row, with `no_effect_reason` unset.
     pub fn of(row: &Row<'a>) -> Self {
         Self {
             group: row.group,
@@ -46,21 +46,21 @@ impl<'a> Served<'a> {
             plural: row.plural,
             kind: row.kind,
             namespaced: row.namespaced,
-            idle: None,
+            no_effect_reason: None,
             verbs: row.verbs,
             subresources: row.subresources,
         }
     }
 
     /// The kind that a subresource accepts and returns.
-    fn kind_of(&self, part: &Subresource) -> Self {
-        if part.kind.is_empty() {
+    fn kind_of(&self, subresource: &Subresource) -> Self {
+        if subresource.kind.is_empty() {
             return *self;
         }
         Self {
-            group: part.group,
-            version: part.version,
-            kind: part.kind,
+            group: subresource.group,
+            version: subresource.version,
+            kind: subresource.kind,
             ..*self
         }
     }
@@ -104,14 +104,14 @@ impl<'a> Served<'a> {
 
     /// The name of its schema. That of its lists has `List` added.
     fn schema_name(&self) -> String {
-        let built_in = self.ty().map(|ty| component(ty.name));
+        let built_in = self.ty().map(|ty| component_name(ty.name));
         built_in.unwrap_or_else(|| self.custom_name())
     }
 }
 
 /// Increase this whenever the documents change for the same kinds, because clients cache them until their hash
 /// changes.
-const FORMAT: u8 = 3;
+const FORMAT_VERSION: u8 = 3;
 
 /// The body of `GET /openapi/v3`: the URLs of the documents.
 ///
@@ -119,9 +119,9 @@ const FORMAT: u8 = 3;
 pub fn index(served: &[Served<'_>]) -> Value {
     let paths: BTreeSet<String> = served.iter().map(Served::root_path).collect();
     let entry = |path: String| {
-        let own = served.iter().filter(|kind| kind.root_path() == path);
-        let format = fnv::hash(fnv::OFFSET, &[FORMAT]);
-        let hash = own.fold(
+        let kinds = served.iter().filter(|kind| kind.root_path() == path);
+        let format = fnv::hash(fnv::OFFSET, &[FORMAT_VERSION]);
+        let hash = kinds.fold(
             fnv::hash(format, schema::text().as_bytes()),
             |so_far, kind| fnv::hash(so_far, format!("{kind:?}").as_bytes()),
         );
@@ -134,13 +134,13 @@ pub fn index(served: &[Served<'_>]) -> Value {
 
 /// The body of `GET /openapi/v3/api/V` or `/openapi/v3/apis/G/V`; `None` if there is no such group and version.
 pub fn document(served: &[Served<'_>], group: &str, version: &str) -> Option<Value> {
-    let is_here = |kind: &&Served<'_>| kind.group == group && kind.version == version;
-    let kinds: Vec<&Served<'_>> = served.iter().filter(is_here).collect();
+    let is_in_version = |kind: &&Served<'_>| kind.group == group && kind.version == version;
+    let kinds: Vec<&Served<'_>> = served.iter().filter(is_in_version).collect();
     (!kinds.is_empty()).then(|| document_of(&kinds))
 }
 
 fn document_of(kinds: &[&Served<'_>]) -> Value {
-    let paths: Map<String, Value> = kinds.iter().flat_map(|kind| paths::of(kind)).collect();
+    let paths: Map<String, Value> = kinds.iter().flat_map(|kind| paths::paths_of(kind)).collect();
     json!({
         "openapi": "3.0.0",
         "info": info(),
@@ -157,44 +157,44 @@ fn info() -> Value {
 fn schemas(kinds: &[&Served<'_>]) -> Map<String, Value> {
     let mut schemas = Map::new();
     let common = ["DeleteOptions", "Status"].map(|kind| schema::root("v1", kind));
-    let mut todo: Vec<&'static Type> = common.into_iter().flatten().collect();
+    let mut pending: Vec<&'static Type> = common.into_iter().flatten().collect();
     for kind in kinds {
         if kind.verbs.contains(&"list") {
             schemas.insert(format!("{}List", kind.schema_name()), list_schema(kind));
         }
-        let parts = kind.subresources.iter();
-        todo.extend(parts.filter_map(|part| kind.kind_of(part).ty()));
+        let subresources = kind.subresources.iter();
+        pending.extend(subresources.filter_map(|subresource| kind.kind_of(subresource).ty()));
         if let Some(ty) = kind.ty() {
-            todo.push(ty);
+            pending.push(ty);
         } else {
-            todo.push(schema::metadata());
+            pending.push(schema::metadata());
             schemas.insert(kind.custom_name(), custom_schema(kind));
         }
     }
-    while let Some(ty) = todo.pop() {
-        let name = component(ty.name);
+    while let Some(ty) = pending.pop() {
+        let name = component_name(ty.name);
         if schemas.contains_key(&name) {
             continue;
         }
         schemas.insert(name, object_schema(ty));
         for leaf in ty.fields().iter().map(|field| field.shape.leaf()) {
             match leaf {
-                Leaf::Object(id) => todo.push(id.get()),
+                Leaf::Object(id) => pending.push(id.get()),
                 _ => {
-                    if let Some((name, schema)) = named_value(leaf) {
-                        schemas.insert(component(name), schema);
+                    if let Some((name, schema)) = scalar_component(leaf) {
+                        schemas.insert(component_name(name), schema);
                     }
                 }
             }
         }
     }
-    for (ty, why) in kinds.iter().filter_map(|kind| kind.ty().zip(kind.idle)) {
-        schemas[&component(ty.name)]["description"] = why.into();
+    for (ty, reason) in kinds.iter().filter_map(|kind| kind.ty().zip(kind.no_effect_reason)) {
+        schemas[&component_name(ty.name)]["description"] = reason.into();
     }
     schemas
 }
 
-fn component(name: &str) -> String {
+fn component_name(name: &str) -> String {
     format!("io.k8s.{name}")
 }
 
@@ -205,8 +205,8 @@ fn reference(name: &str) -> Value {
 }
 
 fn list_schema(kind: &Served<'_>) -> Value {
-    let mut of_list = kind.group_version_kind();
-    of_list["kind"] = format!("{}List", kind.kind).into();
+    let mut list_gvk = kind.group_version_kind();
+    list_gvk["kind"] = format!("{}List", kind.kind).into();
     json!({
         "type": "object",
         "description": format!("A list of objects of the kind {}.", kind.kind),
@@ -214,10 +214,10 @@ fn list_schema(kind: &Served<'_>) -> Value {
         "properties": {
             "apiVersion": {"type": "string"},
             "kind": {"type": "string"},
-            "metadata": reference(&component("apimachinery.pkg.apis.meta.v1.ListMeta")),
+            "metadata": reference(&component_name("apimachinery.pkg.apis.meta.v1.ListMeta")),
             "items": {"type": "array", "items": reference(&kind.schema_name())},
         },
-        "x-kubernetes-group-version-kind": [of_list],
+        "x-kubernetes-group-version-kind": [list_gvk],
     })
 }
 
@@ -303,10 +303,10 @@ fn shape_schema(shape: Shape) -> Value {
 fn leaf_schema(leaf: Leaf) -> Value {
     let name = match leaf {
         Leaf::Object(id) => Some(id.get().name),
-        _ => named_value(leaf).map(|(name, _)| name),
+        _ => scalar_component(leaf).map(|(name, _)| name),
     };
     if let Some(name) = name {
-        return reference(&component(name));
+        return reference(&component_name(name));
     }
     match leaf {
         Leaf::Bool => json!({"type": "boolean"}),
@@ -319,7 +319,7 @@ fn leaf_schema(leaf: Leaf) -> Value {
 }
 
 /// The component name and the schema of a value type that has a component of its own.
-fn named_value(leaf: Leaf) -> Option<(&'static str, Value)> {
+fn scalar_component(leaf: Leaf) -> Option<(&'static str, Value)> {
     match leaf {
         Leaf::Quantity => Some((
             "apimachinery.pkg.api.resource.Quantity",

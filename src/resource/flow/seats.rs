@@ -10,10 +10,10 @@ use serde_json::Value;
 use super::Objects;
 
 /// The seats that all levels of a node share. A third of Kubernetes' number, because one thread serves them.
-const SEATS: u64 = 200;
+const TOTAL_SEATS: u64 = 200;
 /// The maximum number of queues for one flow (`handSize`). Validation allows no more, but older versions stored
 /// objects without that check.
-const HAND_MAX: u64 = 16;
+const HAND_SIZE_MAX: u64 = 16;
 
 /// The seats and queues of all levels. `W` is the handle that wakes a waiting request.
 ///
@@ -44,24 +44,24 @@ pub enum Refusal {
 #[derive(Debug)]
 struct Level<W> {
     limits: Limits,
-    taken: u64,
+    in_use: u64,
     /// The waiting requests, by queue number and then by request number.
     queues: BTreeMap<u64, BTreeMap<u64, W>>,
     /// The queue whose turn is next.
-    next: u64,
+    next_queue: u64,
 }
 
 /// The default value has no limits. It is used for a level that was deleted.
 #[derive(Debug, Default)]
 struct Limits {
     is_limited: bool,
-    own: u64,
+    nominal: u64,
     lendable: u64,
     borrowed_max: u64,
     /// 0 if requests do not wait.
     queues: u64,
-    hand: u64,
-    length_max: u64,
+    hand_size: u64,
+    queue_length_max: u64,
 }
 
 impl<W> Default for Seats<W> {
@@ -78,19 +78,19 @@ impl<W> Seats<W> {
     pub fn configure(&mut self, levels: &Objects) -> Vec<W> {
         self.levels.retain(|_, level| {
             level.limits = Limits::default();
-            level.taken > 0 || !level.queues.is_empty()
+            level.in_use > 0 || !level.queues.is_empty()
         });
-        let all_shares = levels.values().map(shares).sum();
+        let total_shares = levels.values().map(shares).sum();
         for (name, object) in levels {
             let level = self.levels.entry(name.clone()).or_insert_with(|| Level {
                 limits: Limits::default(),
-                taken: 0,
+                in_use: 0,
                 queues: BTreeMap::new(),
-                next: 0,
+                next_queue: 0,
             });
-            level.limits = Limits::of(object, all_shares);
+            level.limits = Limits::of(object, total_shares);
         }
-        self.fill()
+        self.dispatch()
     }
 
     /// Gives a request a seat, or else calls `waker` and puts it into a queue. `None` if there is no such level.
@@ -110,7 +110,7 @@ impl<W> Seats<W> {
         self.last_number += 1;
         let number = self.last_number;
         let queue = if has_seat {
-            level.taken += 1;
+            level.in_use += 1;
             None
         } else {
             let queue = level.shortest_queue(flow)?;
@@ -130,36 +130,36 @@ impl<W> Seats<W> {
             .levels
             .get_mut(name)
             .expect("a level with requests is kept");
-        let waited = ticket
+        let waker = ticket
             .queue
             .and_then(|queue| level.remove(queue, ticket.number));
-        if waited.is_none() {
-            level.taken -= 1;
+        if waker.is_none() {
+            level.in_use -= 1;
         }
-        self.fill()
+        self.dispatch()
     }
 
     /// Whether more seats are offered than borrowed. A level always gets its own seats, also those that it has lent.
     fn can_lend(&self) -> bool {
         let (mut offered, mut borrowed) = (0, 0);
-        for Level { limits, taken, .. } in self.levels.values() {
-            offered += limits.own.saturating_sub(*taken).min(limits.lendable);
+        for Level { limits, in_use, .. } in self.levels.values() {
+            offered += limits.nominal.saturating_sub(*in_use).min(limits.lendable);
             if limits.is_limited {
-                borrowed += taken.saturating_sub(limits.own);
+                borrowed += in_use.saturating_sub(limits.nominal);
             }
         }
         offered > borrowed
     }
 
     /// Gives free seats to requests that wait; first to the level that has borrowed least.
-    fn fill(&mut self) -> Vec<W> {
+    fn dispatch(&mut self) -> Vec<W> {
         let next = || {
             let can_lend = self.can_lend();
             self.levels
                 .values_mut()
                 .filter(|level| !level.queues.is_empty() && level.has_seat(|| can_lend))
-                .min_by_key(|level| level.taken as i64 - level.limits.own as i64)?
-                .seat_next()
+                .min_by_key(|level| level.in_use as i64 - level.limits.nominal as i64)?
+                .dispatch_next()
         };
         std::iter::from_fn(next).collect()
     }
@@ -169,8 +169,8 @@ impl<W> Level<W> {
     fn has_seat(&self, can_lend: impl FnOnce() -> bool) -> bool {
         let limits = &self.limits;
         !limits.is_limited
-            || self.taken < limits.own
-            || self.taken - limits.own < limits.borrowed_max && can_lend()
+            || self.in_use < limits.nominal
+            || self.in_use - limits.nominal < limits.borrowed_max && can_lend()
     }
 
     /// Chooses the shortest of the few queues that belong to a flow ("shuffle sharding"). A flow that fills all its
@@ -178,27 +178,27 @@ impl<W> Level<W> {
     fn shortest_queue(&self, mut flow: u64) -> Result<u64, Refusal> {
         let limits = &self.limits;
         let mut hand: Vec<u64> = Vec::new();
-        for left in (1..=limits.queues).rev().take(limits.hand as usize) {
+        for remaining in (1..=limits.queues).rev().take(limits.hand_size as usize) {
             // Counts only the queues that are not in the hand yet.
             let skip = |queue, held: &u64| queue + u64::from(*held <= queue);
-            hand.push(hand.iter().fold(flow % left, skip));
+            hand.push(hand.iter().fold(flow % remaining, skip));
             hand.sort_unstable();
-            flow /= left;
+            flow /= remaining;
         }
         let length = |queue| self.queues.get(&queue).map_or(0, BTreeMap::len) as u64;
         match hand.into_iter().min_by_key(|queue| length(*queue)) {
             None => Err(Refusal::NoSeat),
-            Some(queue) if length(queue) >= limits.length_max => Err(Refusal::QueueFull),
+            Some(queue) if length(queue) >= limits.queue_length_max => Err(Refusal::QueueFull),
             Some(queue) => Ok(queue),
         }
     }
 
     /// Gives a seat to the oldest request of the next queue.
-    fn seat_next(&mut self) -> Option<W> {
-        let (&queue, waiting) = self.queues.range(self.next..).chain(&self.queues).next()?;
+    fn dispatch_next(&mut self) -> Option<W> {
+        let (&queue, waiting) = self.queues.range(self.next_queue..).chain(&self.queues).next()?;
         let number = *waiting.keys().next()?;
-        self.next = queue + 1;
-        self.taken += 1;
+        self.next_queue = queue + 1;
+        self.in_use += 1;
         self.remove(queue, number)
     }
 
@@ -213,13 +213,13 @@ impl<W> Level<W> {
 }
 
 impl Limits {
-    fn of(level: &Value, all_shares: u64) -> Self {
+    fn of(level: &Value, total_shares: u64) -> Self {
         let settings = settings(level);
-        let own = (SEATS * shares(level)).div_ceil(all_shares.max(1));
-        let part = |field: &str| {
+        let nominal = (TOTAL_SEATS * shares(level)).div_ceil(total_shares.max(1));
+        let percent_of = |field: &str| {
             settings[field]
                 .as_u64()
-                .map(|percent| (own * percent + 50) / 100)
+                .map(|percent| (nominal * percent + 50) / 100)
         };
         let queuing = |field: &str| {
             settings["limitResponse"]["queuing"][field]
@@ -228,12 +228,12 @@ impl Limits {
         };
         Self {
             is_limited: level["spec"]["type"] == "Limited",
-            own,
-            lendable: part("lendablePercent").unwrap_or(0),
-            borrowed_max: part("borrowingLimitPercent").unwrap_or(u64::MAX),
+            nominal,
+            lendable: percent_of("lendablePercent").unwrap_or(0),
+            borrowed_max: percent_of("borrowingLimitPercent").unwrap_or(u64::MAX),
             queues: queuing("queues"),
-            hand: queuing("handSize").min(HAND_MAX),
-            length_max: queuing("queueLengthLimit"),
+            hand_size: queuing("handSize").min(HAND_SIZE_MAX),
+            queue_length_max: queuing("queueLengthLimit"),
         }
     }
 }

@@ -3,12 +3,12 @@
 use serde_json::json;
 
 use super::*;
-use crate::resource::kinds::flow_control::standard;
+use crate::resource::kinds::flow_control::default_objects;
 use crate::resource::rbac::{ADMINS, AUTHENTICATED, UNAUTHENTICATED};
 
 fn standard_objects() -> [Objects; 2] {
     ["flowschemas", "prioritylevelconfigurations"].map(|wanted| {
-        let objects = standard().filter(|(plural, _)| *plural == wanted);
+        let objects = default_objects().filter(|(plural, _)| *plural == wanted);
         objects
             .map(|(_, object)| (text(&object["metadata"]["name"]), object))
             .collect()
@@ -16,7 +16,7 @@ fn standard_objects() -> [Objects; 2] {
 }
 
 #[test]
-fn the_system_has_other_levels_than_users() {
+fn system_requests_get_other_priority_levels_than_user_requests() {
     let [schemas, levels] = standard_objects();
     let schemas = Schemas::new(&schemas, &levels);
     let pods = Access::to("list", "", "pods", "");
@@ -42,7 +42,7 @@ fn the_system_has_other_levels_than_users() {
 }
 
 #[test]
-fn a_schema_needs_its_subject_its_request_and_its_level() {
+fn a_schema_matches_only_with_its_subject_its_rule_and_an_existing_level() {
     let rule = json!({
         "subjects": [{"serviceAccount": {"namespace": "shop", "name": "*"}}],
         "resourceRules": [{"verbs": ["get"], "apiGroups": [""], "resources": ["pods"], "namespaces": ["a", "b"]}],
@@ -55,21 +55,21 @@ fn a_schema_needs_its_subject_its_request_and_its_level() {
     };
     let schemas = [("a", "none"), ("b", "exempt"), ("c", "exempt")].map(schema);
     let schemas = Schemas::new(&schemas.into(), &standard_objects()[1]);
-    let [ours, other] = ["shop", "other"].map(|namespace| User::service_account(namespace, "a"));
+    let [shop_account, other] = ["shop", "other"].map(|namespace| User::service_account(namespace, "a"));
     let pod = |namespace| Access::to("get", "", "pods", namespace);
     let path = |path| Access {
         verb: "get",
         target: Target::Path(path),
     };
-    let found = schemas.find(&ours, &pod("a")).unwrap();
+    let found = schemas.find(&shop_account, &pod("a")).unwrap();
     assert_eq!(found.name, "b");
-    assert_eq!(found.flow(&ours, &pod("a")), found.flow(&other, &pod("a")));
-    assert_ne!(found.flow(&ours, &pod("a")), found.flow(&ours, &pod("b")));
-    assert!(schemas.find(&ours, &path("/openapi/v3")).is_some());
+    assert_eq!(found.flow(&shop_account, &pod("a")), found.flow(&other, &pod("a")));
+    assert_ne!(found.flow(&shop_account, &pod("a")), found.flow(&shop_account, &pod("b")));
+    assert!(schemas.find(&shop_account, &path("/openapi/v3")).is_some());
     assert!(schemas.find(&other, &pod("a")).is_none());
     let log = Access::to("get", "", "pods/log", "a");
     for access in [pod(""), pod("c"), log, path("/metrics")] {
-        assert!(schemas.find(&ours, &access).is_none(), "{access:?}");
+        assert!(schemas.find(&shop_account, &access).is_none(), "{access:?}");
     }
 }
 
@@ -87,35 +87,35 @@ fn seats(mut small: Value, lendable_percent: u64) -> Seats<u64> {
     seats
 }
 
-fn queues() -> Value {
+fn queuing_settings() -> Value {
     json!({"limitResponse": {"queuing": {"queues": 8, "handSize": 2, "queueLengthLimit": 3}}})
 }
 
 /// Sends requests of one flow until one is refused. Each is woken by its index.
 fn flood(seats: &mut Seats<u64>, level: &str) -> Vec<Ticket> {
     (0..1_000)
-        .map_while(|at| seats.enter(level, 0, || at).ok()?)
+        .map_while(|index| seats.enter(level, 0, || index).ok()?)
         .collect()
 }
 
 #[test]
-fn a_quiet_flow_passes_one_that_has_filled_its_queues() {
-    let mut seats = seats(queues(), 0);
-    let loud = flood(&mut seats, "small");
-    assert_eq!(loud.len(), 1 + 2 * 3);
+fn a_quiet_flow_overtakes_a_flow_with_full_queues() {
+    let mut seats = seats(queuing_settings(), 0);
+    let busy = flood(&mut seats, "small");
+    assert_eq!(busy.len(), 1 + 2 * 3);
     assert_eq!(
         seats.enter("small", 0, || 0).err(),
         Some(Refusal::QueueFull)
     );
     let quiet = seats.enter("small", 5, || 99).unwrap().unwrap();
-    for (ends, next) in [(loud[0], 1), (loud[1], 2), (loud[2], 99), (quiet, 3)] {
-        assert_eq!(seats.leave("small", ends), [next]);
+    for (finished, next) in [(busy[0], 1), (busy[1], 2), (busy[2], 99), (quiet, 3)] {
+        assert_eq!(seats.leave("small", finished), [next]);
     }
 }
 
 #[test]
 fn leaving_a_queue_frees_no_seat_and_deleting_a_level_wakes_all() {
-    let mut seats = seats(queues(), 0);
+    let mut seats = seats(queuing_settings(), 0);
     let tickets = flood(&mut seats, "small");
     assert!(seats.leave("small", tickets[6]).is_empty());
     assert_eq!(seats.configure(&Objects::new()), [1, 2, 3, 4, 5]);

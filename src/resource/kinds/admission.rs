@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::{AGE, NAME, VERBS, status, text};
 use crate::resource::kinds::row::{Kind, Rules};
-use crate::resource::kinds::table::{age, name, or};
+use crate::resource::kinds::table::{age, name, text_or};
 use crate::resource::schema::json::{items, member, set_default};
 use crate::resource::validate::admission;
 
@@ -24,12 +24,12 @@ pub(super) const LIMIT_RANGE: Kind = Kind {
     cells: |object, _| {
         vec![
             name(object),
-            or(&object["metadata"]["creationTimestamp"], ""),
+            text_or(&object["metadata"]["creationTimestamp"], ""),
         ]
     },
     fields: &[],
     rules: Rules {
-        default: complete,
+        default: apply_defaults,
         validate: admission::limit_range,
         ..Rules::NONE
     },
@@ -37,7 +37,7 @@ pub(super) const LIMIT_RANGE: Kind = Kind {
 
 /// Fills in a LimitRange's defaults. The maximum is the fallback for the default limit, and the default limit for the
 /// default request. If neither is set, the minimum is the default request.
-fn complete(object: &mut Value) {
+fn apply_defaults(object: &mut Value) {
     for item in items(member(object, "spec"), "limits") {
         if item["type"] != "Container" {
             continue;
@@ -84,14 +84,14 @@ pub(super) const QUOTA: Kind = Kind {
 
 fn cells(object: &Value, now: Timestamp) -> Vec<Value> {
     let hard = object["status"]["hard"].as_object();
-    let column = |limits: bool| {
-        let of_column = hard.into_iter().flatten();
-        let of_column = of_column.filter(|(name, _)| name.starts_with("limits") == limits);
-        let shown = of_column.map(|(name, hard)| {
+    let column = |is_limits: bool| {
+        let amounts = hard.into_iter().flatten();
+        let amounts = amounts.filter(|(name, _)| name.starts_with("limits") == is_limits);
+        let entries = amounts.map(|(name, hard)| {
             let used = object["status"]["used"][name].as_str().unwrap_or("0");
             format!("{name}: {used}/{}", hard.as_str().unwrap_or_default())
         });
-        json!(shown.collect::<Vec<_>>().join(", "))
+        json!(entries.collect::<Vec<_>>().join(", "))
     };
     vec![name(object), column(false), column(true), age(object, now)]
 }
@@ -106,7 +106,7 @@ mod tests {
             {"type": "Container", "max": {"cpu": "2"}, "min": {"cpu": "1", "memory": "1Mi"}},
             {"type": "Pod", "max": {"cpu": "3"}},
         ]}});
-        complete(&mut range);
+        apply_defaults(&mut range);
         let limits = &range["spec"]["limits"];
         assert_eq!(limits[0]["default"], json!({"cpu": "2"}));
         assert_eq!(

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::{AGE, NAME, VERBS, count, status, text};
 use crate::resource::kinds::row::{Kind, Rules};
-use crate::resource::kinds::table::{age, name, or};
+use crate::resource::kinds::table::{age, name, text_or};
 use crate::resource::schema::json::{items, member, set_default};
 use crate::resource::validate::admission_policy as rules;
 use crate::resource::webhook::GROUP;
@@ -29,12 +29,12 @@ pub(super) const VALIDATING: Kind = Kind {
     ],
     cells: |object, now| {
         let rules = object["spec"]["validations"].as_array().map_or(0, Vec::len);
-        vec![name(object), json!(rules), params(object), age(object, now)]
+        vec![name(object), json!(rules), param_kind(object), age(object, now)]
     },
     fields: &[],
     rules: Rules {
         generation: true,
-        default: complete,
+        default: apply_defaults,
         validate: rules::validating,
         ..Rules::NONE
     },
@@ -52,17 +52,17 @@ pub(super) const MUTATING: Kind = Kind {
         AGE,
     ],
     cells: |object, now| {
-        let changes = object["spec"]["mutations"].as_array().map_or(0, Vec::len);
+        let mutations = object["spec"]["mutations"].as_array().map_or(0, Vec::len);
         vec![
             name(object),
-            json!(changes),
-            params(object),
+            json!(mutations),
+            param_kind(object),
             age(object, now),
         ]
     },
     rules: Rules {
         default: |object| {
-            complete(object);
+            apply_defaults(object);
             set_default(member(object, "spec"), "reinvocationPolicy", "Never");
         },
         validate: rules::mutating,
@@ -86,13 +86,13 @@ pub(super) const VALIDATING_BINDING: Kind = Kind {
         let spec = &object["spec"];
         vec![
             name(object),
-            or(&spec["policyName"], ""),
-            or(&spec["paramRef"]["name"], "<unset>"),
+            text_or(&spec["policyName"], ""),
+            text_or(&spec["paramRef"]["name"], "<unset>"),
             age(object, now),
         ]
     },
     rules: Rules {
-        default: complete_binding,
+        default: set_binding_defaults,
         validate: rules::validating_binding,
         ..VALIDATING.rules
     },
@@ -110,7 +110,7 @@ pub(super) const MUTATING_BINDING: Kind = Kind {
     ..VALIDATING_BINDING
 };
 
-fn params(object: &Value) -> Value {
+fn param_kind(object: &Value) -> Value {
     let kind = &object["spec"]["paramKind"];
     if kind.is_null() {
         return "<unset>".into();
@@ -119,22 +119,22 @@ fn params(object: &Value) -> Value {
     format!("{}/{}", text("apiVersion"), text("kind")).into()
 }
 
-fn complete(object: &mut Value) {
+fn apply_defaults(object: &mut Value) {
     let spec = member(object, "spec");
     set_default(spec, "failurePolicy", "Fail");
     if spec["matchConstraints"].is_object() {
-        matching(&mut spec["matchConstraints"]);
+        set_match_defaults(&mut spec["matchConstraints"]);
     }
 }
 
-fn complete_binding(object: &mut Value) {
+fn set_binding_defaults(object: &mut Value) {
     let spec = member(object, "spec");
     if spec["matchResources"].is_object() {
-        matching(&mut spec["matchResources"]);
+        set_match_defaults(&mut spec["matchResources"]);
     }
 }
 
-fn matching(matching: &mut Value) {
+fn set_match_defaults(matching: &mut Value) {
     set_default(matching, "matchPolicy", "Equivalent");
     for selector in ["namespaceSelector", "objectSelector"] {
         member(matching, selector);

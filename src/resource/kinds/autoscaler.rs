@@ -54,7 +54,7 @@ pub(super) const V1: Kind = Kind {
             from_v1(object);
             default(object);
         },
-        serve: Some(to_v1),
+        translate_stored: Some(to_v1),
         ..V2.rules
     },
     ..V2
@@ -64,19 +64,19 @@ fn default(object: &mut Value) {
     let spec = member(object, "spec");
     set_default(spec, "minReplicas", 1);
     if !is_filled(&spec["metrics"]) {
-        spec["metrics"] = json!([cpu(&json!(80))]);
+        spec["metrics"] = json!([cpu_metric(&json!(80))]);
     }
 }
 
 /// The CPU utilization metric, the only one that version 1 has.
-fn cpu(percent: &Value) -> Value {
+fn cpu_metric(percent: &Value) -> Value {
     let target = json!({"type": "Utilization", "averageUtilization": percent});
     json!({"type": "Resource", "resource": {"name": "cpu", "target": target}})
 }
 
-const PERCENT: &str = "targetCPUUtilizationPercentage";
+const CPU_TARGET_FIELD: &str = "targetCPUUtilizationPercentage";
 /// Version 1 keeps these fields of version 2 in annotations, as in Kubernetes.
-const KEPT: [(&str, &str); 2] = [
+const ANNOTATED_FIELDS: [(&str, &str); 2] = [
     ("metrics", "autoscaling.alpha.kubernetes.io/metrics"),
     ("behavior", "autoscaling.alpha.kubernetes.io/behavior"),
 ];
@@ -84,19 +84,19 @@ const KEPT: [(&str, &str); 2] = [
 /// Translates an object from version 1. An object that is already in version 2 is unchanged.
 fn from_v1(object: &mut Value) {
     object["apiVersion"] = "autoscaling/v2".into();
-    let percent = object["spec"][PERCENT].clone();
-    remove(member(object, "spec"), PERCENT);
-    for (field, annotation) in KEPT {
+    let percent = object["spec"][CPU_TARGET_FIELD].clone();
+    remove(member(object, "spec"), CPU_TARGET_FIELD);
+    for (field, annotation) in ANNOTATED_FIELDS {
         let text = object["metadata"]["annotations"][annotation].as_str();
-        let kept: Option<Value> = text.and_then(|text| serde_json::from_str(text).ok());
-        if let Some(kept) = kept {
-            object["spec"][field] = kept;
+        let value: Option<Value> = text.and_then(|text| serde_json::from_str(text).ok());
+        if let Some(value) = value {
+            object["spec"][field] = value;
             remove(&mut object["metadata"]["annotations"], annotation);
         }
     }
     if !percent.is_null() {
         let others = object["spec"]["metrics"].as_array().cloned();
-        let mut metrics = vec![cpu(&percent)];
+        let mut metrics = vec![cpu_metric(&percent)];
         metrics.extend(others.unwrap_or_default());
         object["spec"]["metrics"] = metrics.into();
     }
@@ -115,14 +115,14 @@ fn to_v1(object: &mut Value) {
         .unwrap_or_default();
     if let Some(at) = metrics.iter().position(is_cpu) {
         let cpu = metrics.remove(at);
-        object["spec"][PERCENT] = cpu["resource"]["target"]["averageUtilization"].clone();
+        object["spec"][CPU_TARGET_FIELD] = cpu["resource"]["target"]["averageUtilization"].clone();
     }
     object["spec"]["metrics"] = metrics.into();
-    for (field, annotation) in KEPT {
-        let kept = object["spec"][field].take();
+    for (field, annotation) in ANNOTATED_FIELDS {
+        let value = object["spec"][field].take();
         remove(&mut object["spec"], field);
-        if is_filled(&kept) || kept.is_object() {
-            member(&mut object["metadata"], "annotations")[annotation] = kept.to_string().into();
+        if is_filled(&value) || value.is_object() {
+            member(&mut object["metadata"], "annotations")[annotation] = value.to_string().into();
         }
     }
     if object["status"].is_object() {
@@ -163,39 +163,39 @@ fn cells(object: &Value, now: Timestamp) -> Vec<Value> {
 
 /// `cpu: 12%/80%`.
 fn targets(object: &Value) -> String {
-    let wanted = object["spec"]["metrics"].as_array();
-    let wanted = wanted.map(Vec::as_slice).unwrap_or_default();
+    let metrics = object["spec"]["metrics"].as_array();
+    let metrics = metrics.map(Vec::as_slice).unwrap_or_default();
     let current = object["status"]["currentMetrics"].as_array();
-    let shown = wanted.iter().take(METRICS_SHOWN).map(|metric| {
-        let part = if metric["containerResource"].is_null() {
+    let summary = metrics.iter().take(METRICS_SHOWN).map(|metric| {
+        let source = if metric["containerResource"].is_null() {
             "resource"
         } else {
             "containerResource"
         };
-        let wanted = &metric[part];
-        let mut told = current.into_iter().flatten();
-        let told = told.find(|told| {
-            told[part]["name"] == wanted["name"] && told[part]["container"] == wanted["container"]
+        let spec = &metric[source];
+        let mut reported = current.into_iter().flatten();
+        let reported = reported.find(|reported| {
+            reported[source]["name"] == spec["name"] && reported[source]["container"] == spec["container"]
         });
-        let now = told.map_or(&Value::Null, |told| &told[part]["current"]);
-        let name = wanted["name"].as_str().unwrap_or("<unknown>");
+        let actual = reported.map_or(&Value::Null, |reported| &reported[source]["current"]);
+        let name = spec["name"].as_str().unwrap_or("<unknown>");
         let percent = |value: &Value| value.as_i64().map(|percent| format!("{percent}%"));
         let text = |value: &Value| value.as_str().map(str::to_owned);
-        let (now, goal) = match percent(&wanted["target"]["averageUtilization"]) {
-            Some(goal) => (percent(&now["averageUtilization"]), Some(goal)),
+        let (actual, target) = match percent(&spec["target"]["averageUtilization"]) {
+            Some(target) => (percent(&actual["averageUtilization"]), Some(target)),
             None => (
-                text(&now["averageValue"]),
-                text(&wanted["target"]["averageValue"]),
+                text(&actual["averageValue"]),
+                text(&spec["target"]["averageValue"]),
             ),
         };
         let unknown = || "<unknown>".to_owned();
-        let (now, goal) = (now.unwrap_or_else(unknown), goal.unwrap_or_else(unknown));
-        format!("{name}: {now}/{goal}")
+        let (actual, target) = (actual.unwrap_or_else(unknown), target.unwrap_or_else(unknown));
+        format!("{name}: {actual}/{target}")
     });
-    let shown = shown.collect::<Vec<_>>().join(", ");
-    match wanted.len().saturating_sub(METRICS_SHOWN) {
-        0 => shown,
-        more => format!("{shown} + {more} more..."),
+    let summary = summary.collect::<Vec<_>>().join(", ");
+    match metrics.len().saturating_sub(METRICS_SHOWN) {
+        0 => summary,
+        more => format!("{summary} + {more} more..."),
     }
 }
 
@@ -207,12 +207,12 @@ mod tests {
     fn translation_to_and_from_version_1_loses_nothing() {
         let target = json!({"kind": "Deployment", "name": "web"});
         let sent = json!({"metadata": {"name": "a"}, "apiVersion": "autoscaling/v1",
-            "spec": {"scaleTargetRef": target, "maxReplicas": 3, PERCENT: 60}});
+            "spec": {"scaleTargetRef": target, "maxReplicas": 3, CPU_TARGET_FIELD: 60}});
         let mut object = sent.clone();
         from_v1(&mut object);
-        assert_eq!(object["spec"]["metrics"], json!([cpu(&json!(60))]));
+        assert_eq!(object["spec"]["metrics"], json!([cpu_metric(&json!(60))]));
         let memory = json!({"type": "Resource", "resource": {"name": "memory", "target": {"type": "AverageValue", "averageValue": "1Gi"}}});
-        object["spec"]["metrics"] = json!([memory, cpu(&json!(60))]);
+        object["spec"]["metrics"] = json!([memory, cpu_metric(&json!(60))]);
         object["spec"]["behavior"] = json!({"scaleDown": {"selectPolicy": "Disabled"}});
         object["status"] = json!({"desiredReplicas": 2, "conditions": [], "currentMetrics": [
             {"type": "Resource", "resource": {"name": "cpu", "current": {"averageUtilization": 7}}}]});
@@ -224,14 +224,14 @@ mod tests {
             json!({"desiredReplicas": 2, "currentReplicas": 0, "currentCPUUtilizationPercentage": 7})
         );
         from_v1(&mut object);
-        assert_eq!(object["spec"]["metrics"], json!([cpu(&json!(60)), memory]));
+        assert_eq!(object["spec"]["metrics"], json!([cpu_metric(&json!(60)), memory]));
         assert_eq!(object["spec"]["behavior"], stored["spec"]["behavior"]);
         assert_eq!(object["metadata"]["annotations"], json!({}));
     }
 
     #[test]
     fn targets_are_shown_as_kubectl_does() {
-        let mut object = json!({"spec": {"metrics": [cpu(&json!(80))]}});
+        let mut object = json!({"spec": {"metrics": [cpu_metric(&json!(80))]}});
         assert_eq!(targets(&object), "cpu: <unknown>/80%");
         object["status"]["currentMetrics"] = json!([{"type": "Resource", "resource": {"name": "cpu", "current": {"averageUtilization": 7}}}]);
         assert_eq!(targets(&object), "cpu: 7%/80%");

@@ -3,9 +3,9 @@
 
 use serde_json::{Value, json};
 
-use super::{AGE, NAME, PLAIN, field, status, text};
+use super::{AGE, NAME, BASE_ROW, field, status, text};
 use crate::resource::kinds::row::{Kind, Rules, Subresource};
-use crate::resource::kinds::table::{age, duration, name, or};
+use crate::resource::kinds::table::{age, duration, name, text_or};
 use crate::resource::request::names;
 use crate::resource::schema::json::{carry, member, set_default};
 use crate::resource::validate::{certificates, kept};
@@ -43,8 +43,8 @@ pub(super) const SIGNING_REQUEST: Kind = Kind {
         vec![
             name(object),
             age(object, now),
-            or(&spec["signerName"], "<none>"),
-            or(&spec["username"], "<none>"),
+            text_or(&spec["signerName"], "<none>"),
+            text_or(&spec["username"], "<none>"),
             json!(seconds.unwrap_or_else(|| "<none>".to_owned())),
             json!(state(&object["status"])),
         ]
@@ -53,12 +53,12 @@ pub(super) const SIGNING_REQUEST: Kind = Kind {
     rules: Rules {
         name: names::path_segment,
         // As in Kubernetes, the spec cannot be changed.
-        carry: |new, current| carry(new, current, "spec"),
+        restore_fields: |new, current| carry(new, current, "spec"),
         validate: certificates::signing_request,
         warn: certificates::signer_is_missing,
         ..Rules::NONE
     },
-    ..PLAIN
+    ..BASE_ROW
 };
 
 pub(super) const TRUST_BUNDLE: Kind = Kind {
@@ -67,7 +67,7 @@ pub(super) const TRUST_BUNDLE: Kind = Kind {
     plural: "clustertrustbundles",
     singular: "clustertrustbundle",
     columns: &[NAME, text("SignerName", "Whose certificates it is for")],
-    cells: |object, _| vec![name(object), or(&object["spec"]["signerName"], "")],
+    cells: |object, _| vec![name(object), text_or(&object["spec"]["signerName"], "")],
     fields: &[field("spec.signerName", &["/spec/signerName"])],
     rules: Rules {
         name: names::path_segment,
@@ -77,7 +77,7 @@ pub(super) const TRUST_BUNDLE: Kind = Kind {
         },
         ..Rules::NONE
     },
-    ..PLAIN
+    ..BASE_ROW
 };
 
 pub(super) const POD_REQUEST: Kind = Kind {
@@ -101,20 +101,20 @@ pub(super) const POD_REQUEST: Kind = Kind {
             .as_array()
             .into_iter()
             .flatten();
-        let known = |condition: &&Value| {
+        let is_final = |condition: &&Value| {
             ["Issued", "Denied", "Failed"]
                 .iter()
                 .any(|kind| condition["type"] == *kind)
         };
         let state = conditions
-            .find(known)
-            .map(|condition| or(&condition["type"], ""));
+            .find(is_final)
+            .map(|condition| text_or(&condition["type"], ""));
         vec![
             name(object),
-            or(&spec["podName"], ""),
-            or(&spec["serviceAccountName"], ""),
-            or(&spec["nodeName"], ""),
-            or(&spec["signerName"], ""),
+            text_or(&spec["podName"], ""),
+            text_or(&spec["serviceAccountName"], ""),
+            text_or(&spec["nodeName"], ""),
+            text_or(&spec["signerName"], ""),
             state.unwrap_or_else(|| json!("Pending")),
         ]
     },
@@ -131,13 +131,13 @@ pub(super) const POD_REQUEST: Kind = Kind {
         },
         ..Rules::NONE
     },
-    ..PLAIN
+    ..BASE_ROW
 };
 
 /// The conditions, and whether there is a certificate: `Approved,Issued`.
 fn state(status: &Value) -> String {
     let conditions = status["conditions"].as_array().into_iter().flatten();
-    let types: Vec<&str> = conditions.filter_map(|one| one["type"].as_str()).collect();
+    let types: Vec<&str> = conditions.filter_map(|condition| condition["type"].as_str()).collect();
     let mut words: Vec<&str> = ["Approved", "Denied", "Failed"].into();
     words.retain(|word| types.contains(word));
     if words.is_empty() {

@@ -23,7 +23,7 @@ pub(super) const CONFIG_MAP: Kind = Kind {
     subresources: &[],
     columns: &[NAME, count("Data", "Number of entries"), AGE],
     cells: |object, now| {
-        let entries = members(&object["data"]) + members(&object["binaryData"]);
+        let entries = count_entries(&object["data"]) + count_entries(&object["binaryData"]);
         vec![name(object), json!(entries), age(object, now)]
     },
     fields: &[],
@@ -86,13 +86,13 @@ pub(super) const SERVICE_ACCOUNT: Kind = Kind {
     fields: &[],
     rules: Rules {
         returns_deleted: true,
-        default: only_names,
+        default: keep_only_secret_names,
         ..Rules::NONE
     },
 };
 
 /// Keeps only the names of a ServiceAccount's Secrets, because they are always in its namespace.
-fn only_names(account: &mut Value) {
+fn keep_only_secret_names(account: &mut Value) {
     for secret in items(account, "secrets") {
         if let Some(members) = secret.as_object_mut() {
             members.retain(|field, _| field == "name");
@@ -104,11 +104,11 @@ fn secret_cells(object: &Value, now: Timestamp) -> Vec<Value> {
     vec![
         name(object),
         object["type"].clone(),
-        json!(members(&object["data"])),
+        json!(count_entries(&object["data"])),
         age(object, now),
     ]
 }
 
-fn members(value: &Value) -> usize {
+fn count_entries(value: &Value) -> usize {
     value.as_object().map_or(0, serde_json::Map::len)
 }

@@ -7,7 +7,7 @@ use super::workload::{containers, selector};
 use super::{AGE, NAME, VERBS, count, status, text, wide};
 use crate::resource::defaults::batch as defaults;
 use crate::resource::kinds::row::{Kind, Rules};
-use crate::resource::kinds::table::{NONE, age, name, or, since};
+use crate::resource::kinds::table::{NONE, age, name, text_or, since};
 use crate::resource::validate::batch as validate;
 
 pub(super) const KIND: Kind = Kind {
@@ -60,8 +60,8 @@ fn cells(object: &Value, now: Timestamp) -> Vec<Value> {
     let job = &spec["jobTemplate"];
     vec![
         name(object),
-        or(&spec["schedule"], ""),
-        or(&spec["timeZone"], NONE),
+        text_or(&spec["schedule"], ""),
+        text_or(&spec["timeZone"], NONE),
         json!(suspended),
         json!(status["active"].as_array().map_or(0, Vec::len)),
         json!(last),

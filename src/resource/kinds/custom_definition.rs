@@ -3,7 +3,7 @@
 use super::{NAME, VERBS, status, text};
 use crate::resource::custom::definition_rules as rules;
 use crate::resource::kinds::row::{Kind, Rules};
-use crate::resource::kinds::table::{name, or};
+use crate::resource::kinds::table::{name, text_or};
 
 pub(super) const KIND: Kind = Kind {
     group: "apiextensions.k8s.io",
@@ -20,7 +20,7 @@ pub(super) const KIND: Kind = Kind {
     cells: |object, _| {
         vec![
             name(object),
-            or(&object["metadata"]["creationTimestamp"], ""),
+            text_or(&object["metadata"]["creationTimestamp"], ""),
         ]
     },
     fields: &[],

@@ -4,21 +4,21 @@ use super::row::{Row, Rules, Subresource};
 use crate::resource::custom::Resource;
 use crate::resource::request::names;
 
-const PART_VERBS: &[&str] = &["get", "patch", "update"];
+const SUBRESOURCE_VERBS: &[&str] = &["get", "patch", "update"];
 /// Group, version and kind are empty, because they are the same as the resource's.
 const STATUS: Subresource = Subresource {
     name: "status",
     group: "",
     version: "",
     kind: "",
-    verbs: PART_VERBS,
+    verbs: SUBRESOURCE_VERBS,
 };
 const SCALE: Subresource = Subresource {
     name: "scale",
     group: "autoscaling",
     version: "v1",
     kind: "Scale",
-    verbs: PART_VERBS,
+    verbs: SUBRESOURCE_VERBS,
 };
 const VERBS: &[&str] = &[
     "delete",

@@ -46,10 +46,10 @@ pub(super) const KIND: Kind = Kind {
 fn cells(object: &Value, now: Timestamp) -> Vec<Value> {
     let status = &object["status"];
     let ready = number(&status["readyReplicas"]);
-    let wanted = number(&object["spec"]["replicas"]);
+    let desired = number(&object["spec"]["replicas"]);
     vec![
         name(object),
-        json!(format!("{ready}/{wanted}")),
+        json!(format!("{ready}/{desired}")),
         json!(number(&status["updatedReplicas"])),
         json!(number(&status["availableReplicas"])),
         age(object, now),

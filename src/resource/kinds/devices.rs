@@ -3,24 +3,24 @@
 
 use serde_json::{Value, json};
 
-use super::{AGE, NAME, PLAIN, status, text};
+use super::{AGE, NAME, BASE_ROW, status, text};
 use crate::resource::kinds::row::{Kind, Rules};
-use crate::resource::kinds::table::{age, name, or};
+use crate::resource::kinds::table::{age, name, text_or};
 use crate::resource::schema::json::{items, set_default};
 use crate::resource::validate::kept;
 
 const GROUP: &str = "resource.k8s.io";
 
 /// The fields that these rows share.
-const ROW: Kind = Kind {
+const DEVICE_ROW: Kind = Kind {
     group: GROUP,
     rules: Rules {
         returns_deleted: true,
-        idle: Some("Kagero only keeps it: no devices are given to pods yet"),
+        no_effect_reason: Some("Kagero only keeps it: no devices are given to pods yet"),
         validate: kept::required,
         ..Rules::NONE
     },
-    ..PLAIN
+    ..BASE_ROW
 };
 
 pub(super) const CLASS: Kind = Kind {
@@ -29,9 +29,9 @@ pub(super) const CLASS: Kind = Kind {
     singular: "deviceclass",
     rules: Rules {
         generation: true,
-        ..ROW.rules
+        ..DEVICE_ROW.rules
     },
-    ..ROW
+    ..DEVICE_ROW
 };
 
 pub(super) const TAINT_RULE: Kind = Kind {
@@ -41,9 +41,9 @@ pub(super) const TAINT_RULE: Kind = Kind {
     subresources: &[status(GROUP, "DeviceTaintRule")],
     rules: Rules {
         generation: true,
-        ..ROW.rules
+        ..DEVICE_ROW.rules
     },
-    ..ROW
+    ..DEVICE_ROW
 };
 
 pub(super) const CLAIM: Kind = Kind {
@@ -59,14 +59,14 @@ pub(super) const CLAIM: Kind = Kind {
     ],
     cells: |object, now| vec![name(object), json!(state(object)), age(object, now)],
     rules: Rules {
-        default: |object| requests(object.pointer_mut("/spec/devices")),
+        default: |object| default_requests(object.pointer_mut("/spec/devices")),
         validate: kept::claim,
         validate_update: |new, current, causes| {
             kept::immutable(new, current, &["spec"], causes);
         },
-        ..ROW.rules
+        ..DEVICE_ROW.rules
     },
-    ..ROW
+    ..DEVICE_ROW
 };
 
 pub(super) const CLAIM_TEMPLATE: Kind = Kind {
@@ -75,11 +75,11 @@ pub(super) const CLAIM_TEMPLATE: Kind = Kind {
     singular: "resourceclaimtemplate",
     namespaced: true,
     rules: Rules {
-        default: |object| requests(object.pointer_mut("/spec/spec/devices")),
+        default: |object| default_requests(object.pointer_mut("/spec/spec/devices")),
         validate: kept::claim_template,
         ..CLAIM.rules
     },
-    ..ROW
+    ..DEVICE_ROW
 };
 
 pub(super) const SLICE: Kind = Kind {
@@ -97,9 +97,9 @@ pub(super) const SLICE: Kind = Kind {
         let spec = &object["spec"];
         vec![
             name(object),
-            or(&spec["nodeName"], "<unset>"),
-            or(&spec["driver"], ""),
-            or(&spec["pool"]["name"], ""),
+            text_or(&spec["nodeName"], "<unset>"),
+            text_or(&spec["driver"], ""),
+            text_or(&spec["pool"]["name"], ""),
             age(object, now),
         ]
     },
@@ -110,13 +110,13 @@ pub(super) const SLICE: Kind = Kind {
             let fields = ["spec.driver", "spec.pool.name", "spec.nodeName"];
             kept::immutable(new, current, &fields, causes);
         },
-        ..ROW.rules
+        ..DEVICE_ROW.rules
     },
-    ..ROW
+    ..DEVICE_ROW
 };
 
 /// Sets the defaults of device requests. A request without a count is for one device.
-fn requests(devices: Option<&mut Value>) {
+fn default_requests(devices: Option<&mut Value>) {
     fn default_request(request: &mut Value) {
         set_default(request, "allocationMode", "ExactCount");
         if request["allocationMode"] == "ExactCount" {
@@ -127,7 +127,7 @@ fn requests(devices: Option<&mut Value>) {
         .into_iter()
         .flat_map(|devices| items(devices, "requests"))
     {
-        if let Some(exactly) = request.get_mut("exactly").filter(|one| one.is_object()) {
+        if let Some(exactly) = request.get_mut("exactly").filter(|value| value.is_object()) {
             default_request(exactly);
         }
         items(request, "firstAvailable").for_each(default_request);

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::{AGE, NAME, VERBS, text};
 use crate::resource::defaults;
 use crate::resource::kinds::row::{Kind, Rules};
-use crate::resource::kinds::table::{NONE, age, name, or};
+use crate::resource::kinds::table::{NONE, age, name, text_or};
 use crate::resource::validate::endpoints;
 
 /// The maximum number of addresses or ports in a table cell.
@@ -27,7 +27,7 @@ pub(super) const ENDPOINTS: Kind = Kind {
     subresources: &[],
     columns: &[NAME, text("Endpoints", "Addresses that are ready"), AGE],
     cells: |object, now| {
-        let ready = summary(&ready(object), NONE);
+        let ready = summary(&ready_addresses(object), NONE);
         vec![name(object), json!(ready), age(object, now)]
     },
     fields: &[],
@@ -68,7 +68,7 @@ pub(super) const ENDPOINT_SLICE: Kind = Kind {
 };
 
 /// `address:port` for each ready address and port; only the address if there are no ports.
-fn ready(object: &Value) -> Vec<String> {
+fn ready_addresses(object: &Value) -> Vec<String> {
     let mut all = Vec::new();
     for subset in object["subsets"].as_array().into_iter().flatten() {
         let addresses = subset["addresses"].as_array().into_iter().flatten();
@@ -107,7 +107,7 @@ fn slice_cells(object: &Value, now: Timestamp) -> Vec<Value> {
     }
     vec![
         name(object),
-        or(&object["addressType"], ""),
+        text_or(&object["addressType"], ""),
         json!(summary(&ports, UNSET)),
         json!(summary(&addresses, UNSET)),
         age(object, now),
@@ -115,9 +115,9 @@ fn slice_cells(object: &Value, now: Timestamp) -> Vec<Value> {
 }
 
 /// The first items, and how many more there are.
-fn summary(items: &[String], none: &str) -> String {
+fn summary(items: &[String], placeholder: &str) -> String {
     if items.is_empty() {
-        return none.to_owned();
+        return placeholder.to_owned();
     }
     let shown = items[..items.len().min(SHOWN_MAX)].join(",");
     match items.len().saturating_sub(SHOWN_MAX) {
@@ -148,8 +148,8 @@ mod tests {
             cell(json!([{"addresses": addresses}])),
             "10.42.0.1,10.42.0.2,10.42.0.3"
         );
-        let six = json!([{"addresses": [{"ip": "fd00::1"}], "ports": [{"port": 80}]}]);
-        assert_eq!(cell(six), "[fd00::1]:80");
+        let ipv6 = json!([{"addresses": [{"ip": "fd00::1"}], "ports": [{"port": 80}]}]);
+        assert_eq!(cell(ipv6), "[fd00::1]:80");
     }
 
     #[test]

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::{NAME, VERBS, field, text, wide};
 use crate::resource::kinds::row::{Column, Kind, Rules};
-use crate::resource::kinds::table::{name, or, since};
+use crate::resource::kinds::table::{name, text_or, since};
 use crate::resource::request::names;
 use crate::resource::validate::event;
 
@@ -58,7 +58,7 @@ pub(super) const KIND: Kind = Kind {
 };
 
 /// The fields of `events.k8s.io`, and what they are called in the core group.
-const NAMES: [(&str, &str); 7] = [
+const RENAMED_FIELDS: [(&str, &str); 7] = [
     ("deprecatedCount", "count"),
     ("deprecatedFirstTimestamp", "firstTimestamp"),
     ("deprecatedLastTimestamp", "lastTimestamp"),
@@ -89,13 +89,13 @@ pub(super) const V1: Kind = Kind {
         stored_as: Some("events"),
         default: |object| {
             object["apiVersion"] = "v1".into();
-            for (name, core) in NAMES {
+            for (name, core) in RENAMED_FIELDS {
                 rename(object, name, core);
             }
         },
-        serve: Some(|object| {
+        translate_stored: Some(|object| {
             object["apiVersion"] = "events.k8s.io/v1".into();
-            for (name, core) in NAMES {
+            for (name, core) in RENAMED_FIELDS {
                 rename(object, core, name);
             }
         }),
@@ -114,7 +114,7 @@ fn rename(object: &mut Value, from: &str, to: &str) {
 }
 
 fn cells(object: &Value, now: Timestamp) -> Vec<Value> {
-    let at = |field: &str| match &object[field] {
+    let age_of = |field: &str| match &object[field] {
         Value::Null => since(&object["eventTime"], now),
         time => since(time, now),
     };
@@ -128,33 +128,33 @@ fn cells(object: &Value, now: Timestamp) -> Vec<Value> {
         .as_i64()
         .or(object["count"].as_i64());
     let last_seen = match &object["series"]["lastObservedTime"] {
-        Value::Null => at("lastTimestamp"),
+        Value::Null => age_of("lastTimestamp"),
         time => since(time, now),
     };
     vec![
         json!(last_seen),
-        or(&object["type"], ""),
-        or(&object["reason"], ""),
+        text_or(&object["type"], ""),
+        text_or(&object["reason"], ""),
         json!(target),
-        or(&involved["fieldPath"], ""),
+        text_or(&involved["fieldPath"], ""),
         json!(source(object)),
         json!(object["message"].as_str().unwrap_or_default().trim()),
-        json!(at("firstTimestamp")),
+        json!(age_of("firstTimestamp")),
         json!(count.unwrap_or(1).to_string()),
         name(object),
     ]
 }
 
 fn source(object: &Value) -> String {
-    let first = |a: &Value, b: &Value| {
+    let first_non_empty = |a: &Value, b: &Value| {
         let text = a.as_str().filter(|text| !text.is_empty());
         text.or(b.as_str()).unwrap_or_default().to_owned()
     };
-    let component = first(
+    let component = first_non_empty(
         &object["source"]["component"],
         &object["reportingComponent"],
     );
-    let instance = first(&object["source"]["host"], &object["reportingInstance"]);
+    let instance = first_non_empty(&object["source"]["host"], &object["reportingInstance"]);
     if instance.is_empty() {
         return component;
     }

@@ -3,7 +3,7 @@
 
 use serde_json::{Value, json};
 
-use super::{AGE, NAME, PLAIN, status, text};
+use super::{AGE, NAME, BASE_ROW, status, text};
 use crate::resource::kinds::row::{Kind, Rules};
 use crate::resource::kinds::table::{age, name};
 use crate::resource::request::names;
@@ -35,7 +35,7 @@ pub(super) const KIND: Kind = Kind {
         vec![
             name(object),
             json!(server),
-            json!(available(object)),
+            json!(availability(object)),
             age(object, now),
         ]
     },
@@ -50,20 +50,20 @@ pub(super) const KIND: Kind = Kind {
         warn: extension::warnings,
         ..Rules::NONE
     },
-    ..PLAIN
+    ..BASE_ROW
 };
 
-fn available(object: &Value) -> String {
+fn availability(object: &Value) -> String {
     let conditions = object["status"]["conditions"].as_array();
-    let found = conditions
+    let condition = conditions
         .into_iter()
         .flatten()
-        .find(|one| one["type"] == "Available");
-    match found {
+        .find(|condition| condition["type"] == "Available");
+    match condition {
         None => "Unknown".to_owned(),
-        Some(found) if found["status"] == "True" => "True".to_owned(),
-        Some(found) => {
-            let text = |field: &str| found[field].as_str().unwrap_or_default();
+        Some(condition) if condition["status"] == "True" => "True".to_owned(),
+        Some(condition) => {
+            let text = |field: &str| condition[field].as_str().unwrap_or_default();
             format!("{} ({})", text("status"), text("reason"))
         }
     }

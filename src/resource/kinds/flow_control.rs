@@ -3,10 +3,10 @@
 
 use serde_json::{Value, json};
 
-use super::{AGE, NAME, PLAIN, count, status, text};
+use super::{AGE, NAME, BASE_ROW, count, status, text};
 use crate::resource::flow::{EXEMPT, GROUP};
 use crate::resource::kinds::row::{Kind, Rules};
-use crate::resource::kinds::table::{age, name, or};
+use crate::resource::kinds::table::{age, name, text_or};
 use crate::resource::rbac::{ADMINS, AUTHENTICATED, MASTERS, UNAUTHENTICATED};
 use crate::resource::schema::json::{member, set_default};
 use crate::resource::validate::flow_control;
@@ -37,14 +37,14 @@ pub(super) const FLOW_SCHEMA: Kind = Kind {
         let spec = &object["spec"];
         let conditions = object["status"]["conditions"].as_array();
         let mut conditions = conditions.into_iter().flatten();
-        let dangles = conditions.find(|condition| condition["type"] == "Dangling");
+        let dangling = conditions.find(|condition| condition["type"] == "Dangling");
         vec![
             name(object),
-            or(&spec["priorityLevelConfiguration"]["name"], ""),
+            text_or(&spec["priorityLevelConfiguration"]["name"], ""),
             json!(spec["matchingPrecedence"].as_i64().unwrap_or(0)),
-            or(&spec["distinguisherMethod"]["type"], "<none>"),
+            text_or(&spec["distinguisherMethod"]["type"], "<none>"),
             age(object, now),
-            dangles.map_or_else(|| "?".into(), |condition| or(&condition["status"], "?")),
+            dangling.map_or_else(|| "?".into(), |condition| text_or(&condition["status"], "?")),
         ]
     },
     rules: Rules {
@@ -52,7 +52,7 @@ pub(super) const FLOW_SCHEMA: Kind = Kind {
         validate: flow_control::schema,
         ..RULES
     },
-    ..PLAIN
+    ..BASE_ROW
 };
 
 pub(super) const PRIORITY_LEVEL: Kind = Kind {
@@ -80,7 +80,7 @@ pub(super) const PRIORITY_LEVEL: Kind = Kind {
         };
         vec![
             name(object),
-            or(&spec["type"], ""),
+            text_or(&spec["type"], ""),
             number(&limited["nominalConcurrencyShares"]),
             number(&queuing["queues"]),
             number(&queuing["handSize"]),
@@ -93,7 +93,7 @@ pub(super) const PRIORITY_LEVEL: Kind = Kind {
         validate: flow_control::level,
         ..RULES
     },
-    ..PLAIN
+    ..BASE_ROW
 };
 
 fn default_level(object: &mut Value) {
@@ -120,7 +120,7 @@ fn default_level(object: &mut Value) {
 /// The objects that every cluster has, with the plural names of their kinds. Names and shares are the same as in
 /// Kubernetes, so that third-party FlowSchemas find their levels. There are no levels for nodes, because nodes and
 /// controllers do not use HTTP here.
-pub(crate) fn standard() -> impl Iterator<Item = (&'static str, Value)> {
+pub(crate) fn default_objects() -> impl Iterator<Item = (&'static str, Value)> {
     let limited = |shares: u32, lendable: u32, response: &str| {
         let limited = json!({"nominalConcurrencyShares": shares, "lendablePercent": lendable, "limitResponse": {"type": response}});
         json!({"type": "Limited", "limited": limited})
@@ -134,29 +134,29 @@ pub(crate) fn standard() -> impl Iterator<Item = (&'static str, Value)> {
         ("catch-all", limited(5, 0, "Reject")),
     ];
     let system = ["system:serviceaccounts:kube-system"];
-    let mut leases = all_requests(&system, 200, "leader-election");
+    let mut leases = match_all_schema(&system, 200, "leader-election");
     let rule = &mut leases["rules"][0];
     rule["nonResourceRules"] = json!([]);
     rule["resourceRules"] = json!([{"verbs": ["get", "create", "update"], "apiGroups": ["coordination.k8s.io"],
         "resources": ["leases"], "namespaces": ["*"]}]);
     let schemas = [
-        (EXEMPT, all_requests(&[MASTERS, ADMINS], 1, EXEMPT)),
+        (EXEMPT, match_all_schema(&[MASTERS, ADMINS], 1, EXEMPT)),
         ("workload-leader-election", leases),
         (
             "kube-system-service-accounts",
-            all_requests(&system, 900, "workload-high"),
+            match_all_schema(&system, 900, "workload-high"),
         ),
         (
             "service-accounts",
-            all_requests(&["system:serviceaccounts"], 9_000, "workload-low"),
+            match_all_schema(&["system:serviceaccounts"], 9_000, "workload-low"),
         ),
         (
             "global-default",
-            all_requests(&[AUTHENTICATED], 9_900, "global-default"),
+            match_all_schema(&[AUTHENTICATED], 9_900, "global-default"),
         ),
         (
             "catch-all",
-            all_requests(&[UNAUTHENTICATED, AUTHENTICATED], 10_000, "catch-all"),
+            match_all_schema(&[UNAUTHENTICATED, AUTHENTICATED], 10_000, "catch-all"),
         ),
     ];
     let objects = |(row, specs): (Kind, [(&'static str, Value); 6])| {
@@ -171,7 +171,7 @@ pub(crate) fn standard() -> impl Iterator<Item = (&'static str, Value)> {
 }
 
 /// The spec of a FlowSchema that matches all requests of these groups, with one flow per user.
-fn all_requests(groups: &[&str], precedence: u32, level: &str) -> Value {
+fn match_all_schema(groups: &[&str], precedence: u32, level: &str) -> Value {
     let subject = |name: &&str| json!({"kind": "Group", "group": {"name": name}});
     let rule = json!({
         "subjects": groups.iter().map(subject).collect::<Value>(),

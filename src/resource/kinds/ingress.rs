@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::{AGE, NAME, VERBS, status, text};
 use crate::resource::kinds::row::{Kind, Rules};
-use crate::resource::kinds::table::{NONE, age, name, or};
+use crate::resource::kinds::table::{NONE, age, name, text_or};
 use crate::resource::schema::json::{filled_text, is_filled, member, set_default};
 use crate::resource::validate::ingress;
 
@@ -43,7 +43,7 @@ pub(super) const INGRESS: Kind = Kind {
         };
         vec![
             name(object),
-            or(&spec["ingressClassName"], NONE),
+            text_or(&spec["ingressClassName"], NONE),
             json!(hosts(&spec["rules"])),
             json!(addresses(&object["status"]["loadBalancer"]["ingress"])),
             json!(ports),
@@ -99,15 +99,15 @@ fn class_cells(object: &Value, now: Timestamp) -> Vec<Value> {
     let spec = &object["spec"];
     let parameters = &spec["parameters"];
     let text = |field: &str| filled_text(&parameters[field]).unwrap_or_default();
-    let shown = match filled_text(&parameters["apiGroup"]) {
+    let reference = match filled_text(&parameters["apiGroup"]) {
         _ if parameters.is_null() => NONE.to_owned(),
         Some(group) => format!("{}.{group}/{}", text("kind"), text("name")),
         None => format!("{}/{}", text("kind"), text("name")),
     };
     vec![
         name(object),
-        or(&spec["controller"], ""),
-        json!(shown),
+        text_or(&spec["controller"], ""),
+        json!(reference),
         age(object, now),
     ]
 }
@@ -125,13 +125,13 @@ fn hosts(rules: &Value) -> String {
     }
 }
 
-fn addresses(points: &Value) -> String {
-    let points = points.as_array().into_iter().flatten();
-    let address = |point: &Value| {
-        let address = filled_text(&point["ip"]).or(filled_text(&point["hostname"]));
+fn addresses(entries: &Value) -> String {
+    let entries = entries.as_array().into_iter().flatten();
+    let address = |entry: &Value| {
+        let address = filled_text(&entry["ip"]).or(filled_text(&entry["hostname"]));
         address.map(str::to_owned)
     };
-    let sorted: BTreeSet<String> = points.filter_map(address).collect();
+    let sorted: BTreeSet<String> = entries.filter_map(address).collect();
     sorted.into_iter().collect::<Vec<_>>().join(",")
 }
 
@@ -141,8 +141,8 @@ mod tests {
 
     #[test]
     fn an_ingress_shows_class_hosts_addresses_and_ports() {
-        let cells = |spec: Value, points: Value| {
-            let object = json!({"metadata": {"name": "x"}, "spec": spec, "status": {"loadBalancer": {"ingress": points}}});
+        let cells = |spec: Value, entries: Value| {
+            let object = json!({"metadata": {"name": "x"}, "spec": spec, "status": {"loadBalancer": {"ingress": entries}}});
             let cells = (INGRESS.cells)(&object, Timestamp::UNIX_EPOCH);
             Value::from(cells[1..5].to_vec())
         };

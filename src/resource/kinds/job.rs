@@ -39,7 +39,7 @@ pub(super) const KIND: Kind = Kind {
     }],
     rules: Rules {
         generation: true,
-        orphans: true,
+        orphans_by_default: true,
         pod_spec: Some("/spec/template/spec"),
         default: defaults::job,
         prepare: defaults::generate_selector,
@@ -54,7 +54,7 @@ fn cells(object: &Value, now: Timestamp) -> Vec<Value> {
         name(object),
         json!(state(object)),
         json!(completions(object)),
-        json!(took(&object["status"], now)),
+        json!(run_time(&object["status"], now)),
         age(object, now),
         json!(containers(object, "name")),
         json!(containers(object, "image")),
@@ -64,26 +64,26 @@ fn cells(object: &Value, now: Timestamp) -> Vec<Value> {
 
 fn state(object: &Value) -> &'static str {
     let conditions = object["status"]["conditions"].as_array();
-    let is = |kind: &str| {
+    let has_condition = |kind: &str| {
         let mut conditions = conditions.into_iter().flatten();
         conditions.any(|c| c["type"] == kind && c["status"] == "True")
     };
-    let ending = !object["metadata"]["deletionTimestamp"].is_null();
+    let is_deleting = !object["metadata"]["deletionTimestamp"].is_null();
     match () {
-        () if is("Complete") => "Complete",
-        () if is("Failed") => "Failed",
-        () if ending => "Terminating",
-        () if is("Suspended") => "Suspended",
-        () if is("FailureTarget") => "FailureTarget",
-        () if is("SuccessCriteriaMet") => "SuccessCriteriaMet",
+        () if has_condition("Complete") => "Complete",
+        () if has_condition("Failed") => "Failed",
+        () if is_deleting => "Terminating",
+        () if has_condition("Suspended") => "Suspended",
+        () if has_condition("FailureTarget") => "FailureTarget",
+        () if has_condition("SuccessCriteriaMet") => "SuccessCriteriaMet",
         () => "Running",
     }
 }
 
 fn completions(object: &Value) -> String {
     let succeeded = number(&object["status"]["succeeded"]);
-    if let Some(wanted) = object["spec"]["completions"].as_i64() {
-        return format!("{succeeded}/{wanted}");
+    if let Some(desired) = object["spec"]["completions"].as_i64() {
+        return format!("{succeeded}/{desired}");
     }
     match number(&object["spec"]["parallelism"]) {
         ..=1 => format!("{succeeded}/1"),
@@ -91,7 +91,7 @@ fn completions(object: &Value) -> String {
     }
 }
 
-fn took(status: &Value, now: Timestamp) -> String {
+fn run_time(status: &Value, now: Timestamp) -> String {
     let time = |name: &str| status[name].as_str()?.parse::<Timestamp>().ok();
     let end = time("completionTime").unwrap_or(now);
     time("startTime").map_or_else(String::new, |start| {

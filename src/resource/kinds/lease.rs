@@ -2,7 +2,7 @@
 
 use super::{AGE, NAME, VERBS, text};
 use crate::resource::kinds::row::{Kind, Rules};
-use crate::resource::kinds::table::{age, name, or};
+use crate::resource::kinds::table::{age, name, text_or};
 use crate::resource::validate::config;
 
 pub(super) const KIND: Kind = Kind {
@@ -18,7 +18,7 @@ pub(super) const KIND: Kind = Kind {
     subresources: &[],
     columns: &[NAME, text("Holder", "Its current holder"), AGE],
     cells: |object, now| {
-        let holder = or(&object["spec"]["holderIdentity"], "");
+        let holder = text_or(&object["spec"]["holderIdentity"], "");
         vec![name(object), holder, age(object, now)]
     },
     fields: &[],

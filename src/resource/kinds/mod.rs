@@ -116,7 +116,7 @@ pub(super) static ALL: &[Kind] = &[
 ];
 
 /// The fields that ordinary cluster-scoped kinds share.
-const PLAIN: Kind = Kind {
+const BASE_ROW: Kind = Kind {
     group: "",
     version: "v1",
     kind: "",
@@ -146,14 +146,14 @@ const VERBS: &[&str] = &[
 ];
 
 /// Verbs of an ordinary subresource.
-const SUB_VERBS: &[&str] = &["get", "patch", "update"];
+const SUBRESOURCE_VERBS: &[&str] = &["get", "patch", "update"];
 
 const SCALE: Subresource = Subresource {
     name: "scale",
     group: "autoscaling",
     version: "v1",
     kind: "Scale",
-    verbs: SUB_VERBS,
+    verbs: SUBRESOURCE_VERBS,
 };
 
 /// The subresource that forwards requests of any HTTP method to a backend.
@@ -173,7 +173,7 @@ const fn status(group: &'static str, kind: &'static str) -> Subresource {
         group,
         version: "v1",
         kind,
-        verbs: SUB_VERBS,
+        verbs: SUBRESOURCE_VERBS,
     }
 }
 

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::{AGE, NAME, field, status, text};
 use crate::resource::kinds::row::{Kind, Rules, Subresource};
-use crate::resource::kinds::table::{age, name, or};
+use crate::resource::kinds::table::{age, name, text_or};
 use crate::resource::request::names;
 use crate::resource::schema::json::carry;
 
@@ -34,7 +34,7 @@ pub(super) const KIND: Kind = Kind {
     ],
     columns: &[NAME, text("Status", "Active or Terminating"), AGE],
     cells: |object, now| {
-        let phase = or(&object["status"]["phase"], "");
+        let phase = text_or(&object["status"]["phase"], "");
         vec![name(object), phase, age(object, now)]
     },
     fields: &[field("status.phase", &["/status/phase"])],
@@ -43,7 +43,7 @@ pub(super) const KIND: Kind = Kind {
         returns_deleted: true,
         default: label_with_name,
         prepare,
-        carry: |new, current| carry(new, current, "spec"),
+        restore_fields: |new, current| carry(new, current, "spec"),
         ..Rules::NONE
     },
 };

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::{AGE, NAME, VERBS, status, text, wide};
 use crate::resource::kinds::row::{Kind, Rules, SelectableField};
-use crate::resource::kinds::table::{NONE, age, name, or};
+use crate::resource::kinds::table::{NONE, age, name, text_or};
 use crate::resource::validate::node;
 
 pub(super) const KIND: Kind = Kind {
@@ -54,12 +54,12 @@ fn cells(object: &Value, now: Timestamp) -> Vec<Value> {
         json!(readiness(object)),
         json!(roles(object)),
         age(object, now),
-        or(&info["kubeletVersion"], ""),
+        text_or(&info["kubeletVersion"], ""),
         json!(address(object, "InternalIP")),
         json!(address(object, "ExternalIP")),
-        or(&info["osImage"], UNKNOWN),
-        or(&info["kernelVersion"], UNKNOWN),
-        or(&info["containerRuntimeVersion"], UNKNOWN),
+        text_or(&info["osImage"], UNKNOWN),
+        text_or(&info["kernelVersion"], UNKNOWN),
+        text_or(&info["containerRuntimeVersion"], UNKNOWN),
     ]
 }
 

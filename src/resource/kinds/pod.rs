@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::{AGE, NAME, SUB_VERBS, VERBS, field, pod_cells, proxy, status, text, wide};
+use super::{AGE, NAME, SUBRESOURCE_VERBS, VERBS, field, pod_cells, proxy, status, text, wide};
 use crate::resource::defaults;
 use crate::resource::kinds::row::{Kind, Rules, SelectableField, Subresource};
 use crate::resource::schema::json::{carry, is_filled};
@@ -38,7 +38,7 @@ pub(super) const KIND: Kind = Kind {
             group: "",
             version: "v1",
             kind: "Pod",
-            verbs: SUB_VERBS,
+            verbs: SUBRESOURCE_VERBS,
         },
         Subresource {
             name: "eviction",
@@ -74,7 +74,7 @@ pub(super) const KIND: Kind = Kind {
             group: "",
             version: "v1",
             kind: "Pod",
-            verbs: SUB_VERBS,
+            verbs: SUBRESOURCE_VERBS,
         },
         status("", "Pod"),
     ],
@@ -118,7 +118,7 @@ pub(super) const KIND: Kind = Kind {
         default: |object| defaults::pod::spec(&mut object["spec"]),
         prepare,
         // Admission set these fields, so a client that sends its manifest again does not have them.
-        carry: |new, current| {
+        restore_fields: |new, current| {
             for field in ["priority", "preemptionPolicy", "priorityClassName"] {
                 if new["spec"][field].is_null() {
                     carry(&mut new["spec"], &current["spec"], field);

@@ -5,7 +5,7 @@
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use crate::resource::kinds::table::{NONE, age, name, or, since};
+use crate::resource::kinds::table::{NONE, age, name, text_or, since};
 
 pub(super) fn cells(object: &Value, now: Timestamp) -> Vec<Value> {
     let summary = summarize(object);
@@ -26,9 +26,9 @@ pub(super) fn cells(object: &Value, now: Timestamp) -> Vec<Value> {
         json!(summary.reason),
         json!(restarts),
         age(object, now),
-        or(address, NONE),
-        or(&object["spec"]["nodeName"], NONE),
-        or(&status["nominatedNodeName"], NONE),
+        text_or(address, NONE),
+        text_or(&object["spec"]["nodeName"], NONE),
+        text_or(&status["nominatedNodeName"], NONE),
         json!(readiness_gates(object)),
     ]
 }
@@ -54,9 +54,9 @@ impl Summary {
 
 fn summarize(object: &Value) -> Summary {
     let (spec, status) = (&object["spec"], &object["status"]);
-    let sidecar = |container: &Value| {
-        let mut of = array(&spec["initContainers"]).iter();
-        of.any(|c| c["name"] == container["name"] && c["restartPolicy"] == "Always")
+    let is_sidecar = |container: &Value| {
+        let mut init_containers = array(&spec["initContainers"]).iter();
+        init_containers.any(|c| c["name"] == container["name"] && c["restartPolicy"] == "Always")
     };
     let sidecars = array(&spec["initContainers"])
         .iter()
@@ -72,24 +72,24 @@ fn summarize(object: &Value) -> Summary {
     if condition(status, "PodScheduled").is_some_and(|c| c["reason"] == "SchedulingGated") {
         summary.reason = "SchedulingGated".into();
     }
-    let initializing = summarize_init(&mut summary, object, &sidecar);
-    let initialized = condition(status, "Initialized").is_some_and(|c| c["status"] == "True");
-    if !initializing || initialized {
+    let is_initializing = summarize_init(&mut summary, object, &is_sidecar);
+    let is_initialized = condition(status, "Initialized").is_some_and(|c| c["status"] == "True");
+    if !is_initializing || is_initialized {
         summary.restarts = 0;
         summary.last_restart = None;
         for container in array(&status["initContainerStatuses"])
             .iter()
-            .filter(|c| sidecar(c))
+            .filter(|c| is_sidecar(c))
         {
             summary.count_restarts(container);
         }
         summarize_containers(&mut summary, status);
     }
     if !object["metadata"]["deletionTimestamp"].is_null() {
-        let over = matches!(text(&status["phase"]), "Succeeded" | "Failed");
+        let is_finished = matches!(text(&status["phase"]), "Succeeded" | "Failed");
         if status["reason"] == "NodeLost" {
             summary.reason = "Unknown".into();
-        } else if !over {
+        } else if !is_finished {
             summary.reason = "Terminating".into();
         }
     }
@@ -97,7 +97,7 @@ fn summarize(object: &Value) -> Summary {
 }
 
 /// Summarises the init containers up to the first that has not finished its work; true if there is one.
-fn summarize_init(summary: &mut Summary, object: &Value, sidecar: &dyn Fn(&Value) -> bool) -> bool {
+fn summarize_init(summary: &mut Summary, object: &Value, is_sidecar: &dyn Fn(&Value) -> bool) -> bool {
     let total = array(&object["spec"]["initContainers"]).len();
     let statuses = array(&object["status"]["initContainerStatuses"]);
     for (index, container) in statuses.iter().enumerate() {
@@ -108,7 +108,7 @@ fn summarize_init(summary: &mut Summary, object: &Value, sidecar: &dyn Fn(&Value
         if terminated["exitCode"] == 0 {
             continue;
         }
-        if sidecar(container) && container["started"] == true {
+        if is_sidecar(container) && container["started"] == true {
             summary.ready += usize::from(container["ready"] == true);
             continue;
         }
@@ -125,7 +125,7 @@ fn summarize_init(summary: &mut Summary, object: &Value, sidecar: &dyn Fn(&Value
 }
 
 fn summarize_containers(summary: &mut Summary, status: &Value) {
-    let mut running = false;
+    let mut is_any_running = false;
     // In reverse order, so that the first container decides.
     for container in array(&status["containerStatuses"]).iter().rev() {
         summary.count_restarts(container);
@@ -136,11 +136,11 @@ fn summarize_containers(summary: &mut Summary, status: &Value) {
         } else if !state["terminated"].is_null() {
             summary.reason = exit_reason(&state["terminated"]);
         } else if container["ready"] == true && !state["running"].is_null() {
-            running = true;
+            is_any_running = true;
             summary.ready += 1;
         }
     }
-    if summary.reason == "Completed" && running {
+    if summary.reason == "Completed" && is_any_running {
         let ready = condition(status, "Ready").is_some_and(|c| c["status"] == "True");
         summary.reason = if ready { "Running" } else { "NotReady" }.into();
     }
@@ -161,11 +161,11 @@ fn readiness_gates(object: &Value) -> String {
     if gates.is_empty() {
         return NONE.to_owned();
     }
-    let holds = |gate: &&Value| {
+    let is_true = |gate: &&Value| {
         condition(&object["status"], text(&gate["conditionType"]))
             .is_some_and(|c| c["status"] == "True")
     };
-    format!("{}/{}", gates.iter().filter(holds).count(), gates.len())
+    format!("{}/{}", gates.iter().filter(is_true).count(), gates.len())
 }
 
 fn condition<'a>(status: &'a Value, kind: &str) -> Option<&'a Value> {
@@ -190,7 +190,7 @@ mod tests {
         summarize(pod).reason
     }
 
-    fn with(state: Value) -> Value {
+    fn pod_with_state(state: Value) -> Value {
         json!({"spec": {"containers": [{"name": "c"}]}, "status": {
             "phase": "Running", "containerStatuses": [{"name": "c", "state": state}],
         }})
@@ -232,26 +232,26 @@ mod tests {
             ),
         ];
         for (state, expected) in cases {
-            assert_eq!(status_of(&with(state.clone())), expected, "{state}");
+            assert_eq!(status_of(&pod_with_state(state.clone())), expected, "{state}");
         }
     }
 
     #[test]
     fn deletion_and_reasons_override_the_phase() {
-        let mut pod = with(json!({"running": {}}));
+        let mut pod = pod_with_state(json!({"running": {}}));
         pod["metadata"]["deletionTimestamp"] = json!("2026-01-01T00:00:00Z");
         assert_eq!(status_of(&pod), "Terminating");
         pod["status"]["reason"] = json!("NodeLost");
         assert_eq!(status_of(&pod), "Unknown");
         let evicted = json!({"status": {"phase": "Failed", "reason": "Evicted"}});
         assert_eq!(status_of(&evicted), "Evicted");
-        let mut over =
+        let mut finished =
             json!({"metadata": {"deletionTimestamp": "x"}, "status": {"phase": "Succeeded"}});
-        assert_eq!(status_of(&over), "Succeeded");
-        over["metadata"] = json!({});
-        over["status"] = json!({"phase": "Pending", "conditions": [
+        assert_eq!(status_of(&finished), "Succeeded");
+        finished["metadata"] = json!({});
+        finished["status"] = json!({"phase": "Pending", "conditions": [
             {"type": "PodScheduled", "status": "False", "reason": "SchedulingGated"}]});
-        assert_eq!(status_of(&over), "SchedulingGated");
+        assert_eq!(status_of(&finished), "SchedulingGated");
     }
 
     #[test]
@@ -303,7 +303,7 @@ mod tests {
 
     #[test]
     fn restarts_say_when_the_last_one_was() {
-        let mut pod = with(json!({"running": {}}));
+        let mut pod = pod_with_state(json!({"running": {}}));
         pod["status"]["containerStatuses"][0]["restartCount"] = json!(4);
         let now = "2026-01-01T00:10:00Z".parse().unwrap();
         assert_eq!(cells(&pod, now)[3], "4");

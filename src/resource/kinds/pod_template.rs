@@ -2,8 +2,8 @@
 
 use serde_json::json;
 
-use super::workload::of_template;
-use super::{NAME, PLAIN, text};
+use super::workload::template_containers;
+use super::{NAME, BASE_ROW, text};
 use crate::resource::defaults;
 use crate::resource::kinds::row::{Kind, Rules};
 use crate::resource::kinds::table::{NONE, name};
@@ -30,8 +30,8 @@ pub(super) const KIND: Kind = Kind {
         let labels = Some(labels.join(",")).filter(|text| !text.is_empty());
         vec![
             name(object),
-            json!(of_template(template, "name")),
-            json!(of_template(template, "image")),
+            json!(template_containers(template, "name")),
+            json!(template_containers(template, "image")),
             json!(labels.unwrap_or_else(|| NONE.to_owned())),
         ]
     },
@@ -43,5 +43,5 @@ pub(super) const KIND: Kind = Kind {
         validate: workload::template_alone,
         ..Rules::NONE
     },
-    ..PLAIN
+    ..BASE_ROW
 };

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::{AGE, NAME, VERBS, text};
 use crate::resource::kinds::row::{Column, Kind, Rules};
-use crate::resource::kinds::table::{age, name, or};
+use crate::resource::kinds::table::{age, name, text_or};
 use crate::resource::schema::json::set_default;
 use crate::resource::validate::priority_class;
 
@@ -41,7 +41,7 @@ pub(super) const KIND: Kind = Kind {
             json!(object["value"].as_i64().unwrap_or(0)),
             Value::from((object["globalDefault"] == true).to_string()),
             age(object, now),
-            or(&object["preemptionPolicy"], ""),
+            text_or(&object["preemptionPolicy"], ""),
         ]
     },
     fields: &[],

@@ -94,14 +94,14 @@ fn binding_cells(object: &Value, now: Timestamp) -> Vec<Value> {
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let subjects = |kind: &str| {
         let all = object["subjects"].as_array().into_iter().flatten();
-        let named = all.filter(|subject| subject["kind"] == kind);
-        let shown = named.map(|subject| match subject["namespace"].as_str() {
+        let of_kind = all.filter(|subject| subject["kind"] == kind);
+        let names = of_kind.map(|subject| match subject["namespace"].as_str() {
             Some(namespace) if !namespace.is_empty() => {
                 format!("{namespace}/{}", text(&subject["name"]))
             }
             _ => text(&subject["name"]),
         });
-        json!(shown.collect::<Vec<_>>().join(", "))
+        json!(names.collect::<Vec<_>>().join(", "))
     };
     vec![
         name(object),

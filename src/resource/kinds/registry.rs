@@ -26,15 +26,15 @@ impl AnyKind {
 
     /// Finds the kind of objects with this apiVersion and kind.
     pub fn of_type(view: &View, api_version: &str, kind: &str) -> Option<Self> {
-        let is = |found: &Self| {
+        let is_match = |found: &Self| {
             let row = found.row();
             row.kind == kind && row.api_version() == api_version
         };
-        let built_in = kinds().iter().map(Self::BuiltIn).find(is);
+        let built_in = kinds().iter().map(Self::BuiltIn).find(is_match);
         let custom = || {
             let (group, _) = api_version.split_once('/')?;
             let all = custom::all(view, Some(group));
-            all.into_iter().map(Self::Custom).find(is)
+            all.into_iter().map(Self::Custom).find(is_match)
         };
         built_in.or_else(custom)
     }
@@ -58,7 +58,7 @@ pub fn served() -> impl Iterator<Item = &'static Kind> {
     kinds().iter().chain(UNSTORED)
 }
 
-/// Whether it is never stored, such as `SelfSubjectAccessReview`.
+/// Whether objects of this kind are never stored, such as `SelfSubjectAccessReview`.
 pub fn is_unstored(kind: &Kind) -> bool {
     UNSTORED.iter().any(|row| std::ptr::eq(row, kind))
 }
@@ -70,8 +70,8 @@ pub fn find(group: &str, version: &str, plural: &str) -> Option<&'static Kind> {
 
 /// Like [`find`], also among those that are never stored.
 pub fn find_served(group: &str, version: &str, plural: &str) -> Option<&'static Kind> {
-    let is = |kind: &&Kind| kind.plural == plural && kind.group == group && kind.version == version;
-    served().find(is)
+    let is_match = |kind: &&Kind| kind.plural == plural && kind.group == group && kind.version == version;
+    served().find(is_match)
 }
 
 #[cfg(test)]
@@ -107,10 +107,10 @@ mod tests {
     #[test]
     fn no_two_rows_share_a_name_a_user_may_type() {
         let mut names = std::collections::BTreeSet::new();
-        for kind in kinds().iter().filter(|kind| kind.rules.serve.is_none()) {
-            let mut own = std::collections::BTreeSet::from([kind.plural, kind.singular]);
-            own.extend(kind.short_names);
-            for name in own {
+        for kind in kinds().iter().filter(|kind| kind.rules.translate_stored.is_none()) {
+            let mut row_names = std::collections::BTreeSet::from([kind.plural, kind.singular]);
+            row_names.extend(kind.short_names);
+            for name in row_names {
                 assert!(names.insert(name), "{name} is taken twice");
             }
         }

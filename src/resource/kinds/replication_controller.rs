@@ -39,7 +39,7 @@ pub(super) const KIND: Kind = Kind {
     }],
     rules: Rules {
         generation: true,
-        orphans: true,
+        orphans_by_default: true,
         pod_spec: Some("/spec/template/spec"),
         default: defaults::replication_controller,
         validate: workload::replication_controller,

@@ -88,7 +88,7 @@ pub(crate) struct SelectableField {
 #[derive(Clone, Copy, Debug)]
 #[expect(
     clippy::struct_excessive_bools,
-    reason = "each is true or false for itself"
+    reason = "the flags are independent of each other"
 )]
 pub(crate) struct Rules<'a> {
     /// For a custom resource, the contents of its definition. Its objects have no type in the schema table.
@@ -97,7 +97,7 @@ pub(crate) struct Rules<'a> {
     pub stored_as: Option<&'static str>,
     /// If Kagero does not act on these objects: the explanation, shown by `kubectl explain` and as a warning on
     /// creation.
-    pub idle: Option<&'static str>,
+    pub no_effect_reason: Option<&'static str>,
     /// The format of object names.
     pub name: names::Rule,
     /// Whether `metadata.generation` counts changes of the spec.
@@ -108,7 +108,7 @@ pub(crate) struct Rules<'a> {
     pub returns_deleted: bool,
     /// Whether a deletion without a policy orphans the dependents. Kubernetes keeps this default for its oldest
     /// controllers.
-    pub orphans: bool,
+    pub orphans_by_default: bool,
     /// JSON pointer to the `PodSpec` in its objects.
     pub pod_spec: Option<&'static str>,
     /// Adds default values.
@@ -116,9 +116,9 @@ pub(crate) struct Rules<'a> {
     /// Sets the initial values of a new object, even if the client sent others.
     pub prepare: fn(&mut Value),
     /// Restores fields that a client may not change in an update (new, current).
-    pub carry: fn(&mut Value, &Value),
+    pub restore_fields: fn(&mut Value, &Value),
     /// Translates a stored object to this row's version, if it is stored in another version.
-    pub serve: Option<fn(&mut Value)>,
+    pub translate_stored: Option<fn(&mut Value)>,
     /// Validates an object.
     pub validate: Check,
     /// Validates a change (new, current).
@@ -133,17 +133,17 @@ impl Rules<'_> {
     pub const NONE: Self = Self {
         custom: None,
         stored_as: None,
-        idle: None,
+        no_effect_reason: None,
         name: names::dns_subdomain,
         generation: false,
         status_on_create: false,
         returns_deleted: false,
-        orphans: false,
+        orphans_by_default: false,
         pod_spec: None,
         default: |_| {},
         prepare: |_| {},
-        carry: |_, _| {},
-        serve: None,
+        restore_fields: |_, _| {},
+        translate_stored: None,
         validate: |_, _| {},
         validate_update: |_, _, _| {},
         warn: |_, _| Vec::new(),
@@ -204,13 +204,13 @@ impl Row<'_> {
     }
 
     /// Why nothing in Kagero acts on its objects; `None` if something does.
-    pub fn idle(&self) -> Option<&'static str> {
-        self.rules.idle
+    pub fn no_effect_reason(&self) -> Option<&'static str> {
+        self.rules.no_effect_reason
     }
 
     /// Translates a stored object for clients of this version; `None` if it is stored in this version.
     pub fn translation(&self) -> Option<fn(&mut Value)> {
-        self.rules.serve
+        self.rules.translate_stored
     }
 
     /// One of its subresources.

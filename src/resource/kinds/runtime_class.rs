@@ -1,8 +1,8 @@
 //! The registry row of RuntimeClasses. `plan/runtime_class.rs` applies a class to its pods.
 
-use super::{AGE, NAME, PLAIN, text};
+use super::{AGE, NAME, BASE_ROW, text};
 use crate::resource::kinds::row::{Kind, Rules};
-use crate::resource::kinds::table::{age, name, or};
+use crate::resource::kinds::table::{age, name, text_or};
 use crate::resource::request::names;
 use crate::resource::validate::{complain, kept};
 
@@ -16,7 +16,7 @@ pub(super) const KIND: Kind = Kind {
         text("Handler", "What a node must have to run its pods"),
         AGE,
     ],
-    cells: |object, now| vec![name(object), or(&object["handler"], ""), age(object, now)],
+    cells: |object, now| vec![name(object), text_or(&object["handler"], ""), age(object, now)],
     rules: Rules {
         validate: |object, causes| {
             kept::required(object, causes);
@@ -29,5 +29,5 @@ pub(super) const KIND: Kind = Kind {
         },
         ..Rules::NONE
     },
-    ..PLAIN
+    ..BASE_ROW
 };

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::{AGE, NAME, VERBS, field, proxy, status, text, wide};
 use crate::resource::defaults;
 use crate::resource::kinds::row::{Kind, Rules};
-use crate::resource::kinds::table::{NONE, age, name, or};
+use crate::resource::kinds::table::{NONE, age, name, text_or};
 use crate::resource::request::names;
 use crate::resource::schema::json::filled_text;
 use crate::resource::validate::service;
@@ -41,7 +41,7 @@ pub(super) const KIND: Kind = Kind {
         returns_deleted: true,
         default: defaults::service::service,
         prepare: |object| object["status"] = json!({"loadBalancer": {}}),
-        carry: defaults::service::keep_allocated,
+        restore_fields: defaults::service::keep_allocated,
         validate: service::service,
         validate_update: service::service_update,
         ..Rules::NONE
@@ -53,9 +53,9 @@ fn cells(object: &Value, now: Timestamp) -> Vec<Value> {
     let address = spec["clusterIPs"][0].as_str();
     vec![
         name(object),
-        or(&spec["type"], ""),
+        text_or(&spec["type"], ""),
         json!(address.or(spec["clusterIP"].as_str()).unwrap_or(NONE)),
-        json!(external(object)),
+        json!(external_ips(object)),
         json!(ports(spec)),
         age(object, now),
         json!(selector(&spec["selector"])),
@@ -63,18 +63,18 @@ fn cells(object: &Value, now: Timestamp) -> Vec<Value> {
 }
 
 /// The external addresses: those of the load balancer and those that the user set. For an ExternalName, its target.
-fn external(object: &Value) -> String {
+fn external_ips(object: &Value) -> String {
     let spec = &object["spec"];
     if spec["type"] == "ExternalName" {
         return spec["externalName"].as_str().unwrap_or_default().to_owned();
     }
     let ingress = object["status"]["loadBalancer"]["ingress"].as_array();
-    let balanced = spec["type"] == "LoadBalancer";
-    let given = ingress.into_iter().flatten().filter(|_| balanced);
-    let given = given.filter_map(|one| filled_text(&one["ip"]).or(filled_text(&one["hostname"])));
-    let set = spec["externalIPs"].as_array().into_iter().flatten();
-    let all: Vec<&str> = given.chain(set.filter_map(Value::as_str)).collect();
-    match (all.is_empty(), balanced) {
+    let is_load_balancer = spec["type"] == "LoadBalancer";
+    let ingress_ips = ingress.into_iter().flatten().filter(|_| is_load_balancer);
+    let ingress_ips = ingress_ips.filter_map(|entry| filled_text(&entry["ip"]).or(filled_text(&entry["hostname"])));
+    let user_ips = spec["externalIPs"].as_array().into_iter().flatten();
+    let all: Vec<&str> = ingress_ips.chain(user_ips.filter_map(Value::as_str)).collect();
+    match (all.is_empty(), is_load_balancer) {
         (true, true) => "<pending>".to_owned(),
         (true, false) => NONE.to_owned(),
         _ => all.join(","),
@@ -136,11 +136,11 @@ mod tests {
             json!({}),
         );
         assert_eq!(row[3..5], ["192.0.2.1,192.0.2.2", "80/TCP,53:30053/UDP"]);
-        let balanced = json!({"type": "LoadBalancer", "clusterIPs": ["10.43.0.7"]});
-        assert_eq!(cell_texts(balanced.clone(), json!({}))[3], "<pending>");
-        let given =
+        let load_balancer = json!({"type": "LoadBalancer", "clusterIPs": ["10.43.0.7"]});
+        assert_eq!(cell_texts(load_balancer.clone(), json!({}))[3], "<pending>");
+        let status =
             json!({"loadBalancer": {"ingress": [{"ip": "192.0.2.1"}, {"hostname": "lb.example"}]}});
-        assert_eq!(cell_texts(balanced, given)[3], "192.0.2.1,lb.example");
+        assert_eq!(cell_texts(load_balancer, status)[3], "192.0.2.1,lb.example");
         let row = cell_texts(
             json!({"type": "ExternalName", "externalName": "db.example"}),
             json!({}),

@@ -80,11 +80,11 @@ mod tests {
 
     #[test]
     fn a_parent_is_shown_with_its_resource_and_namespace() {
-        let shown = |reference: Value| parent(&json!({"spec": {"parentRef": reference}}));
+        let cell = |reference: Value| parent(&json!({"spec": {"parentRef": reference}}));
         let service = json!({"group": "", "resource": "services", "namespace": "a", "name": "b"});
-        assert_eq!(shown(service), "services/a/b");
+        assert_eq!(cell(service), "services/a/b");
         let other = json!({"group": "example.com", "resource": "things", "name": "b"});
-        assert_eq!(shown(other), "things.example.com/b");
-        assert_eq!(shown(Value::Null), "<none>");
+        assert_eq!(cell(other), "things.example.com/b");
+        assert_eq!(cell(Value::Null), "<none>");
     }
 }

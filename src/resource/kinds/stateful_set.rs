@@ -42,10 +42,10 @@ pub(super) const KIND: Kind = Kind {
 
 fn cells(object: &Value, now: Timestamp) -> Vec<Value> {
     let ready = number(&object["status"]["readyReplicas"]);
-    let wanted = number(&object["spec"]["replicas"]);
+    let desired = number(&object["spec"]["replicas"]);
     vec![
         name(object),
-        json!(format!("{ready}/{wanted}")),
+        json!(format!("{ready}/{desired}")),
         age(object, now),
         json!(containers(object, "name")),
         json!(containers(object, "image")),

@@ -7,7 +7,7 @@ use super::{AGE, Column, NAME, VERBS, status, text, wide};
 use crate::resource::cache::storage::{IS_DEFAULT_CLASS, IS_DEFAULT_CLASS_BETA};
 use crate::resource::defaults::storage as defaults;
 use crate::resource::kinds::row::{Kind, Rules};
-use crate::resource::kinds::table::{age, name, or};
+use crate::resource::kinds::table::{age, name, text_or};
 use crate::resource::validate::storage;
 
 const UNSET: &str = "<unset>";
@@ -113,18 +113,18 @@ pub(super) const STORAGE_CLASS: Kind = Kind {
         AGE,
     ],
     cells: |object, now| {
-        let mut shown = object["metadata"]["name"]
+        let mut display_name = object["metadata"]["name"]
             .as_str()
             .unwrap_or_default()
             .to_owned();
         if is_default_class(object) {
-            shown.push_str(" (default)");
+            display_name.push_str(" (default)");
         }
         vec![
-            json!(shown),
-            or(&object["provisioner"], ""),
-            or(&object["reclaimPolicy"], "Delete"),
-            or(&object["volumeBindingMode"], "Immediate"),
+            json!(display_name),
+            text_or(&object["provisioner"], ""),
+            text_or(&object["reclaimPolicy"], "Delete"),
+            text_or(&object["volumeBindingMode"], "Immediate"),
             json!(object["allowVolumeExpansion"] == true),
             age(object, now),
         ]
@@ -156,16 +156,16 @@ fn volume_cells(object: &Value, now: Timestamp) -> Vec<Value> {
     };
     vec![
         name(object),
-        or(&spec["capacity"]["storage"], ""),
+        text_or(&spec["capacity"]["storage"], ""),
         json!(access_modes(&spec["accessModes"])),
-        or(&spec["persistentVolumeReclaimPolicy"], ""),
+        text_or(&spec["persistentVolumeReclaimPolicy"], ""),
         phase(object),
         json!(claim),
-        or(&spec["storageClassName"], ""),
-        or(&spec["volumeAttributesClassName"], UNSET),
-        or(&object["status"]["reason"], ""),
+        text_or(&spec["storageClassName"], ""),
+        text_or(&spec["volumeAttributesClassName"], UNSET),
+        text_or(&object["status"]["reason"], ""),
         age(object, now),
-        or(&spec["volumeMode"], UNSET),
+        text_or(&spec["volumeMode"], UNSET),
     ]
 }
 
@@ -174,13 +174,13 @@ fn claim_cells(object: &Value, now: Timestamp) -> Vec<Value> {
     vec![
         name(object),
         phase(object),
-        or(&spec["volumeName"], ""),
-        or(&status["capacity"]["storage"], ""),
+        text_or(&spec["volumeName"], ""),
+        text_or(&status["capacity"]["storage"], ""),
         json!(access_modes(&status["accessModes"])),
-        or(&spec["storageClassName"], ""),
-        or(&spec["volumeAttributesClassName"], UNSET),
+        text_or(&spec["storageClassName"], ""),
+        text_or(&spec["volumeAttributesClassName"], UNSET),
         age(object, now),
-        or(&spec["volumeMode"], UNSET),
+        text_or(&spec["volumeMode"], UNSET),
     ]
 }
 
@@ -188,23 +188,23 @@ fn phase(object: &Value) -> Value {
     if !object["metadata"]["deletionTimestamp"].is_null() {
         return "Terminating".into();
     }
-    or(&object["status"]["phase"], "")
+    text_or(&object["status"]["phase"], "")
 }
 
 /// `RWO,ROX`: the modes in kubectl's short form, each once, in its order.
 fn access_modes(modes: &Value) -> String {
-    const SHORT: [(&str, &str); 4] = [
+    const ABBREVIATIONS: [(&str, &str); 4] = [
         ("ReadWriteOnce", "RWO"),
         ("ReadOnlyMany", "ROX"),
         ("ReadWriteMany", "RWX"),
         ("ReadWriteOncePod", "RWOP"),
     ];
     let modes = modes.as_array().map(Vec::as_slice).unwrap_or_default();
-    let given = SHORT
+    let short_names = ABBREVIATIONS
         .iter()
         .filter(|(long, _)| modes.iter().any(|mode| mode == long));
-    let given: Vec<&str> = given.map(|(_, short)| *short).collect();
-    given.join(",")
+    let short_names: Vec<&str> = short_names.map(|(_, short)| *short).collect();
+    short_names.join(",")
 }
 
 #[cfg(test)]

@@ -3,26 +3,26 @@
 
 use serde_json::{Value, json};
 
-use super::{AGE, Column, NAME, PLAIN, status, text};
+use super::{AGE, Column, NAME, BASE_ROW, status, text};
 use crate::resource::kinds::row::{Kind, Rules};
-use crate::resource::kinds::table::{age, name, or};
+use crate::resource::kinds::table::{age, name, text_or};
 use crate::resource::request::names;
 use crate::resource::schema::json::{member, set_default};
 use crate::resource::validate::{kept, storage};
 
 const GROUP: &str = "storage.k8s.io";
-const MIGRATION: &str = "storagemigration.k8s.io";
+const MIGRATION_GROUP: &str = "storagemigration.k8s.io";
 const UNSET: &str = "<unset>";
 
 /// The fields that these rows share.
-const ROW: Kind = Kind {
+const STORAGE_ROW: Kind = Kind {
     group: GROUP,
     rules: Rules {
         returns_deleted: true,
-        idle: Some("Kagero only keeps it: nothing acts on it unless a storage driver does"),
+        no_effect_reason: Some("Kagero only keeps it: nothing acts on it unless a storage driver does"),
         ..Rules::NONE
     },
-    ..PLAIN
+    ..BASE_ROW
 };
 
 pub(super) const CSI_DRIVER: Kind = Kind {
@@ -31,20 +31,20 @@ pub(super) const CSI_DRIVER: Kind = Kind {
     singular: "csidriver",
     columns: &[
         NAME,
-        switch(
+        bool_column(
             "AttachRequired",
             "Whether its volumes are attached to nodes",
         ),
-        switch("PodInfoOnMount", "Whether it wants to know the pod"),
-        switch("StorageCapacity", "Whether it says how much room it has"),
+        bool_column("PodInfoOnMount", "Whether it wants to know the pod"),
+        bool_column("StorageCapacity", "Whether it says how much room it has"),
         text("TokenRequests", "For whom it wants the pods' tokens"),
-        switch("RequiresRepublish", "Whether it is called again and again"),
+        bool_column("RequiresRepublish", "Whether it is called again and again"),
         text("Modes", "Which volumes it makes"),
         AGE,
     ],
     cells: |object, now| {
         let spec = &object["spec"];
-        let texts = |list: &Value, field: Option<&str>| {
+        let join_texts = |list: &Value, field: Option<&str>| {
             let items = list.as_array().into_iter().flatten();
             let items = items.map(|item| field.map_or(item, |field| &item[field]));
             let items: Vec<&str> = items.filter_map(Value::as_str).collect();
@@ -52,7 +52,7 @@ pub(super) const CSI_DRIVER: Kind = Kind {
         };
         let tokens = match &spec["tokenRequests"] {
             Value::Null => UNSET.to_owned(),
-            requests => texts(requests, Some("audience")),
+            requests => join_texts(requests, Some("audience")),
         };
         vec![
             name(object),
@@ -61,7 +61,7 @@ pub(super) const CSI_DRIVER: Kind = Kind {
             json!(spec["storageCapacity"] == true),
             json!(tokens),
             json!(spec["requiresRepublish"] == true),
-            json!(texts(&spec["volumeLifecycleModes"], None)),
+            json!(join_texts(&spec["volumeLifecycleModes"], None)),
             age(object, now),
         ]
     },
@@ -82,9 +82,9 @@ pub(super) const CSI_DRIVER: Kind = Kind {
             }
             set_default(spec, "volumeLifecycleModes", json!(["Persistent"]));
         },
-        ..ROW.rules
+        ..STORAGE_ROW.rules
     },
-    ..ROW
+    ..STORAGE_ROW
 };
 
 pub(super) const CSI_NODE: Kind = Kind {
@@ -103,7 +103,7 @@ pub(super) const CSI_NODE: Kind = Kind {
         let drivers = object["spec"]["drivers"].as_array().map_or(0, Vec::len);
         vec![name(object), json!(drivers), age(object, now)]
     },
-    ..ROW
+    ..STORAGE_ROW
 };
 
 pub(super) const CSI_STORAGE_CAPACITY: Kind = Kind {
@@ -117,8 +117,8 @@ pub(super) const CSI_STORAGE_CAPACITY: Kind = Kind {
         text("Capacity", "How much room there is"),
     ],
     cells: |object, _| {
-        let class = or(&object["storageClassName"], "");
-        vec![name(object), class, or(&object["capacity"], UNSET)]
+        let class = text_or(&object["storageClassName"], "");
+        vec![name(object), class, text_or(&object["capacity"], UNSET)]
     },
     rules: Rules {
         validate: |object, causes| {
@@ -129,9 +129,9 @@ pub(super) const CSI_STORAGE_CAPACITY: Kind = Kind {
                 causes.required("storageClassName", "");
             }
         },
-        ..ROW.rules
+        ..STORAGE_ROW.rules
     },
-    ..ROW
+    ..STORAGE_ROW
 };
 
 pub(super) const VOLUME_ATTACHMENT: Kind = Kind {
@@ -144,16 +144,16 @@ pub(super) const VOLUME_ATTACHMENT: Kind = Kind {
         text("Attacher", "The driver that attaches it"),
         text("PV", "The volume"),
         text("Node", "Where it shall be attached"),
-        switch("Attached", "Whether it is"),
+        bool_column("Attached", "Whether it is"),
         AGE,
     ],
     cells: |object, now| {
         let spec = &object["spec"];
         vec![
             name(object),
-            or(&spec["attacher"], ""),
-            or(&spec["source"]["persistentVolumeName"], ""),
-            or(&spec["nodeName"], ""),
+            text_or(&spec["attacher"], ""),
+            text_or(&spec["source"]["persistentVolumeName"], ""),
+            text_or(&spec["nodeName"], ""),
             json!(object["status"]["attached"] == true),
             age(object, now),
         ]
@@ -166,9 +166,9 @@ pub(super) const VOLUME_ATTACHMENT: Kind = Kind {
                 causes.invalid("spec", &new["spec"], "field is immutable");
             }
         },
-        ..ROW.rules
+        ..STORAGE_ROW.rules
     },
-    ..ROW
+    ..STORAGE_ROW
 };
 
 pub(super) const VOLUME_ATTRIBUTES_CLASS: Kind = Kind {
@@ -178,7 +178,7 @@ pub(super) const VOLUME_ATTRIBUTES_CLASS: Kind = Kind {
     short_names: &["vac"],
     columns: &[NAME, text("DriverName", "The driver that knows it"), AGE],
     cells: |object, now| {
-        let driver = or(&object["driverName"], "");
+        let driver = text_or(&object["driverName"], "");
         vec![name(object), driver, age(object, now)]
     },
     rules: Rules {
@@ -186,20 +186,20 @@ pub(super) const VOLUME_ATTRIBUTES_CLASS: Kind = Kind {
         validate_update: |new, current, causes| {
             kept::immutable(new, current, &["driverName", "parameters"], causes);
         },
-        ..ROW.rules
+        ..STORAGE_ROW.rules
     },
-    ..ROW
+    ..STORAGE_ROW
 };
 
 pub(super) const STORAGE_VERSION_MIGRATION: Kind = Kind {
-    group: MIGRATION,
+    group: MIGRATION_GROUP,
     kind: "StorageVersionMigration",
     plural: "storageversionmigrations",
     singular: "storageversionmigration",
-    subresources: &[status(MIGRATION, "StorageVersionMigration")],
+    subresources: &[status(MIGRATION_GROUP, "StorageVersionMigration")],
     rules: Rules {
         generation: true,
-        idle: Some(
+        no_effect_reason: Some(
             "Kagero only keeps it: an object gets the storage version when it is next written",
         ),
         validate: kept::required,
@@ -208,11 +208,11 @@ pub(super) const STORAGE_VERSION_MIGRATION: Kind = Kind {
         },
         ..Rules::NONE
     },
-    ..PLAIN
+    ..BASE_ROW
 };
 
 /// A column that is true or false.
-const fn switch(name: &'static str, description: &'static str) -> Column {
+const fn bool_column(name: &'static str, description: &'static str) -> Column {
     Column {
         type_: "boolean",
         ..text(name, description)

@@ -89,11 +89,11 @@ pub(super) fn age(object: &Value, now: Timestamp) -> Value {
     since(&object["metadata"]["creationTimestamp"], now).into()
 }
 
-/// A text, or `empty` if it is empty.
-pub(super) fn or(value: &Value, empty: &str) -> Value {
+/// A text, or `fallback` if it is empty.
+pub(super) fn text_or(value: &Value, fallback: &str) -> Value {
     match value.as_str() {
         Some(text) if !text.is_empty() => text.into(),
-        _ => empty.into(),
+        _ => fallback.into(),
     }
 }
 
@@ -292,7 +292,7 @@ mod tests {
     fn a_row_includes_the_requested_part_of_the_object() {
         let kind = find("", "v1", "configmaps").unwrap();
         let object = json!({"kind": "ConfigMap", "metadata": {"name": "c", "resourceVersion": "4"}, "data": {}});
-        let of = |text| {
+        let row_with = |text| {
             row(
                 kind,
                 &object,
@@ -300,10 +300,10 @@ mod tests {
                 IncludeObject::parse(text).unwrap(),
             )
         };
-        assert_eq!(of("")["object"]["kind"], "PartialObjectMetadata");
-        assert_eq!(of("Metadata")["object"]["metadata"]["resourceVersion"], "4");
-        assert!(of("Metadata")["object"].get("data").is_none());
-        assert_eq!(of("Object")["object"], object);
+        assert_eq!(row_with("")["object"]["kind"], "PartialObjectMetadata");
+        assert_eq!(row_with("Metadata")["object"]["metadata"]["resourceVersion"], "4");
+        assert!(row_with("Metadata")["object"].get("data").is_none());
+        assert_eq!(row_with("Object")["object"], object);
         assert_eq!(IncludeObject::parse("All"), None);
     }
 }

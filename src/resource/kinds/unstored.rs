@@ -2,7 +2,7 @@
 //! two legacy resources.
 
 use super::row::{Kind, Rules};
-use super::table::{name, or};
+use super::table::{name, text_or};
 use super::{NAME, text};
 
 const REVIEW: Kind = Kind {
@@ -69,7 +69,7 @@ pub(super) static UNSTORED: &[Kind] = &[
             } else {
                 "Unhealthy"
             };
-            vec![name(object), status.into(), or(&condition["message"], "")]
+            vec![name(object), status.into(), text_or(&condition["message"], "")]
         },
         ..REVIEW
     },

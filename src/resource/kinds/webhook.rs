@@ -29,7 +29,7 @@ pub(super) const MUTATING: Kind = Kind {
     rules: Rules {
         generation: true,
         default: |object| {
-            complete(object);
+            apply_defaults(object);
             for hook in items(object, "webhooks") {
                 set_default(hook, "reinvocationPolicy", "Never");
             }
@@ -44,7 +44,7 @@ pub(super) const VALIDATING: Kind = Kind {
     plural: "validatingwebhookconfigurations",
     singular: "validatingwebhookconfiguration",
     rules: Rules {
-        default: complete,
+        default: apply_defaults,
         ..MUTATING.rules
     },
     ..MUTATING
@@ -55,7 +55,7 @@ fn cells(object: &Value, now: Timestamp) -> Vec<Value> {
     vec![name(object), json!(hooks), age(object, now)]
 }
 
-fn complete(object: &mut Value) {
+fn apply_defaults(object: &mut Value) {
     for hook in items(object, "webhooks") {
         set_default(hook, "failurePolicy", "Fail");
         set_default(hook, "matchPolicy", "Equivalent");

@@ -7,11 +7,11 @@ use crate::resource::selector;
 
 /// The `name` or `image` of each container, joined by commas.
 pub(super) fn containers(object: &Value, field: &str) -> String {
-    of_template(&object["spec"]["template"], field)
+    template_containers(&object["spec"]["template"], field)
 }
 
-/// The same for the template itself.
-pub(super) fn of_template(template: &Value, field: &str) -> String {
+/// Like [`containers`], but takes the pod template itself.
+pub(super) fn template_containers(template: &Value, field: &str) -> String {
     let containers = template["spec"]["containers"].as_array();
     let texts = containers.into_iter().flatten();
     let texts: Vec<&str> = texts.filter_map(|c| c[field].as_str()).collect();

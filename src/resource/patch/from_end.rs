@@ -9,43 +9,43 @@ use serde_json::Value;
 
 /// Replaces the negative indexes in the operation's paths, for this document.
 pub(super) fn resolve(document: &Value, operation: &mut PatchOperation) {
-    let change = |path: &mut PointerBuf, adds: bool| {
+    let resolve_path = |path: &mut PointerBuf, is_insert: bool| {
         if path.as_str().contains("/-") {
-            *path = positive(document, path, adds);
+            *path = with_positive_indexes(document, path, is_insert);
         }
     };
     match operation {
-        PatchOperation::Add(add) => change(&mut add.path, true),
+        PatchOperation::Add(add) => resolve_path(&mut add.path, true),
         PatchOperation::Copy(copy) => {
-            change(&mut copy.from, false);
-            change(&mut copy.path, true);
+            resolve_path(&mut copy.from, false);
+            resolve_path(&mut copy.path, true);
         }
         PatchOperation::Move(r#move) => {
             // In a move within one list, the element is removed before it is inserted.
-            let within = r#move.from.parent() == r#move.path.parent();
-            change(&mut r#move.from, false);
-            change(&mut r#move.path, !within);
+            let is_same_list = r#move.from.parent() == r#move.path.parent();
+            resolve_path(&mut r#move.from, false);
+            resolve_path(&mut r#move.path, !is_same_list);
         }
-        PatchOperation::Remove(remove) => change(&mut remove.path, false),
-        PatchOperation::Replace(replace) => change(&mut replace.path, false),
-        PatchOperation::Test(test) => change(&mut test.path, false),
+        PatchOperation::Remove(remove) => resolve_path(&mut remove.path, false),
+        PatchOperation::Replace(replace) => resolve_path(&mut replace.path, false),
+        PatchOperation::Test(test) => resolve_path(&mut test.path, false),
     }
 }
 
-/// `adds` is true if the last step of the path is a place to insert; then `-1` is the place after the last element. An
+/// `is_insert` is true if the last step of the path is a place to insert; then `-1` is the place after the last element. An
 /// index outside the list is left unchanged, so that the error shows the path.
-fn positive(document: &Value, path: &Pointer, adds: bool) -> PointerBuf {
+fn with_positive_indexes(document: &Value, path: &Pointer, is_insert: bool) -> PointerBuf {
     let last = path.count() - 1;
     let mut value = Some(document);
     let mut tokens = Vec::new();
-    for (at, token) in path.tokens().enumerate() {
+    for (position, token) in path.tokens().enumerate() {
         let mut step = token.decoded().into_owned();
         if let Some(list) = value.and_then(Value::as_array) {
-            let back = step.strip_prefix('-').and_then(|back| back.parse().ok());
-            let length = list.len() + usize::from(adds && at == last);
-            let index = back
-                .filter(|back| *back > 0)
-                .and_then(|back| length.checked_sub(back));
+            let from_end = step.strip_prefix('-').and_then(|from_end| from_end.parse().ok());
+            let length = list.len() + usize::from(is_insert && position == last);
+            let index = from_end
+                .filter(|from_end| *from_end > 0)
+                .and_then(|from_end| length.checked_sub(from_end));
             if let Some(index) = index {
                 step = index.to_string();
             }

@@ -9,49 +9,49 @@ use serde_json::Value;
 
 use super::super::limits::{
     DEPTH_MAX, PATCH_COPIED_BYTES_MAX, PATCH_OPERATIONS_MAX, PATCH_PLACED_VALUES_MAX,
-    PATCH_SHIFTED_ELEMENTS_MAX, shown,
+    PATCH_SHIFTED_ELEMENTS_MAX, truncated,
 };
 use super::{PatchError, from_end};
 
 /// Applies a JSON patch, completely or not at all.
 pub(super) fn apply(current: &Value, patch: &Value) -> Result<Value, PatchError> {
-    let operations = patch.as_array().map_or(0, Vec::len);
-    if operations > PATCH_OPERATIONS_MAX {
+    let count = patch.as_array().map_or(0, Vec::len);
+    if count > PATCH_OPERATIONS_MAX {
         return Err(PatchError::TooLarge(format!(
-            "The allowed maximum operations in a JSON patch is {PATCH_OPERATIONS_MAX}, got {operations}"
+            "The allowed maximum operations in a JSON patch is {PATCH_OPERATIONS_MAX}, got {count}"
         )));
     }
     let mut patch: Patch = serde_json::from_value(patch.clone())
-        .map_err(|error| PatchError::Malformed(shown(&error.to_string())))?;
+        .map_err(|error| PatchError::Malformed(truncated(&error.to_string())))?;
     let mut patched = current.clone();
     let mut work = Work::default();
-    for (at, operation) in patch.0.iter_mut().enumerate() {
+    for (index, operation) in patch.0.iter_mut().enumerate() {
         from_end::resolve(&patched, operation);
-        add_missing(&patched, operation);
+        allow_missing_member(&patched, operation);
         work.add(&patched, operation).map_err(|why| {
-            let path = shown(operation.path().as_str());
-            PatchError::TooLarge(format!("operation {at}: {path}: {why}"))
+            let path = truncated(operation.path().as_str());
+            PatchError::TooLarge(format!("operation {index}: {path}: {why}"))
         })?;
         // No rollback is needed after a failure, because the copy is then discarded.
         json_patch::patch_unsafe(&mut patched, std::slice::from_ref(operation))
-            .map_err(|error| rejected(at, operation, &error.kind))?;
+            .map_err(|error| rejected(index, operation, &error.kind))?;
     }
     Ok(patched)
 }
 
 /// Kubernetes lets `replace` set a member that does not exist, and lets `copy` read one as `null`. RFC 6902 forbids
 /// both, but users' patches rely on it.
-fn add_missing(document: &Value, operation: &mut PatchOperation) {
-    let lacks = |path: &Pointer| {
+fn allow_missing_member(document: &Value, operation: &mut PatchOperation) {
+    let is_missing = |path: &Pointer| {
         let parent = path.parent();
         let parent = parent.and_then(|parent| parent.resolve(document).ok());
         parent.is_some_and(Value::is_object) && path.resolve(document).is_err()
     };
     let (path, value) = match operation {
-        PatchOperation::Replace(replace) if lacks(&replace.path) => {
+        PatchOperation::Replace(replace) if is_missing(&replace.path) => {
             (&replace.path, replace.value.take())
         }
-        PatchOperation::Copy(copy) if lacks(&copy.from) => (&copy.path, Value::Null),
+        PatchOperation::Copy(copy) if is_missing(&copy.from) => (&copy.path, Value::Null),
         _ => return,
     };
     let path = path.clone();
@@ -87,7 +87,7 @@ impl Work {
                 "Too deep: may be in at most {DEPTH_MAX} lists and objects"
             ));
         }
-        for (taken, most, what) in [
+        for (used, limit, what) in [
             (
                 self.copied_bytes,
                 PATCH_COPIED_BYTES_MAX,
@@ -104,8 +104,8 @@ impl Work {
                 "add, move and copy in all, in values",
             ),
         ] {
-            if taken > most {
-                return Err(format!("Too much: a JSON patch may {what}: {most}"));
+            if used > limit {
+                return Err(format!("Too much: a JSON patch may {what}: {limit}"));
             }
         }
         Ok(())
@@ -114,7 +114,7 @@ impl Work {
 
 /// The maximum number of list elements that the operation moves.
 fn shifted_elements(document: &Value, operation: &PatchOperation) -> usize {
-    let list = |path: &Pointer| {
+    let list_len = |path: &Pointer| {
         let parent = path
             .parent()
             .and_then(|parent| parent.resolve(document).ok());
@@ -122,22 +122,22 @@ fn shifted_elements(document: &Value, operation: &PatchOperation) -> usize {
     };
     match operation {
         PatchOperation::Add(add) if add.path.as_str().ends_with("/-") => 0,
-        PatchOperation::Add(add) => list(&add.path),
-        PatchOperation::Remove(remove) => list(&remove.path),
-        PatchOperation::Move(r#move) => list(&r#move.from) + list(&r#move.path),
-        PatchOperation::Copy(copy) => list(&copy.path),
+        PatchOperation::Add(add) => list_len(&add.path),
+        PatchOperation::Remove(remove) => list_len(&remove.path),
+        PatchOperation::Move(r#move) => list_len(&r#move.from) + list_len(&r#move.path),
+        PatchOperation::Copy(copy) => list_len(&copy.path),
         PatchOperation::Replace(_) | PatchOperation::Test(_) => 0,
     }
 }
 
-fn rejected(at: usize, operation: &PatchOperation, kind: &PatchErrorKind) -> PatchError {
-    let path = shown(operation.path().as_str());
+fn rejected(index: usize, operation: &PatchOperation, kind: &PatchErrorKind) -> PatchError {
+    let path = truncated(operation.path().as_str());
     let reason = match kind {
         PatchErrorKind::TestFailed => format!("testing value {path} failed"),
         PatchErrorKind::InvalidPointer => format!("path {path} does not exist"),
         other => format!("{other} (path {path})"),
     };
-    PatchError::Rejected(format!("operation {at}: {reason}"))
+    PatchError::Rejected(format!("operation {index}: {reason}"))
 }
 
 /// The size of a value.
@@ -153,25 +153,25 @@ struct Size {
 impl Size {
     fn of(value: &Value) -> Self {
         /// Bytes for a scalar, or for quotes and separators.
-        const SMALL: usize = 8;
+        const OVERHEAD_BYTES: usize = 8;
         let mut size = Self {
-            bytes: SMALL,
+            bytes: OVERHEAD_BYTES,
             values: 1,
             depth: 0,
         };
         match value {
             Value::String(text) => size.bytes += text.len(),
-            Value::Array(items) => items.iter().for_each(|item| size.hold(Self::of(item))),
+            Value::Array(items) => items.iter().for_each(|item| size.add_child(Self::of(item))),
             Value::Object(members) => members.iter().for_each(|(key, member)| {
                 size.bytes += key.len();
-                size.hold(Self::of(member));
+                size.add_child(Self::of(member));
             }),
             _ => {}
         }
         size
     }
 
-    fn hold(&mut self, inner: Self) {
+    fn add_child(&mut self, inner: Self) {
         self.bytes += inner.bytes;
         self.values += inner.values;
         self.depth = self.depth.max(inner.depth + 1);
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_test_rejects_the_whole() {
+    fn a_failed_test_rejects_the_whole_patch() {
         let patch = json!([{"op": "add", "path": "/b", "value": 1}, {"op": "test", "path": "/a", "value": 2}]);
         let error = apply(&json!({"a": 1}), &patch).unwrap_err();
         assert_eq!(
@@ -255,14 +255,14 @@ mod tests {
     #[test]
     fn moved_list_items_are_bounded() {
         let current = json!({"a": vec![1; 1_000_000]});
-        let in_front = json!({"op": "add", "path": "/a/0", "value": 1});
-        let patch = Value::Array(vec![in_front; 11]);
+        let prepend = json!({"op": "add", "path": "/a/0", "value": 1});
+        let patch = Value::Array(vec![prepend; 11]);
         assert_eq!(apply(&current, &patch).unwrap_err().code(), 413);
-        let to_and_fro = json!({"op": "move", "from": "/a/0", "path": "/a/1"});
-        let patch = Value::Array(vec![to_and_fro; 6]);
+        let swap = json!({"op": "move", "from": "/a/0", "path": "/a/1"});
+        let patch = Value::Array(vec![swap; 6]);
         assert_eq!(apply(&current, &patch).unwrap_err().code(), 413);
-        let behind = json!({"op": "add", "path": "/a/-", "value": 1});
-        let patch = Value::Array(vec![behind; PATCH_OPERATIONS_MAX]);
+        let append = json!({"op": "add", "path": "/a/-", "value": 1});
+        let patch = Value::Array(vec![append; PATCH_OPERATIONS_MAX]);
         let patched = apply(&current, &patch).unwrap();
         assert_eq!(patched["a"].as_array().unwrap().len(), 1_010_000);
     }

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Map, Value};
 
 use super::{PatchError, excerpt};
-use crate::resource::limits::{PATCH_SAME_ELEMENT_MAX, shown};
+use crate::resource::limits::{PATCH_SAME_ELEMENT_MAX, truncated};
 use crate::resource::schema::{Field, Merge, Shape, Type};
 
 type Object = Map<String, Value>;
@@ -41,19 +41,19 @@ pub(super) fn apply(ty: &Type, current: &Value, patch: &Value) -> Result<Value, 
 type Path = Vec<String>;
 
 /// The value of an object's `$patch` directive.
-enum Whole {
+enum Directive {
     Merge,
     Replace,
     Delete,
 }
 
-fn whole(patch: &Object, at: &Path) -> Result<Whole, PatchError> {
+fn directive_of(patch: &Object, path: &Path) -> Result<Directive, PatchError> {
     match patch.get(PATCH).map(|value| value.as_str()) {
-        None | Some(Some("merge")) => Ok(Whole::Merge),
-        Some(Some("replace")) => Ok(Whole::Replace),
-        Some(Some("delete")) => Ok(Whole::Delete),
+        None | Some(Some("merge")) => Ok(Directive::Merge),
+        Some(Some("replace")) => Ok(Directive::Replace),
+        Some(Some("delete")) => Ok(Directive::Delete),
         Some(_) => Err(bad_directive(
-            at,
+            path,
             format!("unknown patch type found: {}", excerpt(&patch[PATCH])),
         )),
     }
@@ -63,28 +63,28 @@ fn merge_object(
     mut current: Object,
     patch: &Object,
     ty: Option<&Type>,
-    at: &mut Path,
+    path: &mut Path,
 ) -> Result<Object, PatchError> {
-    match whole(patch, at)? {
-        Whole::Merge => {}
-        Whole::Replace => return Ok(plain_object(patch)),
-        Whole::Delete => return Ok(Object::new()),
+    match directive_of(patch, path)? {
+        Directive::Merge => {}
+        Directive::Replace => return Ok(object_without_directives(patch)),
+        Directive::Delete => return Ok(Object::new()),
     }
-    retain_keys(&mut current, patch, at)?;
-    let orders = element_orders(&current, patch, ty, at)?;
+    retain_keys(&mut current, patch, path)?;
+    let orders = element_orders(&current, patch, ty, path)?;
     for (key, value) in patch {
         if let Some(name) = key.strip_prefix(DELETE_FROM_LIST) {
-            delete_from_list(&mut current, name, value, at)?;
+            delete_from_list(&mut current, name, value, path)?;
         }
     }
     for (key, value) in patch.iter().filter(|(key, _)| !is_directive(key)) {
-        at.push(key.clone());
+        path.push(key.clone());
         let field = ty.and_then(|ty| ty.field(key));
-        merge_field(&mut current, key, value, field, at)?;
-        at.pop();
+        merge_field(&mut current, key, value, field, path)?;
+        path.pop();
     }
     for order in orders {
-        order.enforce(&mut current, patch, at)?;
+        order.enforce(&mut current, patch, path)?;
     }
     Ok(current)
 }
@@ -94,24 +94,24 @@ fn merge_field(
     key: &str,
     patch: &Value,
     field: Option<&Field>,
-    at: &mut Path,
+    path: &mut Path,
 ) -> Result<(), PatchError> {
     let shape = field.map(|field| field.shape);
     let merged = match (current.remove(key), patch) {
         (_, Value::Null) => return Ok(()),
         (Some(Value::Object(old)), Value::Object(new)) => {
-            Value::Object(merge_object(old, new, inner_type(shape), at)?)
+            Value::Object(merge_object(old, new, inner_type(shape), path)?)
         }
-        (None, Value::Object(new)) if matches!(whole(new, at)?, Whole::Delete) => return Ok(()),
+        (None, Value::Object(new)) if matches!(directive_of(new, path)?, Directive::Delete) => return Ok(()),
         (Some(Value::Array(old)), Value::Array(new))
             if field.is_some_and(|field| field.merge != Merge::Replace) =>
         {
             let merge_key = field.and_then(|field| field.merge.key());
-            Value::Array(merge_list(old, new, merge_key, inner_type(shape), at)?)
+            Value::Array(merge_list(old, new, merge_key, inner_type(shape), path)?)
         }
         // If the current value is absent or has another type, the patch's value is used as it is, even if two objects
         // have the same merge key.
-        (_, other) => plain(other),
+        (_, other) => without_directives(other),
     };
     current.insert(key.to_owned(), merged);
     Ok(())
@@ -130,61 +130,61 @@ fn merge_list(
     patch: &[Value],
     merge_key: Option<&'static str>,
     ty: Option<&Type>,
-    at: &mut Path,
+    path: &mut Path,
 ) -> Result<Vec<Value>, PatchError> {
     let Some(key) = merge_key else {
         return Ok(merge_scalars(current, patch));
     };
-    let (mut kept, mut deleted, mut replace) = (Vec::new(), BTreeSet::new(), false);
+    let (mut kept, mut deleted, mut should_replace) = (Vec::new(), BTreeSet::new(), false);
     for element in patch {
         let Value::Object(object) = element else {
             let reason = format!(
                 "{} is not an object, but the list holds objects",
                 excerpt(element)
             );
-            return Err(bad_directive(at, reason));
+            return Err(bad_directive(path, reason));
         };
-        match whole(object, at)? {
-            Whole::Replace => replace = true,
-            Whole::Delete => {
+        match directive_of(object, path)? {
+            Directive::Replace => should_replace = true,
+            Directive::Delete => {
                 deleted.insert(merge_id(element, key)?);
             }
-            Whole::Merge => kept.push((merge_id(element, key)?, object)),
+            Directive::Merge => kept.push((merge_id(element, key)?, object)),
         }
     }
-    if replace {
-        let items = kept.iter().map(|(_, object)| plain_object(object).into());
+    if should_replace {
+        let items = kept.iter().map(|(_, object)| object_without_directives(object).into());
         return Ok(replacement_list(items.collect(), key));
     }
     let mut merged = current;
     merged.retain(|old| !deleted.contains(&element_id(old, Some(key))));
-    let mut wanted = BTreeMap::new();
+    let mut client_order = BTreeMap::new();
     for (rank, (id, _)) in kept.iter().enumerate() {
-        wanted.entry(id.clone()).or_insert(rank);
+        client_order.entry(id.clone()).or_insert(rank);
     }
     let order = ElementOrder {
         name: "",
         merge_key: Some(key),
-        wanted,
-        live: first_positions(&merged, Some(key)),
+        client_order,
+        server_order: first_positions(&merged, Some(key)),
     };
-    let mut positions = order.live.clone();
-    let mut times = BTreeMap::new();
+    let mut positions = order.server_order.clone();
+    let mut patch_count = BTreeMap::new();
     for (id, object) in kept {
-        let times: &mut usize = times.entry(id.clone()).or_default();
-        *times += 1;
-        if *times > PATCH_SAME_ELEMENT_MAX {
+        let patch_count: &mut usize = patch_count.entry(id.clone()).or_default();
+        *patch_count += 1;
+        if *patch_count > PATCH_SAME_ELEMENT_MAX {
             return Err(PatchError::TooLarge(format!(
                 "{}: Too many: a patch may patch one element of a list {PATCH_SAME_ELEMENT_MAX} times",
-                shown(&at.join("."))
+                truncated(&path.join("."))
             )));
         }
         if let Some(Value::Object(old)) = positions.get(&id).map(|position| &mut merged[*position])
         {
-            *old = merge_object(std::mem::take(old), object, ty, at)?;
+            *old = merge_object(std::mem::take(old), object, ty, path)?;
         } else {
             positions.entry(id).or_insert(merged.len());
-            merged.push(Value::Object(plain_object(object)));
+            merged.push(Value::Object(object_without_directives(object)));
         }
     }
     Ok(order.sort(merged))
@@ -195,8 +195,8 @@ fn replacement_list(items: Vec<Value>, key: &'static str) -> Vec<Value> {
     let order = ElementOrder {
         name: "",
         merge_key: Some(key),
-        wanted: BTreeMap::new(),
-        live: first_positions(&items, Some(key)),
+        client_order: BTreeMap::new(),
+        server_order: first_positions(&items, Some(key)),
     };
     order.sort(items)
 }
@@ -206,12 +206,12 @@ fn merge_scalars(mut current: Vec<Value>, patch: &[Value]) -> Vec<Value> {
     let order = ElementOrder {
         name: "",
         merge_key: None,
-        wanted: first_positions(patch, None),
-        live: first_positions(&current, None),
+        client_order: first_positions(patch, None),
+        server_order: first_positions(&current, None),
     };
-    let mut known = ids(&current);
+    let mut seen = ids(&current);
     for value in patch {
-        if known.insert(element_id(value, None)) {
+        if seen.insert(element_id(value, None)) {
             current.push(value.clone());
         }
     }
@@ -253,18 +253,18 @@ fn first_positions(list: &[Value], merge_key: Option<&str>) -> BTreeMap<Id, usiz
 }
 
 /// `$retainKeys`: removes all members that are not named, for objects of which only one member may be set.
-fn retain_keys(current: &mut Object, patch: &Object, at: &Path) -> Result<(), PatchError> {
+fn retain_keys(current: &mut Object, patch: &Object, path: &Path) -> Result<(), PatchError> {
     let Some(value) = patch.get(RETAIN_KEYS) else {
         return Ok(());
     };
     let names = strings(value)
-        .ok_or_else(|| bad_directive(at, format!("{RETAIN_KEYS} is a list of field names")))?;
-    let stray = patch.iter().find(|(key, value)| {
+        .ok_or_else(|| bad_directive(path, format!("{RETAIN_KEYS} is a list of field names")))?;
+    let unlisted = patch.iter().find(|(key, value)| {
         !is_directive(key) && !value.is_null() && !names.contains(key.as_str())
     });
-    if let Some((key, _)) = stray {
+    if let Some((key, _)) = unlisted {
         return Err(bad_directive(
-            at,
+            path,
             format!("{RETAIN_KEYS} does not name {key:?}, which the patch sets"),
         ));
     }
@@ -276,11 +276,11 @@ fn delete_from_list(
     current: &mut Object,
     name: &str,
     value: &Value,
-    at: &Path,
+    path: &Path,
 ) -> Result<(), PatchError> {
     let Value::Array(deleted) = value else {
         return Err(bad_directive(
-            at,
+            path,
             format!("{DELETE_FROM_LIST}{name} is a list"),
         ));
     };
@@ -297,34 +297,34 @@ struct ElementOrder<'a> {
     name: &'a str,
     merge_key: Option<&'static str>,
     /// Positions in the client's order.
-    wanted: BTreeMap<Id, usize>,
+    client_order: BTreeMap<Id, usize>,
     /// Positions in the server's list before the patch.
-    live: BTreeMap<Id, usize>,
+    server_order: BTreeMap<Id, usize>,
 }
 
 fn element_orders<'a>(
     current: &Object,
     patch: &'a Object,
     ty: Option<&Type>,
-    at: &Path,
+    path: &Path,
 ) -> Result<Vec<ElementOrder<'a>>, PatchError> {
     let mut orders = Vec::new();
     for (key, value) in patch {
         let Some(name) = key.strip_prefix(SET_ELEMENT_ORDER) else {
             continue;
         };
-        let Value::Array(wanted) = value else {
-            return Err(bad_directive(at, format!("{key} is a list")));
+        let Value::Array(client_order) = value else {
+            return Err(bad_directive(path, format!("{key} is a list")));
         };
         let merge_key = ty
             .and_then(|ty| ty.field(name))
             .and_then(|field| field.merge.key());
-        let live = current.get(name).and_then(Value::as_array);
+        let server_order = current.get(name).and_then(Value::as_array);
         orders.push(ElementOrder {
             name,
             merge_key,
-            wanted: first_positions(wanted, merge_key),
-            live: first_positions(live.map_or(&[], Vec::as_slice), merge_key),
+            client_order: first_positions(client_order, merge_key),
+            server_order: first_positions(server_order.map_or(&[], Vec::as_slice), merge_key),
         });
     }
     Ok(orders)
@@ -332,14 +332,14 @@ fn element_orders<'a>(
 
 impl ElementOrder<'_> {
     fn rank(&self, item: &Value) -> Option<usize> {
-        self.wanted.get(&element_id(item, self.merge_key)).copied()
+        self.client_order.get(&element_id(item, self.merge_key)).copied()
     }
 
     fn position(&self, item: &Value) -> Option<usize> {
-        self.live.get(&element_id(item, self.merge_key)).copied()
+        self.server_order.get(&element_id(item, self.merge_key)).copied()
     }
 
-    fn enforce(&self, current: &mut Object, patch: &Object, at: &Path) -> Result<(), PatchError> {
+    fn enforce(&self, current: &mut Object, patch: &Object, path: &Path) -> Result<(), PatchError> {
         let list = |name: &str| patch.get(name).and_then(Value::as_array);
         let order = list(&format!("{SET_ELEMENT_ORDER}{}", self.name));
         let mut order = order.into_iter().flatten().peekable();
@@ -359,7 +359,7 @@ impl ElementOrder<'_> {
                 "the order in the patch does not match {SET_ELEMENT_ORDER}{}",
                 self.name
             );
-            return Err(bad_directive(at, reason));
+            return Err(bad_directive(path, reason));
         }
         if let Some(Value::Array(list)) = current.get_mut(self.name) {
             *list = self.sort(std::mem::take(list));
@@ -371,15 +371,15 @@ impl ElementOrder<'_> {
     /// followed it. Elements with the same key all move to the position of the first of them.
     fn sort(&self, list: Vec<Value>) -> Vec<Value> {
         let mut sorted = Vec::with_capacity(list.len());
-        let (mut known, mut server_only): (Vec<_>, Vec<_>) =
+        let (mut ordered, mut server_only): (Vec<_>, Vec<_>) =
             list.into_iter().partition(|item| self.rank(item).is_some());
-        known.sort_by_cached_key(|item| self.rank(item));
+        ordered.sort_by_cached_key(|item| self.rank(item));
         server_only.sort_by_cached_key(|item| self.position(item));
         let mut server_only = server_only.into_iter().peekable();
-        for item in known {
+        for item in ordered {
             let position = self.position(&item);
-            while let Some(own) = server_only.next_if(|own| self.position(own) < position) {
-                sorted.push(own);
+            while let Some(other) = server_only.next_if(|other| self.position(other) < position) {
+                sorted.push(other);
             }
             sorted.push(item);
         }
@@ -400,28 +400,28 @@ fn is_directive(key: &str) -> bool {
 }
 
 /// A patch's value as a normal value: without nulls, directives, and elements that are only a directive.
-fn plain(value: &Value) -> Value {
+fn without_directives(value: &Value) -> Value {
     match value {
-        Value::Object(map) => Value::Object(plain_object(map)),
+        Value::Object(map) => Value::Object(object_without_directives(map)),
         Value::Array(items) => {
             let kept = items.iter().filter(|item| item.get(PATCH).is_none());
-            Value::Array(kept.map(plain).collect())
+            Value::Array(kept.map(without_directives).collect())
         }
         other => other.clone(),
     }
 }
 
-fn plain_object(patch: &Object) -> Object {
+fn object_without_directives(patch: &Object) -> Object {
     let kept = patch
         .iter()
         .filter(|(key, value)| !is_directive(key) && !value.is_null());
-    kept.map(|(key, value)| (key.clone(), plain(value)))
+    kept.map(|(key, value)| (key.clone(), without_directives(value)))
         .collect()
 }
 
-fn bad_directive(at: &Path, reason: String) -> PatchError {
+fn bad_directive(path: &Path, reason: String) -> PatchError {
     PatchError::BadDirective {
-        path: shown(&at.join(".")),
+        path: truncated(&path.join(".")),
         reason,
     }
 }

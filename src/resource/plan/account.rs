@@ -3,7 +3,7 @@
 
 use serde_json::{Value, json};
 
-use super::Job;
+use super::Context;
 use crate::resource::account_token::MOUNTED_SECONDS;
 use crate::resource::kinds::registry;
 use crate::resource::request::{Stamp, names};
@@ -13,62 +13,62 @@ use crate::resource::schema::json::{filled_text, is_filled, items};
 pub const ROOT_CA: &str = "kube-root-ca.crt";
 /// The annotation on the `ServiceCIDR` `kubernetes` that marks a cluster which issues tokens. That object exists before
 /// the first namespace, so it can be checked for every pod.
-pub const MAKES_TOKENS: &str = "kagero.dev/makes-tokens";
+pub const TOKENS_ANNOTATION: &str = "kagero.dev/makes-tokens";
 const MOUNT_PATH: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 /// The prefix of the volume's name.
-const VOLUME: &str = "kube-api-access-";
+const VOLUME_PREFIX: &str = "kube-api-access-";
 
 /// Adds the pull secrets and the token volume of its ServiceAccount to a new pod.
-pub(super) fn give(job: &Job<'_>, pod: &mut Value, stamp: &mut Stamp<'_>) {
-    if job.kind.kind != "Pod" {
+pub(super) fn apply_service_account(ctx: &Context<'_>, pod: &mut Value, stamp: &mut Stamp<'_>) {
+    if ctx.kind.kind != "Pod" {
         return;
     }
     let name = filled_text(&pod["spec"]["serviceAccountName"]).unwrap_or("default");
-    let account = stored(job, "", "serviceaccounts", job.namespace(), name).unwrap_or_default();
+    let account = read_object(ctx, "", "serviceaccounts", ctx.namespace(), name).unwrap_or_default();
     if !is_filled(&pod["spec"]["imagePullSecrets"]) && is_filled(&account["imagePullSecrets"]) {
         pod["spec"]["imagePullSecrets"] = account["imagePullSecrets"].clone();
     }
     let field = "automountServiceAccountToken";
-    let said = pod["spec"][field].as_bool().or(account[field].as_bool());
-    if said != Some(false) && makes_tokens(job) {
-        mount(&mut pod["spec"], stamp);
+    let automount = pod["spec"][field].as_bool().or(account[field].as_bool());
+    if automount != Some(false) && issues_tokens(ctx) {
+        mount_token(&mut pod["spec"], stamp);
     }
 }
 
-fn stored(
-    job: &Job<'_>,
+fn read_object(
+    ctx: &Context<'_>,
     group: &str,
     plural: &str,
     namespace: Option<&str>,
     name: &str,
 ) -> Option<Value> {
     let key = registry::find(group, "v1", plural)?.key(namespace, name);
-    serde_json::from_slice(&job.view.get(&key)?.value).ok()
+    serde_json::from_slice(&ctx.view.get(&key)?.value).ok()
 }
 
-fn makes_tokens(job: &Job<'_>) -> bool {
-    let range = stored(job, "networking.k8s.io", "servicecidrs", None, "kubernetes");
-    range.is_some_and(|range| range["metadata"]["annotations"][MAKES_TOKENS] == "true")
+fn issues_tokens(ctx: &Context<'_>) -> bool {
+    let range = read_object(ctx, "networking.k8s.io", "servicecidrs", None, "kubernetes");
+    range.is_some_and(|range| range["metadata"]["annotations"][TOKENS_ANNOTATION] == "true")
 }
 
 /// Mounts the volume in each container that has no other mount at that path.
-fn mount(spec: &mut Value, stamp: &mut Stamp<'_>) {
+fn mount_token(spec: &mut Value, stamp: &mut Stamp<'_>) {
     // A webhook may have added a container to a pod that has the volume already.
     let mut volumes = spec["volumes"].as_array().into_iter().flatten();
-    let known = volumes.find_map(|volume| {
+    let existing_name = volumes.find_map(|volume| {
         let name = volume["name"].as_str()?;
-        name.starts_with(VOLUME).then(|| name.to_owned())
+        name.starts_with(VOLUME_PREFIX).then(|| name.to_owned())
     });
-    let is_there = known.is_some();
-    let name = known.unwrap_or_else(|| names::generate(VOLUME, stamp.entropy));
+    let has_volume = existing_name.is_some();
+    let name = existing_name.unwrap_or_else(|| names::generate(VOLUME_PREFIX, stamp.entropy));
     let mut is_used = false;
     for list in ["initContainers", "containers"] {
         for container in items(spec, list) {
             let mounts = &mut container["volumeMounts"];
-            let has = |mount: &Value| mount["mountPath"] == MOUNT_PATH;
+            let is_at_mount_path = |mount: &Value| mount["mountPath"] == MOUNT_PATH;
             if mounts
                 .as_array()
-                .is_some_and(|mounts| mounts.iter().any(has))
+                .is_some_and(|mounts| mounts.iter().any(is_at_mount_path))
             {
                 continue;
             }
@@ -80,7 +80,7 @@ fn mount(spec: &mut Value, stamp: &mut Stamp<'_>) {
             is_used = true;
         }
     }
-    if !is_used || is_there {
+    if !is_used || has_volume {
         return;
     }
     let namespace = json!({"apiVersion": "v1", "fieldPath": "metadata.namespace"});
@@ -102,32 +102,32 @@ mod tests {
 
     const RANGE: &str = "servicecidrs.networking.k8s.io";
 
-    fn world(makes_tokens: bool) -> World {
+    fn world(issues_tokens: bool) -> World {
         let mut world = World::new();
-        let said = json!({MAKES_TOKENS: makes_tokens.to_string()});
-        let meta = json!({"name": "kubernetes", "annotations": said});
+        let annotations = json!({TOKENS_ANNOTATION: issues_tokens.to_string()});
+        let meta = json!({"name": "kubernetes", "annotations": annotations});
         world.create(
             RANGE,
             json!({"metadata": meta, "spec": {"cidrs": ["10.43.0.0/16"]}}),
         );
-        for (name, said) in [("silent", None), ("yes", Some(true)), ("no", Some(false))] {
+        for (name, automount) in [("silent", None), ("yes", Some(true)), ("no", Some(false))] {
             let meta = json!({"name": name, "namespace": "default"});
             let mut account = json!({"metadata": meta, "imagePullSecrets": [{"name": "registry"}]});
-            if let Some(said) = said {
-                account["automountServiceAccountToken"] = said.into();
+            if let Some(automount) = automount {
+                account["automountServiceAccountToken"] = automount.into();
             }
             world.create("serviceaccounts", account);
         }
         world
     }
 
-    fn pod(world: &mut World, account: &str, said: Option<bool>) -> Value {
+    fn pod(world: &mut World, account: &str, automount: Option<bool>) -> Value {
         let container = json!({"name": "c", "image": "i:1"});
         let mut spec = json!({"serviceAccountName": account, "containers": [container]});
-        if let Some(said) = said {
-            spec["automountServiceAccountToken"] = said.into();
+        if let Some(automount) = automount {
+            spec["automountServiceAccountToken"] = automount.into();
         }
-        let name = format!("{account}-{said:?}")
+        let name = format!("{account}-{automount:?}")
             .to_lowercase()
             .replace(['(', ')'], "");
         let meta = json!({"name": name, "namespace": "default"});
@@ -139,14 +139,14 @@ mod tests {
     fn serviceaccount_automount_optout() {
         let mut world = world(true);
         for (account, by_account) in [("silent", true), ("yes", true), ("no", false)] {
-            for said in [None, Some(true), Some(false)] {
-                let spec = pod(&mut world, account, said);
+            for automount in [None, Some(true), Some(false)] {
+                let spec = pod(&mut world, account, automount);
                 let mount = &spec["containers"][0]["volumeMounts"][0];
-                let expected = said.unwrap_or(by_account);
+                let expected = automount.unwrap_or(by_account);
                 assert_eq!(
                     mount["mountPath"] == MOUNT_PATH,
                     expected,
-                    "{account} {said:?}"
+                    "{account} {automount:?}"
                 );
                 assert_eq!(spec["volumes"][0]["name"], mount["name"]);
             }
@@ -168,20 +168,20 @@ mod tests {
 
     #[test]
     fn a_pod_gets_what_its_account_has() {
-        let mut secured = world(true);
-        let spec = pod(&mut secured, "yes", None);
+        let mut with_tokens = world(true);
+        let spec = pod(&mut with_tokens, "yes", None);
         assert_eq!(spec["imagePullSecrets"], json!([{"name": "registry"}]));
         let sources = spec["volumes"][0]["projected"]["sources"]
             .as_array()
             .unwrap();
         assert_eq!(sources.len(), 3);
         assert_eq!(sources[0]["serviceAccountToken"]["path"], "token");
-        let mut open = world(false);
-        let spec = pod(&mut open, "yes", None);
+        let mut without_tokens = world(false);
+        let spec = pod(&mut without_tokens, "yes", None);
         assert_eq!(
             spec["volumes"],
             Value::Null,
-            "a cluster without a secret makes none"
+            "a cluster that issues no tokens must not add a token volume"
         );
     }
 }

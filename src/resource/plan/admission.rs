@@ -20,16 +20,16 @@ use super::super::kinds::registry::{self, kinds};
 use super::super::request::{Request, Stamp, Status, Verb};
 use super::super::schema::quantity::Quantity;
 use super::super::validate::Causes;
-use super::{Job, codec};
+use super::{Context, codec};
 use crate::store::{Compare, Operation, Revision, Transaction, View};
 
 /// The maximum number of pods that are checked against a namespace's new level, as in Kubernetes.
 const PODS_CHECKED_MAX: usize = 3_000;
 
 /// Applies the defaults of the namespace's LimitRanges to the containers of a new pod.
-pub(super) fn set_defaults(job: &Job<'_>, object: &mut Value) -> Result<(), Status> {
-    if job.kind.kind == "Pod" {
-        for (_, range) in all_in_namespace::<LimitRange>(job, "limitranges")? {
+pub(super) fn set_defaults(ctx: &Context<'_>, object: &mut Value) -> Result<(), Status> {
+    if ctx.kind.kind == "Pod" {
+        for (_, range) in all_in_namespace::<LimitRange>(ctx, "limitranges")? {
             limit_range::set_defaults(&range, object);
         }
     }
@@ -37,52 +37,52 @@ pub(super) fn set_defaults(job: &Job<'_>, object: &mut Value) -> Result<(), Stat
 }
 
 /// Refuses a new pod, or a claim, that breaks one of the namespace's LimitRanges.
-fn check_limits(job: &Job<'_>, object: &Value) -> Result<(), Status> {
-    let check = match job.kind.kind {
+fn check_limits(ctx: &Context<'_>, object: &Value) -> Result<(), Status> {
+    let check = match ctx.kind.kind {
         "Pod" => faults_of_pod,
         "PersistentVolumeClaim" => faults_of_claim,
         _ => return Ok(()),
     };
-    for (_, range) in all_in_namespace::<LimitRange>(job, "limitranges")? {
+    for (_, range) in all_in_namespace::<LimitRange>(ctx, "limitranges")? {
         let faults = check(&range, object)?;
         let why = match faults.as_slice() {
             [] => continue,
             [fault] => fault.clone(),
             faults => format!("[{}]", faults.join(", ")),
         };
-        return Err(forbidden(job, object, &why));
+        return Err(forbidden(ctx, object, &why));
     }
     Ok(())
 }
 
 fn faults_of_pod(range: &LimitRange, object: &Value) -> Result<Vec<String>, Status> {
-    let spec: PodSpec = typed(&object["spec"])?;
+    let spec: PodSpec = deserialize(&object["spec"])?;
     Ok(limit_range::faults_of_pod(range, &spec))
 }
 
 fn faults_of_claim(range: &LimitRange, object: &Value) -> Result<Vec<String>, Status> {
-    let claim: PersistentVolumeClaim = typed(object)?;
+    let claim: PersistentVolumeClaim = deserialize(object)?;
     Ok(limit_range::faults_of_claim(range, &claim))
 }
 
 /// Checks a namespace's PodSecurity labels if they have changed. Returns warnings about existing pods that the new
 /// level would reject.
 fn check_labels(
-    job: &Job<'_>,
+    ctx: &Context<'_>,
     object: &Value,
     current: Option<&Value>,
     default: Level,
 ) -> Result<Vec<String>, Status> {
     let labels = |object: &Value| object["metadata"]["labels"].clone();
-    let unchanged = current.is_some_and(|current| labels(current) == labels(object));
-    if unchanged {
+    let is_unchanged = current.is_some_and(|current| labels(current) == labels(object));
+    if is_unchanged {
         return Ok(Vec::new());
     }
     let name = object["metadata"]["name"].as_str().unwrap_or_default();
     let mut causes = Causes::default();
     let new = Policy::of(object, default, &mut causes).enforce;
     if !causes.is_empty() {
-        return Err(Status::invalid(job.kind, name, &causes));
+        return Err(Status::invalid(ctx.kind, name, &causes));
     }
     let Some(current) = current else {
         return Ok(Vec::new());
@@ -92,7 +92,7 @@ fn check_labels(
         return Ok(Vec::new());
     }
     let pods = format!("pods/{name}/");
-    let pods = job.view.range(&pods).take(PODS_CHECKED_MAX);
+    let pods = ctx.view.range(&pods).take(PODS_CHECKED_MAX);
     let pods: Vec<Value> = pods
         .filter_map(|(_, record)| serde_json::from_slice(&record.value).ok())
         .collect();
@@ -102,35 +102,35 @@ fn check_labels(
 /// Rejects a pod that violates its namespace's PodSecurity level, and warns about a workload whose pods would be
 /// rejected.
 fn check_security(
-    job: &Job<'_>,
+    ctx: &Context<'_>,
     object: &Value,
     current: Option<&Value>,
     default: Level,
 ) -> Result<Option<String>, Status> {
-    let (Some(path), Some(name)) = (job.kind.rules.pod_spec, job.namespace()) else {
+    let (Some(path), Some(name)) = (ctx.kind.rules.pod_spec, ctx.namespace()) else {
         return Ok(None);
     };
     let spec = object.pointer(path).unwrap_or(&Value::Null);
-    if current.is_some_and(|old| old.pointer(path) == Some(spec) && !gets_cloud(object, old)) {
+    if current.is_some_and(|old| old.pointer(path) == Some(spec) && !gains_metadata_access(object, old)) {
         return Ok(None);
     }
-    let namespace = job.namespace_object()?.unwrap_or(&Value::Null);
+    let namespace = ctx.namespace_object()?.unwrap_or(&Value::Null);
     let policy = Policy::of(namespace, default, &mut Causes::default());
     let metadata = path.strip_suffix("/spec").unwrap_or_default();
     let annotations = object.pointer(&format!("{metadata}/metadata/annotations"));
     let annotations = annotations.unwrap_or(&Value::Null);
-    let is_pod = job.kind.kind == "Pod";
-    let broken = |rule| Some(Violations::of(rule, spec, annotations)).filter(|v| !v.is_empty());
-    if is_pod && let Some(violations) = broken(policy.enforce) {
-        let enough = least_level(spec, annotations);
+    let is_pod = ctx.kind.kind == "Pod";
+    let violations_of = |rule| Some(Violations::of(rule, spec, annotations)).filter(|v| !v.is_empty());
+    if is_pod && let Some(violations) = violations_of(policy.enforce) {
+        let sufficient_level = least_level(spec, annotations);
         let why = format!(
             "violates PodSecurity \"{}\": {violations}; to allow it: kubectl label --overwrite namespace {name} \
-             {ENFORCE}={enough}",
+             {ENFORCE}={sufficient_level}",
             policy.enforce
         );
-        return Err(forbidden(job, object, &why));
+        return Err(forbidden(ctx, object, &why));
     }
-    let warned = broken(policy.warn);
+    let warned = violations_of(policy.warn);
     Ok(warned.map(|violations| {
         format!(
             "would violate PodSecurity \"{}\": {violations}",
@@ -141,9 +141,9 @@ fn check_security(
 
 /// Whether a change adds the annotation that lets a pod reach the cloud's metadata service. The annotation takes effect
 /// when the pod's sandbox starts, and the pod's creator can delay that start.
-fn gets_cloud(object: &Value, current: &Value) -> bool {
-    let said = |object: &Value| object["metadata"]["annotations"][METADATA_SERVICE].clone();
-    !said(object).is_null() && said(object) != said(current)
+fn gains_metadata_access(object: &Value, current: &Value) -> bool {
+    let annotation = |object: &Value| object["metadata"]["annotations"][METADATA_SERVICE].clone();
+    !annotation(object).is_null() && annotation(object) != annotation(current)
 }
 
 /// The quota updates and warnings of an admitted write.
@@ -159,10 +159,10 @@ pub(super) struct Admitted {
 
 impl Admitted {
     /// Adds the quota updates to the transaction that writes the object. Returns the warnings for the client.
-    pub(super) fn join(self, job: &Job<'_>, transactions: &mut [Transaction]) -> Vec<String> {
-        super::join(transactions, self.charged);
+    pub(super) fn add_to(self, ctx: &Context<'_>, transactions: &mut [Transaction]) -> Vec<String> {
+        super::add_changes(transactions, self.charged);
         if let Some(transaction) = transactions.first_mut().filter(|_| self.needs_recount) {
-            begin_counting(job, transaction);
+            touch_namespace(ctx, transaction);
         }
         self.warnings
     }
@@ -174,37 +174,37 @@ impl Admitted {
 /// # Errors
 /// 403 if the namespace does not allow it.
 pub(super) fn admit(
-    job: &Job<'_>,
+    ctx: &Context<'_>,
     object: &Value,
     current: Option<&Value>,
     stamp: &Stamp<'_>,
 ) -> Result<Admitted, Status> {
-    if job.kind.kind == "Namespace" {
+    if ctx.kind.kind == "Namespace" {
         return Ok(Admitted {
-            warnings: check_labels(job, object, current, stamp.pod_security)?,
+            warnings: check_labels(ctx, object, current, stamp.pod_security)?,
             ..Admitted::default()
         });
     }
     let is_new = current.is_none();
-    let is_other = |old: &Value| old["spec"] != object["spec"] || gets_cloud(object, old);
-    let changes = current.is_none_or(is_other);
+    let is_changed = |old: &Value| old["spec"] != object["spec"] || gains_metadata_access(object, old);
+    let has_changes = current.is_none_or(is_changed);
     // A controller's change of an existing object must not fail because of what a client stored earlier.
-    if !changes || !is_new && job.request.is_own() {
+    if !has_changes || !is_new && ctx.request.is_own() {
         return Ok(Admitted::default());
     }
-    let warnings = check_security(job, object, current, stamp.pod_security)?;
-    let grows = is_new
-        || matches!(job.kind.kind, "Service" | "PersistentVolumeClaim")
-        || job.request.subresource.as_deref() == Some("resize");
-    let charged = if grows {
-        check_limits(job, object)?;
-        charge(job, object, current, stamp.now)?
+    let warnings = check_security(ctx, object, current, stamp.pod_security)?;
+    let may_use_more = is_new
+        || matches!(ctx.kind.kind, "Service" | "PersistentVolumeClaim")
+        || ctx.request.subresource.as_deref() == Some("resize");
+    let charged = if may_use_more {
+        check_limits(ctx, object)?;
+        charge(ctx, object, current, stamp.now)?
     } else {
         Vec::new()
     };
     Ok(Admitted {
         charged,
-        needs_recount: job.kind.kind == "ResourceQuota",
+        needs_recount: ctx.kind.kind == "ResourceQuota",
         warnings: warnings.into_iter().collect(),
     })
 }
@@ -214,13 +214,13 @@ pub(super) fn admit(
 /// # Errors
 /// 403 if the object exceeds a quota, or lacks a request or limit that a quota requires.
 fn charge(
-    job: &Job<'_>,
+    ctx: &Context<'_>,
     object: &Value,
     current: Option<&Value>,
     now: Timestamp,
 ) -> Result<Vec<(Compare, Operation)>, Status> {
-    let prefix = job.kind.prefix();
-    let quotas = all_in_namespace::<ResourceQuota>(job, "resourcequotas")?;
+    let prefix = ctx.kind.prefix();
+    let quotas = all_in_namespace::<ResourceQuota>(ctx, "resourcequotas")?;
     if quotas.is_empty() {
         return Ok(Vec::new());
     }
@@ -229,19 +229,19 @@ fn charge(
         let (used, _) = quota::usage(&prefix, decoded.get(), now);
         Ok::<_, Status>((decoded, used))
     };
-    let (new, mut wanted) = measure(object)?;
+    let (new, mut requested) = measure(object)?;
     if let Some(current) = current {
         let (_, before) = measure(current)?;
-        for (name, amount) in &mut wanted {
+        for (name, amount) in &mut requested {
             *amount = amount.less(before.get(name).copied().unwrap_or_default());
         }
     }
-    wanted.retain(|_, amount| *amount != Quantity::default());
+    requested.retain(|_, amount| *amount != Quantity::default());
     let mut charged = Vec::new();
     for (stored, quota) in quotas {
         let hard = quota::hard(&quota);
-        let counts = |name: &String| quota::counts_for(&prefix, name);
-        if !hard.keys().any(counts) || !quota::is_in_scope(&quota, new.get()) {
+        let is_counted = |name: &String| quota::counts_for(&prefix, name);
+        if !hard.keys().any(is_counted) || !quota::is_in_scope(&quota, new.get()) {
             continue;
         }
         let name = quota.metadata.name.as_deref().unwrap_or_default();
@@ -249,21 +249,21 @@ fn charge(
             && let Some(why) = quota::unnamed(&hard, pod)
         {
             return Err(forbidden(
-                job,
+                ctx,
                 object,
                 &format!("failed quota: {name}: {why}"),
             ));
         }
-        let mut wanted = wanted.clone();
-        wanted.retain(|name, _| hard.contains_key(name));
-        if wanted.is_empty() {
+        let mut requested = requested.clone();
+        requested.retain(|name, _| hard.contains_key(name));
+        if requested.is_empty() {
             continue;
         }
-        let mut used = used(job, &quota, &hard, now)?;
-        if let Some(why) = quota::refusal(name, &wanted, &used, &hard) {
-            return Err(forbidden(job, object, &why));
+        let mut used = current_usage(ctx, &quota, &hard, now)?;
+        if let Some(why) = quota::refusal(name, &requested, &used, &hard) {
+            return Err(forbidden(ctx, object, &why));
         }
-        for (name, amount) in &wanted {
+        for (name, amount) in &requested {
             let used = used.entry(name.clone()).or_default();
             *used = used.plus(*amount);
         }
@@ -273,13 +273,13 @@ fn charge(
 }
 
 /// A stored quota.
-struct Stored {
+struct StoredQuota {
     key: String,
     value: Bytes,
     revision: Revision,
 }
 
-impl Stored {
+impl StoredQuota {
     /// The write that stores the quota's new status, on the condition that the quota has not changed.
     fn with_status(
         self,
@@ -306,8 +306,8 @@ impl Stored {
 }
 
 /// The current usage of each resource that a quota limits. The quota controller may not have counted it yet.
-fn used(
-    job: &Job<'_>,
+fn current_usage(
+    ctx: &Context<'_>,
     quota: &ResourceQuota,
     hard: &Amounts,
     now: Timestamp,
@@ -328,7 +328,7 @@ fn used(
     }
     for kind in kinds()
         .iter()
-        .filter(|kind| kind.namespaced && kind.rules.serve.is_none())
+        .filter(|kind| kind.namespaced && kind.rules.translate_stored.is_none())
     {
         let prefix = kind.prefix();
         let names = unknown.iter();
@@ -338,7 +338,7 @@ fn used(
         if names.is_empty() {
             continue;
         }
-        for (_, record) in job.view.range(&kind.key_prefix(job.namespace())) {
+        for (_, record) in ctx.view.range(&kind.key_prefix(ctx.namespace())) {
             let object = decode(&prefix, &record.value)?;
             if !quota::is_in_scope(quota, object.get()) {
                 continue;
@@ -355,11 +355,11 @@ fn used(
 
 /// Makes sure that a new or changed quota counts every later write. It rewrites the Namespace object unchanged. A write
 /// that was planned earlier requires an unchanged namespace, so it fails to commit and is planned again.
-fn begin_counting(job: &Job<'_>, transaction: &mut Transaction) {
+fn touch_namespace(ctx: &Context<'_>, transaction: &mut Transaction) {
     let namespaces =
         registry::find("", "v1", "namespaces").expect("namespaces are in the registry");
-    let key = namespaces.key(None, job.namespace().unwrap_or_default());
-    let Some(record) = job.view.get(&key) else {
+    let key = namespaces.key(None, ctx.namespace().unwrap_or_default());
+    let Some(record) = ctx.view.get(&key) else {
         return;
     };
     let compare = Compare {
@@ -385,7 +385,7 @@ pub fn charged_namespace<'a>(view: &View, request: &'a Request) -> Option<&'a st
     let resource = &request.resource;
     let kind = registry::find(&resource.group, &resource.version, &resource.plural)?;
     let prefix = kind.prefix();
-    let counts = |value: &[u8]| {
+    let is_counted = |value: &[u8]| {
         let quota: Option<ResourceQuota> = serde_json::from_slice(value).ok();
         quota.is_some_and(|quota| {
             let hard = quota::hard(&quota);
@@ -394,46 +394,46 @@ pub fn charged_namespace<'a>(view: &View, request: &'a Request) -> Option<&'a st
     };
     let quotas = format!("resourcequotas/{namespace}/");
     let mut quotas = view.range(&quotas);
-    let counted = quotas.any(|(_, record)| counts(&record.value));
-    counted.then_some(namespace)
+    let has_quota = quotas.any(|(_, record)| is_counted(&record.value));
+    has_quota.then_some(namespace)
 }
 
 /// All objects of a kind in the request's namespace.
 fn all_in_namespace<T: DeserializeOwned>(
-    job: &Job<'_>,
+    ctx: &Context<'_>,
     plural: &str,
-) -> Result<Vec<(Stored, T)>, Status> {
-    let Some(namespace) = job.namespace() else {
+) -> Result<Vec<(StoredQuota, T)>, Status> {
+    let Some(namespace) = ctx.namespace() else {
         return Ok(Vec::new());
     };
     let mut found = Vec::new();
-    for (key, record) in job.view.range(&format!("{plural}/{namespace}/")) {
-        let stored = Stored {
+    for (key, record) in ctx.view.range(&format!("{plural}/{namespace}/")) {
+        let stored = StoredQuota {
             key: key.to_owned(),
             value: record.value.clone(),
             revision: record.mod_revision,
         };
         found.push((
             stored,
-            serde_json::from_slice(&record.value).map_err(unreadable)?,
+            serde_json::from_slice(&record.value).map_err(decode_error)?,
         ));
     }
     Ok(found)
 }
 
 fn decode(prefix: &str, json: &[u8]) -> Result<Decoded, Status> {
-    Decoded::new(prefix, json).map_err(unreadable)
+    Decoded::new(prefix, json).map_err(decode_error)
 }
 
-fn typed<T: DeserializeOwned>(object: &Value) -> Result<T, Status> {
-    T::deserialize(object).map_err(unreadable)
+fn deserialize<T: DeserializeOwned>(object: &Value) -> Result<T, Status> {
+    T::deserialize(object).map_err(decode_error)
 }
 
-fn unreadable(error: serde_json::Error) -> Status {
+fn decode_error(error: serde_json::Error) -> Status {
     Status::internal(format!("an object cannot be read: {error}"))
 }
 
-fn forbidden(job: &Job<'_>, object: &Value, why: &str) -> Status {
+fn forbidden(ctx: &Context<'_>, object: &Value, why: &str) -> Status {
     let name = object["metadata"]["name"].as_str().unwrap_or_default();
-    Status::forbidden(job.kind, name, why)
+    Status::forbidden(ctx.kind, name, why)
 }

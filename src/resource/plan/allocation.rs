@@ -22,7 +22,7 @@ use super::super::request::{Stamp, Status, names, time};
 use super::super::schema::json::{items, member};
 use super::super::validate::Causes;
 use super::super::validate::service::family;
-use super::{Job, codec};
+use super::{Context, codec};
 use crate::store::{Compare, Operation, Transaction, View};
 use pool::{Pool, ranges};
 pub use pool::{SERVICE_RANGE, first_service_address};
@@ -41,7 +41,7 @@ pub(super) struct Allocated {
 
 impl Allocated {
     /// Adds the claims and releases to the transaction that writes the Service.
-    pub(super) fn join(self, transactions: &mut [Transaction]) {
+    pub(super) fn add_to(self, transactions: &mut [Transaction]) {
         let Some(transaction) = transactions.first_mut() else {
             return;
         };
@@ -58,7 +58,7 @@ impl Allocated {
 
 /// The operations that release all addresses and ports of an object that is removed.
 pub(super) fn release(kind: &Row<'_>, object: &Value) -> impl Iterator<Item = Operation> + use<> {
-    deletions(exclusive_keys(kind, object))
+    deletions(allocated_keys(kind, object))
 }
 
 fn deletions(keys: impl IntoIterator<Item = String>) -> impl Iterator<Item = Operation> {
@@ -71,48 +71,48 @@ fn deletions(keys: impl IntoIterator<Item = String>) -> impl Iterator<Item = Ope
 /// # Errors
 /// 422 if a requested address or port is taken or out of range; 500 if none is free.
 pub(super) fn allocate(
-    job: &Job<'_>,
+    ctx: &Context<'_>,
     service: &mut Value,
     current: Option<&Value>,
     stamp: &mut Stamp<'_>,
 ) -> Result<Allocated, Status> {
-    if job.kind.kind != "Service" {
+    if ctx.kind.kind != "Service" {
         return Ok(Allocated::default());
     }
-    let before = current.map_or_else(BTreeSet::new, |current| exclusive_keys(job.kind, current));
+    let before = current.map_or_else(BTreeSet::new, |current| allocated_keys(ctx.kind, current));
     let mut causes = Causes::default();
-    let mut pool = Pool::new(job.view, &before, stamp.entropy);
+    let mut pool = Pool::new(ctx.view, &before, stamp.entropy);
     let spec = member(service, "spec");
     if spec["type"] != "ExternalName" {
-        let ranges = ranges(job.view);
+        let ranges = ranges(ctx.view);
         let before = current.map(|current| &current["spec"]);
-        families::set(spec, before, &pool::families(&ranges), &mut causes);
+        families::set_families(spec, before, &pool::families(&ranges), &mut causes);
         if causes.is_empty() {
-            addresses(spec, &ranges, &mut pool, &mut causes)?;
+            allocate_addresses(spec, &ranges, &mut pool, &mut causes)?;
         }
     }
     if has_node_ports(spec) {
-        node_ports(spec, &mut pool, &mut causes)?;
+        allocate_node_ports(spec, &mut pool, &mut causes)?;
     }
     if has_health_check(spec) {
-        health_check(spec, &mut pool, &mut causes)?;
+        allocate_health_check_port(spec, &mut pool, &mut causes)?;
     }
     if !causes.is_empty() {
         let name = service["metadata"]["name"].as_str().unwrap_or_default();
-        return Err(Status::invalid(job.kind, name, &causes));
+        return Err(Status::invalid(ctx.kind, name, &causes));
     }
-    let now = exclusive_keys(job.kind, service);
-    let taken = now.difference(&before);
+    let after = allocated_keys(ctx.kind, service);
+    let taken = after.difference(&before);
     Ok(Allocated {
         taken: taken
-            .map(|key| (key.clone(), record(key, service, stamp)))
+            .map(|key| (key.clone(), allocation_record(key, service, stamp)))
             .collect(),
-        freed: before.difference(&now).cloned().collect(),
+        freed: before.difference(&after).cloned().collect(),
     })
 }
 
 /// The keys of all addresses and ports that are allocated to an object.
-pub(super) fn exclusive_keys(kind: &Row<'_>, object: &Value) -> BTreeSet<String> {
+pub(super) fn allocated_keys(kind: &Row<'_>, object: &Value) -> BTreeSet<String> {
     let mut keys = BTreeSet::new();
     if kind.kind != "Service" {
         return keys;
@@ -121,13 +121,13 @@ pub(super) fn exclusive_keys(kind: &Row<'_>, object: &Value) -> BTreeSet<String>
     let addresses = spec["clusterIPs"].as_array().into_iter().flatten();
     let addresses = addresses.filter_map(|text| text.as_str()?.parse().ok());
     keys.extend(addresses.map(address_key));
-    let mut hold = |port: &Value| keys.extend(port.as_i64().map(port_key));
+    let mut add_port = |port: &Value| keys.extend(port.as_i64().map(port_key));
     if has_node_ports(spec) {
         let ports = spec["ports"].as_array().into_iter().flatten();
-        ports.for_each(|port| hold(&port["nodePort"]));
+        ports.for_each(|port| add_port(&port["nodePort"]));
     }
     if has_health_check(spec) {
-        hold(&spec["healthCheckNodePort"]);
+        add_port(&spec["healthCheckNodePort"]);
     }
     keys
 }
@@ -140,8 +140,8 @@ pub(super) fn port_key(port: i64) -> String {
     format!("{NODE_PORTS}{port}")
 }
 
-/// The value for such a key. It names the Service that holds the address or port.
-fn record(key: &str, service: &Value, stamp: &mut Stamp<'_>) -> Bytes {
+/// The value to store under the key of an address or port. It names the Service that holds the address or port.
+fn allocation_record(key: &str, service: &Value, stamp: &mut Stamp<'_>) -> Bytes {
     let (namespace, owner) = (
         &service["metadata"]["namespace"],
         &service["metadata"]["name"],
@@ -169,7 +169,7 @@ fn record(key: &str, service: &Value, stamp: &mut Stamp<'_>) -> Bytes {
 }
 
 /// The Service that uses an IPAddress. Such an IPAddress must not be deleted, or another Service could get the address.
-pub(super) fn user_of(view: &View, kind: &Row<'_>, object: &Value) -> Option<String> {
+pub(super) fn service_using(view: &View, kind: &Row<'_>, object: &Value) -> Option<String> {
     let parent = &object["spec"]["parentRef"];
     if kind.kind != "IPAddress" || parent["resource"] != "services" {
         return None;
@@ -188,7 +188,7 @@ pub(super) fn user_of(view: &View, kind: &Row<'_>, object: &Value) -> Option<Str
 }
 
 /// Allocates one address for each of the Service's IP families, unless the Service is headless.
-fn addresses(
+fn allocate_addresses(
     spec: &mut Value,
     ranges: &[Range],
     pool: &mut Pool<'_>,
@@ -199,20 +199,20 @@ fn addresses(
         return Ok(());
     }
     let families = spec["ipFamilies"].as_array().cloned().unwrap_or_default();
-    for (index, wanted) in families.iter().enumerate() {
+    for (index, family) in families.iter().enumerate() {
         if let Some(text) = list.get(index) {
             let address = text.as_str().and_then(|text| text.parse().ok());
-            let refused = address.and_then(|address| pool.claim_address(address, ranges));
-            if let Some(why) = refused {
+            let refusal = address.and_then(|address| pool.claim_address(address, ranges));
+            if let Some(why) = refusal {
                 let text = text.as_str().unwrap_or_default();
                 let detail = format!("failed to allocate IP {text}: {why}");
                 causes.invalid("spec.clusterIPs", &spec["clusterIPs"], &detail);
             }
         } else {
-            let of_family = ranges.iter().filter(|range| range.family() == wanted);
+            let of_family = ranges.iter().filter(|range| range.family() == family);
             let address = of_family
                 .into_iter()
-                .find_map(|range| pool.free_address(range));
+                .find_map(|range| pool.allocate_address(range));
             let full = || Status::internal("failed to allocate a serviceIP: range is full");
             list.push(json!(address.ok_or_else(full)?.to_string()));
         }
@@ -223,20 +223,20 @@ fn addresses(
 }
 
 /// Allocates a node port for each port. Both protocols of one port, as for a DNS server, get the same node port.
-fn node_ports(spec: &mut Value, pool: &mut Pool<'_>, causes: &mut Causes) -> Result<(), Status> {
+fn allocate_node_ports(spec: &mut Value, pool: &mut Pool<'_>, causes: &mut Causes) -> Result<(), Status> {
     let mut by_port: BTreeMap<i64, i64> = BTreeMap::new();
     let mut used: BTreeSet<(String, i64)> = BTreeSet::new();
     let protocol = |port: &Value| port["protocol"].as_str().unwrap_or_default().to_owned();
     for (index, port) in items(spec, "ports").enumerate() {
-        let Some(wanted) = port["nodePort"].as_i64() else {
+        let Some(requested) = port["nodePort"].as_i64() else {
             continue;
         };
-        if let Some(why) = pool.claim_port(wanted) {
+        if let Some(why) = pool.claim_port(requested) {
             let path = format!("spec.ports[{index}].nodePort");
             causes.invalid(path, &port["nodePort"], &why);
         }
-        used.insert((protocol(port), wanted));
-        by_port.insert(port["port"].as_i64().unwrap_or(0), wanted);
+        used.insert((protocol(port), requested));
+        by_port.insert(port["port"].as_i64().unwrap_or(0), requested);
     }
     if spec["type"] == "LoadBalancer" && spec["allocateLoadBalancerNodePorts"] == false {
         return Ok(());
@@ -246,7 +246,7 @@ fn node_ports(spec: &mut Value, pool: &mut Pool<'_>, causes: &mut Causes) -> Res
         let known = by_port.get(&number).copied();
         let node_port = match known.filter(|known| !used.contains(&(protocol(port), *known))) {
             Some(known) => known,
-            None => pool.free_port().ok_or_else(no_port)?,
+            None => pool.allocate_port().ok_or_else(ports_exhausted)?,
         };
         used.insert((protocol(port), node_port));
         by_port.insert(number, node_port);
@@ -256,19 +256,19 @@ fn node_ports(spec: &mut Value, pool: &mut Pool<'_>, causes: &mut Causes) -> Res
 }
 
 /// Allocates the port at which load balancers check whether a node has endpoints.
-fn health_check(spec: &mut Value, pool: &mut Pool<'_>, causes: &mut Causes) -> Result<(), Status> {
-    let wanted = spec["healthCheckNodePort"].as_i64();
-    match wanted.filter(|port| *port != 0) {
-        Some(wanted) => {
-            if let Some(why) = pool.claim_port(wanted) {
-                causes.invalid("spec.healthCheckNodePort", &json!(wanted), &why);
+fn allocate_health_check_port(spec: &mut Value, pool: &mut Pool<'_>, causes: &mut Causes) -> Result<(), Status> {
+    let requested = spec["healthCheckNodePort"].as_i64();
+    match requested.filter(|port| *port != 0) {
+        Some(requested) => {
+            if let Some(why) = pool.claim_port(requested) {
+                causes.invalid("spec.healthCheckNodePort", &json!(requested), &why);
             }
         }
-        None => spec["healthCheckNodePort"] = pool.free_port().ok_or_else(no_port)?.into(),
+        None => spec["healthCheckNodePort"] = pool.allocate_port().ok_or_else(ports_exhausted)?.into(),
     }
     Ok(())
 }
 
-fn no_port() -> Status {
+fn ports_exhausted() -> Status {
     Status::internal("failed to allocate a nodePort: range is full")
 }

@@ -7,56 +7,56 @@ use super::super::request::{Plan, Stamp, Status};
 use super::super::schema::document;
 use super::super::schema::json::{filled_text, remove};
 use super::super::validate::Causes;
-use super::decode::{Decoded, Managed, unfit};
+use super::decode::{Decoded, Managed, schema_mismatch};
 use super::managed_fields::writer;
 use super::update::{expect_current, replace};
-use super::{Job, Stored, create};
+use super::{Context, Stored, create};
 use crate::resource::rbac::{Access, Policy};
 
-pub(super) fn plan(job: &Job<'_>, body: &Value, stamp: &mut Stamp<'_>) -> Result<Plan, Status> {
-    if job.kind.rules.serve.is_some() {
+pub(super) fn plan(ctx: &Context<'_>, body: &Value, stamp: &mut Stamp<'_>) -> Result<Plan, Status> {
+    if ctx.kind.rules.translate_stored.is_some() {
         let why = "apply the configuration in the version in which objects are stored";
         return Err(Status::unsupported_media_type(why));
     }
-    let name = job.name()?;
-    let key = job.kind.key(job.namespace(), name);
-    if job.view.get(&key).is_some() {
-        let stored = job.load()?;
-        let decoded = merged(job, &stored, body, stamp.now)?;
-        let conditional = filled_text(&body["metadata"]["resourceVersion"]).is_some();
-        return replace(job, stored, decoded, conditional, stamp);
+    let name = ctx.name()?;
+    let key = ctx.kind.key(ctx.namespace(), name);
+    if ctx.view.get(&key).is_some() {
+        let stored = ctx.load()?;
+        let decoded = merge_config(ctx, &stored, body, stamp.now)?;
+        let is_conditional = filled_text(&body["metadata"]["resourceVersion"]).is_some();
+        return replace(ctx, stored, decoded, is_conditional, stamp);
     }
-    may_create(job, name)?;
-    let config = config(job, body)?;
+    check_create_permission(ctx, name)?;
+    let config = validated_config(ctx, body)?;
     if filled_text(&config["metadata"]["uid"]).is_some() {
-        return Err(Status::not_found(job.kind, name));
+        return Err(Status::not_found(ctx.kind, name));
     }
     if filled_text(&body["metadata"]["name"]).is_none() {
         let mut causes = Causes::default();
         causes.required("metadata.name", "name or generateName is required");
-        return Err(Status::invalid(job.kind, "", &causes));
+        return Err(Status::invalid(ctx.kind, "", &causes));
     }
     let mut managers = Managers::default();
-    let form = Form::of(job.kind);
-    let api_version = job.kind.api_version();
-    let writer = writer(job, &api_version, stamp.now);
+    let form = Form::of(ctx.kind);
+    let api_version = ctx.kind.api_version();
+    let writer = writer(ctx, &api_version, stamp.now);
     let object = managers.apply(&Value::Null, &config, form, writer, true);
     let decoded = Decoded {
-        object: job.decode_patched(&object.map_err(|conflicts| conflict(&conflicts))?)?,
+        object: ctx.decode_patched(&object.map_err(|conflicts| conflict_status(&conflicts))?)?,
         warnings: Vec::new(),
         managed: Managed::Applied(managers.to_json()),
     };
-    create::create(job, decoded, stamp)
+    create::create(ctx, decoded, stamp)
 }
 
 /// Checks that the user may create objects. The right to change them is not enough.
-fn may_create(job: &Job<'_>, name: &str) -> Result<(), Status> {
-    let Some(user) = job.limited_user() else {
+fn check_create_permission(ctx: &Context<'_>, name: &str) -> Result<(), Status> {
+    let Some(user) = ctx.limited_user() else {
         return Ok(());
     };
-    let namespace = job.namespace().unwrap_or_default();
-    let access = Access::to("create", job.kind.group, job.kind.plural, namespace).named(name);
-    let policy = Policy::of(job.view);
+    let namespace = ctx.namespace().unwrap_or_default();
+    let access = Access::to("create", ctx.kind.group, ctx.kind.plural, namespace).named(name);
+    let policy = Policy::of(ctx.view);
     if policy.allows(&user, &access) {
         return Ok(());
     }
@@ -64,53 +64,53 @@ fn may_create(job: &Job<'_>, name: &str) -> Result<(), Status> {
 }
 
 /// The stored object with a configuration merged into it.
-pub(super) fn merged(
-    job: &Job<'_>,
+pub(super) fn merge_config(
+    ctx: &Context<'_>,
     stored: &Stored,
     body: &Value,
     now: jiff::Timestamp,
 ) -> Result<Decoded, Status> {
-    let mut config = config(job, body)?;
-    expect_current(job, stored, &config)?;
+    let mut config = validated_config(ctx, body)?;
+    expect_current(ctx, stored, &config)?;
     remove(&mut config["metadata"], "resourceVersion");
-    let (form, current) = (Form::of(job.kind), &stored.object);
-    let api_version = job.kind.api_version();
-    let writer = writer(job, &api_version, now);
+    let (form, current) = (Form::of(ctx.kind), &stored.object);
+    let api_version = ctx.kind.api_version();
+    let writer = writer(ctx, &api_version, now);
     let mut managers = Managers::read(&current["metadata"]["managedFields"]);
     if managers.is_empty() {
         // Fields that client-side `kubectl apply` owned now belong to the same manager in server-side apply.
-        let own = if writer.manager == "kubectl" {
+        let last_applied = if writer.manager == "kubectl" {
             apply::last_applied(current, form)
         } else {
             Set::default()
         };
-        let created = as_created(job, current);
-        managers = Managers::before(current, created.as_ref(), &own, form, &api_version);
+        let created = as_created(ctx, current);
+        managers = Managers::before(current, created.as_ref(), &last_applied, form, &api_version);
     }
-    let force = job.request.options.force;
+    let force = ctx.request.options.force;
     let object = managers.apply(current, &config, form, writer, force);
-    let object = object.map_err(|conflicts| conflict(&conflicts))?;
+    let object = object.map_err(|conflicts| conflict_status(&conflicts))?;
     document::check(&object).map_err(|exceeded| Status::too_large(exceeded.to_string()))?;
     Ok(Decoded {
-        object: job.decode_patched(&object)?,
+        object: ctx.decode_patched(&object)?,
         warnings: Vec::new(),
         managed: Managed::Applied(managers.to_json()),
     })
 }
 
 /// The object with the status that it had at creation. `None` if its kind has no `status` subresource.
-fn as_created(job: &Job<'_>, object: &Value) -> Option<Value> {
-    job.kind.subresource("status")?;
+fn as_created(ctx: &Context<'_>, object: &Value) -> Option<Value> {
+    ctx.kind.subresource("status")?;
     let mut created = object.clone();
     remove(&mut created, "status");
-    create::prepare(job, &mut created);
+    create::prepare(ctx, &mut created);
     Some(created)
 }
 
 /// Checks the applied configuration and returns it as sent. No defaults are added and no zero values are removed,
 /// because the manager owns exactly the fields that it wrote.
-fn config(job: &Job<'_>, body: &Value) -> Result<Value, Status> {
-    if job.request.options.field_manager.is_empty() {
+fn validated_config(ctx: &Context<'_>, body: &Value) -> Result<Value, Status> {
+    if ctx.request.options.field_manager.is_empty() {
         return Err(Status::bad_request(
             "fieldManager: Required value: is required for apply patch",
         ));
@@ -121,35 +121,35 @@ fn config(job: &Job<'_>, body: &Value) -> Result<Value, Status> {
     {
         return Err(Status::bad_request("metadata.managedFields must be nil"));
     }
-    let mut config = job.decode_config(body)?;
-    job.match_path(&mut config)?;
-    if let Some((path, key)) = apply::repeated(&config, Form::of(job.kind)) {
+    let mut config = ctx.decode_config(body)?;
+    ctx.match_path(&mut config)?;
+    if let Some((path, key)) = apply::repeated(&config, Form::of(ctx.kind)) {
         let why = format!("{path}: duplicate entries for key {key}");
-        return Err(unfit(job, &why));
+        return Err(schema_mismatch(ctx, &why));
     }
-    let of_status = job.request.subresource.as_deref() == Some("status");
+    let is_status = ctx.request.subresource.as_deref() == Some("status");
     if let Some(members) = config.as_object_mut() {
-        if of_status {
+        if is_status {
             members.retain(|name, _| {
                 ["apiVersion", "kind", "metadata", "status"].contains(&name.as_str())
             });
-        } else if job.kind.subresource("status").is_some() {
+        } else if ctx.kind.subresource("status").is_some() {
             members.remove("status");
         }
     }
     Ok(config)
 }
 
-fn conflict(conflicts: &[Conflict]) -> Status {
+fn conflict_status(conflicts: &[Conflict]) -> Status {
     let message = match conflicts {
-        [one] => format!(
+        [single] => format!(
             "Apply failed with 1 conflict: conflict with {}: {}",
-            one.owner, one.field
+            single.owner, single.field
         ),
-        several => {
-            let mut message = format!("Apply failed with {} conflicts:", several.len());
+        all => {
+            let mut message = format!("Apply failed with {} conflicts:", all.len());
             let mut owner = "";
-            for conflict in several {
+            for conflict in all {
                 if conflict.owner != owner {
                     owner = &conflict.owner;
                     message += " conflicts with ";

@@ -6,119 +6,119 @@ use serde_json::{Value, json};
 use super::super::kinds::certificates::GROUP;
 use super::super::request::Status;
 use super::super::schema::json::{carry, filled_text, remove};
-use super::Job;
+use super::Context;
 use crate::resource::rbac::{Access, Policy};
 
 /// The conditions that an approver sets. The third one, `Failed`, is set by the signer.
 const DECISIONS: [&str; 2] = ["Approved", "Denied"];
 
 /// Records the sender in a new certificate request, and checks the permission to publish a trust bundle.
-pub(super) fn admit(job: &Job<'_>, object: &mut Value) -> Result<(), Status> {
-    match job.kind.kind {
+pub(super) fn admit(ctx: &Context<'_>, object: &mut Value) -> Result<(), Status> {
+    match ctx.kind.kind {
         "CertificateSigningRequest" => {
             let spec = &mut object["spec"];
             for field in ["extra", "uid"] {
                 remove(spec, field);
             }
-            spec["username"] = json!(job.request.user);
-            spec["groups"] = json!(job.request.groups);
+            spec["username"] = json!(ctx.request.user);
+            spec["groups"] = json!(ctx.request.groups);
             Ok(())
         }
-        "ClusterTrustBundle" => attests(job, object),
+        "ClusterTrustBundle" => check_attest_permission(ctx, object),
         // Signers trust the request's statements about the pod.
-        "PodCertificateRequest" if job.limited_user().is_some() => {
+        "PodCertificateRequest" if ctx.limited_user().is_some() => {
             let name = object["metadata"]["name"].as_str().unwrap_or_default();
             let why = "only a pod's node and administrators may ask for the pod's certificate";
-            Err(Status::forbidden(job.kind, name, why))
+            Err(Status::forbidden(ctx.kind, name, why))
         }
         _ => Ok(()),
     }
 }
 
 /// Checks that the user may attest for the signer of a trust bundle.
-pub(super) fn attests(job: &Job<'_>, bundle: &Value) -> Result<(), Status> {
+pub(super) fn check_attest_permission(ctx: &Context<'_>, bundle: &Value) -> Result<(), Status> {
     match filled_text(&bundle["spec"]["signerName"]) {
-        Some(signer) if job.kind.kind == "ClusterTrustBundle" => {
+        Some(signer) if ctx.kind.kind == "ClusterTrustBundle" => {
             let name = bundle["metadata"]["name"].as_str().unwrap_or_default();
-            may(job, name, "attest", signer)
+            check_signer_permission(ctx, name, "attest", signer)
         }
         _ => Ok(()),
     }
 }
 
 /// Checks a status that a signer writes. It must leave the approvers' decisions as they are.
-pub(super) fn signs(job: &Job<'_>, stored: &Value, object: &mut Value) -> Result<(), Status> {
-    let chain = match job.kind.kind {
+pub(super) fn check_signer_status(ctx: &Context<'_>, stored: &Value, object: &mut Value) -> Result<(), Status> {
+    let certificate_field = match ctx.kind.kind {
         "CertificateSigningRequest" => "certificate",
         "PodCertificateRequest" => "certificateChain",
         _ => return Ok(()),
     };
     let signer = stored["spec"]["signerName"].as_str().unwrap_or_default();
-    may(job, job.name()?, "sign", signer)?;
+    check_signer_permission(ctx, ctx.name()?, "sign", signer)?;
     if object["status"].is_null() {
         object["status"] = json!({});
     }
-    let (before, now) = (&stored["status"], &mut object["status"]);
-    if chain == "certificate" {
-        keep_decisions(before, now);
-        keeps(job, &before["conditions"], &now["conditions"], &["Failed"])?;
+    let (before, after) = (&stored["status"], &mut object["status"]);
+    if certificate_field == "certificate" {
+        keep_decisions(before, after);
+        check_conditions_kept(ctx, &before["conditions"], &after["conditions"], &["Failed"])?;
     }
     // An issued certificate never changes.
-    if !before[chain].is_null() {
-        carry(now, before, chain);
+    if !before[certificate_field].is_null() {
+        carry(after, before, certificate_field);
     }
     Ok(())
 }
 
 /// Keeps the stored `Approved` and `Denied` conditions, and takes all other conditions from the signer's status.
-fn keep_decisions(before: &Value, now: &mut Value) {
-    let is_decision = |one: &&Value| DECISIONS.iter().any(|kind| one["type"] == *kind);
-    let all = |status: &Value| status["conditions"].as_array().cloned().unwrap_or_default();
-    let (before, after) = (all(before), all(now));
-    let decisions = before.iter().filter(is_decision);
-    let others = after.iter().filter(|one| !is_decision(one));
+fn keep_decisions(before: &Value, after: &mut Value) {
+    let is_decision = |condition: &&Value| DECISIONS.iter().any(|kind| condition["type"] == *kind);
+    let conditions_of = |status: &Value| status["conditions"].as_array().cloned().unwrap_or_default();
+    let (old, new) = (conditions_of(before), conditions_of(after));
+    let decisions = old.iter().filter(is_decision);
+    let others = new.iter().filter(|condition| !is_decision(condition));
     let conditions: Vec<Value> = decisions.chain(others).cloned().collect();
     if conditions.is_empty() {
-        remove(now, "conditions");
+        remove(after, "conditions");
     } else {
-        now["conditions"] = conditions.into();
+        after["conditions"] = conditions.into();
     }
 }
 
 /// Rejects a change that removes a condition of one of these types.
-pub(super) fn keeps(
-    job: &Job<'_>,
+pub(super) fn check_conditions_kept(
+    ctx: &Context<'_>,
     before: &Value,
-    now: &Value,
+    after: &Value,
     types: &[&str],
 ) -> Result<(), Status> {
     let has = |conditions: &Value, kind: &str| {
         let mut conditions = conditions.as_array().into_iter().flatten();
-        conditions.any(|one| one["type"] == kind)
+        conditions.any(|condition| condition["type"] == kind)
     };
-    let removed = |kind: &&&str| has(before, kind) && !has(now, kind);
-    if let Some(kind) = types.iter().find(removed) {
+    let is_removed = |kind: &&&str| has(before, kind) && !has(after, kind);
+    if let Some(kind) = types.iter().find(is_removed) {
         let why = format!("the condition {kind} may not be removed");
-        return Err(Status::forbidden(job.kind, job.name()?, &why));
+        return Err(Status::forbidden(ctx.kind, ctx.name()?, &why));
     }
     Ok(())
 }
 
 /// Checks that the user may use `verb` on this signer, or on all signers of its domain.
-pub(super) fn may(job: &Job<'_>, name: &str, verb: &str, signer: &str) -> Result<(), Status> {
-    let Some(user) = job.limited_user() else {
+pub(super) fn check_signer_permission(ctx: &Context<'_>, name: &str, verb: &str, signer: &str) -> Result<(), Status> {
+    let Some(user) = ctx.limited_user() else {
         return Ok(());
     };
-    let policy = Policy::of(job.view);
+    let policy = Policy::of(ctx.view);
     let domain = signer.split('/').next().unwrap_or_default();
-    let all = format!("{domain}/*");
+    let wildcard = format!("{domain}/*");
     let access = |name| Access::to(verb, GROUP, "signers", "").named(name);
-    if [signer, &all]
+    if [signer, &wildcard]
         .iter()
         .any(|name| policy.allows(&user, &access(name)))
     {
         return Ok(());
     }
     let why = format!("user not permitted to {verb} requests with signerName {signer:?}");
-    Err(Status::forbidden(job.kind, name, &why))
+    Err(Status::forbidden(ctx.kind, name, &why))
 }

@@ -13,14 +13,14 @@ pub(super) struct Change<'a> {
 
 impl<'a> Change<'a> {
     pub(super) fn of(object: &'a Value, before: &'a Value) -> Self {
-        let shown = if object.is_null() { before } else { object };
+        let subject = if object.is_null() { before } else { object };
         Self {
             operation: match (object.is_null(), before.is_null()) {
                 (true, _) => "DELETE",
                 (_, true) => "CREATE",
                 _ => "UPDATE",
             },
-            name: shown["metadata"]["name"].as_str().unwrap_or_default(),
+            name: subject["metadata"]["name"].as_str().unwrap_or_default(),
             object,
             before,
         }

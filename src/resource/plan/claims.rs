@@ -7,16 +7,16 @@ use serde_json::Value;
 use super::super::cache::storage::default_class;
 use super::super::kinds::registry;
 use super::super::validate::Causes;
-use super::Job;
+use super::Context;
 
 const STORAGE_CLASSES: &str = "storageclasses.storage.k8s.io/";
 
 /// Sets the default class on a new claim that names no class. The class "" means that the claim wants none.
-pub(super) fn choose_class(job: &Job<'_>, object: &mut Value) {
-    if job.kind.kind != "PersistentVolumeClaim" || !object["spec"]["storageClassName"].is_null() {
+pub(super) fn choose_class(ctx: &Context<'_>, object: &mut Value) {
+    if ctx.kind.kind != "PersistentVolumeClaim" || !object["spec"]["storageClassName"].is_null() {
         return;
     }
-    let classes = job.view.range(STORAGE_CLASSES);
+    let classes = ctx.view.range(STORAGE_CLASSES);
     let classes = classes.filter_map(|(_, record)| serde_json::from_slice(&record.value).ok());
     let classes: Vec<StorageClass> = classes.collect();
     if let Some(name) = default_class(classes.iter()) {
@@ -25,16 +25,16 @@ pub(super) fn choose_class(job: &Job<'_>, object: &mut Value) {
 }
 
 /// Rejects a larger size for a claim if its class does not allow expansion.
-pub(super) fn may_grow(job: &Job<'_>, new: &Value, current: &Value, causes: &mut Causes) {
-    let asked = |claim: &Value| claim["spec"]["resources"]["requests"]["storage"].clone();
-    if job.kind.kind != "PersistentVolumeClaim" || asked(new) == asked(current) {
+pub(super) fn check_expansion(ctx: &Context<'_>, new: &Value, current: &Value, causes: &mut Causes) {
+    let requested_size = |claim: &Value| claim["spec"]["resources"]["requests"]["storage"].clone();
+    if ctx.kind.kind != "PersistentVolumeClaim" || requested_size(new) == requested_size(current) {
         return;
     }
     let class = current["spec"]["storageClassName"].as_str();
     let kind = registry::find("storage.k8s.io", "v1", "storageclasses");
     let record = kind
         .zip(class)
-        .and_then(|(kind, name)| job.view.get(&kind.key(None, name)));
+        .and_then(|(kind, name)| ctx.view.get(&kind.key(None, name)));
     let class: Option<Value> = record.and_then(|record| serde_json::from_slice(&record.value).ok());
     if class.is_none_or(|class| class["allowVolumeExpansion"] != true) {
         let detail = "only dynamically provisioned pvc can be resized and the storageclass that provisions the pvc must \

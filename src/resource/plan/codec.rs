@@ -23,21 +23,21 @@ pub fn encode(object: &Value) -> Bytes {
     let metadata = metadata.expect("an API object has metadata");
     let mut out = Vec::with_capacity(512);
     out.extend_from_slice(br#"{"metadata":"#);
-    put_members(&mut out, metadata, "resourceVersion", b'{');
-    put_members(&mut out, members, "metadata", b',');
+    write_members(&mut out, metadata, "resourceVersion", b'{');
+    write_members(&mut out, members, "metadata", b',');
     Bytes::from(out)
 }
 
 /// Writes `opening`, all members but `except`, and the closing brace. If `opening` is a comma and there are no members,
 /// it is left out.
-fn put_members(out: &mut Vec<u8>, members: &Map<String, Value>, except: &str, opening: u8) {
+fn write_members(out: &mut Vec<u8>, members: &Map<String, Value>, except: &str, opening: u8) {
     let mut separator = opening;
     for (name, value) in members.iter().filter(|(name, _)| *name != except) {
         out.push(separator);
         separator = b',';
-        put(out, name);
+        write_json(out, name);
         out.push(b':');
-        put(out, value);
+        write_json(out, value);
     }
     if separator == b'{' {
         out.push(b'{');
@@ -45,24 +45,24 @@ fn put_members(out: &mut Vec<u8>, members: &Map<String, Value>, except: &str, op
     out.push(b'}');
 }
 
-fn put<T: serde::Serialize + ?Sized>(out: &mut Vec<u8>, value: &T) {
+fn write_json<T: serde::Serialize + ?Sized>(out: &mut Vec<u8>, value: &T) {
     serde_json::to_writer(out, value).expect("writing JSON to memory cannot fail");
 }
 
 /// A stored value with its resourceVersion.
-pub fn serve(value: &Bytes, revision: Revision) -> Bytes {
+pub fn with_revision(value: &Bytes, revision: Revision) -> Bytes {
     let mut out = Vec::with_capacity(value.len() + SPLICE_BYTES_MAX);
-    serve_into(&mut out, value, revision);
+    write_with_revision(&mut out, value, revision);
     Bytes::from(out)
 }
 
-/// Like [`serve`], but appends to a list or event that is being written.
+/// Like [`with_revision`], but appends to a list or event that is being written.
 ///
 /// # Panics
 /// If the value was not made by [`encode`]; the store contains nothing else.
-pub fn serve_into(out: &mut Vec<u8>, value: &[u8], revision: Revision) {
+pub fn write_with_revision(out: &mut Vec<u8>, value: &[u8], revision: Revision) {
     out.reserve(value.len() + SPLICE_BYTES_MAX);
-    let rest = open_into(out, value, revision);
+    let rest = write_start(out, value, revision);
     out.extend_from_slice(&value[rest..]);
 }
 
@@ -70,8 +70,8 @@ pub fn serve_into(out: &mut Vec<u8>, value: &[u8], revision: Revision) {
 /// returned position on, so that a large value need not be copied.
 ///
 /// # Panics
-/// As [`serve_into`].
-pub fn open_into(out: &mut Vec<u8>, value: &[u8], revision: Revision) -> usize {
+/// As [`write_with_revision`].
+pub fn write_start(out: &mut Vec<u8>, value: &[u8], revision: Revision) -> usize {
     let rest = value
         .strip_prefix(OPENING)
         .expect("a stored value starts with its metadata");
@@ -113,7 +113,7 @@ mod tests {
             br#"{"metadata":{"name":"a"},"apiVersion":"v1","kind":"Pod"}"#
         );
         assert_eq!(
-            &serve(&value, 12)[..],
+            &with_revision(&value, 12)[..],
             br#"{"metadata":{"resourceVersion":"12","name":"a"},"apiVersion":"v1","kind":"Pod"}"#
         );
     }
@@ -123,7 +123,7 @@ mod tests {
         let value = encode(&json!({"metadata": {}}));
         assert_eq!(&value[..], br#"{"metadata":{}}"#);
         assert_eq!(
-            &serve(&value, 1)[..],
+            &with_revision(&value, 1)[..],
             br#"{"metadata":{"resourceVersion":"1"}}"#
         );
         let value = encode(&json!({"metadata": {"resourceVersion": "3"}}));
@@ -158,7 +158,7 @@ mod tests {
         ) {
             object.insert("metadata".into(), metadata.into());
             let mut object = Value::from(object);
-            let served = serve(&encode(&object), revision);
+            let served = with_revision(&encode(&object), revision);
             object["metadata"]["resourceVersion"] = revision.to_string().into();
             let parsed: Value = serde_json::from_slice(&served).unwrap();
             prop_assert_eq!(&parsed, &object);

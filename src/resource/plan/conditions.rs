@@ -13,13 +13,13 @@ pub(super) fn set_condition(status: &mut Value, condition: Value) {
 }
 
 /// Sets the condition that shows that a pod was evicted, and did not fail by itself.
-pub(super) fn mark_evicted(pod: &mut Value, stamp: jiff::Timestamp) {
+pub(super) fn mark_evicted(pod: &mut Value, now: jiff::Timestamp) {
     let condition = json!({
         "type": "DisruptionTarget",
         "status": "True",
         "reason": "EvictionByEvictionAPI",
         "message": "Eviction API: evicting",
-        "lastTransitionTime": time::text(stamp),
+        "lastTransitionTime": time::text(now),
     });
     set_condition(&mut pod["status"], condition);
 }

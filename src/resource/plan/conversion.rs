@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use serde_json::{Value, json};
 
-use super::{Job, codec};
+use super::{Context, codec};
 use crate::resource::custom::Resource;
 use crate::resource::kinds::registry::AnyKind;
 use crate::resource::request::{Request, Status};
@@ -11,7 +11,7 @@ use crate::store::View;
 
 /// For an internal request that names no version, returns the kind in the version in which the object is stored.
 /// Kagero's components change only metadata, so they need no conversion.
-pub(super) fn as_stored(view: &View, request: &Request, kind: AnyKind) -> AnyKind {
+pub(super) fn in_stored_version(view: &View, request: &Request, kind: AnyKind) -> AnyKind {
     let AnyKind::Custom(resource) = kind else {
         return kind;
     };
@@ -27,8 +27,8 @@ pub(super) fn as_stored(view: &View, request: &Request, kind: AnyKind) -> AnyKin
 }
 
 /// Converts a stored object to the request's version.
-pub(super) fn shown(
-    job: &Job<'_>,
+pub(super) fn to_request_version(
+    ctx: &Context<'_>,
     resource: &Resource,
     mut object: Value,
 ) -> Result<Value, Status> {
@@ -36,46 +36,46 @@ pub(super) fn shown(
         resource.serve(&mut object);
         return Ok(object);
     }
-    let mut object = convert(job, object, &job.kind.api_version())?;
+    let mut object = convert(ctx, object, &ctx.kind.api_version())?;
     resource.complete(&mut object);
     Ok(object)
 }
 
 /// The value to store for an object that a client sees as `value`.
-pub(super) fn to_store(job: &Job<'_>, object: &Value, value: &Bytes) -> Result<Bytes, Status> {
-    let Some(resource) = job.kind.rules.custom else {
+pub(super) fn encode_for_store(ctx: &Context<'_>, object: &Value, value: &Bytes) -> Result<Bytes, Status> {
+    let Some(resource) = ctx.kind.rules.custom else {
         return Ok(value.clone());
     };
-    if resource.has_converter() && job.request.is_own() {
+    if resource.has_converter() && ctx.request.is_own() {
         return Ok(value.clone());
     }
-    let stored = convert(job, object.clone(), &resource.storage_version())?;
+    let stored = convert(ctx, object.clone(), &resource.storage_version())?;
     Ok(codec::encode(&stored))
 }
 
 /// Converts an object to another version of its custom resource.
 pub(super) fn convert(
-    job: &Job<'_>,
+    ctx: &Context<'_>,
     mut object: Value,
     api_version: &str,
 ) -> Result<Value, Status> {
     if object["apiVersion"] == api_version {
         return Ok(object);
     }
-    let converts = |resource: &&Resource| resource.has_converter();
-    let Some(resource) = job.kind.rules.custom.filter(converts) else {
+    let has_converter = |resource: &&Resource| resource.has_converter();
+    let Some(resource) = ctx.kind.rules.custom.filter(has_converter) else {
         object["apiVersion"] = api_version.into();
         return Ok(object);
     };
-    let Some(heard) = &job.request.options.heard else {
-        job.is_unheard.set(true);
+    let Some(answers) = &ctx.request.options.heard else {
+        ctx.needs_webhook_call.set(true);
         return Err(Status::unheard());
     };
     let objects = [object];
-    let (id, uid) = heard.identify("conversion", &json!([api_version, objects]));
-    let Some(answer) = heard.answer(id) else {
+    let (id, uid) = answers.identify("conversion", &json!([api_version, objects]));
+    let Some(answer) = answers.answer(id) else {
         let question = resource.question(&objects, Some(api_version), (id, &uid));
-        job.open.borrow_mut().extend(question);
+        ctx.questions.borrow_mut().extend(question);
         return Err(Status::unheard());
     };
     let converted = resource.read_answer(&objects, api_version, &uid, &answer);

@@ -15,7 +15,7 @@ use super::super::schema::normalize::{normalize_fields, normalize_metadata};
 use super::super::schema::prune::prune;
 use super::super::schema::strict::{self, Problem, ProblemKind};
 use super::super::validate::Causes;
-use super::Job;
+use super::Context;
 
 /// A decoded object, and the warnings for the client.
 pub(super) struct Decoded {
@@ -38,7 +38,7 @@ pub(super) enum Managed {
 
 impl Managed {
     /// The value for a write to a subresource, where a list sent by the client is ignored.
-    pub(super) fn of_part(self) -> Self {
+    pub(super) fn for_subresource(self) -> Self {
         match self {
             Self::Sent(_) => Self::Absent,
             other => other,
@@ -47,13 +47,13 @@ impl Managed {
 }
 
 /// The type that a body must have.
-pub(super) struct Wanted<'a> {
+pub(super) struct ExpectedType<'a> {
     pub api_version: &'a str,
     pub kind: &'a str,
 }
 
-impl Job<'_> {
-    /// Decodes a body of the job's own kind.
+impl Context<'_> {
+    /// Decodes a body of the request's own kind.
     pub(super) fn decode(&self, body: &Value) -> Result<Decoded, Status> {
         self.decode_as(body, &self.request.options.field_validation)
     }
@@ -66,18 +66,18 @@ impl Job<'_> {
 
     fn decode_as(&self, body: &Value, validation: &str) -> Result<Decoded, Status> {
         let api_version = self.kind.api_version();
-        let wanted = Wanted {
+        let expected_type = ExpectedType {
             api_version: &api_version,
             kind: self.kind.kind,
         };
         let decoded = match self.kind.rules.custom {
-            Some(resource) => decode_custom(body, resource, &wanted, validation)?,
-            None => decode(body, &wanted, validation)?,
+            Some(resource) => decode_custom(body, resource, &expected_type, validation)?,
+            None => decode(body, &expected_type, validation)?,
         };
         // Checked before the rules of its kind, because an object that is too large cannot be stored. A client may send
         // back a stored object with a long status, so the cluster's additional bytes are allowed.
-        let bytes_max = super::OBJECT_BYTES_MAX + super::OWN_BYTES_MAX;
-        super::bounded(bytes_at_least(&decoded.object), bytes_max)?;
+        let bytes_max = super::OBJECT_BYTES_MAX + super::STATUS_RESERVE_BYTES;
+        super::check_size(bytes_at_least(&decoded.object), bytes_max)?;
         Ok(decoded)
     }
 
@@ -85,12 +85,12 @@ impl Job<'_> {
     /// regardless of `fieldValidation`, because no manager could own them.
     pub(super) fn decode_config(&self, body: &Value) -> Result<Value, Status> {
         let api_version = self.kind.api_version();
-        let wanted = Wanted {
+        let expected_type = ExpectedType {
             api_version: &api_version,
             kind: self.kind.kind,
         };
-        let config = copy(body, &wanted)?;
-        super::bounded(bytes_at_least(&config), super::OBJECT_BYTES_MAX)?;
+        let config = copy_with_type(body, &expected_type)?;
+        super::check_size(bytes_at_least(&config), super::OBJECT_BYTES_MAX)?;
         let problems = match self.kind.rules.custom {
             Some(resource) => {
                 let mut object = config.clone();
@@ -98,7 +98,7 @@ impl Job<'_> {
                 problems.extend(unknown_fields(resource.prune(&mut object)));
                 problems
             }
-            None => schema::root(wanted.api_version, wanted.kind)
+            None => schema::root(expected_type.api_version, expected_type.kind)
                 .map(|ty| strict::check(&config, ty))
                 .unwrap_or_default(),
         };
@@ -106,14 +106,14 @@ impl Job<'_> {
             "Ignore" => "Warn",
             other => other,
         };
-        let unknown = judge(problems, &wanted, validation)?;
+        let unknown = apply_field_validation(problems, &expected_type, validation)?;
         match unknown
             .first()
             .and_then(|unknown| unknown.split('"').nth(1))
         {
             Some(path) => {
                 let why = format!(".{path}: field not declared in schema");
-                Err(unfit(self, &why))
+                Err(schema_mismatch(self, &why))
             }
             None => Ok(config),
         }
@@ -153,14 +153,14 @@ impl Job<'_> {
 }
 
 /// Copies a body, and checks or sets its `apiVersion` and `kind`.
-fn copy(body: &Value, wanted: &Wanted<'_>) -> Result<Value, Status> {
+fn copy_with_type(body: &Value, expected_type: &ExpectedType<'_>) -> Result<Value, Status> {
     let mut object = body.clone();
     let Some(members) = object.as_object_mut() else {
         let message = "the object provided is unrecognized: the body must be a JSON object";
         return Err(Status::bad_request(message));
     };
-    set_or_check(members, "apiVersion", wanted.api_version, wanted)?;
-    set_or_check(members, "kind", wanted.kind, wanted)?;
+    set_or_check(members, "apiVersion", expected_type.api_version, expected_type)?;
+    set_or_check(members, "kind", expected_type.kind, expected_type)?;
     Ok(object)
 }
 
@@ -168,17 +168,17 @@ fn copy(body: &Value, wanted: &Wanted<'_>) -> Result<Value, Status> {
 fn decode_custom(
     body: &Value,
     resource: &custom::Resource,
-    wanted: &Wanted<'_>,
+    expected_type: &ExpectedType<'_>,
     validation: &str,
 ) -> Result<Decoded, Status> {
-    let mut object = copy(body, wanted)?;
-    let managed = sent(&object);
+    let mut object = copy_with_type(body, expected_type)?;
+    let managed = sent_managed_fields(&object);
     let mut problems = normalize_metadata(&mut object["metadata"]);
     let unknown = resource.normalize(&mut object);
     problems.extend(unknown_fields(
         unknown.map_err(|exceeded| Status::too_large(exceeded.to_string()))?,
     ));
-    let warnings = judge(problems, wanted, validation)?;
+    let warnings = apply_field_validation(problems, expected_type, validation)?;
     Ok(Decoded {
         object,
         warnings,
@@ -196,7 +196,7 @@ fn unknown_fields(messages: Vec<String>) -> impl Iterator<Item = Problem> {
 }
 
 /// The `managedFields` that a client sent.
-fn sent(object: &Value) -> Managed {
+fn sent_managed_fields(object: &Value) -> Managed {
     match &object["metadata"]["managedFields"] {
         Value::Null => Managed::Absent,
         fields => Managed::Sent(fields.clone()),
@@ -206,20 +206,20 @@ fn sent(object: &Value) -> Managed {
 /// Decodes a body. `validation` is the query parameter `fieldValidation`.
 pub(super) fn decode(
     body: &Value,
-    wanted: &Wanted<'_>,
+    expected_type: &ExpectedType<'_>,
     validation: &str,
 ) -> Result<Decoded, Status> {
-    let mut object = copy(body, wanted)?;
+    let mut object = copy_with_type(body, expected_type)?;
     let mut warnings = Vec::new();
-    if let Some(ty) = schema::root(wanted.api_version, wanted.kind) {
-        warnings = judge(strict::check(&object, ty), wanted, validation)?;
+    if let Some(ty) = schema::root(expected_type.api_version, expected_type.kind) {
+        warnings = apply_field_validation(strict::check(&object, ty), expected_type, validation)?;
         normalize_fields(&mut object, ty);
         prune(&mut object, ty);
     }
     if object["metadata"].is_null() {
         object["metadata"] = json!({});
     }
-    let managed = sent(&object);
+    let managed = sent_managed_fields(&object);
     remove(&mut object["metadata"], "managedFields");
     remove(&mut object["metadata"], "selfLink");
     Ok(Decoded {
@@ -234,13 +234,13 @@ fn set_or_check(
     members: &mut Map<String, Value>,
     field: &str,
     expected: &str,
-    wanted: &Wanted<'_>,
+    expected_type: &ExpectedType<'_>,
 ) -> Result<(), Status> {
     match members.get(field) {
         Some(Value::String(text)) if text == expected => Ok(()),
         Some(Value::String(text)) if !text.is_empty() => Err(Status::bad_request(format!(
             "{field} {text:?} in the data does not match the expected {}, {}",
-            wanted.api_version, wanted.kind
+            expected_type.api_version, expected_type.kind
         ))),
         None | Some(Value::Null | Value::String(_)) => {
             members.insert(field.to_owned(), expected.into());
@@ -254,9 +254,9 @@ fn set_or_check(
 
 /// Unknown fields are an error, a warning, or ignored, as the client chose. A value of the wrong type is always an
 /// error.
-fn judge(
+fn apply_field_validation(
     problems: Vec<Problem>,
-    wanted: &Wanted<'_>,
+    expected_type: &ExpectedType<'_>,
     validation: &str,
 ) -> Result<Vec<String>, Status> {
     if !matches!(validation, "" | "Ignore" | "Warn" | "Strict") {
@@ -274,8 +274,8 @@ fn judge(
         ));
     }
     let (kind, version) = (
-        wanted.kind,
-        wanted.api_version.rsplit('/').next().unwrap_or_default(),
+        expected_type.kind,
+        expected_type.api_version.rsplit('/').next().unwrap_or_default(),
     );
     let refuse = |why: &str| {
         let message = format!("{kind} in version {version:?} cannot be handled as a {kind}: {why}");
@@ -336,12 +336,12 @@ pub(super) fn claimed_revision<'a>(
 }
 
 /// The error for a configuration that does not match its type. Kubernetes uses the same message, with the code 500.
-pub(super) fn unfit(job: &Job<'_>, why: &str) -> Status {
+pub(super) fn schema_mismatch(ctx: &Context<'_>, why: &str) -> Status {
     let (namespace, name) = (
-        job.namespace().unwrap_or_default(),
-        job.name().unwrap_or_default(),
+        ctx.namespace().unwrap_or_default(),
+        ctx.name().unwrap_or_default(),
     );
-    let (version, kind) = (job.kind.api_version(), job.kind.kind);
+    let (version, kind) = (ctx.kind.api_version(), ctx.kind.kind);
     Status::bad_request(format!(
         "failed to create typed patch object ({namespace}/{name}; {version}, Kind={kind}): {why}"
     ))

@@ -9,35 +9,35 @@ use serde_json::{Value, json};
 use super::super::custom;
 use super::super::request::Status;
 use super::super::request::time;
-use super::Job;
+use super::Context;
 use super::conditions::set_condition;
 use crate::store::Compare;
 
 /// The finalizer that keeps a definition until all objects of its kind are gone, as in Kubernetes.
-pub const CLEANUP: &str = "customresourcecleanup.apiextensions.k8s.io";
+pub const CLEANUP_FINALIZER: &str = "customresourcecleanup.apiextensions.k8s.io";
 
 /// Ensures that the definition of a new object has not changed at the commit. So no object can appear after its definition
 /// is gone.
-pub(super) fn is_open(job: &Job<'_>) -> Result<Option<Compare>, Status> {
-    let Some(resource) = job.kind.rules.custom else {
+pub(super) fn require_active_definition(ctx: &Context<'_>) -> Result<Option<Compare>, Status> {
+    let Some(resource) = ctx.kind.rules.custom else {
         return Ok(None);
     };
     if resource.definition().terminating {
         let message = "create not allowed while custom resource definition is terminating";
         return Err(Status::new(405, "MethodNotAllowed", message));
     }
-    let key = format!("{}/{}", custom::DEFINITIONS, job.kind.prefix());
-    let mod_revision = job.view.get(&key).map_or(0, |record| record.mod_revision);
+    let key = format!("{}/{}", custom::DEFINITIONS, ctx.kind.prefix());
+    let mod_revision = ctx.view.get(&key).map_or(0, |record| record.mod_revision);
     Ok(Some(Compare { key, mod_revision }))
 }
 
 /// Accepts the names of a definition unless another definition uses them, and records the storage version.
-pub(super) fn establish(job: &Job<'_>, object: &mut Value, now: Timestamp) {
-    if job.kind.kind != "CustomResourceDefinition" {
+pub(super) fn establish(ctx: &Context<'_>, object: &mut Value, now: Timestamp) {
+    if ctx.kind.kind != "CustomResourceDefinition" {
         return;
     }
     let now = time::text(now);
-    let conflict = conflict(job, object);
+    let conflict = find_name_conflict(ctx, object);
     let names = object["spec"]["names"].clone();
     let version = custom::definition_rules::storage_version(object);
     let status = &mut object["status"];
@@ -48,17 +48,17 @@ pub(super) fn establish(job: &Job<'_>, object: &mut Value, now: Timestamp) {
         }
         Some((reason, message)) => condition("NamesAccepted", false, reason, message),
     };
-    set(status, accepted, &now);
+    update_condition(status, accepted, &now);
     if conflict.is_none() {
         let message = "the initial names have been accepted";
-        set(
+        update_condition(
             status,
             condition("Established", true, "InitialNamesAccepted", message),
             &now,
         );
     } else if !is_established(status) {
         let message = "not all names are accepted";
-        set(
+        update_condition(
             status,
             condition("Established", false, "NotAccepted", message),
             &now,
@@ -82,21 +82,21 @@ pub(super) fn keep_until_empty(object: &mut Value, now: Timestamp) {
     }
     let finalizers = object["metadata"]["finalizers"].as_array();
     let mut finalizers = finalizers.cloned().unwrap_or_default();
-    finalizers.push(CLEANUP.into());
+    finalizers.push(CLEANUP_FINALIZER.into());
     object["metadata"]["finalizers"] = finalizers.into();
     let message =
         "CustomResourceDefinition marked for deletion; CustomResource deletion will begin soon";
     let terminating = condition("Terminating", true, "InstanceDeletionPending", message);
-    set(&mut object["status"], terminating, &time::text(now));
+    update_condition(&mut object["status"], terminating, &time::text(now));
 }
 
-fn condition(name: &str, holds: bool, reason: &str, message: &str) -> Value {
-    let status = if holds { "True" } else { "False" };
+fn condition(name: &str, is_true: bool, reason: &str, message: &str) -> Value {
+    let status = if is_true { "True" } else { "False" };
     json!({"type": name, "status": status, "reason": reason, "message": message})
 }
 
 /// Sets a condition. Its `lastTransitionTime` is kept if its status has not changed.
-fn set(status: &mut Value, mut condition: Value, now: &str) {
+fn update_condition(status: &mut Value, mut condition: Value, now: &str) {
     let conditions = status["conditions"].as_array().into_iter().flatten();
     let before = conditions
         .into_iter()
@@ -117,20 +117,20 @@ fn is_established(status: &Value) -> bool {
 }
 
 /// Finds the first name that another definition of the group already uses. Returns a reason and a message.
-fn conflict(job: &Job<'_>, object: &Value) -> Option<(&'static str, String)> {
+fn find_name_conflict(ctx: &Context<'_>, object: &Value) -> Option<(&'static str, String)> {
     let (group, names) = (&object["spec"]["group"], &object["spec"]["names"]);
-    let short = names["shortNames"].as_array().into_iter().flatten();
-    let own = custom::Names::new(
+    let short_names = names["shortNames"].as_array().into_iter().flatten();
+    let own_names = custom::Names::new(
         ["plural", "singular", "kind", "listKind"]
             .map(|field| names[field].as_str().unwrap_or_default()),
-        short.filter_map(Value::as_str),
+        short_names.filter_map(Value::as_str),
     );
     let group = group.as_str().unwrap_or_default();
-    custom::of_group(job.view, group).find_map(|(name, other)| {
-        let is_rival = object["metadata"]["name"] != name;
-        let (reason, name) = own
-            .taken_by(&other.names())
-            .filter(|_| is_rival && other.established)?;
+    custom::of_group(ctx.view, group).find_map(|(name, other)| {
+        let is_other = object["metadata"]["name"] != name;
+        let (reason, name) = own_names
+            .find_conflict(&other.names())
+            .filter(|_| is_other && other.established)?;
         Some((reason, format!("{name:?} is already in use")))
     })
 }

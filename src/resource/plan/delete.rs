@@ -12,7 +12,7 @@ use super::super::request::{Deletion, Plan, PlannedReply, Precondition, Splice, 
 use super::super::schema::json::{filled_text, is_filled, remove};
 use super::super::selector::Selector;
 use super::super::validate::Causes;
-use super::Job;
+use super::Context;
 use super::allocation;
 use super::codec;
 use super::conditions::mark_evicted;
@@ -27,7 +27,7 @@ use crate::store::{Compare, Operation, Revision, Transaction};
 pub(super) const DELETE_COLLECTION_OBJECTS_MAX: usize = 2_000;
 
 /// Kubernetes never deletes these namespaces.
-const IMMORTAL: [&str; 3] = ["default", "kube-public", "kube-system"];
+const PROTECTED_NAMESPACES: [&str; 3] = ["default", "kube-public", "kube-system"];
 /// The finalizer that keeps an owner until its dependents are gone.
 pub const FOREGROUND: &str = "foregroundDeletion";
 /// The finalizer that keeps an owner until its dependents no longer refer to it.
@@ -65,98 +65,98 @@ enum Removal {
     Later(Value),
 }
 
-pub(super) fn plan(job: &Job<'_>, deletion: &Deletion, now: Timestamp) -> Result<Plan, Status> {
+pub(super) fn plan(ctx: &Context<'_>, deletion: &Deletion, now: Timestamp) -> Result<Plan, Status> {
     check_policy(deletion)?;
-    let stored = job.load()?;
-    let name = job.name()?;
-    check_preconditions(job.kind, name, &stored.object, stored.revision, deletion)?;
-    if job.kind.kind == "Namespace" && IMMORTAL.contains(&name) {
+    let stored = ctx.load()?;
+    let name = ctx.name()?;
+    check_preconditions(ctx.kind, name, &stored.object, stored.revision, deletion)?;
+    if ctx.kind.kind == "Namespace" && PROTECTED_NAMESPACES.contains(&name) {
         let why = "this namespace may not be deleted";
-        return Err(Status::forbidden(job.kind, name, why));
+        return Err(Status::forbidden(ctx.kind, name, why));
     }
-    refuse_in_use(job, name, &stored.object)?;
+    refuse_in_use(ctx, name, &stored.object)?;
     // For an eviction, webhooks were asked about the eviction itself.
-    if job.request.subresource.is_none() {
-        webhooks::may_delete(job, &stored.object)?;
+    if ctx.request.subresource.is_none() {
+        webhooks::may_delete(ctx, &stored.object)?;
     }
-    let conditional = deletion.precondition.resource_version.is_some();
-    match removal(job, &stored.object, deletion, now) {
+    let is_conditional = deletion.precondition.resource_version.is_some();
+    match choose_removal(ctx, &stored.object, deletion, now) {
         Removal::Now => {
-            let reply = reply_to_removal(job, name, &stored.object);
-            Ok(job.remove(stored, reply, conditional))
+            let reply = reply_to_removal(ctx, name, &stored.object);
+            Ok(ctx.remove(stored, reply, is_conditional))
         }
-        Removal::Later(object) => job.put(stored, &object, conditional),
+        Removal::Later(object) => ctx.put(stored, &object, is_conditional),
     }
 }
 
 /// Refuses to delete the IPAddress of a Service.
-fn refuse_in_use(job: &Job<'_>, name: &str, object: &Value) -> Result<(), Status> {
-    let Some(service) = allocation::user_of(job.view, job.kind, object) else {
+fn refuse_in_use(ctx: &Context<'_>, name: &str, object: &Value) -> Result<(), Status> {
+    let Some(service) = allocation::service_using(ctx.view, ctx.kind, object) else {
         return Ok(());
     };
     let why =
         format!("the Service {service} has this address; it is free when the Service is deleted");
-    Err(Status::forbidden(job.kind, name, &why))
+    Err(Status::forbidden(ctx.kind, name, &why))
 }
 
-fn reply_to_removal(job: &Job<'_>, name: &str, object: &Value) -> PlannedReply {
-    if job.kind.rules.returns_deleted {
+fn reply_to_removal(ctx: &Context<'_>, name: &str, object: &Value) -> PlannedReply {
+    if ctx.kind.rules.returns_deleted {
         return super::reply(200, codec::encode(object), Some(Splice::Committed));
     }
-    let body = success(job.kind, name, object["metadata"]["uid"].as_str());
+    let body = success(ctx.kind, name, object["metadata"]["uid"].as_str());
     super::reply(200, body, None)
 }
 
-pub(super) fn plan_collection(job: &Job<'_>, now: Timestamp) -> Result<Plan, Status> {
+pub(super) fn plan_collection(ctx: &Context<'_>, now: Timestamp) -> Result<Plan, Status> {
     let Verb::DeleteCollection {
         label_selector,
         field_selector,
         deletion,
-    } = &job.request.verb
+    } = &ctx.request.verb
     else {
         return Err(Status::method_not_allowed());
     };
     check_policy(deletion)?;
-    let selector = Selector::parse(job.kind, label_selector, field_selector)?;
+    let selector = Selector::parse(ctx.kind, label_selector, field_selector)?;
     // One transaction per object. A watch resumes after a revision, so it would miss other objects deleted at the same
     // one.
     let mut transactions = Vec::new();
-    let prefix = job
+    let prefix = ctx
         .kind
-        .key_prefix(Some(job.namespace().unwrap_or_default()));
-    for (key, record) in job.view.range(&prefix) {
+        .key_prefix(Some(ctx.namespace().unwrap_or_default()));
+    for (key, record) in ctx.view.range(&prefix) {
         let object = super::parse(&record.value)?;
-        if record.create_revision > job.began {
+        if record.create_revision > ctx.first_revision {
             continue;
         }
         // Its fields may have other names in the version of the request.
-        let shown = match job.kind.rules.custom {
+        let converted = match ctx.kind.rules.custom {
             Some(custom) if custom.has_converter() && !field_selector.is_empty() => {
-                match conversion::shown(job, custom, object.clone()) {
+                match conversion::to_request_version(ctx, custom, object.clone()) {
                     // Continue, to collect the webhook calls for all objects at once.
                     Err(status) if status.is_unheard() => continue,
-                    shown => Some(shown?),
+                    converted => Some(converted?),
                 }
             }
             _ => None,
         };
-        if !selector.matches(shown.as_ref().unwrap_or(&object)) {
+        if !selector.matches(converted.as_ref().unwrap_or(&object)) {
             continue;
         }
         let name = object["metadata"]["name"].as_str().unwrap_or_default();
-        check_preconditions(job.kind, name, &object, record.mod_revision, deletion)?;
-        refuse_in_use(job, name, &object)?;
-        webhooks::may_delete(job, &object)?;
+        check_preconditions(ctx.kind, name, &object, record.mod_revision, deletion)?;
+        refuse_in_use(ctx, name, &object)?;
+        webhooks::may_delete(ctx, &object)?;
         let key = key.to_owned();
         let mut operations = Vec::new();
-        let operation = match removal(job, &object, deletion, now) {
+        let operation = match choose_removal(ctx, &object, deletion, now) {
             Removal::Later(marked) if marked == object => continue,
             Removal::Later(marked) => Operation::Put {
                 key: key.clone(),
                 value: codec::encode(&marked),
             },
             Removal::Now => {
-                operations.extend(allocation::release(job.kind, &object));
+                operations.extend(allocation::release(ctx.kind, &object));
                 Operation::Delete { key: key.clone() }
             }
         };
@@ -174,8 +174,8 @@ pub(super) fn plan_collection(job: &Job<'_>, now: Timestamp) -> Result<Plan, Sta
             )));
         }
     }
-    let reply = super::reply(200, success(job.kind, "", None), None);
-    Ok(job.finish(transactions, reply, None, true))
+    let reply = super::reply(200, success(ctx.kind, "", None), None);
+    Ok(ctx.finish(transactions, reply, None, true))
 }
 
 fn check_policy(deletion: &Deletion) -> Result<(), Status> {
@@ -206,7 +206,7 @@ fn check_preconditions(
     let uid = object["metadata"]["uid"].as_str().unwrap_or_default();
     let revision = revision.to_string();
     let given = &deletion.precondition;
-    for (what, wanted, found) in [
+    for (field, expected, actual) in [
         ("UID", &given.uid, uid),
         (
             "ResourceVersion",
@@ -214,9 +214,9 @@ fn check_preconditions(
             revision.as_str(),
         ),
     ] {
-        if let Some(wanted) = wanted.as_deref().filter(|wanted| *wanted != found) {
+        if let Some(expected) = expected.as_deref().filter(|expected| *expected != actual) {
             let why = format!(
-                "Precondition failed: {what} in precondition: {wanted}, {what} in object meta: {found}"
+                "Precondition failed: {field} in precondition: {expected}, {field} in object meta: {actual}"
             );
             return Err(Status::conflict(kind, name, &why));
         }
@@ -224,29 +224,29 @@ fn check_preconditions(
     Ok(())
 }
 
-fn removal(job: &Job<'_>, object: &Value, deletion: &Deletion, now: Timestamp) -> Removal {
+fn choose_removal(ctx: &Context<'_>, object: &Value, deletion: &Deletion, now: Timestamp) -> Removal {
     let mut marked = object.clone();
     // No objects depend on these kinds, and no controller would remove the finalizer.
-    if !matches!(job.kind.kind, "Event" | "IPAddress") {
-        set_policy(&mut marked, policy(job, object, deletion));
+    if !matches!(ctx.kind.kind, "Event" | "IPAddress") {
+        set_policy(&mut marked, effective_policy(ctx, object, deletion));
     }
-    if job.kind.kind == "CustomResourceDefinition" {
+    if ctx.kind.kind == "CustomResourceDefinition" {
         definitions::keep_until_empty(&mut marked, now);
     }
-    if job.request.subresource.as_deref() == Some("eviction") {
+    if ctx.request.subresource.as_deref() == Some("eviction") {
         mark_evicted(&mut marked, now);
     }
-    let already = !object["metadata"]["deletionTimestamp"].is_null();
-    let grace = if job.kind.kind == "Pod" {
-        pod_grace(object, deletion)
+    let is_deleting = !object["metadata"]["deletionTimestamp"].is_null();
+    let grace = if ctx.kind.kind == "Pod" {
+        pod_grace_seconds(object, deletion)
     } else {
         0
     };
     if grace == 0 && !is_held(&marked) {
         return Removal::Now;
     }
-    if already {
-        shorten(&mut marked, grace, deletion);
+    if is_deleting {
+        shorten_grace_period(&mut marked, grace, deletion);
     } else {
         let metadata = &mut marked["metadata"];
         metadata["deletionTimestamp"] = time::text(now + SignedDuration::from_secs(grace)).into();
@@ -255,25 +255,25 @@ fn removal(job: &Job<'_>, object: &Value, deletion: &Deletion, now: Timestamp) -
             metadata["generation"] = json!(generation.saturating_add(1));
         }
     }
-    if job.kind.kind == "Namespace" {
+    if ctx.kind.kind == "Namespace" {
         marked["status"]["phase"] = "Terminating".into();
     }
     Removal::Later(marked)
 }
 
 /// The propagation policy of a deletion, or the kind's own if it names none.
-fn policy<'a>(job: &Job<'_>, object: &Value, deletion: &'a Deletion) -> Option<&'a str> {
+fn effective_policy<'a>(ctx: &Context<'_>, object: &Value, deletion: &'a Deletion) -> Option<&'a str> {
     let metadata = &object["metadata"];
-    let decided = is_filled(&metadata["finalizers"]) || !metadata["deletionTimestamp"].is_null();
-    let own = (job.kind.rules.orphans && !decided).then_some("Orphan");
-    let asked = deletion.propagation_policy.as_deref();
-    asked.filter(|policy| !policy.is_empty()).or(own)
+    let is_decided = is_filled(&metadata["finalizers"]) || !metadata["deletionTimestamp"].is_null();
+    let default = (ctx.kind.rules.orphans_by_default && !is_decided).then_some("Orphan");
+    let requested = deletion.propagation_policy.as_deref();
+    requested.filter(|policy| !policy.is_empty()).or(default)
 }
 
 /// Sets the finalizers for a propagation policy. `Background` needs none, because the garbage collector finds the
 /// dependents of a deleted owner. Without a policy the existing finalizers stay.
 fn set_policy(object: &mut Value, policy: Option<&str>) {
-    let wanted = match policy {
+    let finalizer = match policy {
         Some("Foreground") => Some(FOREGROUND),
         Some("Orphan") => Some(ORPHAN),
         Some("Background") => None,
@@ -285,7 +285,7 @@ fn set_policy(object: &mut Value, policy: Option<&str>) {
         .cloned()
         .unwrap_or_default();
     finalizers.retain(|finalizer| finalizer != FOREGROUND && finalizer != ORPHAN);
-    finalizers.extend(wanted.map(Value::from));
+    finalizers.extend(finalizer.map(Value::from));
     if finalizers.is_empty() {
         remove(metadata, "finalizers");
     } else {
@@ -296,20 +296,20 @@ fn set_policy(object: &mut Value, policy: Option<&str>) {
 /// The pod's grace period in seconds. Zero if it never ran anywhere or has finished. But a finished unique pod may
 /// still have containers that are being stopped, and its name must stay in use until its node confirms that all are
 /// gone.
-fn pod_grace(object: &Value, deletion: &Deletion) -> i64 {
-    let unbound = filled_text(&object["spec"]["nodeName"]).is_none();
-    let over = matches!(
+fn pod_grace_seconds(object: &Value, deletion: &Deletion) -> i64 {
+    let is_unbound = filled_text(&object["spec"]["nodeName"]).is_none();
+    let is_finished = matches!(
         object["status"]["phase"].as_str(),
         Some("Succeeded" | "Failed")
     );
-    if unbound || over && !is_unique(object) {
+    if is_unbound || is_finished && !is_unique(object) {
         return 0;
     }
-    let own = object["spec"]["terminationGracePeriodSeconds"].as_i64();
+    let from_spec = object["spec"]["terminationGracePeriodSeconds"].as_i64();
     // A unique pod always waits for its node, even if its own grace period is zero.
-    let own = own.map(|own| if is_unique(object) { own.max(1) } else { own });
-    let wanted = deletion.grace_period_seconds.or(own);
-    match wanted.unwrap_or(GRACE_SECONDS_DEFAULT) {
+    let from_spec = from_spec.map(|from_spec| if is_unique(object) { from_spec.max(1) } else { from_spec });
+    let seconds = deletion.grace_period_seconds.or(from_spec);
+    match seconds.unwrap_or(GRACE_SECONDS_DEFAULT) {
         // As in Kubernetes, a negative period means 1 s.
         ..0 => 1,
         // The limit keeps the deletion timestamp a valid date.
@@ -320,18 +320,18 @@ fn pod_grace(object: &Value, deletion: &Deletion) -> i64 {
 /// The same as [`pods::is_unique`], for untyped objects.
 fn is_unique(pod: &Value) -> bool {
     let owners = pod["metadata"]["ownerReferences"].as_array();
-    let manager = owners.and_then(|all| all.iter().find(|owner| owner["controller"] == true));
+    let controller = owners.and_then(|all| all.iter().find(|owner| owner["controller"] == true));
     let text = |field: &Value| field.as_str().unwrap_or_default().to_owned();
-    manager
+    controller
         .is_some_and(|owner| pods::makes_unique(&text(&owner["apiVersion"]), &text(&owner["kind"])))
 }
 
 /// A further deletion can shorten a grace period, never extend it.
-fn shorten(marked: &mut Value, grace: i64, deletion: &Deletion) {
+fn shorten_grace_period(marked: &mut Value, grace: i64, deletion: &Deletion) {
     let metadata = &mut marked["metadata"];
     let before = metadata["deletionGracePeriodSeconds"].as_i64().unwrap_or(0);
-    let asked = deletion.grace_period_seconds.is_some() || grace == 0;
-    if !asked || grace >= before {
+    let is_requested = deletion.grace_period_seconds.is_some() || grace == 0;
+    if !is_requested || grace >= before {
         return;
     }
     let end = metadata["deletionTimestamp"].as_str();

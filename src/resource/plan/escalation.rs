@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use super::Job;
+use super::Context;
 use crate::resource::kinds::registry;
 use crate::resource::rbac::{self, Access, GROUP, Policy, RoleRef, Rule, User};
 use crate::resource::request::Status;
@@ -13,28 +13,28 @@ use crate::resource::schema::json::remove;
 use crate::store::View;
 
 /// Checks a role or a binding before it is written; `stored` is the one that it replaces.
-pub(super) fn check(job: &Job<'_>, object: &Value, stored: Option<&Value>) -> Result<(), Status> {
-    let Some(user) = job.limited_user() else {
+pub(super) fn check(ctx: &Context<'_>, object: &Value, stored: Option<&Value>) -> Result<(), Status> {
+    let Some(user) = ctx.limited_user() else {
         return Ok(());
     };
-    if job.kind.kind == "Service" {
-        outside_addresses(job, &user, object, stored)?;
-        return balanced_ports(job, &user, object, stored);
+    if ctx.kind.kind == "Service" {
+        outside_addresses(ctx, &user, object, stored)?;
+        return balanced_ports(ctx, &user, object, stored);
     }
-    if job.kind.group != GROUP {
+    if ctx.kind.group != GROUP {
         return Ok(());
     }
     if stored.is_some_and(|stored| is_housekeeping(object, stored)) {
         return Ok(());
     }
-    let policy = Policy::of(job.view);
-    let place = job.namespace().unwrap_or_default();
+    let policy = Policy::of(ctx.view);
+    let place = ctx.namespace().unwrap_or_default();
     let name = object["metadata"]["name"].as_str().unwrap_or_default();
     let role = if object["roleRef"].is_object() {
         read(&object["roleRef"])?
     } else {
         RoleRef {
-            kind: job.kind.kind.to_owned(),
+            kind: ctx.kind.kind.to_owned(),
             name: name.to_owned(),
         }
     };
@@ -48,7 +48,7 @@ pub(super) fn check(job: &Job<'_>, object: &Value, stored: Option<&Value>) -> Re
             "{}\nWhoever may {verb:?} the role can do it all the same",
             lacks.text(&user)
         );
-        Status::forbidden(job.kind, name, &why)
+        Status::forbidden(ctx.kind, name, &why)
     };
     if is_role {
         let rules: Option<Vec<Rule>> = read(&object["rules"])?;
@@ -77,7 +77,7 @@ pub(super) fn check(job: &Job<'_>, object: &Value, stored: Option<&Value>) -> Re
 /// All nodes send traffic for a Service's `externalIPs` to its pods, even if the address belongs to another server
 /// (CVE-2020-8554). So adding such an address needs the permission for `services/status`, which allows the same.
 fn outside_addresses(
-    job: &Job<'_>,
+    ctx: &Context<'_>,
     user: &User,
     object: &Value,
     stored: Option<&Value>,
@@ -88,7 +88,7 @@ fn outside_addresses(
     let Some(new) = now.find(|address| !before.contains(address)) else {
         return Ok(());
     };
-    if may_divert(job, user) {
+    if may_divert(ctx, user) {
         return Ok(());
     }
     let name = object["metadata"]["name"].as_str().unwrap_or_default();
@@ -96,13 +96,13 @@ fn outside_addresses(
         "spec.externalIPs: {new} would take the connections of all pods to that address: only who may update services/status \
          can add one"
     );
-    Err(Status::forbidden(job.kind, name, &why))
+    Err(Status::forbidden(ctx.kind, name, &why))
 }
 
-fn may_divert(job: &Job<'_>, user: &User) -> bool {
-    let namespace = job.namespace().unwrap_or_default();
+fn may_divert(ctx: &Context<'_>, user: &User) -> bool {
+    let namespace = ctx.namespace().unwrap_or_default();
     let access = Access::to("update", "", "services/status", namespace);
-    Policy::of(job.view).allows(user, &access)
+    Policy::of(ctx.view).allows(user, &access)
 }
 
 /// A port's number and protocol.
@@ -111,7 +111,7 @@ type Port = (u64, String);
 /// A Service of type `LoadBalancer` gets its ports on the nodes' addresses, even ports that another Service has there.
 /// So taking a port from another namespace needs the same permission as `externalIPs`.
 fn balanced_ports(
-    job: &Job<'_>,
+    ctx: &Context<'_>,
     user: &User,
     object: &Value,
     stored: Option<&Value>,
@@ -121,9 +121,9 @@ fn balanced_ports(
     if new.is_empty() {
         return Ok(());
     }
-    let namespace = job.namespace().unwrap_or_default();
-    let taken = taken_by_others(job.view, namespace, &new);
-    let Some((number, protocol)) = taken.filter(|_| !may_divert(job, user)) else {
+    let namespace = ctx.namespace().unwrap_or_default();
+    let taken = taken_by_others(ctx.view, namespace, &new);
+    let Some((number, protocol)) = taken.filter(|_| !may_divert(ctx, user)) else {
         return Ok(());
     };
     let name = object["metadata"]["name"].as_str().unwrap_or_default();
@@ -131,7 +131,7 @@ fn balanced_ports(
         "spec.ports: a Service of another namespace has {number}/{protocol} at the nodes' addresses: choose another port, \
          or ask somebody who may update services/status"
     );
-    Err(Status::forbidden(job.kind, name, &why))
+    Err(Status::forbidden(ctx.kind, name, &why))
 }
 
 /// One of these ports that a Service of another namespace has at the nodes' addresses.

@@ -7,32 +7,32 @@ use super::super::request::time;
 use super::super::request::{Deletion, Plan, Stamp, Status};
 use super::super::selector::Labels;
 use super::subresource_steps::{created, posted, typed};
-use super::{Job, Stored, codec, delete, join};
+use super::{Context, Stored, codec, delete, add_changes};
 use crate::store::{Compare, Operation};
 
 /// The seconds after which kubectl tries again.
 const RETRY_SECONDS: u32 = 10;
 const REFUSED: &str = "Cannot evict pod as it would violate the pod's disruption budget.";
 
-pub(super) fn plan(job: &Job<'_>, body: &Value, stamp: &Stamp<'_>) -> Result<Plan, Status> {
-    let mut decoded = typed(job, body, "policy/v1", "Eviction")?;
-    job.match_path(&mut decoded.object)?;
-    decoded.object = posted(job, decoded.object)?;
+pub(super) fn plan(ctx: &Context<'_>, body: &Value, stamp: &Stamp<'_>) -> Result<Plan, Status> {
+    let mut decoded = typed(ctx, body, "policy/v1", "Eviction")?;
+    ctx.match_path(&mut decoded.object)?;
+    decoded.object = posted(ctx, decoded.object)?;
     let (deletion, dry_run) = Deletion::from_options(&decoded.object["deleteOptions"]);
-    let budget_update = take_from_budget(job, &job.load()?.object, stamp)?;
-    let mut plan = delete::plan(job, &deletion, stamp.now)?;
+    let budget_update = take_from_budget(ctx, &ctx.load()?.object, stamp)?;
+    let mut plan = delete::plan(ctx, &deletion, stamp.now)?;
     if dry_run {
         plan.transactions.clear();
     }
     // The budget is updated in the deletion's transaction, so that two concurrent evictions cannot both use it.
-    join(&mut plan.transactions, budget_update);
+    add_changes(&mut plan.transactions, budget_update);
     created(&mut plan);
     Ok(plan)
 }
 
 /// Takes one disruption from the pod's budget, if it has one. Pods that do not run, or are already being deleted, need none.
 fn take_from_budget(
-    job: &Job<'_>,
+    ctx: &Context<'_>,
     pod: &Value,
     stamp: &Stamp<'_>,
 ) -> Result<Option<(Compare, Operation)>, Status> {
@@ -43,7 +43,7 @@ fn take_from_budget(
     if idle || !pod["metadata"]["deletionTimestamp"].is_null() {
         return Ok(None);
     }
-    let mut budgets = budgets_of(job, pod)?;
+    let mut budgets = budgets_of(ctx, pod)?;
     let Some(mut budget) = budgets.pop() else {
         return Ok(None);
     };
@@ -95,11 +95,11 @@ fn is_ready(pod: &Value) -> bool {
 }
 
 /// The PodDisruptionBudgets that select the pod.
-fn budgets_of(job: &Job<'_>, pod: &Value) -> Result<Vec<Stored>, Status> {
+fn budgets_of(ctx: &Context<'_>, pod: &Value) -> Result<Vec<Stored>, Status> {
     let kind = registry::find("policy", "v1", "poddisruptionbudgets");
     let kind = kind.expect("budgets are in the registry");
     let mut found = Vec::new();
-    for (key, record) in job.view.range(&kind.key_prefix(job.namespace())) {
+    for (key, record) in ctx.view.range(&kind.key_prefix(ctx.namespace())) {
         let object = super::parse(&record.value)?;
         // Validation has refused selectors that cannot be read.
         let selector = Labels::of_json(&object["spec"]["selector"]);

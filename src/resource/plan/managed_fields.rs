@@ -4,12 +4,12 @@ use serde_json::Value;
 
 use super::super::apply::{Form, Managers, Writer};
 use super::super::schema::json::remove;
-use super::Job;
+use super::Context;
 use super::decode::Managed;
 
 /// Updates the field owners of a changed object. Only objects that were written with server-side apply have owners.
 pub(super) fn note(
-    job: &Job<'_>,
+    ctx: &Context<'_>,
     object: &mut Value,
     current: &Value,
     managed: Managed,
@@ -32,12 +32,12 @@ pub(super) fn note(
         return;
     }
     let mut managers = managers;
-    let api_version = job.kind.api_version();
+    let api_version = ctx.kind.api_version();
     managers.update(
         current,
         object,
-        Form::of(job.kind),
-        writer(job, &api_version, now),
+        Form::of(ctx.kind),
+        writer(ctx, &api_version, now),
     );
     set_owners(object, managers.to_json());
 }
@@ -51,16 +51,16 @@ pub(super) fn set_owners(object: &mut Value, owners: Value) {
     }
 }
 
-/// The field manager of the job's request.
+/// The field manager of the request.
 pub(super) fn writer<'a>(
-    job: &'a Job<'_>,
+    ctx: &'a Context<'_>,
     api_version: &'a str,
     now: jiff::Timestamp,
 ) -> Writer<'a> {
     Writer {
-        manager: &job.request.options.field_manager,
+        manager: &ctx.request.options.field_manager,
         api_version,
-        subresource: job.request.subresource.as_deref().unwrap_or_default(),
+        subresource: ctx.request.subresource.as_deref().unwrap_or_default(),
         now,
     }
 }

@@ -9,33 +9,33 @@ use super::super::schema::json::filled_text;
 use super::super::validate::Causes;
 use super::decode::Decoded;
 use super::update::{expect_current, replace};
-use super::{Job, Stored, apply};
+use super::{Context, Stored, apply};
 
 pub(super) fn plan(
-    job: &Job<'_>,
+    ctx: &Context<'_>,
     how: PatchType,
     body: &Value,
     stamp: &mut Stamp<'_>,
 ) -> Result<Plan, Status> {
     if how == PatchType::Apply {
-        return apply::plan(job, body, stamp);
+        return apply::plan(ctx, body, stamp);
     }
-    let stored = job.load()?;
-    let mut decoded = decoded(job, &stored, how, body)?;
-    job.match_path(&mut decoded.object)?;
-    expect_current(job, &stored, &decoded.object)?;
-    replace(job, stored, decoded, is_conditional(how, body), stamp)
+    let stored = ctx.load()?;
+    let mut decoded = decoded(ctx, &stored, how, body)?;
+    ctx.match_path(&mut decoded.object)?;
+    expect_current(ctx, &stored, &decoded.object)?;
+    replace(ctx, stored, decoded, is_conditional(how, body), stamp)
 }
 
 /// Applies the patch and decodes the result. If decoding fails, the error is an invalid patch, not a bad request.
 pub(super) fn decoded(
-    job: &Job<'_>,
+    ctx: &Context<'_>,
     stored: &Stored,
     how: PatchType,
     body: &Value,
 ) -> Result<Decoded, Status> {
-    let patched = patched(job, stored, how, body)?;
-    let decoded = job.decode(&patched).map_err(|status| {
+    let patched = patched(ctx, stored, how, body)?;
+    let decoded = ctx.decode(&patched).map_err(|status| {
         if status.code != 400 {
             return status;
         }
@@ -44,7 +44,7 @@ pub(super) fn decoded(
         Status::invalid_as("", "", "", &causes)
     })?;
     if filled_text(&decoded.object["metadata"]["name"]).is_none() {
-        let name = job.name()?;
+        let name = ctx.name()?;
         return Err(Status::bad_request(format!(
             "the name of the object ({name} based on URL) was undeterminable: name must be provided"
         )));
@@ -53,17 +53,17 @@ pub(super) fn decoded(
 }
 
 /// Applies the patch to the stored object, as the client sees it.
-fn patched(job: &Job<'_>, stored: &Stored, how: PatchType, body: &Value) -> Result<Value, Status> {
+fn patched(ctx: &Context<'_>, stored: &Stored, how: PatchType, body: &Value) -> Result<Value, Status> {
     let mut current = stored.object.clone();
     current["metadata"]["resourceVersion"] = stored.revision.to_string().into();
-    if let Some(translate) = job.kind.rules.serve {
+    if let Some(translate) = ctx.kind.rules.translate_stored {
         translate(&mut current);
     }
-    if job.request.is_own() {
-        let ty = schema::root(&job.kind.api_version(), job.kind.kind);
-        return Ok(patch::apply_own(ty, &current, how, body)?);
+    if ctx.request.is_own() {
+        let ty = schema::root(&ctx.kind.api_version(), ctx.kind.kind);
+        return Ok(patch::apply_unlimited(ty, &current, how, body)?);
     }
-    apply(&job.kind.api_version(), job.kind.kind, &current, how, body)
+    apply(&ctx.kind.api_version(), ctx.kind.kind, &current, how, body)
 }
 
 /// Applies a patch to an object of the given type.

@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use super::super::cache::nodes::{CONTACT, REGISTRAR};
 use super::super::ip_range::Range;
 use super::super::schema::json::{carry, filled_text};
-use super::Job;
+use super::Context;
 use crate::store::{Compare, Operation};
 
 /// The key of the record. Not an API object.
@@ -42,9 +42,9 @@ struct Contact {
 }
 
 /// Adds a range to a Node that has none. Returns the comparison and the write to add to its transaction.
-pub(super) fn give(job: &Job<'_>, object: &mut Value) -> Option<(Compare, Operation)> {
-    if job.kind.kind != "Node"
-        || job.request.user != REGISTRAR
+pub(super) fn give(ctx: &Context<'_>, object: &mut Value) -> Option<(Compare, Operation)> {
+    if ctx.kind.kind != "Node"
+        || ctx.request.user != REGISTRAR
         || filled_text(&object["spec"][FIELDS[0]]).is_some()
     {
         return None;
@@ -56,10 +56,10 @@ pub(super) fn give(job: &Job<'_>, object: &mut Value) -> Option<(Compare, Operat
     let count = all.iter().map(node_capacity).min()?;
     let name = object["metadata"]["name"].as_str()?.to_owned();
 
-    let record = job.view.get(RECORD);
+    let record = ctx.view.get(RECORD);
     let owners = record.and_then(|record| serde_json::from_slice(&record.value).ok());
     let mut owners: BTreeMap<IpAddr, String> = owners.unwrap_or_default();
-    let is_deleted = |node: &String| job.view.get(&job.kind.key(None, node)).is_none();
+    let is_deleted = |node: &String| ctx.view.get(&ctx.kind.key(None, node)).is_none();
     // A node has the range with the same number in each family.
     let ranges = |number| all.iter().map(move |all| of_node(all, number));
     let owners_of = |number| ranges(number).filter_map(|range| owners.get(&range.first));

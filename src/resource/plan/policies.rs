@@ -3,7 +3,7 @@
 
 use serde_json::{Value, json};
 
-use super::Job;
+use super::Context;
 use super::change::Change;
 use crate::resource::apply::{Form, merge};
 use crate::resource::kinds::registry::{AnyKind, Row};
@@ -24,33 +24,33 @@ const PARAMS_MAX: usize = 100;
 const SELECTED_BYTES_MAX: usize = 1 << 20;
 
 /// Whether policies have rules for a change.
-fn concern(job: &Job<'_>, mutating: bool, change: Change<'_>) -> bool {
-    job.is_admitted()
-        && job.kind.group != GROUP
-        && policy::concern(job.view, mutating, &job.target(change))
+fn concern(ctx: &Context<'_>, mutating: bool, change: Change<'_>) -> bool {
+    ctx.is_admitted()
+        && ctx.kind.group != GROUP
+        && policy::concern(ctx.view, mutating, &ctx.target(change))
 }
 
 /// Refuses a change that breaks a policy.
-pub(super) fn judge(job: &Job<'_>, change: Change<'_>) -> Result<(), Status> {
-    if !concern(job, false, change) {
+pub(super) fn judge(ctx: &Context<'_>, change: Change<'_>) -> Result<(), Status> {
+    if !concern(ctx, false, change) {
         return Ok(());
     }
     let (request, namespace) = (
-        job.attributes(change, job.kind.version),
-        job.namespace_of(change)?.unwrap_or(&Value::Null),
+        ctx.attributes(change, ctx.kind.version),
+        ctx.namespace_of(change)?.unwrap_or(&Value::Null),
     );
     let write = Write {
         object: change.object,
         before: change.before,
         request: &request,
         namespace,
-        authorizer: job.authorizer(),
-        steps: &job.steps,
+        authorizer: ctx.authorizer(),
+        steps: &ctx.steps,
     };
     // Evaluate all policies, because each may add annotations to the audit log.
     let mut refused = None;
     each(
-        job,
+        ctx,
         false,
         change,
         write.namespace,
@@ -62,14 +62,14 @@ pub(super) fn judge(job: &Job<'_>, change: Change<'_>) -> Result<(), Status> {
                     ..Opinion::default()
                 },
             };
-            if let Some(violation) = apply_actions(job, policy, binding, opinion)
+            if let Some(violation) = apply_actions(ctx, policy, binding, opinion)
                 && refused.is_none()
             {
                 let (policy, name, why) = (&policy.name, &binding.name, &violation.message);
                 let why = format!(
                     "ValidatingAdmissionPolicy '{policy}' with binding '{name}' denied request: {why}"
                 );
-                refused = Some(refusal(job, change, &violation.reason, &why));
+                refused = Some(refusal(ctx, change, &violation.reason, &why));
             }
             Ok(())
         },
@@ -80,7 +80,7 @@ pub(super) fn judge(job: &Job<'_>, change: Change<'_>) -> Result<(), Status> {
 /// Applies a policy's result with the binding's actions (deny, warn, audit). Returns the violation that rejects the
 /// write, if any.
 fn apply_actions(
-    job: &Job<'_>,
+    ctx: &Context<'_>,
     policy: &Policy,
     binding: &Binding,
     opinion: Opinion,
@@ -90,12 +90,12 @@ fn apply_actions(
     for (at, violation) in opinion.violations {
         let why = &violation.message;
         if binding.warns {
-            job.said.borrow_mut().push(format!(
+            ctx.warnings.borrow_mut().push(format!(
                 "Validation failed for ValidatingAdmissionPolicy '{policy}' with binding '{name}': {why}"
             ));
         }
         if binding.audits {
-            job.notes.borrow_mut().add_failure(json!({
+            ctx.notes.borrow_mut().add_failure(json!({
                 "message": why,
                 "policy": policy,
                 "binding": name,
@@ -108,7 +108,7 @@ fn apply_actions(
         }
     }
     for (key, text) in opinion.notes {
-        job.notes.borrow_mut().add(key, &text);
+        ctx.notes.borrow_mut().add(key, &text);
     }
     refused.or_else(|| opinion.mistakes.into_iter().next())
 }
@@ -116,24 +116,24 @@ fn apply_actions(
 /// Lets the mutating policies change an object. With `again`, runs only the policies that ask to be reinvoked after
 /// later changes.
 pub(super) fn mutate(
-    job: &Job<'_>,
+    ctx: &Context<'_>,
     object: Value,
     before: &Value,
     again: bool,
     settle: &mut dyn FnMut(&Value) -> Result<Value, Status>,
 ) -> Result<Value, Status> {
-    if !concern(job, true, Change::of(&object, before)) {
+    if !concern(ctx, true, Change::of(&object, before)) {
         return Ok(object);
     }
     let mut now = object;
     let first = now.clone();
     let change = Change::of(&first, before);
     let (request, namespace) = (
-        job.attributes(change, job.kind.version),
-        job.namespace_of(change)?.unwrap_or(&Value::Null),
+        ctx.attributes(change, ctx.kind.version),
+        ctx.namespace_of(change)?.unwrap_or(&Value::Null),
     );
     each(
-        job,
+        ctx,
         true,
         change,
         namespace,
@@ -146,7 +146,7 @@ pub(super) fn mutate(
                     "policy '{}' with binding '{}' denied request: {}",
                     policy.name, binding.name, violation.message
                 );
-                refusal(job, change, &violation.reason, &why)
+                refusal(ctx, change, &violation.reason, &why)
             };
             let params = params.map_err(|violation| refused(&violation))?;
             for at in 0..policy.changes() {
@@ -155,13 +155,13 @@ pub(super) fn mutate(
                     before,
                     request: &request,
                     namespace,
-                    authorizer: job.authorizer(),
-                    steps: &job.steps,
+                    authorizer: ctx.authorizer(),
+                    steps: &ctx.steps,
                 };
                 let changes = policy.change(at, write, params);
                 let patched = match changes.map_err(|violation| refused(&violation))? {
                     None => continue,
-                    Some(Changes::Merge(config)) => merge(&now, &config, Form::of(job.kind)),
+                    Some(Changes::Merge(config)) => merge(&now, &config, Form::of(ctx.kind)),
                     Some(Changes::Patch(patch)) => {
                         let patched = patch::apply(None, &now, PatchType::Json, &patch);
                         patched.map_err(|why| refused(&Violation::invalid(why.to_string())))?
@@ -179,27 +179,27 @@ type Then<'a> = dyn FnMut(&Policy, &Binding, Result<&Value, Violation>) -> Resul
 
 /// Calls a function for each policy, binding and parameter that match a change.
 fn each(
-    job: &Job<'_>,
+    ctx: &Context<'_>,
     mutating: bool,
     change: Change<'_>,
     namespace: &Value,
     then: &mut Then<'_>,
 ) -> Result<(), Status> {
-    let bindings = bindings(job.view, mutating);
-    let target = job.target(change);
+    let bindings = bindings(ctx.view, mutating);
+    let target = ctx.target(change);
     let labels = (!namespace.is_null()).then(|| &namespace["metadata"]["labels"]);
     let concerns = |matching: &Matching| {
         matching.version(&target).is_some()
             && matching.selects_namespace(labels)
             && matching.selects_object([change.object, change.before])
     };
-    for policy in policies(job.view, mutating) {
+    for policy in policies(ctx.view, mutating) {
         if !concerns(&policy.matching) {
             continue;
         }
         let own = bindings.iter().filter(|one| one.policy == policy.name);
         for binding in own.filter(|one| one.matching.as_ref().is_none_or(concerns)) {
-            match params(job, &policy, binding) {
+            match params(ctx, &policy, binding) {
                 Ok(all) => {
                     for params in &all {
                         then(&policy, binding, Ok(params))?;
@@ -217,16 +217,16 @@ fn each(
 }
 
 /// The parameters of a binding: null if the policy takes none.
-fn params(job: &Job<'_>, policy: &Policy, binding: &Binding) -> Result<Vec<Value>, String> {
+fn params(ctx: &Context<'_>, policy: &Policy, binding: &Binding) -> Result<Vec<Value>, String> {
     let Some((api_version, kind)) = &policy.params else {
         return Ok(vec![Value::Null]);
     };
-    let found = AnyKind::of_type(job.view, api_version, kind);
+    let found = AnyKind::of_type(ctx.view, api_version, kind);
     let found = found.ok_or_else(|| {
         format!("failed to configure policy: there is no {kind} of {api_version}")
     })?;
     let (row, reference) = (found.row(), &binding.params);
-    let namespace = filled_text(&reference["namespace"]).or(job.namespace());
+    let namespace = filled_text(&reference["namespace"]).or(ctx.namespace());
     let namespace = namespace.filter(|_| row.namespaced);
     if row.namespaced && namespace.is_none() {
         let why = "cannot use namespaced paramRef in policy binding that matches cluster-scoped resources";
@@ -240,11 +240,11 @@ fn params(job: &Job<'_>, policy: &Policy, binding: &Binding) -> Result<Vec<Value
         object
     };
     let all: Vec<Value> = if let Some(name) = filled_text(&reference["name"]) {
-        let record = job.view.get(&row.key(namespace, name));
+        let record = ctx.view.get(&row.key(namespace, name));
         let object = record.map(|record| read(&record.value));
         object.into_iter().collect()
     } else {
-        selected(job, &row, namespace, &reference["selector"], &read)?
+        selected(ctx, &row, namespace, &reference["selector"], &read)?
     };
     if all.is_empty() && reference["parameterNotFoundAction"] == "Deny" {
         let why = "no params found for policy binding with `Deny` parameterNotFoundAction";
@@ -255,7 +255,7 @@ fn params(job: &Job<'_>, policy: &Policy, binding: &Binding) -> Result<Vec<Value
 
 /// The first objects of a kind that a binding selects as its parameters.
 fn selected(
-    job: &Job<'_>,
+    ctx: &Context<'_>,
     row: &Row<'_>,
     namespace: Option<&str>,
     selector: &Value,
@@ -263,7 +263,7 @@ fn selected(
 ) -> Result<Vec<Value>, String> {
     let labels = Labels::of_json(selector).unwrap_or_default();
     let (mut selected, mut bytes) = (Vec::new(), 0);
-    for (_, record) in job.view.range(&row.key_prefix(namespace)) {
+    for (_, record) in ctx.view.range(&row.key_prefix(namespace)) {
         bytes += record.value.len();
         if bytes > SELECTED_BYTES_MAX {
             let plural = row.plural;
@@ -284,7 +284,7 @@ fn selected(
 }
 
 /// The error for a rejected write, with the HTTP code that belongs to its reason.
-fn refusal(job: &Job<'_>, change: Change<'_>, reason: &str, why: &str) -> Status {
+fn refusal(ctx: &Context<'_>, change: Change<'_>, reason: &str, why: &str) -> Status {
     let code = match reason {
         "Unauthorized" => 401,
         "Forbidden" => 403,
@@ -294,7 +294,7 @@ fn refusal(job: &Job<'_>, change: Change<'_>, reason: &str, why: &str) -> Status
     let status = Status {
         code,
         reason: reason.to_owned(),
-        ..Status::forbidden(job.kind, change.name, why)
+        ..Status::forbidden(ctx.kind, change.name, why)
     };
     status.because(why)
 }

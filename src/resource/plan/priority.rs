@@ -6,31 +6,31 @@ use super::super::kinds::registry::{self, Kind};
 use super::super::request::Status;
 use super::super::schema::json::filled_text;
 use super::super::validate::priority_class::SYSTEM_CLASSES;
-use super::Job;
+use super::Context;
 
 const PREEMPTS: &str = "PreemptLowerPriority";
 
 /// Sets the priority of a new pod. Refuses a second class that is the default for all pods.
-pub(super) fn admit(job: &Job<'_>, object: &mut Value) -> Result<(), Status> {
-    match job.kind.kind {
-        "Pod" => set_priority(job, object),
-        "PriorityClass" => one_default(job, object),
+pub(super) fn admit(ctx: &Context<'_>, object: &mut Value) -> Result<(), Status> {
+    match ctx.kind.kind {
+        "Pod" => set_priority(ctx, object),
+        "PriorityClass" => one_default(ctx, object),
         _ => Ok(()),
     }
 }
 
-fn set_priority(job: &Job<'_>, pod: &mut Value) -> Result<(), Status> {
+fn set_priority(ctx: &Context<'_>, pod: &mut Value) -> Result<(), Status> {
     let name = pod["metadata"]["name"]
         .as_str()
         .unwrap_or_default()
         .to_owned();
-    let refused = |why: &str| Err(Status::forbidden(job.kind, &name, why));
+    let refused = |why: &str| Err(Status::forbidden(ctx.kind, &name, why));
     let class = match filled_text(&pod["spec"]["priorityClassName"]) {
-        Some(class) => match find(job, class) {
+        Some(class) => match find(ctx, class) {
             Some(class) => class,
             None => return refused(&format!("no PriorityClass with name {class} was found")),
         },
-        None => default(job).unwrap_or_else(|| json!({"value": 0})),
+        None => default(ctx).unwrap_or_else(|| json!({"value": 0})),
     };
     let priority = class["value"].as_i64().unwrap_or(0);
     let policy = filled_text(&class["preemptionPolicy"]).unwrap_or(PREEMPTS);
@@ -60,8 +60,8 @@ fn set_priority(job: &Job<'_>, pod: &mut Value) -> Result<(), Status> {
 }
 
 /// Finds a class by name. The system classes exist from the start, even before their objects are stored.
-fn find(job: &Job<'_>, name: &str) -> Option<Value> {
-    let stored = job.view.get(&kind().key(None, name));
+fn find(ctx: &Context<'_>, name: &str) -> Option<Value> {
+    let stored = ctx.view.get(&kind().key(None, name));
     if let Some(class) = stored.and_then(|record| serde_json::from_slice(&record.value).ok()) {
         return Some(class);
     }
@@ -70,26 +70,26 @@ fn find(job: &Job<'_>, name: &str) -> Option<Value> {
 }
 
 /// The default class, for pods that name none. If there are several, the lowest is used, as in Kubernetes.
-fn default(job: &Job<'_>) -> Option<Value> {
+fn default(ctx: &Context<'_>) -> Option<Value> {
     let prefix = kind().key_prefix(None);
-    let classes = job.view.range(&prefix);
+    let classes = ctx.view.range(&prefix);
     let classes =
         classes.filter_map(|(_, record)| serde_json::from_slice::<Value>(&record.value).ok());
     let defaults = classes.filter(|class| class["globalDefault"] == true);
     defaults.min_by_key(|class| class["value"].as_i64())
 }
 
-fn one_default(job: &Job<'_>, class: &Value) -> Result<(), Status> {
+fn one_default(ctx: &Context<'_>, class: &Value) -> Result<(), Status> {
     if class["globalDefault"] != true {
         return Ok(());
     }
     let name = class["metadata"]["name"].as_str().unwrap_or_default();
-    let other = default(job).filter(|other| other["metadata"]["name"] != name);
+    let other = default(ctx).filter(|other| other["metadata"]["name"] != name);
     let Some(other) = other else { return Ok(()) };
     let other = other["metadata"]["name"].as_str().unwrap_or_default();
     let why =
         format!("PriorityClass {other} is already marked as default. Only one default can exist");
-    Err(Status::forbidden(job.kind, name, &why))
+    Err(Status::forbidden(ctx.kind, name, &why))
 }
 
 fn kind() -> &'static Kind {

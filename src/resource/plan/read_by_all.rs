@@ -5,7 +5,7 @@
 
 use serde_json::Value;
 
-use super::Job;
+use super::Context;
 use crate::resource::validate::Causes;
 use crate::resource::webhook::{GROUP, REMEMBERED_MAX};
 
@@ -29,31 +29,31 @@ const FLOWS_MAX: usize = 200;
 /// Their maximum total size, in bytes. After each change, all are read again on Raft's thread.
 const FLOWS_BYTES_MAX: usize = 256 << 10;
 
-/// The limits for the job's kind: the number of objects, and their total size in bytes.
-fn limits(job: &Job<'_>) -> Option<(usize, usize)> {
-    match job.kind.kind {
+/// The limits for the request's kind: the number of objects, and their total size in bytes.
+fn limits(ctx: &Context<'_>) -> Option<(usize, usize)> {
+    match ctx.kind.kind {
         "CustomResourceDefinition" => Some((DEFINITIONS_MAX, usize::MAX)),
         "LimitRange" | "ResourceQuota" => Some((QUOTAS_MAX, QUOTAS_BYTES_MAX)),
         "FlowSchema" | "PriorityLevelConfiguration" => Some((FLOWS_MAX, FLOWS_BYTES_MAX)),
         "NetworkPolicy" => Some((NETWORK_POLICIES_MAX, NETWORK_POLICIES_BYTES_MAX)),
-        _ => (job.kind.group == GROUP).then_some((REMEMBERED_MAX, ADMISSION_BYTES_MAX)),
+        _ => (ctx.kind.group == GROUP).then_some((REMEMBERED_MAX, ADMISSION_BYTES_MAX)),
     }
 }
 
 /// Adds an error if storing the object would exceed the limit on the number or total size of its kind.
-pub(super) fn check(job: &Job<'_>, object: &Value, before: Option<&Value>, causes: &mut Causes) {
-    let Some((most, bytes_max)) = limits(job).filter(|_| !job.request.is_own()) else {
+pub(super) fn check(ctx: &Context<'_>, object: &Value, before: Option<&Value>, causes: &mut Causes) {
+    let Some((most, bytes_max)) = limits(ctx).filter(|_| !ctx.request.is_own()) else {
         return;
     };
     let bytes = |object: &Value| object.to_string().len();
     let (own, own_before) = (bytes(object), before.map_or(0, bytes));
-    let prefix = job.kind.key_prefix(job.namespace());
-    let all = job.view.range(&prefix);
+    let prefix = ctx.kind.key_prefix(ctx.namespace());
+    let all = ctx.view.range(&prefix);
     let (count, all_bytes) = all.fold((0, 0), |(count, bytes), (_, record)| {
         (count + 1, bytes + record.value.len())
     });
-    let plural = job.kind.plural;
-    let place = match job.namespace() {
+    let plural = ctx.kind.plural;
+    let place = match ctx.namespace() {
         Some(_) => "namespace",
         None => "cluster",
     };

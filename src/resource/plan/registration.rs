@@ -6,17 +6,17 @@ use serde_json::Value;
 
 use super::super::cache::nodes::{CONTACT, INCARNATION, REGISTRAR};
 use super::super::cache::storage::{FORMER_NODE, RECLAIM, RESTORE};
-use super::{Job, pod_range};
+use super::{Context, pod_range};
 
 /// The prefix of the user names of Kagero's own controllers. No other user can have such a name.
 const CONTROLLERS: &str = "system:kagero:";
 
 /// Restores such annotations and the range of the stored object, if any, whatever the client sent. Returns a warning for each
 /// one that the client tried to change.
-pub(super) fn keep(job: &Job<'_>, object: &mut Value, stored: Option<&Value>) -> Vec<String> {
-    let user = job.request.user.as_str();
-    let is_node = job.kind.kind == "Node";
-    let protected: &[&str] = match job.kind.kind {
+pub(super) fn keep(ctx: &Context<'_>, object: &mut Value, stored: Option<&Value>) -> Vec<String> {
+    let user = ctx.request.user.as_str();
+    let is_node = ctx.kind.kind == "Node";
+    let protected: &[&str] = match ctx.kind.kind {
         "Node" if user != REGISTRAR => &[INCARNATION, CONTACT],
         "PersistentVolumeClaim" if !user.starts_with(CONTROLLERS) => {
             &[RESTORE, FORMER_NODE, RECLAIM]

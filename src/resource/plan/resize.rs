@@ -8,33 +8,33 @@ use super::super::request::{Plan, Stamp, Status};
 use super::super::schema::json::{carry, items};
 use super::super::validate::Causes;
 use super::subresource_steps::{body, put_spec};
-use super::{Job, webhooks};
+use super::{Context, webhooks};
 
 /// The only resources that can be changed for a running container.
 const CHANGEABLE: [&str; 2] = ["cpu", "memory"];
 
-pub(super) fn plan(job: &Job<'_>, stamp: &Stamp<'_>) -> Result<Plan, Status> {
-    let stored = job.load()?;
-    let sent = body(job, &stored, stamp.now)?;
+pub(super) fn plan(ctx: &Context<'_>, stamp: &Stamp<'_>) -> Result<Plan, Status> {
+    let stored = ctx.load()?;
+    let sent = body(ctx, &stored, stamp.now)?;
     let mut object = stored.object.clone();
     let mut causes = Causes::default();
     take_all(&mut object, &sent.0.object, &mut causes);
     let current = &stored.object;
-    let mut object = webhooks::admit_part(job, object, current, &mut |patched| {
-        let (mut object, patched) = (current.clone(), job.decode_patched(patched)?);
+    let mut object = webhooks::admit_part(ctx, object, current, &mut |patched| {
+        let (mut object, patched) = (current.clone(), ctx.decode_patched(patched)?);
         take_all(&mut object, &patched, &mut Causes::default());
         Ok(object)
     })?;
-    (job.kind.rules.default)(&mut object);
+    (ctx.kind.rules.default)(&mut object);
     if causes.is_empty() {
-        (job.kind.rules.validate)(&object, &mut causes);
+        (ctx.kind.rules.validate)(&object, &mut causes);
     }
     let class = |object: &Value| quality_of_service(&object["spec"]);
     if class(&object) != class(&stored.object) {
         let detail = "Pod QOS Class may not change as a result of resizing";
         causes.invalid("spec", &class(&object).into(), detail);
     }
-    put_spec(job, stored, object, sent, &mut causes, stamp)
+    put_spec(ctx, stored, object, sent, &mut causes, stamp)
 }
 
 /// Copies the requested resources to the stored pod and its containers.

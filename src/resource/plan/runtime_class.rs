@@ -6,22 +6,22 @@ use serde_json::{Value, json};
 use super::super::kinds::registry;
 use super::super::request::Status;
 use super::super::schema::json::{filled_text, is_filled, member};
-use super::Job;
+use super::Context;
 
 /// Adds the overhead and the scheduling constraints of its class to a new pod.
-pub(super) fn admit(job: &Job<'_>, pod: &mut Value) -> Result<(), Status> {
-    if job.kind.kind != "Pod" {
+pub(super) fn admit(ctx: &Context<'_>, pod: &mut Value) -> Result<(), Status> {
+    if ctx.kind.kind != "Pod" {
         return Ok(());
     }
     let name = pod["metadata"]["name"]
         .as_str()
         .unwrap_or_default()
         .to_owned();
-    let refused = |why: &str| Status::forbidden(job.kind, &name, &format!("pod rejected: {why}"));
+    let refused = |why: &str| Status::forbidden(ctx.kind, &name, &format!("pod rejected: {why}"));
     let class = match filled_text(&pod["spec"]["runtimeClassName"]) {
         None => Value::Null,
         Some(class) => {
-            find(job, class).ok_or_else(|| refused(&format!("RuntimeClass {class:?} not found")))?
+            find(ctx, class).ok_or_else(|| refused(&format!("RuntimeClass {class:?} not found")))?
         }
     };
     let (wanted, said) = (&class["overhead"]["podFixed"], &pod["spec"]["overhead"]);
@@ -59,8 +59,8 @@ pub(super) fn admit(job: &Job<'_>, pod: &mut Value) -> Result<(), Status> {
     Ok(())
 }
 
-fn find(job: &Job<'_>, name: &str) -> Option<Value> {
+fn find(ctx: &Context<'_>, name: &str) -> Option<Value> {
     let kind = registry::find("node.k8s.io", "v1", "runtimeclasses")?;
-    let stored = job.view.get(&kind.key(None, name))?;
+    let stored = ctx.view.get(&kind.key(None, name))?;
     serde_json::from_slice(&stored.value).ok()
 }

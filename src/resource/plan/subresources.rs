@@ -13,30 +13,30 @@ use super::super::selector;
 use super::super::validate::{Causes, non_negative, pod_update};
 use super::codec;
 use super::conditions::set_condition;
-use super::decode::{self, Wanted};
+use super::decode::{self, ExpectedType};
 use super::subresource_steps::{body, created, posted, put_spec, refuse_new_faults, typed};
 use super::update::{count_generation, expect_current, put_or_remove};
-use super::{Job, certificates, create, eviction, managed_fields, patch, resize, webhooks};
+use super::{Context, certificates, create, eviction, managed_fields, patch, resize, webhooks};
 
-pub(super) fn plan(job: &Job<'_>, name: &str, stamp: &mut Stamp<'_>) -> Result<Plan, Status> {
-    match (name, &job.request.verb) {
-        ("status", _) => status(job, stamp.now),
-        ("approval", _) => approval(job, stamp.now),
-        ("scale", _) => scale(job),
-        ("ephemeralcontainers", _) => ephemeral_containers(job, stamp),
-        ("resize", _) => resize::plan(job, stamp),
-        ("finalize", _) => finalize(job, stamp.now),
-        ("binding", Verb::Create(body)) => binding(job, body, stamp),
-        ("eviction", Verb::Create(body)) => eviction::plan(job, body, stamp),
+pub(super) fn plan(ctx: &Context<'_>, name: &str, stamp: &mut Stamp<'_>) -> Result<Plan, Status> {
+    match (name, &ctx.request.verb) {
+        ("status", _) => status(ctx, stamp.now),
+        ("approval", _) => approval(ctx, stamp.now),
+        ("scale", _) => scale(ctx),
+        ("ephemeralcontainers", _) => ephemeral_containers(ctx, stamp),
+        ("resize", _) => resize::plan(ctx, stamp),
+        ("finalize", _) => finalize(ctx, stamp.now),
+        ("binding", Verb::Create(body)) => binding(ctx, body, stamp),
+        ("eviction", Verb::Create(body)) => eviction::plan(ctx, body, stamp),
         _ => Err(Status::method_not_allowed()),
     }
 }
 
 /// Changes only the status.
-fn status(job: &Job<'_>, now: Timestamp) -> Result<Plan, Status> {
-    let stored = job.load()?;
-    let (decoded, conditional) = body(job, &stored, now)?;
-    if job.kind.rules.serve.is_some() {
+fn status(ctx: &Context<'_>, now: Timestamp) -> Result<Plan, Status> {
+    let stored = ctx.load()?;
+    let (decoded, conditional) = body(ctx, &stored, now)?;
+    if ctx.kind.rules.translate_stored.is_some() {
         let why = "the status can be written in the version in which objects are stored";
         return Err(Status::bad_request(why));
     }
@@ -44,43 +44,43 @@ fn status(job: &Job<'_>, now: Timestamp) -> Result<Plan, Status> {
     carry(&mut object, &decoded.object, "status");
     if object.get("status").is_none() {
         // Some kinds always have a status.
-        (job.kind.rules.default)(&mut object);
+        (ctx.kind.rules.default)(&mut object);
     }
-    if !job.request.is_own() {
-        create::complete_status(job, &mut object);
+    if !ctx.request.is_own() {
+        create::complete_status(ctx, &mut object);
     }
-    certificates::signs(job, &stored.object, &mut object)?;
+    certificates::check_signer_status(ctx, &stored.object, &mut object)?;
     let current = &stored.object;
-    let mut object = webhooks::admit_part(job, object, current, &mut |patched| {
+    let mut object = webhooks::admit_part(ctx, object, current, &mut |patched| {
         let mut object = current.clone();
-        carry(&mut object, &job.decode_patched(patched)?, "status");
+        carry(&mut object, &ctx.decode_patched(patched)?, "status");
         Ok(object)
     })?;
-    if job.kind.kind == "Pod" && !job.request.is_own() {
+    if ctx.kind.kind == "Pod" && !ctx.request.is_own() {
         // The QoS class follows from the spec, so a client cannot change it.
         carry(&mut object["status"], &current["status"], "qosClass");
         let mut causes = Causes::default();
         pod_update::addresses(&object, current, &mut causes);
         if !causes.is_empty() {
-            return Err(Status::invalid(job.kind, job.name()?, &causes));
+            return Err(Status::invalid(ctx.kind, ctx.name()?, &causes));
         }
     }
     // The control plane's own status writes do not update field owners: they are frequent, and have one writer.
-    if !job.request.is_own() {
-        managed_fields::note(job, &mut object, current, decoded.managed.of_part(), now);
+    if !ctx.request.is_own() {
+        managed_fields::note(ctx, &mut object, current, decoded.managed.for_subresource(), now);
     }
-    refuse_new_faults(job, &stored.object, &object)?;
-    let mut plan = job.put(stored, &object, conditional)?;
+    refuse_new_faults(ctx, &stored.object, &object)?;
+    let mut plan = ctx.put(stored, &object, conditional)?;
     plan.reply.warnings = decoded.warnings;
     Ok(plan)
 }
 
 /// Changes only the conditions of a certificate request.
-fn approval(job: &Job<'_>, now: Timestamp) -> Result<Plan, Status> {
-    let stored = job.load()?;
-    let (decoded, conditional) = body(job, &stored, now)?;
+fn approval(ctx: &Context<'_>, now: Timestamp) -> Result<Plan, Status> {
+    let stored = ctx.load()?;
+    let (decoded, conditional) = body(ctx, &stored, now)?;
     let signer = stored.object["spec"]["signerName"].as_str();
-    certificates::may(job, job.name()?, "approve", signer.unwrap_or_default())?;
+    certificates::check_signer_permission(ctx, ctx.name()?, "approve", signer.unwrap_or_default())?;
     let mut object = stored.object.clone();
     let (before, mut conditions) = (
         stored.object["status"]["conditions"].clone(),
@@ -93,36 +93,36 @@ fn approval(job: &Job<'_>, now: Timestamp) -> Result<Plan, Status> {
             }
         }
     }
-    certificates::keeps(job, &before, &conditions, &["Approved", "Denied", "Failed"])?;
+    certificates::check_conditions_kept(ctx, &before, &conditions, &["Approved", "Denied", "Failed"])?;
     if conditions.is_null() {
         remove(&mut object["status"], "conditions");
     } else {
         object["status"]["conditions"] = conditions;
     }
-    refuse_new_faults(job, &stored.object, &object)?;
-    let mut plan = job.put(stored, &object, conditional)?;
+    refuse_new_faults(ctx, &stored.object, &object)?;
+    let mut plan = ctx.put(stored, &object, conditional)?;
     plan.reply.warnings = decoded.warnings;
     Ok(plan)
 }
 
 /// Adds ephemeral containers to a running pod, for debugging. Changes nothing else.
-fn ephemeral_containers(job: &Job<'_>, stamp: &Stamp<'_>) -> Result<Plan, Status> {
+fn ephemeral_containers(ctx: &Context<'_>, stamp: &Stamp<'_>) -> Result<Plan, Status> {
     const FIELD: &str = "ephemeralContainers";
-    let stored = job.load()?;
-    let sent = body(job, &stored, stamp.now)?;
+    let stored = ctx.load()?;
+    let sent = body(ctx, &stored, stamp.now)?;
     let mut object = stored.object.clone();
     carry(&mut object["spec"], &sent.0.object["spec"], FIELD);
-    (job.kind.rules.default)(&mut object);
+    (ctx.kind.rules.default)(&mut object);
     let current = &stored.object;
-    let object = webhooks::admit_part(job, object, current, &mut |patched| {
+    let object = webhooks::admit_part(ctx, object, current, &mut |patched| {
         let mut object = current.clone();
-        let patched = job.decode_patched(patched)?;
+        let patched = ctx.decode_patched(patched)?;
         carry(&mut object["spec"], &patched["spec"], FIELD);
-        (job.kind.rules.default)(&mut object);
+        (ctx.kind.rules.default)(&mut object);
         Ok(object)
     })?;
     let mut causes = Causes::default();
-    (job.kind.rules.validate)(&object, &mut causes);
+    (ctx.kind.rules.validate)(&object, &mut causes);
     let now = object["spec"][FIELD].as_array();
     for before in stored.object["spec"][FIELD]
         .as_array()
@@ -135,21 +135,21 @@ fn ephemeral_containers(job: &Job<'_>, stamp: &Stamp<'_>) -> Result<Plan, Status
             causes.forbidden(format!("spec.{FIELD}"), &detail);
         }
     }
-    put_spec(job, stored, object, sent, &mut causes, stamp)
+    put_spec(ctx, stored, object, sent, &mut causes, stamp)
 }
 
 /// Changes only a namespace's finalizers. When the last is removed, the namespace is deleted.
-fn finalize(job: &Job<'_>, now: Timestamp) -> Result<Plan, Status> {
-    let stored = job.load()?;
-    let (decoded, conditional) = body(job, &stored, now)?;
+fn finalize(ctx: &Context<'_>, now: Timestamp) -> Result<Plan, Status> {
+    let stored = ctx.load()?;
+    let (decoded, conditional) = body(ctx, &stored, now)?;
     let mut object = stored.object.clone();
     carry(&mut object, &decoded.object, "spec");
-    let mut plan = put_or_remove(job, stored, &object, conditional)?;
+    let mut plan = put_or_remove(ctx, stored, &object, conditional)?;
     plan.reply.warnings = decoded.warnings;
     Ok(plan)
 }
 
-const SCALE: Wanted<'_> = Wanted {
+const SCALE: ExpectedType<'_> = ExpectedType {
     api_version: "autoscaling/v1",
     kind: "Scale",
 };
@@ -202,12 +202,12 @@ pub fn scale_of(kind: &Row<'_>, object: &Value) -> Value {
 }
 
 /// Changes only the number of replicas.
-fn scale(job: &Job<'_>) -> Result<Plan, Status> {
-    let stored = job.load()?;
-    let mut current = scale_of(job.kind, &stored.object);
+fn scale(ctx: &Context<'_>) -> Result<Plan, Status> {
+    let stored = ctx.load()?;
+    let mut current = scale_of(ctx.kind, &stored.object);
     current["metadata"]["resourceVersion"] = stored.revision.to_string().into();
-    let validation = &job.request.options.field_validation;
-    let (mut decoded, conditional) = match &job.request.verb {
+    let validation = &ctx.request.options.field_validation;
+    let (mut decoded, conditional) = match &ctx.request.verb {
         Verb::Update(body) => (decode::decode(body, &SCALE, validation)?, None),
         Verb::Patch(how, body) => {
             let patched = patch::apply(SCALE.api_version, SCALE.kind, &current, *how, body)?;
@@ -216,41 +216,41 @@ fn scale(job: &Job<'_>) -> Result<Plan, Status> {
         }
         _ => return Err(Status::method_not_allowed()),
     };
-    job.match_path(&mut decoded.object)?;
-    let named = expect_current(job, &stored, &decoded.object)?;
+    ctx.match_path(&mut decoded.object)?;
+    let named = expect_current(ctx, &stored, &decoded.object)?;
     let mut causes = Causes::default();
     non_negative(&decoded.object["spec"], "spec", "replicas", &mut causes);
     if !causes.is_empty() {
-        let name = job.name()?;
+        let name = ctx.name()?;
         return Err(Status::invalid_as("autoscaling", SCALE.kind, name, &causes));
     }
-    decoded.object = webhooks::admit_part(job, decoded.object, &current, &mut |patched| {
+    decoded.object = webhooks::admit_part(ctx, decoded.object, &current, &mut |patched| {
         Ok(decode::decode(patched, &SCALE, "Ignore")?.object)
     })?;
     let mut object = stored.object.clone();
     let wanted = json!(decoded.object["spec"]["replicas"].as_i64().unwrap_or(0));
-    match job.kind.rules.custom {
+    match ctx.kind.rules.custom {
         Some(custom) => {
             custom.set_replicas(&mut object, wanted);
-            refuse_new_faults(job, &stored.object, &object)?;
+            refuse_new_faults(ctx, &stored.object, &object)?;
         }
         None => object["spec"]["replicas"] = wanted,
     }
-    count_generation(job, &mut object, &stored.object);
-    let mut plan = job.put(stored, &object, conditional.unwrap_or(named))?;
-    plan.reply.object = codec::encode(&scale_of(job.kind, &object));
+    count_generation(ctx, &mut object, &stored.object);
+    let mut plan = ctx.put(stored, &object, conditional.unwrap_or(named))?;
+    plan.reply.object = codec::encode(&scale_of(ctx.kind, &object));
     plan.reply.warnings = decoded.warnings;
     Ok(plan)
 }
 
 /// Binds a pod to a node. This is possible only once.
-fn binding(job: &Job<'_>, body: &Value, stamp: &Stamp<'_>) -> Result<Plan, Status> {
-    let mut decoded = typed(job, body, "v1", "Binding")?;
-    job.match_path(&mut decoded.object)?;
-    decoded.object = posted(job, decoded.object)?;
-    let stored = job.load()?;
-    let conditional = expect_current(job, &stored, &decoded.object)?;
-    let name = job.name()?;
+fn binding(ctx: &Context<'_>, body: &Value, stamp: &Stamp<'_>) -> Result<Plan, Status> {
+    let mut decoded = typed(ctx, body, "v1", "Binding")?;
+    ctx.match_path(&mut decoded.object)?;
+    decoded.object = posted(ctx, decoded.object)?;
+    let stored = ctx.load()?;
+    let conditional = expect_current(ctx, &stored, &decoded.object)?;
+    let name = ctx.name()?;
     let target = &decoded.object["target"];
     let mut causes = Causes::default();
     if !matches!(target["kind"].as_str(), None | Some("" | "Node")) {
@@ -266,15 +266,15 @@ fn binding(job: &Job<'_>, body: &Value, stamp: &Stamp<'_>) -> Result<Plan, Statu
     let mut object = stored.object.clone();
     if let Some(bound) = filled_text(&object["spec"]["nodeName"]) {
         let why = format!("pod {name} is already assigned to node {bound:?}");
-        return Err(Status::conflict(job.kind, name, &why));
+        return Err(Status::conflict(ctx.kind, name, &why));
     }
     if !object["metadata"]["deletionTimestamp"].is_null() {
         let why = format!("pod {name} is being deleted, cannot be assigned to a host");
-        return Err(Status::conflict(job.kind, name, &why));
+        return Err(Status::conflict(ctx.kind, name, &why));
     }
     if is_filled(&object["spec"]["schedulingGates"]) {
         let why = format!("pod {name} has non-empty .spec.schedulingGates");
-        return Err(Status::conflict(job.kind, name, &why));
+        return Err(Status::conflict(ctx.kind, name, &why));
     }
     object["spec"]["nodeName"] = node.into();
     for (key, value) in decoded.object["metadata"]["annotations"]
@@ -284,10 +284,10 @@ fn binding(job: &Job<'_>, body: &Value, stamp: &Stamp<'_>) -> Result<Plan, Statu
     {
         object["metadata"]["annotations"][key] = value.clone();
     }
-    refuse_new_faults(job, &stored.object, &object)?;
+    refuse_new_faults(ctx, &stored.object, &object)?;
     let condition = json!({"type": "PodScheduled", "status": "True", "lastTransitionTime": time::text(stamp.now)});
     set_condition(&mut object["status"], condition);
-    let mut plan = job.put(stored, &object, conditional)?;
+    let mut plan = ctx.put(stored, &object, conditional)?;
     created(&mut plan);
     Ok(plan)
 }

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 
 use super::change::Change;
-use super::{Job, conversion, policies as rules};
+use super::{Context, conversion, policies as rules};
 use crate::resource::kinds::registry::{AnyKind, Row};
 use crate::resource::outside::Question;
 use crate::resource::patch;
@@ -111,13 +111,13 @@ fn operations(request: &Request) -> &'static [&'static str] {
 /// Lets the mutating webhooks change an object, one after the other. `settle` turns the result of a patch into a
 /// normalized object.
 pub(super) fn mutate(
-    job: &Job<'_>,
+    ctx: &Context<'_>,
     mut object: Value,
     before: &Value,
     settle: &mut dyn FnMut(&Value) -> Result<Value, Status>,
 ) -> Result<Value, Status> {
-    object = rules::mutate(job, object, before, false, settle)?;
-    let hooks = job.hooks(Task::Mutating);
+    object = rules::mutate(ctx, object, before, false, settle)?;
+    let hooks = ctx.hooks(Task::Mutating);
     if hooks.is_empty() {
         return Ok(object);
     }
@@ -126,7 +126,7 @@ pub(super) fn mutate(
     let (mut asked, mut again) = (Vec::new(), BTreeSet::<usize>::new());
     // Calls one webhook. Returns whether it was called, and whether it changed the object.
     let mut pass = |hook: &Hook| {
-        let (patch, version) = match job.ask(hook, Change::of(&object, before))? {
+        let (patch, version) = match ctx.ask(hook, Change::of(&object, before))? {
             CallState::Nothing => return Ok((false, false)),
             CallState::Open => return Err(Status::unheard()),
             CallState::Responded(Verdict::Denied(status), _) => return Err(status),
@@ -140,14 +140,14 @@ pub(super) fn mutate(
                 version,
             ) => (patch, version),
         };
-        let seen = job.seen(&object, &version)?;
+        let seen = ctx.seen(&object, &version)?;
         let patched = patch::apply(None, &seen, PatchType::Json, &patch).map_err(|why| {
             let name = &hook.name;
             Status::internal(format!(
                 "admission webhook {name:?} sent a bad patch: {why}"
             ))
         })?;
-        let settled = settle(&job.seen(&patched, job.kind.version)?)?;
+        let settled = settle(&ctx.seen(&patched, ctx.kind.version)?)?;
         let has_changed = settled != object;
         if has_changed {
             let replaced = std::mem::replace(&mut object, settled);
@@ -168,55 +168,55 @@ pub(super) fn mutate(
         pass(&hooks[at])?;
     }
     if judged.is_some_and(|judged| judged != object) {
-        object = rules::mutate(job, object, before, true, settle)?;
+        object = rules::mutate(ctx, object, before, true, settle)?;
     }
     Ok(object)
 }
 
 /// Runs the validating webhooks on an object in its final form.
-pub(super) fn validate(job: &Job<'_>, object: &Value, before: &Value) -> Result<(), Status> {
-    judge(job, Task::Validating, Change::of(object, before))
+pub(super) fn validate(ctx: &Context<'_>, object: &Value, before: &Value) -> Result<(), Status> {
+    judge(ctx, Task::Validating, Change::of(object, before))
 }
 
 /// Runs all webhooks on a deletion.
-pub(super) fn may_delete(job: &Job<'_>, object: &Value) -> Result<(), Status> {
+pub(super) fn may_delete(ctx: &Context<'_>, object: &Value) -> Result<(), Status> {
     let change = Change::of(&Value::Null, object);
-    judge(job, Task::Mutating, change)?;
-    judge(job, Task::Validating, change)
+    judge(ctx, Task::Mutating, change)?;
+    judge(ctx, Task::Validating, change)
 }
 
 /// Runs all webhooks on a CONNECT request, such as `exec`. `options` are the request's options.
-pub(super) fn may_connect(job: &Job<'_>, options: &Value) -> Result<(), Status> {
+pub(super) fn may_connect(ctx: &Context<'_>, options: &Value) -> Result<(), Status> {
     let change = Change {
         operation: "CONNECT",
-        name: job.name()?,
+        name: ctx.name()?,
         object: options,
         before: &Value::Null,
     };
-    judge(job, Task::Mutating, change)?;
-    judge(job, Task::Validating, change)
+    judge(ctx, Task::Mutating, change)?;
+    judge(ctx, Task::Validating, change)
 }
 
 /// Runs the mutating and validating webhooks on an object that is sent to a subresource.
 pub(super) fn admit_part(
-    job: &Job<'_>,
+    ctx: &Context<'_>,
     object: Value,
     before: &Value,
     settle: &mut dyn FnMut(&Value) -> Result<Value, Status>,
 ) -> Result<Value, Status> {
-    let object = mutate(job, object, before, settle)?;
-    validate(job, &object, before)?;
+    let object = mutate(ctx, object, before, settle)?;
+    validate(ctx, &object, before)?;
     Ok(object)
 }
 
 /// Runs the webhooks for one task. All calls are made in parallel, so the slowest webhook determines the duration.
-fn judge(job: &Job<'_>, task: Task, change: Change<'_>) -> Result<(), Status> {
+fn judge(ctx: &Context<'_>, task: Task, change: Change<'_>) -> Result<(), Status> {
     if task == Task::Validating {
-        rules::judge(job, change)?;
+        rules::judge(ctx, change)?;
     }
-    for hook in job.hooks(task) {
-        if let CallState::Responded(Verdict::Denied(status), _) = job.ask(&hook, change)? {
-            job.open.borrow_mut().clear();
+    for hook in ctx.hooks(task) {
+        if let CallState::Responded(Verdict::Denied(status), _) = ctx.ask(&hook, change)? {
+            ctx.questions.borrow_mut().clear();
             return Err(status);
         }
     }
@@ -233,7 +233,7 @@ enum CallState {
     Responded(Verdict, String),
 }
 
-impl Job<'_> {
+impl Context<'_> {
     /// Whether webhooks and policies see the request.
     pub(super) fn is_admitted(&self) -> bool {
         !self.request.is_own() || self.request.options.heard.is_some()
@@ -308,7 +308,7 @@ impl Job<'_> {
     /// The webhook's response, if there is one already. Otherwise the call is recorded as an open question.
     fn answer(&self, hook: &Hook, mut asked: Value, version: &str) -> CallState {
         let Some(heard) = &self.request.options.heard else {
-            self.is_unheard.set(true);
+            self.needs_webhook_call.set(true);
             return CallState::Open;
         };
         let (id, uid) = heard.identify(&hook.id, &asked);
@@ -322,12 +322,12 @@ impl Job<'_> {
             }
             let verdict = Verdict::read(hook, &uid, &answer);
             if let Verdict::Allowed { warnings, .. } = &verdict {
-                self.said.borrow_mut().extend(warnings.iter().cloned());
+                self.warnings.borrow_mut().extend(warnings.iter().cloned());
             }
             return CallState::Responded(verdict, version.to_owned());
         }
         asked["uid"] = uid.into();
-        self.open.borrow_mut().push(Question {
+        self.questions.borrow_mut().push(Question {
             id,
             server: hook.server.clone(),
             body: json!({
@@ -335,7 +335,7 @@ impl Job<'_> {
                 "kind": "AdmissionReview",
                 "request": asked,
             }),
-            seconds_max: hook.seconds_max,
+            timeout_seconds: hook.seconds_max,
         });
         CallState::Open
     }

@@ -20,7 +20,7 @@ impl Status {
         Self {
             code,
             reason: reason.to_owned(),
-            message: limits::message(message.into()),
+            message: limits::shorten_message(message.into()),
             details: String::new(),
             annotations: Annotations::new(),
         }
@@ -169,7 +169,7 @@ impl Status {
         let mut listed = causes.to_json();
         for cause in listed.as_array_mut().into_iter().flatten() {
             if let Value::String(text) = &mut cause["message"] {
-                *text = limits::message(std::mem::take(text));
+                *text = limits::shorten_message(std::mem::take(text));
             }
         }
         details.insert("causes".into(), listed);

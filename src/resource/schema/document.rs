@@ -93,9 +93,9 @@ pub fn check(value: &Value) -> Result<(), Exceeded> {
 
 fn check_at(value: &Value, depth: usize, path: &Path<'_>, meter: &Meter) -> Result<(), Exceeded> {
     let exceeded = |bound| path.exceeds(bound);
-    meter.value(depth).map_err(exceeded)?;
+    meter.count_value(depth).map_err(exceeded)?;
     match value {
-        Value::String(text) => meter.text(text).map_err(exceeded),
+        Value::String(text) => meter.count_text(text).map_err(exceeded),
         Value::Array(items) => {
             let mut items = items.iter().enumerate();
             items
@@ -103,7 +103,7 @@ fn check_at(value: &Value, depth: usize, path: &Path<'_>, meter: &Meter) -> Resu
         }
         Value::Object(members) => members.iter().try_for_each(|(key, member)| {
             let path = Path::Field(path, key);
-            meter.key(key).map_err(|bound| path.exceeds(bound))?;
+            meter.count_key(key).map_err(|bound| path.exceeds(bound))?;
             check_at(member, depth + 1, &path, meter)
         }),
         _ => Ok(()),
@@ -141,7 +141,7 @@ impl<'a> Reading<'a> {
             return Err(exceeded.into());
         }
         let value =
-            value.map_err(|error| DocumentError::Malformed(limits::shown(&error.to_string())))?;
+            value.map_err(|error| DocumentError::Malformed(limits::truncated(&error.to_string())))?;
         Ok(Document {
             value,
             duplicates: self.duplicates.into_inner(),
@@ -177,7 +177,7 @@ impl Path<'_> {
 
     /// The path for an error message.
     fn for_error(&self) -> String {
-        limits::shown(&self.to_string())
+        limits::truncated(&self.to_string())
     }
 }
 
@@ -205,7 +205,7 @@ impl<'de> DeserializeSeed<'de> for Seed<'_> {
     type Value = Value;
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Value, D::Error> {
-        self.within(self.reading.meter.value(self.depth))?;
+        self.within(self.reading.meter.count_value(self.depth))?;
         deserializer.deserialize_any(self)
     }
 }
@@ -246,12 +246,12 @@ impl<'de> Visitor<'de> for Seed<'_> {
     }
 
     fn visit_str<E: Error>(self, value: &str) -> Result<Value, E> {
-        self.within(self.reading.meter.text(value))?;
+        self.within(self.reading.meter.count_text(value))?;
         Ok(value.into())
     }
 
     fn visit_string<E: Error>(self, value: String) -> Result<Value, E> {
-        self.within(self.reading.meter.text(&value))?;
+        self.within(self.reading.meter.count_text(&value))?;
         Ok(value.into())
     }
 
@@ -290,7 +290,7 @@ impl<'de> Visitor<'de> for Seed<'_> {
                 depth: self.depth + 1,
                 reading: self.reading,
             };
-            seed.within(self.reading.meter.key(&key))?;
+            seed.within(self.reading.meter.count_key(&key))?;
             let value = entries.next_value_seed(seed)?;
             let mut duplicates = self.reading.duplicates.borrow_mut();
             if object.contains_key(&key) && duplicates.len() < DUPLICATES_REPORTED_MAX {

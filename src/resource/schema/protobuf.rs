@@ -13,7 +13,7 @@ use serde_json::{Map, Value};
 
 use super::document::{self, DocumentError};
 use super::{Field, Leaf, Presence, Shape, Type};
-use crate::resource::limits::{Bound, Exceeded, Meter, shown};
+use crate::resource::limits::{Bound, Exceeded, Meter, truncated};
 use wire::{Reader, Scalar};
 
 /// The start of every body.
@@ -86,8 +86,8 @@ pub fn decode(body: &[u8]) -> Result<Value, DecodeError> {
     let (api_version, kind) = (envelope.api_version, envelope.kind);
     let Some(ty) = super::root(api_version, kind) else {
         return Err(DecodeError::UnknownKind {
-            api_version: shown(api_version),
-            kind: shown(kind),
+            api_version: truncated(api_version),
+            kind: truncated(kind),
         });
     };
     let mut object = Map::new();
@@ -141,7 +141,7 @@ fn plain(actual: &str, usual: &str) -> Result<(), DecodeError> {
     if actual.is_empty() || actual == usual {
         return Ok(());
     }
-    Err(DecodeError::Unsupported(shown(actual)))
+    Err(DecodeError::Unsupported(truncated(actual)))
 }
 
 /// Reads a message's fields into an object. Inside an embedded message of the type, `outer_tag` is not 0; see [`Field::outer_tag`].
@@ -230,7 +230,7 @@ fn read_entry(mut reader: Reader<'_>, shape: Shape) -> Result<(String, Value), D
         }
     }
     if value.is_none() {
-        let counted = reader.meter().value(0);
+        let counted = reader.meter().count_value(0);
         counted.map_err(DecodeError::too_much)?;
     }
     Ok((key.to_owned(), value.unwrap_or_else(|| zero(shape))))

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::container::port_number;
 use super::{Causes, complain};
 use crate::resource::discovery::extensions::is_built_in;
-use crate::resource::outside::decoded;
+use crate::resource::outside::decode_base64;
 use crate::resource::request::names;
 use crate::resource::schema::json::filled_text;
 
@@ -61,7 +61,7 @@ pub(crate) fn api_service(object: &Value, causes: &mut Causes) {
         let detail = "may not be true if caBundle is present";
         causes.invalid("spec.insecureSkipTLSVerify", &json!(true), detail);
     }
-    let is_pem = String::from_utf8_lossy(&decoded(&spec["caBundle"])).contains(CERTIFICATE);
+    let is_pem = String::from_utf8_lossy(&decode_base64(&spec["caBundle"])).contains(CERTIFICATE);
     if has_authority && !is_pem {
         let detail = "must be certificates in PEM, as base64";
         causes.invalid("spec.caBundle", &json!("…"), detail);

@@ -10,7 +10,7 @@ use serde_json::{Map, Value, json};
 use super::container::{port_number, port_number_or_name};
 use super::fields::{each, one_of};
 use super::{Causes, address, at_most, complain, labels};
-use crate::resource::defaults::service::{has_health_check, is_reached_from_outside};
+use crate::resource::defaults::service::{has_health_check, is_externally_accessible};
 use crate::resource::limits::SELECTOR_REQUIREMENTS_MAX;
 use crate::resource::request::names;
 use crate::resource::schema::json::{filled_text, is_filled};
@@ -233,7 +233,7 @@ fn policies(spec: &Value, causes: &mut Causes) {
     const WHERE: [&str; 2] = ["Cluster", "Local"];
     one_of(spec, "spec", "internalTrafficPolicy", &WHERE, causes);
     let outside = &spec["externalTrafficPolicy"];
-    if is_reached_from_outside(spec) {
+    if is_externally_accessible(spec) {
         one_of(spec, "spec", "externalTrafficPolicy", &WHERE, causes);
     } else if !outside.is_null() {
         let detail = "may only be set for externally-accessible services";

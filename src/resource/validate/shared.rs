@@ -7,7 +7,7 @@ use super::container;
 use super::fields::each;
 use crate::resource::admission::quota::text;
 use crate::resource::cache::pods::{Part, is_shared};
-use crate::resource::defaults::shared::of_containers;
+use crate::resource::defaults::shared::container_totals;
 use crate::resource::schema::quantity::Quantity;
 
 /// The `PodSpec` at `path`.
@@ -31,7 +31,7 @@ pub(super) fn check(spec: &Value, path: &str, causes: &mut Causes) {
     }
     container::resources(resources, &path, causes);
     let amount = |value: &Value| Quantity::parse(value.as_str()?).ok();
-    for (name, sum) in of_containers(spec, Part::Requests) {
+    for (name, sum) in container_totals(spec, Part::Requests) {
         let request = &resources["requests"][&name];
         if amount(request).is_some_and(|request| request < sum) {
             let sum = text(&name, sum);

@@ -8,7 +8,7 @@ use url::Url;
 use super::Causes;
 use super::container::port_number;
 use super::fields::{each, one_of};
-use crate::resource::outside::decoded;
+use crate::resource::outside::decode_base64;
 use crate::resource::request::names;
 use crate::resource::schema::json::{filled_text, is_filled};
 use crate::resource::selector::Labels;
@@ -160,7 +160,7 @@ pub(in crate::resource) fn client_config(config: &Value, path: &str, causes: &mu
             port_number(&service["port"], &format!("{path}.service.port"), causes);
         }
     }
-    let bundle = decoded(&config["caBundle"]);
+    let bundle = decode_base64(&config["caBundle"]);
     let is_pem = String::from_utf8_lossy(&bundle).contains("-----BEGIN CERTIFICATE-----");
     if !bundle.is_empty() && !is_pem {
         let detail = "unable to load root certificates: unable to parse bytes as PEM block";

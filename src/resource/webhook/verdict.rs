@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use super::Hook;
-use crate::resource::outside::{Answer, decoded};
+use crate::resource::outside::{Answer, decode_base64};
 use crate::resource::request::Status;
 use crate::resource::schema::json::filled_text;
 
@@ -72,7 +72,7 @@ impl Verdict {
                 return Err("response.patchType must be JSONPatch".to_owned());
             }
             Some(_) => {
-                let patch = serde_json::from_slice(&decoded(&response["patch"]));
+                let patch = serde_json::from_slice(&decode_base64(&response["patch"]));
                 Some(
                     patch
                         .map_err(|error| format!("response.patch is not a JSON patch: {error}"))?,

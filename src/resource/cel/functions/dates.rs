@@ -4,14 +4,14 @@ use jiff::Timestamp;
 use jiff::tz::{Offset, TimeZone};
 
 use crate::resource::cron;
-use crate::resource::limits::shown;
+use crate::resource::limits::truncated;
 
 /// A part of the date or of the time of day, in UTC or in a named time zone; `None` if there is no such function.
 pub(super) fn part(name: &str, time: Timestamp, zone: Option<&str>) -> Option<Result<i64, String>> {
     let zone = match zone.map(|name| (name, time_zone(name))) {
         None => TimeZone::UTC,
         Some((_, Some(zone))) => zone,
-        Some((name, None)) => return Some(Err(format!("unknown time zone {}", shown(name)))),
+        Some((name, None)) => return Some(Err(format!("unknown time zone {}", truncated(name)))),
     };
     let at = time.to_zoned(zone);
     Some(Ok(match name {

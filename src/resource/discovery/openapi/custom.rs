@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Map, Value, json};
 
-use super::{FORMAT, Served, component, document, reference};
+use super::{FORMAT_VERSION, Served, component_name, document, reference};
 use crate::resource::custom::Resource;
 use crate::resource::fnv;
 use crate::resource::schema;
@@ -13,11 +13,11 @@ use crate::resource::schema;
 pub fn paths(resources: &[Resource]) -> Map<String, Value> {
     let mut hashes = BTreeMap::new();
     for resource in resources {
-        let so_far = hashes
+        let hash = hashes
             .entry(served(resource).root_path())
-            .or_insert_with(|| fnv::hash(fnv::OFFSET, &[FORMAT]));
-        *so_far = fnv::hash(
-            *so_far,
+            .or_insert_with(|| fnv::hash(fnv::OFFSET, &[FORMAT_VERSION]));
+        *hash = fnv::hash(
+            *hash,
             format!("{:016X}", resource.definition().fingerprint()).as_bytes(),
         );
     }
@@ -36,7 +36,7 @@ pub fn document_of(resources: &[Resource], group: &str, version: &str) -> Option
         let kind = served(resource);
         if (kind.group, kind.version) == (group, version) {
             let slot = &mut document["components"]["schemas"][kind.custom_name()];
-            *slot = whole_schema(resource, &kind);
+            *slot = full_schema(resource, &kind);
             let list = &mut document["components"]["schemas"][kind.custom_name() + "List"];
             list["x-kubernetes-group-version-kind"][0]["kind"] = resource.row().list_kind().into();
         }
@@ -49,21 +49,21 @@ fn served(resource: &Resource) -> Served<'_> {
 }
 
 /// The schema as in the definition, with the fields that every object has.
-fn whole_schema(resource: &Resource, kind: &Served<'_>) -> Value {
-    let mut whole = resource.schema_text();
-    let metadata = component(schema::metadata().name);
+fn full_schema(resource: &Resource, kind: &Served<'_>) -> Value {
+    let mut full = resource.schema_text();
+    let metadata = component_name(schema::metadata().name);
     let text = || json!({"type": "string"});
-    if whole["properties"].is_null() {
-        whole["properties"] = json!({});
+    if full["properties"].is_null() {
+        full["properties"] = json!({});
     }
     for (name, schema) in [
         ("apiVersion", text()),
         ("kind", text()),
         ("metadata", reference(&metadata)),
     ] {
-        whole["properties"][name] = schema;
+        full["properties"][name] = schema;
     }
-    whole["type"] = "object".into();
-    whole["x-kubernetes-group-version-kind"] = json!([kind.group_version_kind()]);
-    whole
+    full["type"] = "object".into();
+    full["x-kubernetes-group-version-kind"] = json!([kind.group_version_kind()]);
+    full
 }

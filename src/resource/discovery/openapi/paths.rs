@@ -5,7 +5,7 @@
 
 use serde_json::{Map, Value, json};
 
-use super::{Served, component, reference};
+use super::{Served, component_name, reference};
 use crate::resource::kinds::row::Subresource;
 
 const JSON: &str = "application/json";
@@ -13,10 +13,10 @@ const STATUS: &str = "apimachinery.pkg.apis.meta.v1.Status";
 const DELETE_OPTIONS: &str = "apimachinery.pkg.apis.meta.v1.DeleteOptions";
 
 /// The query parameters of each type of operation.
-const WRITE: &[&str] = &["dryRun", "fieldManager", "fieldValidation"];
-const DELETE: &[&str] = &["dryRun", "gracePeriodSeconds", "propagationPolicy"];
-const SELECT: &[&str] = &["fieldSelector", "labelSelector"];
-const LIST: &[&str] = &[
+const WRITE_PARAMS: &[&str] = &["dryRun", "fieldManager", "fieldValidation"];
+const DELETE_PARAMS: &[&str] = &["dryRun", "gracePeriodSeconds", "propagationPolicy"];
+const SELECTOR_PARAMS: &[&str] = &["fieldSelector", "labelSelector"];
+const LIST_PARAMS: &[&str] = &[
     "allowWatchBookmarks",
     "continue",
     "limit",
@@ -26,7 +26,7 @@ const LIST: &[&str] = &[
     "timeoutSeconds",
     "watch",
 ];
-const LOG: &[&str] = &[
+const LOG_PARAMS: &[&str] = &[
     "container",
     "follow",
     "limitBytes",
@@ -35,7 +35,7 @@ const LOG: &[&str] = &[
     "tailLines",
     "timestamps",
 ];
-const TERMINAL: &[&str] = &["container", "stderr", "stdin", "stdout", "tty"];
+const TERMINAL_PARAMS: &[&str] = &["container", "stderr", "stdin", "stdout", "tty"];
 
 /// The OpenAPI operation for one verb of discovery.
 struct Verb {
@@ -44,41 +44,41 @@ struct Verb {
     /// Its `x-kubernetes-action`.
     action: &'static str,
     /// The first word of its `operationId`.
-    word: &'static str,
+    id_prefix: &'static str,
     query: &'static [&'static [&'static str]],
 }
 
 const fn verb(
-    [name, method, action, word]: [&'static str; 4],
+    [name, method, action, id_prefix]: [&'static str; 4],
     query: &'static [&'static [&'static str]],
 ) -> Verb {
     Verb {
         name,
         method,
         action,
-        word,
+        id_prefix,
         query,
     }
 }
 
-const CREATE: Verb = verb(["create", "post", "post", "create"], &[WRITE]);
-const OF_COLLECTION: [Verb; 3] = [
-    verb(["list", "get", "list", "list"], &[SELECT, LIST]),
+const CREATE: Verb = verb(["create", "post", "post", "create"], &[WRITE_PARAMS]);
+const COLLECTION_VERBS: [Verb; 3] = [
+    verb(["list", "get", "list", "list"], &[SELECTOR_PARAMS, LIST_PARAMS]),
     CREATE,
     verb(
         ["deletecollection", "delete", "deletecollection", "delete"],
-        &[SELECT, DELETE],
+        &[SELECTOR_PARAMS, DELETE_PARAMS],
     ),
 ];
-const OF_OBJECT: [Verb; 4] = [
+const OBJECT_VERBS: [Verb; 4] = [
     verb(["get", "get", "get", "read"], &[]),
-    verb(["update", "put", "put", "replace"], &[WRITE]),
-    verb(["patch", "patch", "patch", "patch"], &[WRITE, &["force"]]),
-    verb(["delete", "delete", "delete", "delete"], &[DELETE]),
+    verb(["update", "put", "put", "replace"], &[WRITE_PARAMS]),
+    verb(["patch", "patch", "patch", "patch"], &[WRITE_PARAMS, &["force"]]),
+    verb(["delete", "delete", "delete", "delete"], &[DELETE_PARAMS]),
 ];
 
 /// All paths of a kind that have operations.
-pub(super) fn of(kind: &Served<'_>) -> Vec<(String, Value)> {
+pub(super) fn paths_of(kind: &Served<'_>) -> Vec<(String, Value)> {
     let collection = kind.collection_path();
     let scope = if kind.namespaced { "Namespaced" } else { "" };
     let noun = format!("{scope}{}", kind.kind);
@@ -89,18 +89,18 @@ pub(super) fn of(kind: &Served<'_>) -> Vec<(String, Value)> {
     };
     let object = format!("{collection}/{{name}}");
     let mut paths = vec![
-        (collection, operations(&OF_COLLECTION, &noun)),
-        (object.clone(), operations(&OF_OBJECT, &noun)),
+        (collection, operations(&COLLECTION_VERBS, &noun)),
+        (object.clone(), operations(&OBJECT_VERBS, &noun)),
     ];
     if kind.namespaced {
         let noun = format!("{}ForAllNamespaces", kind.kind);
         let path = format!("/{}/{}", kind.root_path(), kind.plural);
-        paths.push((path, operations(&OF_COLLECTION[..1], &noun)));
+        paths.push((path, operations(&COLLECTION_VERBS[..1], &noun)));
     }
-    for part in kind.subresources {
-        let noun = format!("{noun}{}", capital(part.name));
-        let path = format!("{object}/{}", part.name);
-        paths.push((path, of_subresource(kind, part, &noun)));
+    for subresource in kind.subresources {
+        let noun = format!("{noun}{}", capitalize(subresource.name));
+        let path = format!("{object}/{}", subresource.name);
+        paths.push((path, subresource_operations(kind, subresource, &noun)));
     }
     paths.retain(|(_, operations)| !operations.is_empty());
     let item = |(path, mut item): (String, Map<String, Value>)| {
@@ -112,36 +112,36 @@ pub(super) fn of(kind: &Served<'_>) -> Vec<(String, Value)> {
     paths.into_iter().map(item).collect()
 }
 
-fn of_subresource(kind: &Served<'_>, part: &Subresource, noun: &str) -> Map<String, Value> {
-    let of_part = kind.kind_of(part);
+fn subresource_operations(kind: &Served<'_>, subresource: &Subresource, noun: &str) -> Map<String, Value> {
+    let body_kind = kind.kind_of(subresource);
     // These subresources return text or a stream, not an object.
-    let stream: Option<&[&[&str]]> = match part.name {
-        "log" => Some(&[LOG]),
-        "attach" => Some(&[TERMINAL]),
-        "exec" => Some(&[TERMINAL, &["command"]]),
+    let stream_params: Option<&[&[&str]]> = match subresource.name {
+        "log" => Some(&[LOG_PARAMS]),
+        "attach" => Some(&[TERMINAL_PARAMS]),
+        "exec" => Some(&[TERMINAL_PARAMS, &["command"]]),
         "portforward" => Some(&[&["ports"]]),
         "proxy" => Some(&[]),
         _ => None,
     };
-    let verbs = OF_OBJECT.iter().chain([&CREATE]);
-    let verbs = verbs.filter(|verb| part.verbs.contains(&verb.name));
+    let verbs = OBJECT_VERBS.iter().chain([&CREATE]);
+    let verbs = verbs.filter(|verb| subresource.verbs.contains(&verb.name));
     let describe = |verb: &Verb| {
-        let Some(query) = stream else {
-            return operation(kind, &of_part, verb, noun);
+        let Some(query) = stream_params else {
+            return operation(kind, &body_kind, verb, noun);
         };
-        let (action, id) = if part.name == "log" {
-            (verb.action, id(verb.word, kind, noun))
+        let (action, id) = if subresource.name == "log" {
+            (verb.action, operation_id(verb.id_prefix, kind, noun))
         } else {
-            let noun = format!("{}{noun}", capital(verb.method));
-            ("connect", id("connect", kind, &noun))
+            let noun = format!("{}{noun}", capitalize(verb.method));
+            ("connect", operation_id("connect", kind, &noun))
         };
         let content = json!({"*/*": {"schema": {"type": "string"}}});
         json!({
             "operationId": id,
             "parameters": query_parameters(query),
-            "responses": {"200": {"description": "OK", "content": content}, "default": failure()},
+            "responses": {"200": {"description": "OK", "content": content}, "default": error_response()},
             "x-kubernetes-action": action,
-            "x-kubernetes-group-version-kind": of_part.group_version_kind(),
+            "x-kubernetes-group-version-kind": body_kind.group_version_kind(),
         })
     };
     verbs
@@ -152,8 +152,8 @@ fn of_subresource(kind: &Served<'_>, part: &Subresource, noun: &str) -> Map<Stri
 /// An operation at a path of `owner` that accepts and returns objects of `kind`. The two differ for some subresources.
 fn operation(owner: &Served<'_>, kind: &Served<'_>, verb: &Verb, noun: &str) -> Value {
     let object = reference(&kind.schema_name());
-    let status = || reference(&component(STATUS));
-    let answer = match verb.name {
+    let status = || reference(&component_name(STATUS));
+    let response_schema = match verb.name {
         "list" => reference(&format!("{}List", kind.schema_name())),
         "deletecollection" => status(),
         // Returns the object while it is being deleted, and a Status when it is gone.
@@ -161,9 +161,9 @@ fn operation(owner: &Served<'_>, kind: &Served<'_>, verb: &Verb, noun: &str) -> 
         "create" if matches!(kind.kind, "Binding" | "Eviction") => status(),
         _ => object.clone(),
     };
-    let content = json!({JSON: {"schema": answer}});
+    let content = json!({JSON: {"schema": response_schema}});
     let mut responses =
-        json!({"200": {"description": "OK", "content": content}, "default": failure()});
+        json!({"200": {"description": "OK", "content": content}, "default": error_response()});
     if matches!(verb.name, "create" | "update" | "patch") {
         responses["201"] = json!({"description": "Created", "content": content});
     }
@@ -172,7 +172,7 @@ fn operation(owner: &Served<'_>, kind: &Served<'_>, verb: &Verb, noun: &str) -> 
         _ => noun.to_owned(),
     };
     let mut operation = json!({
-        "operationId": id(verb.word, owner, &noun),
+        "operationId": operation_id(verb.id_prefix, owner, &noun),
         "parameters": query_parameters(verb.query),
         "responses": responses,
         "x-kubernetes-action": verb.action,
@@ -180,15 +180,15 @@ fn operation(owner: &Served<'_>, kind: &Served<'_>, verb: &Verb, noun: &str) -> 
     });
     let content = match verb.method {
         "post" | "put" => json!({JSON: {"schema": object}}),
-        "delete" => json!({JSON: {"schema": reference(&component(DELETE_OPTIONS))}}),
-        "patch" => patches(owner),
+        "delete" => json!({JSON: {"schema": reference(&component_name(DELETE_OPTIONS))}}),
+        "patch" => patch_content_types(owner),
         _ => return operation,
     };
     operation["requestBody"] = json!({"content": content, "required": verb.method != "delete"});
     operation
 }
 
-fn patches(kind: &Served<'_>) -> Value {
+fn patch_content_types(kind: &Served<'_>) -> Value {
     let object = json!({"schema": {"type": "object"}});
     let mut content = json!({
         "application/json-patch+json": {"schema": {"type": "array", "items": {"type": "object"}}},
@@ -202,22 +202,22 @@ fn patches(kind: &Served<'_>) -> Value {
     content
 }
 
-fn failure() -> Value {
-    let content = json!({JSON: {"schema": reference(&component(STATUS))}});
+fn error_response() -> Value {
+    let content = json!({JSON: {"schema": reference(&component_name(STATUS))}});
     json!({"description": "Why the request failed", "content": content})
 }
 
 /// For example `readAppsV1NamespacedDeployment`.
-fn id(word: &str, kind: &Served<'_>, noun: &str) -> String {
+fn operation_id(id_prefix: &str, kind: &Served<'_>, noun: &str) -> String {
     let group = match kind.group {
         "" => "core",
         group => group.strip_suffix(".k8s.io").unwrap_or(group),
     };
-    let group: String = group.split(['.', '-']).map(capital).collect();
-    format!("{word}{group}{}{noun}", capital(kind.version))
+    let group: String = group.split(['.', '-']).map(capitalize).collect();
+    format!("{id_prefix}{group}{}{noun}", capitalize(kind.version))
 }
 
-fn capital(word: &str) -> String {
+fn capitalize(word: &str) -> String {
     let mut letters = word.chars();
     let first = letters.next().map(|first| first.to_ascii_uppercase());
     first.into_iter().chain(letters).collect()

@@ -22,7 +22,7 @@ const fn served(
         plural,
         kind,
         namespaced,
-        idle: None,
+        no_effect_reason: None,
         verbs: &["create", "delete", "get", "list", "patch", "update"],
         subresources: &[],
     }
@@ -42,7 +42,7 @@ fn the_index_names_each_group_and_version_once() {
     let fewer = super::index(&SERVED[1..]);
     assert_ne!(
         fewer["paths"]["api/v1"], paths["api/v1"],
-        "the address changes with what is served"
+        "the URL must change when the served kinds change"
     );
     assert_eq!(fewer["paths"]["apis/apps/v1"], paths["apis/apps/v1"]);
 }
@@ -80,9 +80,9 @@ fn all_references_resolve() {
     }
     let custom = document(&SERVED, "stable.example.com", "v1").unwrap();
     for document in [
-        built_in(""),
-        built_in("apps"),
-        built_in("authorization.k8s.io"),
+        built_in_document(""),
+        built_in_document("apps"),
+        built_in_document("authorization.k8s.io"),
         custom,
     ] {
         let mut found = Vec::new();
@@ -134,12 +134,12 @@ fn kinds_without_a_type_may_hold_anything() {
 }
 
 #[test]
-fn nothing_is_served_elsewhere() {
+fn an_unknown_group_or_version_has_no_document() {
     assert_eq!(document(&SERVED, "apps", "v2"), None);
     assert_eq!(document(&[], "", "v1"), None);
 }
 
-fn built_in(group: &str) -> Value {
+fn built_in_document(group: &str) -> Value {
     let kinds = crate::resource::kinds::registry::served();
     let kinds: Vec<_> = kinds.map(Served::of).collect();
     document(&kinds, group, "v1").unwrap()
@@ -147,38 +147,38 @@ fn built_in(group: &str) -> Value {
 
 #[test]
 fn operations_describe_their_requests_and_responses() {
-    let paths = &built_in("apps")["paths"];
-    let all = "/apis/apps/v1/namespaces/{namespace}/deployments";
-    let (one, scale) = (format!("{all}/{{name}}"), format!("{all}/{{name}}/scale"));
-    let everywhere = "/apis/apps/v1/deployments";
+    let paths = &built_in_document("apps")["paths"];
+    let base = "/apis/apps/v1/namespaces/{namespace}/deployments";
+    let (object, scale) = (format!("{base}/{{name}}"), format!("{base}/{{name}}/scale"));
+    let all_namespaces = "/apis/apps/v1/deployments";
     let (deployment, list) = ("api.apps.v1.Deployment", "api.apps.v1.DeploymentList");
     let options = "apimachinery.pkg.apis.meta.v1.DeleteOptions";
-    let of_scale = "api.autoscaling.v1.Scale";
-    for (path, method, id, takes, gives) in [
+    let scale_type = "api.autoscaling.v1.Scale";
+    for (path, method, id, request, response) in [
         (
-            all,
+            base,
             "post",
             "createAppsV1NamespacedDeployment",
             Some(deployment),
             deployment,
         ),
-        (all, "get", "listAppsV1NamespacedDeployment", None, list),
+        (base, "get", "listAppsV1NamespacedDeployment", None, list),
         (
-            everywhere,
+            all_namespaces,
             "get",
             "listAppsV1DeploymentForAllNamespaces",
             None,
             list,
         ),
         (
-            all,
+            base,
             "delete",
             "deleteAppsV1CollectionNamespacedDeployment",
             Some(options),
             "apimachinery.pkg.apis.meta.v1.Status",
         ),
         (
-            &one,
+            &object,
             "get",
             "readAppsV1NamespacedDeployment",
             None,
@@ -188,26 +188,26 @@ fn operations_describe_their_requests_and_responses() {
             &scale,
             "put",
             "replaceAppsV1NamespacedDeploymentScale",
-            Some(of_scale),
-            of_scale,
+            Some(scale_type),
+            scale_type,
         ),
     ] {
         let operation = &paths[path][method];
         assert_eq!(operation["operationId"], id);
         let schema = |body: &Value| body["content"]["application/json"]["schema"].clone();
-        let named = |name| reference(&component(name));
+        let named = |name| reference(&component_name(name));
         assert_eq!(
             schema(&operation["requestBody"]),
-            takes.map_or(Value::Null, named),
+            request.map_or(Value::Null, named),
             "{id}"
         );
-        assert_eq!(schema(&operation["responses"]["200"]), named(gives), "{id}");
+        assert_eq!(schema(&operation["responses"]["200"]), named(response), "{id}");
     }
 }
 
 #[test]
-fn only_the_verbs_of_a_kind_have_operations_and_each_has_a_name_of_its_own() {
-    let core = built_in("");
+fn only_supported_verbs_have_operations_and_their_ids_are_unique() {
+    let core = built_in_document("");
     let methods = |path: &str| -> Vec<&str> {
         let item = core["paths"][path].as_object().unwrap();
         let names = item.keys().map(String::as_str);
@@ -222,7 +222,7 @@ fn only_the_verbs_of_a_kind_have_operations_and_each_has_a_name_of_its_own() {
     let items = core["paths"].as_object().unwrap().values();
     let operations = items.flat_map(|item| item.as_object().unwrap().values());
     let ids: Vec<_> = operations
-        .filter_map(|one| one["operationId"].as_str())
+        .filter_map(|operation| operation["operationId"].as_str())
         .collect();
     assert!(ids.contains(&"connectCoreV1PostNamespacedPodExec"));
     assert_eq!(ids.len(), ids.iter().collect::<BTreeSet<_>>().len());

@@ -11,12 +11,12 @@ use super::{Served, custom, document_of, info};
 use crate::resource::custom::Resource;
 use crate::resource::fnv;
 
-/// The length of the hash at the start of the result of [`hashed`].
+/// The length of the hash at the start of the result of [`hashed_document`].
 pub const HASH_BYTES: usize = 16;
 
 /// Returns a hash followed by the body of `GET /openapi/v2`. The hash lets clients cache the document until it
 /// changes.
-pub fn hashed(served: &[Served<'_>], resources: &[Resource], is_protobuf: bool) -> Vec<u8> {
+pub fn hashed_document(served: &[Served<'_>], resources: &[Resource], is_protobuf: bool) -> Vec<u8> {
     let document = document(served, resources);
     let body = if is_protobuf {
         protobuf::encode(&document)
@@ -35,16 +35,16 @@ fn document(served: &[Served<'_>], resources: &[Resource]) -> Value {
         .collect();
     group_versions.sort_unstable();
     group_versions.dedup();
-    let of_group_version = |(group, version)| custom::document_of(resources, group, version);
+    let custom_document = |(group, version)| custom::document_of(resources, group, version);
     let sources = std::iter::once(document_of(&kinds));
     let (mut paths, mut definitions) = (Map::new(), Map::new());
-    for mut source in sources.chain(group_versions.into_iter().filter_map(of_group_version)) {
+    for mut source in sources.chain(group_versions.into_iter().filter_map(custom_document)) {
         for (path, item) in members(source["paths"].take()) {
             paths.insert(path, path_item(item));
         }
         for (name, schema) in members(source["components"]["schemas"].take()) {
             if !definitions.contains_key(&name) {
-                definitions.insert(name, translated(schema));
+                definitions.insert(name, to_v2_schema(schema));
             }
         }
     }
@@ -71,13 +71,13 @@ fn path_item(item: Value) -> Value {
 
 /// In v2, the body is a parameter, and its content types are a list.
 fn operation(mut operation: Value) -> Value {
-    let mut all = parameters(operation["parameters"].take());
+    let mut all_parameters = parameters(operation["parameters"].take());
     let mut body = members(operation);
     if let Some(mut request) = body.remove("requestBody") {
         let types = members(request["content"].take());
         body.insert("consumes".into(), types.keys().cloned().collect());
-        if let Some(parameters) = all.as_array_mut() {
-            let schema = schema_of(types).unwrap_or_else(|| json!({"type": "object"}));
+        if let Some(parameters) = all_parameters.as_array_mut() {
+            let schema = single_schema(types).unwrap_or_else(|| json!({"type": "object"}));
             let required = request["required"].take();
             parameters.push(
                 json!({"name": "body", "in": "body", "required": required, "schema": schema}),
@@ -88,21 +88,21 @@ fn operation(mut operation: Value) -> Value {
     for response in responses.into_iter().flat_map(Map::values_mut) {
         let content = response
             .as_object_mut()
-            .and_then(|all| all.remove("content"));
-        if let Some(schema) = content.map(members).and_then(schema_of) {
+            .and_then(|fields| fields.remove("content"));
+        if let Some(schema) = content.map(members).and_then(single_schema) {
             response["schema"] = schema;
         }
     }
     body.insert("produces".into(), json!(["application/json"]));
-    body.insert("parameters".into(), all);
+    body.insert("parameters".into(), all_parameters);
     Value::Object(body)
 }
 
 /// The schema of a body that has only one content type. v2 cannot express several.
-fn schema_of(content: Map<String, Value>) -> Option<Value> {
+fn single_schema(content: Map<String, Value>) -> Option<Value> {
     let mut types = content.into_values();
     let mut only = types.next().filter(|_| types.len() == 0)?;
-    Some(translated(only["schema"].take()))
+    Some(to_v2_schema(only["schema"].take()))
 }
 
 /// In v2, the type of a parameter is beside its name.
@@ -121,7 +121,7 @@ fn parameters(parameters: Value) -> Value {
 }
 
 /// Translates a schema to v2, which has no alternatives and no null.
-fn translated(schema: Value) -> Value {
+fn to_v2_schema(schema: Value) -> Value {
     let Value::Object(mut schema) = schema else {
         return schema;
     };
@@ -132,24 +132,24 @@ fn translated(schema: Value) -> Value {
         return Value::Object(short);
     }
     let is_set = |keyword: &str| schema.get(keyword) == Some(&Value::Bool(true));
-    let is_null = is_set("nullable");
+    let is_nullable = is_set("nullable");
     // kubectl would refuse fields that are not in `properties`, also those that every embedded object has.
-    let is_free =
+    let allows_unknown =
         is_set("x-kubernetes-preserve-unknown-fields") || is_set("x-kubernetes-embedded-resource");
-    let is_either = schema.contains_key("oneOf") || schema.contains_key("anyOf");
+    let has_alternatives = schema.contains_key("oneOf") || schema.contains_key("anyOf");
     if is_set("x-kubernetes-int-or-string") {
         schema.insert("type".into(), "string".into());
         schema.insert("format".into(), "int-or-string".into());
-    } else if is_either && !is_free && !schema.contains_key("type") {
+    } else if has_alternatives && !allows_unknown && !schema.contains_key("type") {
         // Quantities and ports. Clients of v2 also accept a number where a string is expected.
         schema.insert("type".into(), "string".into());
     }
-    if is_free || is_null {
+    if allows_unknown || is_nullable {
         for keyword in ["properties", "items", "additionalProperties", "required"] {
             schema.remove(keyword);
         }
         // A list without `items` would make clients refuse the whole document.
-        if is_null || schema.get("type") == Some(&"array".into()) {
+        if is_nullable || schema.get("type") == Some(&"array".into()) {
             schema.remove("type");
         }
     }
@@ -158,7 +158,7 @@ fn translated(schema: Value) -> Value {
     }
     for keyword in ["items", "additionalProperties"] {
         if let Some(inner) = schema.get_mut(keyword) {
-            *inner = translated(inner.take());
+            *inner = to_v2_schema(inner.take());
         }
     }
     let mut properties = members(schema.remove("properties").unwrap_or_default());
@@ -170,7 +170,7 @@ fn translated(schema: Value) -> Value {
         });
     }
     for property in properties.values_mut() {
-        *property = translated(property.take());
+        *property = to_v2_schema(property.take());
     }
     if !properties.is_empty() {
         schema.insert("properties".into(), properties.into());

@@ -20,14 +20,14 @@ fn patched(
 }
 
 /// Patches a Deployment's pod spec.
-fn pod_spec(current: Value, patch: Value) -> Result<Value, PatchError> {
-    let mut whole = patched(
+fn patched_pod_spec(current: Value, patch: Value) -> Result<Value, PatchError> {
+    let mut result = patched(
         "apps/v1",
         "Deployment",
         &deployment(current),
         &deployment(patch),
     )?;
-    Ok(whole["spec"]["template"]["spec"].take())
+    Ok(result["spec"]["template"]["spec"].take())
 }
 
 #[test]
@@ -38,7 +38,7 @@ fn set_image_patches_one_container() {
         "containers": [{"name": "web", "image": "nginx:2"}]});
     let expected = json!({"containers": [
         {"name": "web", "image": "nginx:2", "ports": [{"containerPort": 80}]}, {"name": "side", "image": "s"}]});
-    assert_eq!(pod_spec(current, patch), Ok(expected));
+    assert_eq!(patched_pod_spec(current, patch), Ok(expected));
 }
 
 #[test]
@@ -46,8 +46,8 @@ fn one_element_is_patched_a_few_times_at_most() {
     let current = json!({"containers": [{"name": "web", "image": "nginx:1"}]});
     let image = json!({"name": "web", "image": "nginx:2"});
     let patch = |times: usize| json!({"containers": vec![image.clone(); times]});
-    assert!(pod_spec(current.clone(), patch(PATCH_SAME_ELEMENT_MAX)).is_ok());
-    let refused = pod_spec(current, patch(PATCH_SAME_ELEMENT_MAX + 1)).unwrap_err();
+    assert!(patched_pod_spec(current.clone(), patch(PATCH_SAME_ELEMENT_MAX)).is_ok());
+    let refused = patched_pod_spec(current, patch(PATCH_SAME_ELEMENT_MAX + 1)).unwrap_err();
     assert_eq!(refused.code(), 413);
 }
 
@@ -110,7 +110,7 @@ fn the_patch_directive_deletes_a_container() {
     let patch = json!({"$setElementOrder/containers": [{"name": "b"}],
         "containers": [{"name": "a", "$patch": "delete"}]});
     assert_eq!(
-        pod_spec(current, patch),
+        patched_pod_spec(current, patch),
         Ok(json!({"containers": [{"name": "b"}]}))
     );
 }
@@ -120,7 +120,7 @@ fn the_patch_directive_replaces_a_list() {
     let current = json!({"containers": [{"name": "a"}, {"name": "b"}]});
     let patch = json!({"containers": [{"name": "c", "image": "x"}, {"$patch": "replace"}]});
     assert_eq!(
-        pod_spec(current, patch),
+        patched_pod_spec(current, patch),
         Ok(json!({"containers": [{"name": "c", "image": "x"}]}))
     );
 }
@@ -132,7 +132,7 @@ fn elements_that_replace_a_list_are_not_merged_with_each_other() {
     let current = container(json!([{"containerPort": 80}]));
     let patch = container(json!([{"$patch": "replace"}, port("TCP"), port("UDP")]));
     let expected = container(json!([port("TCP"), port("UDP")]));
-    assert_eq!(pod_spec(current, patch), Ok(expected));
+    assert_eq!(patched_pod_spec(current, patch), Ok(expected));
 }
 
 #[test]
@@ -140,19 +140,19 @@ fn the_patch_directive_replaces_or_empties_an_object() {
     let current = json!({"securityContext": {"runAsUser": 1, "fsGroup": 2}});
     let replace = json!({"securityContext": {"$patch": "replace", "runAsUser": 3}});
     assert_eq!(
-        pod_spec(current.clone(), replace),
+        patched_pod_spec(current.clone(), replace),
         Ok(json!({"securityContext": {"runAsUser": 3}}))
     );
     let delete = json!({"securityContext": {"$patch": "delete"}});
     assert_eq!(
-        pod_spec(current, delete),
+        patched_pod_spec(current, delete),
         Ok(json!({"securityContext": {}}))
     );
 }
 
 #[test]
 fn a_directive_without_meaning_is_refused() {
-    let error = pod_spec(json!({}), json!({"securityContext": {"$patch": "frob"}})).unwrap_err();
+    let error = patched_pod_spec(json!({}), json!({"securityContext": {"$patch": "frob"}})).unwrap_err();
     assert_eq!(error.code(), 400);
     assert!(
         error
@@ -186,7 +186,7 @@ fn retain_keys_switch_a_volume() {
         json!({"volumes": [{"name": "v", "emptyDir": {}}, {"name": "w", "emptyDir": {}}]});
     let patch = json!({"volumes": [{"name": "v", "$retainKeys": ["name", "configMap"], "configMap": {"name": "c"}}]});
     let expected = json!({"volumes": [{"name": "v", "configMap": {"name": "c"}}, {"name": "w", "emptyDir": {}}]});
-    assert_eq!(pod_spec(current, patch), Ok(expected));
+    assert_eq!(patched_pod_spec(current, patch), Ok(expected));
 }
 
 #[test]
@@ -216,25 +216,25 @@ fn element_order_keeps_what_only_the_server_has_in_its_place() {
         let patch =
             json!({"$setElementOrder/containers": names(order), "containers": names(patch)});
         assert_eq!(
-            pod_spec(current, patch),
+            patched_pod_spec(current, patch),
             Ok(json!({"containers": names(expected)}))
         );
     }
 }
 
 #[test]
-fn elements_with_the_same_key_come_together() {
-    let one = |key: &str, what: &str| json!({"topologyKey": key, "whenUnsatisfiable": what});
+fn elements_with_the_same_key_become_adjacent() {
+    let constraint = |key: &str, action: &str| json!({"topologyKey": key, "whenUnsatisfiable": action});
     let (hard, soft) = ("DoNotSchedule", "ScheduleAnyway");
     let list = |items: &[Value]| json!({ "topologySpreadConstraints": items });
-    let current = list(&[one("b", hard), one("a", soft), one("b", soft)]);
+    let current = list(&[constraint("b", hard), constraint("a", soft), constraint("b", soft)]);
     let expected = list(&[
-        one("c", hard),
-        one("b", hard),
-        one("b", soft),
-        one("a", soft),
+        constraint("c", hard),
+        constraint("b", hard),
+        constraint("b", soft),
+        constraint("a", soft),
     ]);
-    let patched = pod_spec(current, list(&[one("c", hard)]));
+    let patched = patched_pod_spec(current, list(&[constraint("c", hard)]));
     assert_eq!(patched, Ok(expected));
 }
 
@@ -247,7 +247,7 @@ fn a_patch_that_contradicts_its_element_order_is_refused() {
     );
     let patched = |containers: Value| {
         let patch = json!({"$setElementOrder/containers": [a, b], "containers": containers});
-        pod_spec(json!({"containers": []}), patch)
+        patched_pod_spec(json!({"containers": []}), patch)
     };
     for containers in [json!([b, a]), json!([a, b, replace]), json!([a, a])] {
         assert_eq!(patched(containers).unwrap_err().code(), 400);
@@ -263,9 +263,9 @@ fn ports_merge_by_number_alone() {
     let both =
         json!([{"containerPort": 53, "protocol": "TCP"}, {"containerPort": 53, "protocol": "UDP"}]);
     // A new container keeps both ports. In an existing list, the first port with that number is patched for both.
-    let created = pod_spec(json!({}), container(both.clone()));
+    let created = patched_pod_spec(json!({}), container(both.clone()));
     assert_eq!(created, Ok(container(both.clone())));
-    let merged = pod_spec(
+    let merged = patched_pod_spec(
         created.unwrap(),
         container(json!([{"containerPort": 53, "protocol": "UDP", "name": "n"}])),
     );
@@ -291,7 +291,7 @@ fn conditions_merge_by_type() {
 #[test]
 fn an_element_without_its_merge_key_is_refused() {
     let current = json!({"containers": [{"name": "a"}]});
-    let error = pod_spec(current, json!({"containers": [{"image": "x"}]})).unwrap_err();
+    let error = patched_pod_spec(current, json!({"containers": [{"image": "x"}]})).unwrap_err();
     assert_eq!(error.code(), 422);
     assert!(
         error
@@ -307,7 +307,7 @@ fn atomic_lists_are_replaced() {
         json!({"containers": [{"name": "a", "args": ["x", "y"]}], "tolerations": [{"key": "a"}]});
     let patch =
         json!({"containers": [{"name": "a", "args": ["z"]}], "tolerations": [{"key": "b"}]});
-    assert_eq!(pod_spec(current, patch.clone()), Ok(patch));
+    assert_eq!(patched_pod_spec(current, patch.clone()), Ok(patch));
 }
 
 #[test]
@@ -333,7 +333,7 @@ fn a_patch_is_an_object() {
 }
 
 /// Random JSON from the keys and values that matter in a patch of a pod spec, valid and invalid.
-fn patch_like() -> impl Strategy<Value = Value> {
+fn arbitrary_patch() -> impl Strategy<Value = Value> {
     let words = vec![
         "containers",
         "name",
@@ -368,8 +368,8 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn any_patch_gives_an_object_without_its_directives_or_an_error(current in patch_like(), patch in patch_like()) {
-        let current = plain(&json!({"metadata": current.clone(), "spec": current}));
+    fn any_patch_gives_an_object_without_its_directives_or_an_error(current in arbitrary_patch(), patch in arbitrary_patch()) {
+        let current = without_directives(&json!({"metadata": current.clone(), "spec": current}));
         let patch = json!({"metadata": patch.clone(), "spec": patch});
         if let Ok(result) = patched("v1", "Pod", &current, &patch) {
             let keys = ["\"$patch\":", "\"$retainKeys\":", "\"$setElementOrder/", "\"$deleteFrom"];
@@ -379,8 +379,8 @@ proptest! {
     }
 
     #[test]
-    fn an_empty_patch_changes_nothing(current in patch_like()) {
-        let current = plain(&json!({"metadata": current.clone(), "spec": current}));
+    fn an_empty_patch_changes_nothing(current in arbitrary_patch()) {
+        let current = without_directives(&json!({"metadata": current.clone(), "spec": current}));
         prop_assert_eq!(patched("v1", "Pod", &current, &json!({})), Ok(current));
     }
 }

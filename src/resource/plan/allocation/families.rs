@@ -5,61 +5,61 @@ use serde_json::{Value, json};
 use super::super::super::schema::json::set_default;
 use super::super::super::validate::Causes;
 
-const LISTS: [&str; 2] = ["clusterIPs", "ipFamilies"];
-const POLICY: &str = "spec.ipFamilyPolicy";
+const PER_FAMILY_FIELDS: [&str; 2] = ["clusterIPs", "ipFamilies"];
+const POLICY_PATH: &str = "spec.ipFamilyPolicy";
 
 /// Sets `ipFamilyPolicy` and `ipFamilies`. `configured` are the families in which the cluster has addresses; the default
 /// one is first.
-pub(super) fn set(
+pub(super) fn set_families(
     spec: &mut Value,
     before: Option<&Value>,
     configured: &[&str],
     causes: &mut Causes,
 ) {
-    let unchanged = |before: &Value| {
-        let fields = LISTS.iter().chain(&["ipFamilyPolicy"]);
+    let is_unchanged = |before: &Value| {
+        let fields = PER_FAMILY_FIELDS.iter().chain(&["ipFamilyPolicy"]);
         !before["ipFamilies"].is_null() && fields.clone().all(|f| spec[*f] == before[*f])
     };
     // A Service keeps its families when those of the cluster change.
-    if before.is_some_and(unchanged) {
+    if before.is_some_and(is_unchanged) {
         return;
     }
     let is_headless = spec["clusterIPs"][0] == "None";
-    let selects = spec["selector"].as_object().is_some_and(|s| !s.is_empty());
-    let any = is_headless && !selects;
-    let policy = if any {
+    let has_selector = spec["selector"].as_object().is_some_and(|s| !s.is_empty());
+    let allows_any_family = is_headless && !has_selector;
+    let policy = if allows_any_family {
         "RequireDualStack"
     } else {
         "SingleStack"
     };
     set_default(spec, "ipFamilyPolicy", policy);
-    let single = spec["ipFamilyPolicy"] == "SingleStack";
-    if single {
-        keep_one(spec, before, causes);
+    let is_single_stack = spec["ipFamilyPolicy"] == "SingleStack";
+    if is_single_stack {
+        drop_second_family(spec, before, causes);
     }
-    infer(spec, configured, causes);
+    infer_families(spec, configured, causes);
     if !causes.is_empty() {
         return;
     }
     // A Service whose endpoints are written by hand may use any family.
-    if !any {
-        check(spec, configured, causes);
+    if !allows_any_family {
+        check_configured(spec, configured, causes);
     }
     let mut families = spec["ipFamilies"].as_array().cloned().unwrap_or_default();
     if families.is_empty() {
         families.extend(configured.first().map(|family| json!(family)));
     }
-    if !single && families.len() == 1 && (any || configured.len() == 2) {
-        let is_four = families[0] == "IPv4";
-        families.push(json!(if is_four { "IPv6" } else { "IPv4" }));
+    if !is_single_stack && families.len() == 1 && (allows_any_family || configured.len() == 2) {
+        let is_ipv4 = families[0] == "IPv4";
+        families.push(json!(if is_ipv4 { "IPv6" } else { "IPv4" }));
     }
     spec["ipFamilies"] = families.into();
 }
 
 /// Releases the second family of a Service that becomes single-stack.
-fn keep_one(spec: &mut Value, before: Option<&Value>, causes: &mut Causes) {
-    for list in LISTS {
-        let same = before.is_some_and(|before| before[list] == spec[list]);
+fn drop_second_family(spec: &mut Value, before: Option<&Value>, causes: &mut Causes) {
+    for list in PER_FAMILY_FIELDS {
+        let is_unchanged = before.is_some_and(|before| before[list] == spec[list]);
         let Some(items) = spec
             .get_mut(list)
             .and_then(Value::as_array_mut)
@@ -67,19 +67,19 @@ fn keep_one(spec: &mut Value, before: Option<&Value>, causes: &mut Causes) {
         else {
             continue;
         };
-        if same {
+        if is_unchanged {
             items.truncate(1);
         } else {
             let detail = format!(
                 "must be 'RequireDualStack' or 'PreferDualStack' when multiple {list} are specified"
             );
-            causes.invalid(POLICY, &spec["ipFamilyPolicy"], &detail);
+            causes.invalid(POLICY_PATH, &spec["ipFamilyPolicy"], &detail);
         }
     }
 }
 
 /// Adds the families of addresses that the client named.
-fn infer(spec: &mut Value, configured: &[&str], causes: &mut Causes) {
+fn infer_families(spec: &mut Value, configured: &[&str], causes: &mut Causes) {
     let addresses = spec["clusterIPs"].as_array().cloned().unwrap_or_default();
     let mut families = spec["ipFamilies"].as_array().cloned().unwrap_or_default();
     for (index, address) in addresses.iter().enumerate().skip(families.len()) {
@@ -105,14 +105,14 @@ fn infer(spec: &mut Value, configured: &[&str], causes: &mut Causes) {
     }
 }
 
-fn check(spec: &Value, configured: &[&str], causes: &mut Causes) {
+fn check_configured(spec: &Value, configured: &[&str], causes: &mut Causes) {
     if spec["ipFamilyPolicy"] == "RequireDualStack" && configured.len() < 2 {
         let detail = "this cluster is not configured for dual-stack services";
-        causes.invalid(POLICY, &spec["ipFamilyPolicy"], detail);
+        causes.invalid(POLICY_PATH, &spec["ipFamilyPolicy"], detail);
     }
     let families = spec["ipFamilies"].as_array().into_iter().flatten();
     for (index, family) in families.enumerate() {
-        if !configured.iter().any(|one| family == one) {
+        if !configured.iter().any(|known| family == known) {
             let path = format!("spec.ipFamilies[{index}]");
             causes.invalid(path, family, "not configured on this cluster");
         }

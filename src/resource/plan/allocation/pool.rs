@@ -15,19 +15,19 @@ use crate::store::View;
 /// The range of a cluster that has no ServiceCIDR yet, the same as in k3s.
 pub const SERVICE_RANGE: &str = "10.43.0.0/16";
 /// The key prefix of ServiceCIDRs.
-const SERVICE_RANGES: &str = "servicecidrs.networking.k8s.io//";
+const CIDR_PREFIX: &str = "servicecidrs.networking.k8s.io//";
 /// The ServiceCIDR that every cluster has. Its first range decides which family Services get by default.
-const MAIN: &str = "servicecidrs.networking.k8s.io//kubernetes";
+const DEFAULT_CIDR_KEY: &str = "servicecidrs.networking.k8s.io//kubernetes";
 /// Node ports, the same as in Kubernetes.
 const PORTS: ops::Range<u64> = 30_000..32_768;
 /// The number of ports at the start of [`PORTS`] that are kept for explicit requests, as long as other ports are free.
 const PORTS_RESERVED: u64 = 86;
 
 /// The number of random attempts. In a range that is half full, all of them fail once in four billion times.
-const DRAWS_MAX: usize = 32;
+const RANDOM_TRIES_MAX: usize = 32;
 /// The number of consecutive values to try after the random attempts, which takes a few milliseconds. If all are taken,
 /// the range counts as full.
-const TRIED_MAX: u64 = 1 << 15;
+const SEQUENTIAL_TRIES_MAX: u64 = 1 << 15;
 /// Only this many host bits of a larger range are used. No cluster can hold more Services.
 const HOST_BITS_MAX: u32 = 32;
 
@@ -45,7 +45,7 @@ impl Range {
         1..last.max(1)
     }
 
-    fn has(&self, address: IpAddr) -> bool {
+    fn is_usable(&self, address: IpAddr) -> bool {
         let distance = self
             .distance(address)
             .and_then(|distance| u64::try_from(distance).ok());
@@ -60,8 +60,8 @@ pub fn first_service_address(range: Option<&str>) -> Option<IpAddr> {
 
 /// The ranges of all ServiceCIDRs; those of `kubernetes` come first.
 pub(super) fn ranges(view: &View) -> Vec<Range> {
-    let main = view.get(MAIN).into_iter();
-    let others = view.range(SERVICE_RANGES).filter(|(key, _)| *key != MAIN);
+    let main = view.get(DEFAULT_CIDR_KEY).into_iter();
+    let others = view.range(CIDR_PREFIX).filter(|(key, _)| *key != DEFAULT_CIDR_KEY);
     let mut ranges = Vec::new();
     for record in main.chain(others.map(|(_, record)| record)) {
         let object: Value = serde_json::from_slice(&record.value).unwrap_or_default();
@@ -91,7 +91,7 @@ pub(super) struct Pool<'a> {
     /// Keys that the Service has already.
     held: &'a BTreeSet<String>,
     /// Keys that this request has claimed.
-    chosen: BTreeSet<String>,
+    claimed: BTreeSet<String>,
     entropy: &'a mut dyn RngCore,
 }
 
@@ -104,7 +104,7 @@ impl<'a> Pool<'a> {
         Self {
             view,
             held,
-            chosen: BTreeSet::new(),
+            claimed: BTreeSet::new(),
             entropy,
         }
     }
@@ -113,7 +113,7 @@ impl<'a> Pool<'a> {
     pub(super) fn claim_address(&mut self, address: IpAddr, ranges: &[Range]) -> Option<String> {
         let key = address_key(address);
         // A Service keeps its address even if the range was removed from the cluster.
-        if !self.held.contains(&key) && !ranges.iter().any(|range| range.has(address)) {
+        if !self.held.contains(&key) && !ranges.iter().any(|range| range.is_usable(address)) {
             return Some("the provided IP is not in a range of the cluster's Services".to_owned());
         }
         self.claim(key, "provided IP is already allocated")
@@ -131,39 +131,39 @@ impl<'a> Pool<'a> {
         self.claim(port_key(port), "provided port is already allocated")
     }
 
-    fn claim(&mut self, key: String, taken: &str) -> Option<String> {
+    fn claim(&mut self, key: String, conflict_message: &str) -> Option<String> {
         // Two protocols of a Service may share a node port.
-        let own = self.held.contains(&key) || self.chosen.contains(&key);
-        if !own && self.view.get(&key).is_some() {
-            return Some(taken.to_owned());
+        let is_own = self.held.contains(&key) || self.claimed.contains(&key);
+        if !is_own && self.view.get(&key).is_some() {
+            return Some(conflict_message.to_owned());
         }
-        self.chosen.insert(key);
+        self.claimed.insert(key);
         None
     }
 
     /// Claims a free address. The start of the range is used last, because users tend to pick those addresses
     /// themselves.
-    pub(super) fn free_address(&mut self, range: &Range) -> Option<IpAddr> {
+    pub(super) fn allocate_address(&mut self, range: &Range) -> Option<IpAddr> {
         let usable = range.usable();
         // As in Kubernetes: a sixteenth of the range, between 16 and 256 addresses.
         let reserved = match usable.end {
             ..=16 => 0,
             end => (end / 16).clamp(16, 256),
         };
-        let distance = self.free(usable, reserved, |distance| {
+        let distance = self.allocate_number(usable, reserved, |distance| {
             address_key(range.at(distance.into()))
         });
         distance.map(|distance| range.at(distance.into()))
     }
 
     /// Claims a free node port.
-    pub(super) fn free_port(&mut self) -> Option<i64> {
-        let port = self.free(PORTS, PORTS_RESERVED, |port| port_key(port as i64))?;
+    pub(super) fn allocate_port(&mut self) -> Option<i64> {
+        let port = self.allocate_number(PORTS, PORTS_RESERVED, |port| port_key(port as i64))?;
         Some(port as i64)
     }
 
     /// Claims a free number from `all`. The first `reserved` numbers are used only if no other is free.
-    fn free(
+    fn allocate_number(
         &mut self,
         all: ops::Range<u64>,
         reserved: u64,
@@ -176,14 +176,14 @@ impl<'a> Pool<'a> {
                 continue;
             }
             let mut draw = || self.entropy.next_u64() % count;
-            let draws: Vec<u64> = (0..DRAWS_MAX).map(|_| draw()).collect();
+            let draws: Vec<u64> = (0..RANDOM_TRIES_MAX).map(|_| draw()).collect();
             let from = draw();
-            let in_a_row = (0..count.min(TRIED_MAX)).map(|step| (from + step) % count);
-            let candidates = draws.into_iter().chain(in_a_row);
+            let sequential = (0..count.min(SEQUENTIAL_TRIES_MAX)).map(|step| (from + step) % count);
+            let candidates = draws.into_iter().chain(sequential);
             for number in candidates.map(|distance| part.start + distance) {
                 let key = key(number);
-                if !self.chosen.contains(&key) && self.view.get(&key).is_none() {
-                    self.chosen.insert(key);
+                if !self.claimed.contains(&key) && self.view.get(&key).is_none() {
+                    self.claimed.insert(key);
                     return Some(number);
                 }
             }
@@ -200,21 +200,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_range_leaves_out_the_network_s_own_addresses() {
+    fn a_range_excludes_the_network_and_broadcast_addresses() {
         let range = Range::parse("10.43.7.9/29").unwrap();
         assert_eq!(range.at(1).to_string(), "10.43.7.9");
         assert_eq!(range.usable(), 1..7);
-        let has = |text: &str| range.has(text.parse().unwrap());
+        let has = |text: &str| range.is_usable(text.parse().unwrap());
         assert!(has("10.43.7.9") && has("10.43.7.14"));
         for outside in ["10.43.7.8", "10.43.7.15", "10.43.7.7", "::10.43.7.9"] {
             assert!(!has(outside), "{outside}");
         }
         let range = Range::parse("fd00::/112").unwrap();
         assert_eq!(range.usable(), 1..65_536);
-        assert!(range.has("fd00::ffff".parse().unwrap()));
+        assert!(range.is_usable("fd00::ffff".parse().unwrap()));
         assert_eq!(Range::parse("::/0").unwrap().usable().end, 1 << 32);
-        for wrong in ["10.43.0.0", "10.43.0.0/33", "a/8"] {
-            assert_eq!(Range::parse(wrong), None, "{wrong}");
+        for invalid in ["10.43.0.0", "10.43.0.0/33", "a/8"] {
+            assert_eq!(Range::parse(invalid), None, "{invalid}");
         }
     }
 
@@ -224,13 +224,13 @@ mod tests {
         let (view, held) = (View::default(), BTreeSet::new());
         let mut pool = Pool::new(&view, &held, &mut entropy);
         let range = Range::parse("10.43.0.0/24").unwrap();
-        let given: Vec<IpAddr> = std::iter::from_fn(|| pool.free_address(&range)).collect();
-        assert_eq!(given.len(), 254);
-        assert_eq!(given.iter().collect::<BTreeSet<_>>().len(), 254);
-        let early = given.iter().position(|address| range.at(16) >= *address);
+        let allocated: Vec<IpAddr> = std::iter::from_fn(|| pool.allocate_address(&range)).collect();
+        assert_eq!(allocated.len(), 254);
+        assert_eq!(allocated.iter().collect::<BTreeSet<_>>().len(), 254);
+        let first_low_index = allocated.iter().position(|address| range.at(16) >= *address);
         assert!(
-            early.unwrap() >= 238,
-            "the first ones are for those who ask"
+            first_low_index.unwrap() >= 238,
+            "the lowest addresses must be allocated last"
         );
     }
 }

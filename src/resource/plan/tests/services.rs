@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use proptest::prelude::*;
 
 use super::*;
-use crate::resource::plan::allocation::{ADDRESSES, NODE_PORTS, exclusive_keys, port_key};
+use crate::resource::plan::allocation::{ADDRESSES, NODE_PORTS, allocated_keys, port_key};
 
 const RANGE: &str = "servicecidrs";
 
@@ -191,7 +191,7 @@ proptest! {
             let mut claimed = BTreeMap::new();
             for (key, record) in view.range("services/") {
                 let object: Value = serde_json::from_slice(&record.value).unwrap();
-                for claim in exclusive_keys(kind, &object) {
+                for claim in allocated_keys(kind, &object) {
                     let other = claimed.insert(claim.clone(), key.to_owned());
                     prop_assert!(other.is_none(), "{key} and {other:?} have {claim}");
                 }

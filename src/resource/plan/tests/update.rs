@@ -1,7 +1,7 @@
 //! Tests PUT requests.
 
 use super::*;
-use crate::resource::plan::{OBJECT_BYTES_MAX, OWN_BYTES_MAX};
+use crate::resource::plan::{OBJECT_BYTES_MAX, STATUS_RESERVE_BYTES};
 
 #[test]
 fn a_spec_change_increases_the_generation_and_keeps_the_rest() {
@@ -221,7 +221,7 @@ fn the_largest_pod_can_get_a_status_and_be_deleted() {
     object["spec"]["nodeName"] = json!("n1");
     object["spec"]["containers"][0]["args"] = json!(["x".repeat(OBJECT_BYTES_MAX - 2_000)]);
     cluster.create("pods", object);
-    let status = |reason: &str| json!({"status": {"reason": reason, "message": "m".repeat(OWN_BYTES_MAX / 2)}});
+    let status = |reason: &str| json!({"status": {"reason": reason, "message": "m".repeat(STATUS_RESERVE_BYTES / 2)}});
     let by_client = merge("pods", "p/status", status("client"));
     assert_eq!(cluster.send(&by_client).unwrap_err().code, 413);
     let by_node = Request {

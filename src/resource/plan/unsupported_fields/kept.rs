@@ -3,7 +3,7 @@
 use super::Use::Informs;
 use super::{Fields, Row, STATUS};
 
-/// A client that creates such an object gets a warning that Kagero does not act on it (`Rules::idle`).
+/// A client that creates such an object gets a warning that Kagero does not act on it (`Rules::no_effect_reason`).
 const SPEC: Row = (
     "spec",
     Informs("its author is told that nothing acts on it"),

@@ -262,7 +262,7 @@ fn the_number_of_warnings_is_limited() {
 fn creating_an_object_that_nothing_acts_on_gives_a_warning() {
     let kind = find("storage.k8s.io", "v1", "csidrivers").unwrap();
     let object = json!({"spec": {}});
-    let why = format!("CSIDriver: {}", kind.rules.idle.unwrap());
+    let why = format!("CSIDriver: {}", kind.rules.no_effect_reason.unwrap());
     assert_eq!(warnings(kind, &object, None), [why]);
     assert_eq!(warnings(kind, &object, Some(&object)), [""; 0]);
 }

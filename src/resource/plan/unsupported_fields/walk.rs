@@ -76,7 +76,7 @@ pub(in crate::resource) fn check(
         return Vec::new();
     };
     let mut warnings = (kind.rules.warn)(object, before);
-    let idle = kind.rules.idle.filter(|_| before.is_none());
+    let idle = kind.rules.no_effect_reason.filter(|_| before.is_none());
     warnings.extend(idle.map(|why| format!("{}: {why}", kind.kind)));
     if !CHECKED_TYPES.contains(ty.short_name()) {
         return warnings;

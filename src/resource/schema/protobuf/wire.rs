@@ -169,7 +169,7 @@ impl<'a> Reader<'a> {
 impl<'a> Scalar<'a> {
     /// Counts one value.
     pub(super) fn count(&self) -> Result<(), DecodeError> {
-        self.meter.value(0).map_err(DecodeError::too_much)
+        self.meter.count_value(0).map_err(DecodeError::too_much)
     }
 
     pub(super) fn varint(&self) -> Result<u64, DecodeError> {

@@ -4,29 +4,29 @@ use serde_json::Value;
 
 /// How a member of a JSON object is written.
 #[derive(Clone, Copy)]
-enum Form {
+enum Encoding {
     /// A string.
-    Text,
+    String,
     /// A list of strings, or one string as such a list.
-    Texts,
+    Strings,
     /// A number.
     Number,
     /// An integer.
     Integer,
     /// true or false.
-    Flag,
+    Bool,
     /// Any JSON, which the message has as YAML.
     Any,
     /// A list of any JSON.
-    Anys,
+    AnyList,
     /// A nested message that contains the strings.
-    TextsInside,
+    WrappedStrings,
     /// An object with known members.
-    Object(Fields),
+    Object(FieldLookup),
     /// A nested message that contains a schema or a boolean.
-    SchemaInside,
+    WrappedSchema,
     /// A nested message that contains a list of (name, object) pairs in the field with this number.
-    Named(u32, Fields),
+    Named(u32, FieldLookup),
     /// Parameters of a path or an operation.
     Parameters,
     /// The responses of an operation, by status code.
@@ -34,235 +34,235 @@ enum Form {
 }
 
 /// Looks up the field number and form of a member; `None` if the message has no such field.
-type Fields = fn(&str) -> Option<(u32, Form)>;
+type FieldLookup = fn(&str) -> Option<(u32, Encoding)>;
 
 /// Encodes the v2 document.
 pub fn encode(document: &Value) -> Vec<u8> {
-    object(document, of_document)
+    encode_object(document, document_field)
 }
 
-fn of_document(name: &str) -> Option<(u32, Form)> {
+fn document_field(name: &str) -> Option<(u32, Encoding)> {
     Some(match name {
-        "swagger" => (1, Form::Text),
-        "info" => (2, Form::Object(of_info)),
-        "paths" => (8, Form::Named(2, of_path)),
-        "definitions" => (9, Form::Named(1, of_schema)),
+        "swagger" => (1, Encoding::String),
+        "info" => (2, Encoding::Object(info_field)),
+        "paths" => (8, Encoding::Named(2, path_field)),
+        "definitions" => (9, Encoding::Named(1, schema_field)),
         _ => return None,
     })
 }
 
-fn of_info(name: &str) -> Option<(u32, Form)> {
+fn info_field(name: &str) -> Option<(u32, Encoding)> {
     Some(match name {
-        "title" => (1, Form::Text),
-        "version" => (2, Form::Text),
+        "title" => (1, Encoding::String),
+        "version" => (2, Encoding::String),
         _ => return None,
     })
 }
 
-fn of_path(name: &str) -> Option<(u32, Form)> {
+fn path_field(name: &str) -> Option<(u32, Encoding)> {
     Some(match name {
-        "get" => (2, Form::Object(of_operation)),
-        "put" => (3, Form::Object(of_operation)),
-        "post" => (4, Form::Object(of_operation)),
-        "delete" => (5, Form::Object(of_operation)),
-        "patch" => (8, Form::Object(of_operation)),
-        "parameters" => (9, Form::Parameters),
+        "get" => (2, Encoding::Object(operation_field)),
+        "put" => (3, Encoding::Object(operation_field)),
+        "post" => (4, Encoding::Object(operation_field)),
+        "delete" => (5, Encoding::Object(operation_field)),
+        "patch" => (8, Encoding::Object(operation_field)),
+        "parameters" => (9, Encoding::Parameters),
         _ => return None,
     })
 }
 
-fn of_operation(name: &str) -> Option<(u32, Form)> {
+fn operation_field(name: &str) -> Option<(u32, Encoding)> {
     Some(match name {
-        "operationId" => (5, Form::Text),
-        "produces" => (6, Form::Texts),
-        "consumes" => (7, Form::Texts),
-        "parameters" => (8, Form::Parameters),
-        "responses" => (9, Form::Responses),
-        _ if name.starts_with("x-") => (13, Form::Any),
+        "operationId" => (5, Encoding::String),
+        "produces" => (6, Encoding::Strings),
+        "consumes" => (7, Encoding::Strings),
+        "parameters" => (8, Encoding::Parameters),
+        "responses" => (9, Encoding::Responses),
+        _ if name.starts_with("x-") => (13, Encoding::Any),
         _ => return None,
     })
 }
 
-fn of_body_parameter(name: &str) -> Option<(u32, Form)> {
+fn body_parameter_field(name: &str) -> Option<(u32, Encoding)> {
     Some(match name {
-        "name" => (2, Form::Text),
-        "in" => (3, Form::Text),
-        "required" => (4, Form::Flag),
-        "schema" => (5, Form::Object(of_schema)),
+        "name" => (2, Encoding::String),
+        "in" => (3, Encoding::String),
+        "required" => (4, Encoding::Bool),
+        "schema" => (5, Encoding::Object(schema_field)),
         _ => return None,
     })
 }
 
-fn of_path_parameter(name: &str) -> Option<(u32, Form)> {
+fn path_parameter_field(name: &str) -> Option<(u32, Encoding)> {
     Some(match name {
-        "required" => (1, Form::Flag),
-        "in" => (2, Form::Text),
-        "name" => (4, Form::Text),
-        "type" => (5, Form::Text),
-        "uniqueItems" => (19, Form::Flag),
+        "required" => (1, Encoding::Bool),
+        "in" => (2, Encoding::String),
+        "name" => (4, Encoding::String),
+        "type" => (5, Encoding::String),
+        "uniqueItems" => (19, Encoding::Bool),
         _ => return None,
     })
 }
 
-fn of_query_parameter(name: &str) -> Option<(u32, Form)> {
+fn query_parameter_field(name: &str) -> Option<(u32, Encoding)> {
     Some(match name {
-        "type" => (6, Form::Text),
-        "uniqueItems" => (20, Form::Flag),
-        _ => return of_path_parameter(name),
+        "type" => (6, Encoding::String),
+        "uniqueItems" => (20, Encoding::Bool),
+        _ => return path_parameter_field(name),
     })
 }
 
-fn of_response(name: &str) -> Option<(u32, Form)> {
+fn response_field(name: &str) -> Option<(u32, Encoding)> {
     Some(match name {
-        "description" => (1, Form::Text),
-        "schema" => (2, Form::SchemaInside),
+        "description" => (1, Encoding::String),
+        "schema" => (2, Encoding::WrappedSchema),
         _ => return None,
     })
 }
 
-fn of_schema(name: &str) -> Option<(u32, Form)> {
+fn schema_field(name: &str) -> Option<(u32, Encoding)> {
     Some(match name {
-        "$ref" => (1, Form::Text),
-        "format" => (2, Form::Text),
-        "title" => (3, Form::Text),
-        "description" => (4, Form::Text),
-        "multipleOf" => (6, Form::Number),
-        "maximum" => (7, Form::Number),
-        "exclusiveMaximum" => (8, Form::Flag),
-        "minimum" => (9, Form::Number),
-        "exclusiveMinimum" => (10, Form::Flag),
-        "maxLength" => (11, Form::Integer),
-        "minLength" => (12, Form::Integer),
-        "pattern" => (13, Form::Text),
-        "maxItems" => (14, Form::Integer),
-        "minItems" => (15, Form::Integer),
-        "uniqueItems" => (16, Form::Flag),
-        "maxProperties" => (17, Form::Integer),
-        "minProperties" => (18, Form::Integer),
-        "required" => (19, Form::Texts),
-        "enum" => (20, Form::Anys),
-        "additionalProperties" => (21, Form::SchemaInside),
-        "type" => (22, Form::TextsInside),
-        "items" => (23, Form::SchemaInside),
-        "properties" => (25, Form::Named(1, of_schema)),
-        _ if name.starts_with("x-") => (31, Form::Any),
+        "$ref" => (1, Encoding::String),
+        "format" => (2, Encoding::String),
+        "title" => (3, Encoding::String),
+        "description" => (4, Encoding::String),
+        "multipleOf" => (6, Encoding::Number),
+        "maximum" => (7, Encoding::Number),
+        "exclusiveMaximum" => (8, Encoding::Bool),
+        "minimum" => (9, Encoding::Number),
+        "exclusiveMinimum" => (10, Encoding::Bool),
+        "maxLength" => (11, Encoding::Integer),
+        "minLength" => (12, Encoding::Integer),
+        "pattern" => (13, Encoding::String),
+        "maxItems" => (14, Encoding::Integer),
+        "minItems" => (15, Encoding::Integer),
+        "uniqueItems" => (16, Encoding::Bool),
+        "maxProperties" => (17, Encoding::Integer),
+        "minProperties" => (18, Encoding::Integer),
+        "required" => (19, Encoding::Strings),
+        "enum" => (20, Encoding::AnyList),
+        "additionalProperties" => (21, Encoding::WrappedSchema),
+        "type" => (22, Encoding::WrappedStrings),
+        "items" => (23, Encoding::WrappedSchema),
+        "properties" => (25, Encoding::Named(1, schema_field)),
+        _ if name.starts_with("x-") => (31, Encoding::Any),
         _ => return None,
     })
 }
 
 /// Encodes the members in the order of their field numbers, as Google's encoders do.
-fn object(value: &Value, fields: Fields) -> Vec<u8> {
+fn encode_object(value: &Value, fields: FieldLookup) -> Vec<u8> {
     let members = value.as_object().into_iter().flatten();
     let mut known: Vec<_> = members
         .filter_map(|(name, value)| Some((fields(name)?, name, value)))
         .collect();
     known.sort_by_key(|((number, _), ..)| *number);
     let mut out = Vec::new();
-    for ((number, form), name, value) in known {
-        put(&mut out, number, form, name, value);
+    for ((number, encoding), name, value) in known {
+        put_field(&mut out, number, encoding, name, value);
     }
     out
 }
 
-fn put(out: &mut Vec<u8>, number: u32, form: Form, name: &str, value: &Value) {
+fn put_field(out: &mut Vec<u8>, number: u32, encoding: Encoding, name: &str, value: &Value) {
     let items = || value.as_array().into_iter().flatten();
-    match form {
-        Form::Text => bytes(out, number, value.as_str().unwrap_or_default().as_bytes()),
-        Form::Texts => {
+    match encoding {
+        Encoding::String => put_bytes(out, number, value.as_str().unwrap_or_default().as_bytes()),
+        Encoding::Strings => {
             let single = value.is_string().then_some(value);
             for text in items().chain(single).filter_map(Value::as_str) {
-                bytes(out, number, text.as_bytes());
+                put_bytes(out, number, text.as_bytes());
             }
         }
-        Form::Number => {
-            varint(out, u64::from(number) << 3 | 1);
+        Encoding::Number => {
+            put_varint(out, u64::from(number) << 3 | 1);
             out.extend(value.as_f64().unwrap_or_default().to_le_bytes());
         }
-        Form::Integer => integer(out, number, value.as_u64().unwrap_or_default()),
-        Form::Flag => integer(out, number, value.as_bool().unwrap_or_default().into()),
-        Form::Any => bytes(out, number, &named(name, &any(value))),
-        Form::Anys => items().for_each(|item| bytes(out, number, &any(item))),
-        Form::TextsInside => {
+        Encoding::Integer => put_integer(out, number, value.as_u64().unwrap_or_default()),
+        Encoding::Bool => put_integer(out, number, value.as_bool().unwrap_or_default().into()),
+        Encoding::Any => put_bytes(out, number, &encode_named(name, &encode_any(value))),
+        Encoding::AnyList => items().for_each(|item| put_bytes(out, number, &encode_any(item))),
+        Encoding::WrappedStrings => {
             let mut inner = Vec::new();
-            put(&mut inner, 1, Form::Texts, name, value);
-            bytes(out, number, &inner);
+            put_field(&mut inner, 1, Encoding::Strings, name, value);
+            put_bytes(out, number, &inner);
         }
-        Form::Object(fields) => bytes(out, number, &object(value, fields)),
-        Form::SchemaInside => {
+        Encoding::Object(fields) => put_bytes(out, number, &encode_object(value, fields)),
+        Encoding::WrappedSchema => {
             let mut inner = Vec::new();
             match value {
-                Value::Bool(allowed) => integer(&mut inner, 2, (*allowed).into()),
-                _ => bytes(&mut inner, 1, &object(value, of_schema)),
+                Value::Bool(allowed) => put_integer(&mut inner, 2, (*allowed).into()),
+                _ => put_bytes(&mut inner, 1, &encode_object(value, schema_field)),
             }
-            bytes(out, number, &inner);
+            put_bytes(out, number, &inner);
         }
-        Form::Named(inner_number, fields) => {
+        Encoding::Named(inner_number, fields) => {
             let mut inner = Vec::new();
             for (name, value) in value.as_object().into_iter().flatten() {
-                bytes(
+                put_bytes(
                     &mut inner,
                     inner_number,
-                    &named(name, &object(value, fields)),
+                    &encode_named(name, &encode_object(value, fields)),
                 );
             }
-            bytes(out, number, &inner);
+            put_bytes(out, number, &inner);
         }
-        Form::Parameters => items().for_each(|item| bytes(out, number, &parameter(item))),
-        Form::Responses => {
+        Encoding::Parameters => items().for_each(|item| put_bytes(out, number, &encode_parameter(item))),
+        Encoding::Responses => {
             let mut inner = Vec::new();
             for (code, response) in value.as_object().into_iter().flatten() {
-                let mut either = Vec::new();
-                bytes(&mut either, 1, &object(response, of_response));
-                bytes(&mut inner, 1, &named(code, &either));
+                let mut wrapper = Vec::new();
+                put_bytes(&mut wrapper, 1, &encode_object(response, response_field));
+                put_bytes(&mut inner, 1, &encode_named(code, &wrapper));
             }
-            bytes(out, number, &inner);
+            put_bytes(out, number, &inner);
         }
     }
 }
 
 /// Encodes a parameter. It is one of several messages, wrapped in outer messages that select the variant.
-fn parameter(parameter: &Value) -> Vec<u8> {
-    let (path, fields): (&[u32], Fields) = match parameter["in"].as_str() {
-        Some("body") => (&[1, 1], of_body_parameter),
-        Some("path") => (&[1, 2, 4], of_path_parameter),
-        _ => (&[1, 2, 3], of_query_parameter),
+fn encode_parameter(parameter: &Value) -> Vec<u8> {
+    let (path, fields): (&[u32], FieldLookup) = match parameter["in"].as_str() {
+        Some("body") => (&[1, 1], body_parameter_field),
+        Some("path") => (&[1, 2, 4], path_parameter_field),
+        _ => (&[1, 2, 3], query_parameter_field),
     };
     path.iter()
         .rev()
-        .fold(object(parameter, fields), |message, number| {
+        .fold(encode_object(parameter, fields), |message, number| {
             let mut outer = Vec::new();
-            bytes(&mut outer, *number, &message);
+            put_bytes(&mut outer, *number, &message);
             outer
         })
 }
 
 /// Any JSON is also YAML.
-fn any(value: &Value) -> Vec<u8> {
+fn encode_any(value: &Value) -> Vec<u8> {
     let mut out = Vec::new();
-    bytes(&mut out, 2, value.to_string().as_bytes());
+    put_bytes(&mut out, 2, value.to_string().as_bytes());
     out
 }
 
 /// A pair of a name and a message.
-fn named(name: &str, message: &[u8]) -> Vec<u8> {
+fn encode_named(name: &str, message: &[u8]) -> Vec<u8> {
     let mut out = Vec::new();
-    bytes(&mut out, 1, name.as_bytes());
-    bytes(&mut out, 2, message);
+    put_bytes(&mut out, 1, name.as_bytes());
+    put_bytes(&mut out, 2, message);
     out
 }
 
-fn bytes(out: &mut Vec<u8>, number: u32, bytes: &[u8]) {
-    varint(out, u64::from(number) << 3 | 2);
-    varint(out, bytes.len() as u64);
+fn put_bytes(out: &mut Vec<u8>, number: u32, bytes: &[u8]) {
+    put_varint(out, u64::from(number) << 3 | 2);
+    put_varint(out, bytes.len() as u64);
     out.extend_from_slice(bytes);
 }
 
-fn integer(out: &mut Vec<u8>, number: u32, value: u64) {
-    varint(out, u64::from(number) << 3);
-    varint(out, value);
+fn put_integer(out: &mut Vec<u8>, number: u32, value: u64) {
+    put_varint(out, u64::from(number) << 3);
+    put_varint(out, value);
 }
 
-fn varint(out: &mut Vec<u8>, mut number: u64) {
+fn put_varint(out: &mut Vec<u8>, mut number: u64) {
     while number >= 0x80 {
         out.push(number as u8 | 0x80);
         number >>= 7;

@@ -8,16 +8,16 @@ use super::*;
 #[test]
 fn every_reference_has_its_definition() {
     let document = document(&SERVED, &[]);
-    let mut todo = vec![&document];
+    let mut pending = vec![&document];
     let mut references = 0;
-    while let Some(value) = todo.pop() {
+    while let Some(value) = pending.pop() {
         if let Some(target) = value["$ref"].as_str() {
             let name = target.strip_prefix("#/definitions/").unwrap();
             assert!(document["definitions"][name].is_object(), "{name}");
             references += 1;
         }
-        todo.extend(value.as_object().into_iter().flat_map(Map::values));
-        todo.extend(value.as_array().into_iter().flatten());
+        pending.extend(value.as_object().into_iter().flat_map(Map::values));
+        pending.extend(value.as_array().into_iter().flatten());
     }
     assert!(references > 100, "{references}");
     let deployment = &document["definitions"]["io.k8s.api.apps.v1.Deployment"];
@@ -46,34 +46,34 @@ fn a_body_is_a_parameter_and_a_parameter_has_a_type() {
     assert_eq!(named("dryRun")["type"], "string");
     assert_eq!(named("body")["in"], "body");
     assert!(patch["requestBody"].is_null());
-    let answer = |method: &str| item[method]["responses"]["200"]["schema"].clone();
+    let response_schema = |method: &str| item[method]["responses"]["200"]["schema"].clone();
     let deployment = "#/definitions/io.k8s.api.apps.v1.Deployment";
-    assert_eq!(answer("patch"), json!({"$ref": deployment}));
-    assert_eq!(answer("delete"), json!({"type": "object"}));
+    assert_eq!(response_schema("patch"), json!({"$ref": deployment}));
+    assert_eq!(response_schema("delete"), json!({"type": "object"}));
     let consumes = patch["consumes"].as_array().unwrap();
     assert!(consumes.contains(&"application/apply-patch+yaml".into()));
 }
 
 #[test]
 fn schemas_that_v2_cannot_express_become_more_permissive() {
-    let free = "x-kubernetes-preserve-unknown-fields";
+    let preserve_unknown = "x-kubernetes-preserve-unknown-fields";
     let schema = json!({"type": "object", "required": ["a", "list"], "properties": {
         "a": {"type": "object", "nullable": true, "properties": {"b": {"type": "string"}}, "description": "A."},
         "port": {"x-kubernetes-int-or-string": true, "anyOf": [{"type": "integer"}, {"type": "string"}]},
-        "free": {"type": "object", free: true, "properties": {"c": {"type": "string"}}},
-        "choice": {free: true, "oneOf": [{"required": ["a"]}, {"required": ["b"]}]},
-        "things": {"type": "array", "items": {"type": "object"}, free: true},
+        "free": {"type": "object", preserve_unknown: true, "properties": {"c": {"type": "string"}}},
+        "choice": {preserve_unknown: true, "oneOf": [{"required": ["a"]}, {"required": ["b"]}]},
+        "things": {"type": "array", "items": {"type": "object"}, preserve_unknown: true},
         "template": {"type": "object", "x-kubernetes-embedded-resource": true, "properties": {"spec": {"type": "object"}}},
         "list": {"type": "array", "items": {"type": "string", "default": "x", "not": {"enum": ["y"]}}},
     }});
     assert_eq!(
-        translated(schema),
+        to_v2_schema(schema),
         json!({"type": "object", "required": ["list"], "properties": {
             "a": {"description": "A."},
             "port": {"x-kubernetes-int-or-string": true, "type": "string", "format": "int-or-string"},
-            "free": {"type": "object", free: true},
-            "choice": {free: true},
-            "things": {free: true},
+            "free": {"type": "object", preserve_unknown: true},
+            "choice": {preserve_unknown: true},
+            "things": {preserve_unknown: true},
             "template": {"type": "object", "x-kubernetes-embedded-resource": true},
             "list": {"type": "array", "items": {"type": "string"}},
         }})
@@ -82,7 +82,7 @@ fn schemas_that_v2_cannot_express_become_more_permissive() {
 
 /// The bytes are those of Google's own encoder for `openapi.v2.Document`.
 #[test]
-fn go_clients_can_read_it() {
+fn the_protobuf_encoding_matches_googles_encoder() {
     let document = json!({"swagger": "2.0", "definitions": {
         "A": {"type": "object", "properties": {"b": {"$ref": "#/definitions/A"}}, "x-one": [1], "maximum": 2.5, "maxItems": 300,
             "additionalProperties": false, "items": {"type": "string"}},
