@@ -151,7 +151,7 @@ fn measure_pods_metric(
 ) -> Result<Measured, String> {
     let target_value = parse_millis(source.goal.average_value.as_ref());
     let target_value = target_value.ok_or("the target has no averageValue")?;
-    let by_pod: BTreeMap<&str, u64> = readings.iter().map(|reading| (&*reading.of, reading.millis)).collect();
+    let by_pod: BTreeMap<&str, u64> = readings.iter().map(|reading| (&*reading.object_name, reading.millis)).collect();
     let is_counted = |pod: &&&Pod| !is_terminating(pod) && phase(pod) != "Failed";
     let sample = |pod: &&Pod| Sample {
         used: by_pod

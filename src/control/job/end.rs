@@ -202,7 +202,7 @@ fn is_met(rule: &SuccessPolicyRule, completed: &Indexes) -> bool {
     match required {
         // Validation rejects such a rule.
         Some(Err(_)) => false,
-        Some(Ok(required)) => completed.common(&required) >= count.unwrap_or(required.len()),
+        Some(Ok(required)) => completed.count_common(&required) >= count.unwrap_or(required.len()),
         None => count.is_some_and(|count| completed.len() >= count),
     }
 }
