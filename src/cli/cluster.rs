@@ -30,7 +30,7 @@ use super::{RuntimeChoice, edges};
 use crate::actors::protocol::messages::ClusterStatus;
 use crate::env::entropy::Entropy;
 use crate::env::network::Network;
-use crate::env::node_network::has_rights;
+use crate::env::node_network::has_network_capabilities;
 use crate::env::runtime::{ContainerRuntime, RuntimeOptions};
 
 /// Delay between two checks of the cluster. An election takes about ten times as long.
@@ -422,7 +422,7 @@ impl Cluster {
 /// The addresses at which the nodes serve Ingresses: only on this machine, and at the usual ports if this user may bind
 /// them.
 pub fn ingress_ports() -> [&'static str; 2] {
-    if has_rights() {
+    if has_network_capabilities() {
         ["127.0.0.1:80", "127.0.0.1:443"]
     } else {
         ["127.0.0.1:8080", "127.0.0.1:8443"]

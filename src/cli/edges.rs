@@ -24,12 +24,12 @@ use crate::env::data_plane::mode::PodNetworkMode;
 use crate::env::data_plane::{
     DataPlane, KernelDataPlane, KernelOptions, NoDataPlane, OVERLAY_PORT, WIREGUARD_PORT,
 };
-use crate::env::docker::{DockerOptions, DockerRuntime, Program, is_engine_here};
+use crate::env::docker::{DockerOptions, DockerRuntime, Program, is_engine_local};
 use crate::env::entropy::Entropy;
 use crate::env::machine::ThisMachine;
 use crate::env::native::{self, NativeRuntime};
 use crate::env::network::Network;
-use crate::env::node_network::{had_range, has_rights, is_of_machine};
+use crate::env::node_network::{had_range, has_network_capabilities, is_local_address};
 use crate::env::probe::NetworkProber;
 use crate::env::process::{ProcessRuntime, WEB_IMAGE};
 use crate::env::runtime::{ContainerRuntime, RuntimeOptions};
@@ -141,7 +141,7 @@ pub fn free_ranges() -> [String; 2] {
     let has_no_node = |[first, second]: &[u8; 2]| {
         // The gateway address of a killed node stays until the next start cleans up.
         let gateway = |node| Ipv4Addr::new(*first, *second, node, 1);
-        !(0..NODES_MAX as u8).map(gateway).any(is_of_machine)
+        !(0..NODES_MAX as u8).map(gateway).any(is_local_address)
     };
     let text = |[first, second]: [u8; 2]| format!("{first}.{second}.0.0/16");
     let is_unused = |text: &String| text.parse().is_ok_and(|range| check_range(range).is_ok());
@@ -160,7 +160,7 @@ pub fn has_pod_network(runtime: RuntimeChoice) -> bool {
     match runtime {
         RuntimeChoice::Process => false,
         RuntimeChoice::Docker => crate::env::docker::has_pod_network(),
-        RuntimeChoice::Auto | RuntimeChoice::Kagero => has_rights(),
+        RuntimeChoice::Auto | RuntimeChoice::Kagero => has_network_capabilities(),
     }
 }
 
@@ -241,7 +241,7 @@ fn data_plane(
             key: wireguard_key(mode)?,
             always_encrypted: options.always_encrypted,
             // Behind address translation, the address does not belong to this machine.
-            own_ipv6: options.ipv6.filter(|address| is_of_machine(*address)),
+            own_ipv6: options.ipv6.filter(|address| is_local_address(*address)),
         },
         mode,
         upstream,
@@ -374,7 +374,7 @@ async fn docker(directories: &RuntimeOptions) -> anyhow::Result<DockerRuntime> {
 
 /// Runs this program in a helper container until it ends.
 pub async fn run_helper(arguments: Vec<String>) -> anyhow::Result<()> {
-    anyhow::ensure!(is_engine_here(), "DOCKER_HOST is another machine");
+    anyhow::ensure!(is_engine_local(), "DOCKER_HOST is another machine");
     let docker = docker(&RuntimeOptions::nowhere()).await?;
     Ok(docker.run_helper(arguments).await?)
 }
@@ -413,7 +413,7 @@ pub async fn offer_web_image(runtime: RuntimeChoice) -> anyhow::Result<()> {
     let docker = docker(&RuntimeOptions::nowhere()).await?;
     pause_image(&docker).await?;
     let image = web_image(&docker).await?;
-    let named = docker.name_image(&image, WEB_IMAGE, WEB_TAG).await;
+    let named = docker.tag_image(&image, WEB_IMAGE, WEB_TAG).await;
     named.context("tagging the web server's image")
 }
 

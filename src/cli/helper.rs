@@ -3,7 +3,8 @@
 //! Such a user may start a container with any rights, so the user gains no new rights here. The command starts this
 //! program in a helper container, and sends it its own arguments, files and terminal over a socket. The helper
 //! ([`inside`]) runs the same command again, as the same user but with the capabilities
-//! [`RIGHTS`](crate::env::node_network::RIGHTS). The first process only forwards signals and the exit code.
+//! [`NETWORK_CAPABILITIES`](crate::env::node_network::NETWORK_CAPABILITIES). The first process only forwards signals
+//! and the exit code.
 
 pub(super) mod inside;
 
@@ -31,7 +32,7 @@ use tokio::time::timeout;
 use super::signals::Stop;
 use super::{Reported, RuntimeChoice, edges, tell};
 use crate::env::entropy::Entropy;
-use crate::env::node_network::has_rights;
+use crate::env::node_network::has_network_capabilities;
 
 /// The files that the helper gets: standard input, output and error, the working directory, and the mount namespace.
 const FILES: usize = 5;
@@ -77,7 +78,7 @@ impl RuntimeArgs {
     /// work.
     pub(super) async fn choose(self) -> Runner {
         let runtime = edges::resolve(self.runtime).await;
-        if runtime == RuntimeChoice::Docker && !has_rights() && !self.no_helper {
+        if runtime == RuntimeChoice::Docker && !has_network_capabilities() && !self.no_helper {
             match Helper::start().await {
                 Ok(helper) => return Runner::Helper(helper),
                 Err(error) => tell(format_args!("no helper container: {error:#}")),

@@ -43,13 +43,13 @@ mod tests {
 
     #[expect(
         clippy::disallowed_methods,
-        reason = "it is held up for the test's sake"
+        reason = "the test blocks the thread on purpose"
     )]
     #[actix::test]
-    async fn work_that_holds_up_the_thread_is_seen() {
+    async fn blocking_the_thread_is_recorded_as_lag() {
         let registry = Registry::new();
         measure(&registry).unwrap();
-        assert!(measure(&registry).is_err(), "one figure a registry");
+        assert!(measure(&registry).is_err(), "cannot register twice");
         tokio::task::yield_now().await;
         thread::sleep(2 * INTERVAL);
         tokio::time::sleep(Duration::from_millis(1)).await;

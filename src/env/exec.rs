@@ -20,7 +20,7 @@ pub const EXEC_PIECES_MAX: usize = 16;
 const PIECE_BYTES_MAX: usize = 16 << 10;
 /// After a command has ended, its outputs count as ended once they have been idle for this long. Background processes
 /// that it started may keep them open forever.
-const SILENCE: Duration = Duration::from_millis(500);
+const OUTPUT_IDLE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A command for a container. It gets the container's user, groups, rights, limits, directory and environment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -100,17 +100,17 @@ pub enum ExecError {
 /// Wraps a connection as an [`Exec`]. It ends when the server has sent everything.
 pub(super) fn of_stream(stream: BoxStream) -> Exec {
     let (read, write) = tokio::io::split(stream);
-    let ends = Ends {
+    let command_io = CommandIo {
         stdin: Some(Box::new(write)),
         stdout: Some(Box::new(read)),
         stderr: None,
         resize: None,
     };
-    ends.connect_for_good()
+    command_io.connect_until_eof()
 }
 
 /// The runtime's side of a running command.
-pub(super) struct Ends {
+pub(super) struct CommandIo {
     pub(super) stdin: Option<Box<dyn AsyncWrite + Unpin>>,
     pub(super) stdout: Option<Box<dyn AsyncRead + Unpin>>,
     pub(super) stderr: Option<Box<dyn AsyncRead + Unpin>>,
@@ -118,7 +118,7 @@ pub(super) struct Ends {
     pub(super) resize: Option<Box<dyn Fn(TerminalSize)>>,
 }
 
-impl Ends {
+impl CommandIo {
     /// Copies between the command and a client until the command ends or the client leaves. `ended` waits for the
     /// command's end, and kills it when dropped before.
     pub(super) fn connect(
@@ -129,7 +129,7 @@ impl Ends {
     }
 
     /// Copies in both directions until the outputs end or the client leaves.
-    pub(super) fn connect_for_good(self) -> Exec {
+    pub(super) fn connect_until_eof(self) -> Exec {
         self.copy_until(None::<std::future::Ready<_>>)
     }
 
@@ -210,10 +210,10 @@ pub(super) fn follow_size(resize: Box<dyn Fn(TerminalSize)>) -> watch::Sender<Te
     sender
 }
 
-/// Forwards one output until it ends, or until it has been idle for [`SILENCE`] after the command's end.
+/// Forwards one output until it ends, or until it has been idle for [`OUTPUT_IDLE_TIMEOUT`] after the command's end.
 async fn copy(
     output: Option<Box<dyn AsyncRead + Unpin>>,
-    piece: fn(Bytes) -> ExecOutput,
+    to_output: fn(Bytes) -> ExecOutput,
     sender: mpsc::Sender<ExecOutput>,
     mut ended: watch::Receiver<bool>,
 ) {
@@ -222,18 +222,18 @@ async fn copy(
     loop {
         buffer.reserve(PIECE_BYTES_MAX);
         let mut limited = (&mut output).take(PIECE_BYTES_MAX as u64);
-        let silent = async {
+        let idle_timeout = async {
             // An error means that the client has disconnected, so the command's end will never be signalled.
             let _ = ended.wait_for(|ended| *ended).await;
-            tokio::time::sleep(SILENCE).await;
+            tokio::time::sleep(OUTPUT_IDLE_TIMEOUT).await;
         };
         let read = tokio::select! {
             biased;
             read = limited.read_buf(&mut buffer) => read,
-            () = silent => return,
+            () = idle_timeout => return,
         };
         // A terminal signals its end with a read error.
-        if !matches!(read, Ok(1..)) || sender.send(piece(buffer.split().freeze())).await.is_err() {
+        if !matches!(read, Ok(1..)) || sender.send(to_output(buffer.split().freeze())).await.is_err() {
             return;
         }
     }

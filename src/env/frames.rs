@@ -24,7 +24,7 @@ pub use budget::{Budget, UNFINISHED_BYTES_MAX};
 pub use hello::{HELLO_BYTES_MAX, HELLO_MS_MAX, read_hello, write_hello};
 pub use inbox::Inbox;
 pub use outbox::{
-    OUTBOX_BYTES_MAX, OUTBOX_BYTES_WAITED_FOR, OUTBOX_MESSAGES_MAX, Outbox, SendError,
+    OUTBOX_BYTES_MAX, OUTBOX_READY_BYTES_MAX, OUTBOX_MESSAGES_MAX, Outbox, SendError,
 };
 pub use shape::{MESSAGE_DEPTH_MAX, MESSAGE_VALUES_MAX};
 
@@ -54,14 +54,14 @@ const FAREWELL: u32 = u32::MAX;
 
 /// The timeouts of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Pace {
+pub struct Timeouts {
     /// A heartbeat is sent after this long without a message.
     pub heartbeat: Duration,
     /// The peer counts as silent after this long without a single byte.
     pub silence: Duration,
 }
 
-impl Default for Pace {
+impl Default for Timeouts {
     fn default() -> Self {
         Self {
             heartbeat: Duration::from_millis(HEARTBEAT_MS),
@@ -146,19 +146,19 @@ fn decode<T: DeserializeOwned>(message: &[u8]) -> Result<T, ConnectionError> {
     })
 }
 
-/// Turns a stream into a connection that sends messages `S` and receives messages `R`, with the default [`Pace`]. Must
-/// be called inside a `LocalSet`: a task writes, and the [`Inbox`] reads when it is polled. Dropping either half closes
-/// the connection.
+/// Turns a stream into a connection that sends messages `S` and receives messages `R`, with the default [`Timeouts`].
+/// Must be called inside a `LocalSet`: a task writes, and the [`Inbox`] reads when it is polled. Dropping either half
+/// closes the connection.
 pub fn open<S, R>(stream: BoxStream) -> (Outbox<S>, Inbox<R>) {
     open_within(stream, &Budget::default())
 }
 
 /// Like [`open`], for one of several connections that share a budget.
 pub fn open_within<S, R>(stream: BoxStream, budget: &Budget) -> (Outbox<S>, Inbox<R>) {
-    let pace = Pace::default();
+    let timeouts = Timeouts::default();
     let (read, write) = tokio::io::split(stream);
     let shared = outbox::Shared::new();
-    tokio::task::spawn_local(outbox::write(write, shared.clone(), pace));
-    let inbox = Inbox::new(read, shared.clone(), pace, budget.share());
+    tokio::task::spawn_local(outbox::write(write, shared.clone(), timeouts));
+    let inbox = Inbox::new(read, shared.clone(), timeouts, budget.share());
     (Outbox::new(shared), inbox)
 }

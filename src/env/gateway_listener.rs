@@ -13,11 +13,11 @@ use super::network::{BoxStream, Listener, Network, Remote};
 use super::runtime::Gateway;
 
 /// The delay before binding the gateway's port is retried.
-const LISTEN_AGAIN: Duration = Duration::from_secs(2);
+const BIND_RETRY_DELAY: Duration = Duration::from_secs(2);
 
 /// Accepts the machine's clients, and also pods as soon as they have a gateway.
 pub struct GatewayListener {
-    own: Box<dyn Listener>,
+    primary: Box<dyn Listener>,
     network: Rc<dyn Network>,
     /// None once the runtime has ended.
     gateway: Option<watch::Receiver<Option<Gateway>>>,
@@ -25,38 +25,38 @@ pub struct GatewayListener {
     /// None while there is no gateway.
     pods: Option<Box<dyn Listener>>,
     /// Whether the gateway has changed since `pods` was bound.
-    is_new: bool,
+    should_rebind: bool,
 }
 
 impl GatewayListener {
-    /// Wraps the listener `own`, and listens on the same port at the pods' gateway.
+    /// Wraps the listener `primary`, and listens on the same port at the pods' gateway.
     pub fn new(
-        own: Box<dyn Listener>,
+        primary: Box<dyn Listener>,
         network: Rc<dyn Network>,
         gateway: watch::Receiver<Option<Gateway>>,
     ) -> io::Result<Self> {
         Ok(Self {
-            port: own.local_addr()?.port(),
-            own,
+            port: primary.local_addr()?.port(),
+            primary,
             network,
             gateway: Some(gateway),
             pods: None,
-            is_new: true,
+            should_rebind: true,
         })
     }
 
     /// Listens at the current gateway.
-    async fn follow(&mut self) {
+    async fn rebind(&mut self) {
         let gateway = self.gateway.as_mut();
         let Some(gateway) = gateway.and_then(|gateway| *gateway.borrow_and_update()) else {
-            (self.pods, self.is_new) = (None, false);
+            (self.pods, self.should_rebind) = (None, false);
             return;
         };
         let address = SocketAddr::from((gateway.address, self.port)).to_string();
         // Close the old listener first, because the address may be the same.
         self.pods = None;
         match self.network.listen_for_clients(&address).await {
-            Ok(listener) => (self.pods, self.is_new) = (Some(listener), false),
+            Ok(listener) => (self.pods, self.should_rebind) = (Some(listener), false),
             Err(error) => tracing::warn!(address, %error, "pods do not reach the API"),
         }
     }
@@ -65,19 +65,19 @@ impl GatewayListener {
 #[async_trait(?Send)]
 impl Listener for GatewayListener {
     fn local_addr(&self) -> io::Result<SocketAddr> {
-        self.own.local_addr()
+        self.primary.local_addr()
     }
 
     async fn accept(&mut self) -> io::Result<(BoxStream, Remote)> {
         loop {
-            if self.is_new {
-                self.follow().await;
+            if self.should_rebind {
+                self.rebind().await;
             }
-            let retry = self.is_new;
+            let should_retry = self.should_rebind;
             let Self {
-                own, pods, gateway, ..
+                primary, pods, gateway, ..
             } = self;
-            let of_pods = async {
+            let pod_connection = async {
                 match pods {
                     Some(pods) => pods.accept().await,
                     None => std::future::pending().await,
@@ -90,15 +90,15 @@ impl Listener for GatewayListener {
                 }
             };
             tokio::select! {
-                accepted = own.accept() => return accepted,
-                accepted = of_pods => return accepted,
-                lives = changed => {
-                    self.is_new = true;
-                    if !lives {
+                accepted = primary.accept() => return accepted,
+                accepted = pod_connection => return accepted,
+                is_runtime_alive = changed => {
+                    self.should_rebind = true;
+                    if !is_runtime_alive {
                         self.gateway = None;
                     }
                 }
-                () = tokio::time::sleep(LISTEN_AGAIN), if retry => {}
+                () = tokio::time::sleep(BIND_RETRY_DELAY), if should_retry => {}
             }
         }
     }
@@ -114,14 +114,14 @@ mod tests {
     #[actix::test]
     async fn pods_can_connect_at_the_current_gateway() {
         let network: Rc<dyn Network> = Rc::new(Tcp);
-        let own = network.listen("127.0.0.1:0").await.unwrap();
-        let port = own.local_addr().unwrap().port();
+        let primary = network.listen("127.0.0.1:0").await.unwrap();
+        let port = primary.local_addr().unwrap().port();
         let gateways = watch::Sender::new(None);
         let mut listener =
-            GatewayListener::new(own, network.clone(), gateways.subscribe()).unwrap();
-        for last in [1, 2, 3, 2] {
-            let address = Ipv4Addr::new(127, 0, 0, last);
-            if last > 1 {
+            GatewayListener::new(primary, network.clone(), gateways.subscribe()).unwrap();
+        for last_octet in [1, 2, 3, 2] {
+            let address = Ipv4Addr::new(127, 0, 0, last_octet);
+            if last_octet > 1 {
                 gateways.send_replace(Some(Gateway {
                     address: address.into(),
                     second: None,

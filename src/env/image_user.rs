@@ -4,7 +4,7 @@ use super::runtime::StartError;
 use crate::agent::ContainerSpec;
 
 /// Whether the image's user must be known before this container can start.
-pub(super) fn matters(spec: &ContainerSpec) -> bool {
+pub(super) fn is_needed(spec: &ContainerSpec) -> bool {
     spec.non_root
         || spec
             .user
@@ -12,42 +12,42 @@ pub(super) fn matters(spec: &ContainerSpec) -> bool {
             .is_some_and(|user| user.starts_with(':'))
 }
 
-/// The user as `user[:group]`; `None` if the image's own setting applies unchanged. `of_image` is the user that the
-/// image names ("" for root).
+/// The user as `user[:group]`; `None` if the image's own setting applies unchanged. `image_setting` is the user that
+/// the image names ("" for root).
 ///
 /// # Errors
 /// Fails if the pod forbids root, and the user is root or cannot be verified.
-pub(super) fn user(spec: &ContainerSpec, of_image: &str) -> Result<Option<String>, StartError> {
-    combine(spec.user.as_deref(), spec.non_root, of_image)
+pub(super) fn user(spec: &ContainerSpec, image_setting: &str) -> Result<Option<String>, StartError> {
+    combine(spec.user.as_deref(), spec.non_root, image_setting)
 }
 
 fn combine(
-    own: Option<&str>,
+    pod_setting: Option<&str>,
     non_root: bool,
-    of_image: &str,
+    image_setting: &str,
 ) -> Result<Option<String>, StartError> {
-    let own = own.unwrap_or_default();
-    let (own_user, group) = own.split_once(':').unwrap_or((own, ""));
-    let (image_user, _) = of_image.split_once(':').unwrap_or((of_image, ""));
-    let named = [own_user, image_user]
+    let pod_setting = pod_setting.unwrap_or_default();
+    let (pod_user, group) = pod_setting.split_once(':').unwrap_or((pod_setting, ""));
+    let (image_user, _) = image_setting.split_once(':').unwrap_or((image_setting, ""));
+    let named = [pod_user, image_user]
         .into_iter()
         .find(|user| !user.is_empty());
     let user = named.unwrap_or("0");
     if non_root {
         // The messages are the same as the kubelet's.
-        let why = match user.parse::<u32>() {
+        let reason = match user.parse::<u32>() {
             Ok(0) => Some("image will run as root".to_owned()),
             Ok(_) => None,
             Err(_) => Some(format!(
                 "image has non-numeric user ({user}), cannot verify user is non-root: set runAsUser"
             )),
         };
-        if let Some(why) = why {
-            let why = format!("container has runAsNonRoot and {why}");
-            return Err(StartError::Config(why));
+        if let Some(reason) = reason {
+            let reason = format!("container has runAsNonRoot and {reason}");
+            return Err(StartError::Config(reason));
         }
     }
-    Ok(match (own, group) {
+    Ok(match (pod_setting, group) {
         ("", _) => None,
         (_, "") => Some(user.to_owned()),
         _ => Some(format!("{user}:{group}")),
@@ -60,7 +60,7 @@ mod tests {
 
     #[test]
     fn a_pod_that_names_only_the_group_keeps_the_images_user() {
-        let user = |own, image| combine(own, false, image).unwrap();
+        let user = |pod_setting, image| combine(pod_setting, false, image).unwrap();
         assert_eq!(user(None, "5:6"), None);
         assert_eq!(user(Some("7"), "5:6").as_deref(), Some("7"));
         assert_eq!(user(Some("7:8"), "5:6").as_deref(), Some("7:8"));
@@ -71,8 +71,8 @@ mod tests {
 
     #[test]
     fn an_image_may_not_run_as_root_if_the_pod_forbids_it() {
-        let refusal = |own, image| {
-            let refused = combine(own, true, image);
+        let refusal = |pod_setting, image| {
+            let refused = combine(pod_setting, true, image);
             refused.err().map(|error| error.to_string())
         };
         assert_eq!(refusal(None, "5"), None);

@@ -18,13 +18,13 @@ use tokio::task::JoinHandle;
 use super::clock::Clock;
 
 /// After this time the keys are fetched again, because the issuer may have revoked one.
-const FRESH: Duration = Duration::from_secs(3_600);
+const KEYS_TTL: Duration = Duration::from_secs(3_600);
 /// The least time between two attempts to read them.
-const PAUSE: Duration = Duration::from_secs(10);
+const FETCH_INTERVAL_MIN: Duration = Duration::from_secs(10);
 /// How long the issuer may take for an answer. The client waits meanwhile.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The longest answer that is read. Large issuers have some 20 KiB of keys.
-const BYTES_MAX: usize = 1 << 20;
+const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
 /// An issuer's discovery document (OpenID Connect Discovery 1.0, 4).
 #[derive(Deserialize)]
@@ -37,14 +37,14 @@ struct Discovery {
 pub struct Issuer {
     server: Server,
     clock: Rc<dyn Clock>,
-    known: RefCell<KeyCache>,
+    cache: RefCell<KeyCache>,
     /// One request starts the fetch, and other requests that need the keys wait for it.
-    reading: Mutex<Option<Reading>>,
+    fetch_task: Mutex<Option<FetchTask>>,
 }
 
 /// The task that fetches the keys. It keeps running if the client disconnects, so a client cannot restart it
 /// repeatedly.
-type Reading = JoinHandle<Result<IssuerKeys, String>>;
+type FetchTask = JoinHandle<Result<IssuerKeys, String>>;
 
 /// The server from which the keys are fetched.
 #[derive(Clone)]
@@ -57,9 +57,9 @@ struct Server {
 struct KeyCache {
     keys: IssuerKeys,
     /// The time of the last successful fetch.
-    read: Option<Duration>,
+    fetched_at: Option<Duration>,
     /// The time of the last attempt.
-    tried: Option<Duration>,
+    attempted_at: Option<Duration>,
     /// The error of the last attempt, if it failed.
     problem: Option<String>,
 }
@@ -76,7 +76,7 @@ impl Issuer {
         let mut client = Client::builder()
             .https_only(true)
             .http1_only()
-            .timeout(ANSWER_TIMEOUT)
+            .timeout(RESPONSE_TIMEOUT)
             .redirect(Policy::none());
         if !authorities.is_empty() {
             let trusted = Certificate::from_pem_bundle(authorities);
@@ -88,8 +88,8 @@ impl Issuer {
                 client: client.build().map_err(|error| error.to_string())?,
             },
             clock,
-            known: RefCell::default(),
-            reading: Mutex::new(None),
+            cache: RefCell::default(),
+            fetch_task: Mutex::new(None),
         })
     }
 
@@ -98,63 +98,63 @@ impl Issuer {
     /// # Errors
     /// Returns the reason why the token could not be verified, as a sentence without a full stop.
     pub async fn claims(&self, token: &str) -> Result<Vec<u8>, String> {
-        let known = self.known.borrow().keys.claims(token);
-        match known {
+        let cached_claims = self.cache.borrow().keys.claims(token);
+        match cached_claims {
             Ok(claims) if self.is_fresh() => return Ok(claims),
-            Err(wrong) if !matches!(wrong, VerifyError::UnknownKey(_)) => {
-                return Err(wrong.to_string());
+            Err(error) if !matches!(error, VerifyError::UnknownKey(_)) => {
+                return Err(error.to_string());
             }
             _ => {}
         }
-        let mut reading = self.reading.lock().await;
-        self.finish(&mut reading).await;
+        let mut fetch_task = self.fetch_task.lock().await;
+        self.finish_fetch(&mut fetch_task).await;
         let now = self.clock.now();
-        let tried = self.known.borrow().tried;
-        if tried.is_none_or(|tried| now.saturating_sub(tried) >= PAUSE) {
-            self.known.borrow_mut().tried = Some(now);
+        let attempted_at = self.cache.borrow().attempted_at;
+        if attempted_at.is_none_or(|attempted_at| now.saturating_sub(attempted_at) >= FETCH_INTERVAL_MIN) {
+            self.cache.borrow_mut().attempted_at = Some(now);
             let server = self.server.clone();
-            *reading = Some(tokio::spawn(async move { server.read().await }));
-            self.finish(&mut reading).await;
+            *fetch_task = Some(tokio::spawn(async move { server.fetch_keys().await }));
+            self.finish_fetch(&mut fetch_task).await;
         }
-        let last = self.known.borrow();
-        last.keys
+        let cache = self.cache.borrow();
+        cache.keys
             .claims(token)
-            .map_err(|wrong| match &last.problem {
+            .map_err(|error| match &cache.problem {
                 Some(problem) => {
                     format!("the keys of {} cannot be read: {problem}", self.server.url)
                 }
-                None => wrong.to_string(),
+                None => error.to_string(),
             })
     }
 
     /// Waits for a fetch in progress, and caches its result.
-    async fn finish(&self, reading: &mut Option<Reading>) {
-        let Some(task) = reading.as_mut() else { return };
-        let read = task.await.unwrap_or_else(|error| Err(error.to_string()));
-        *reading = None;
-        let mut last = self.known.borrow_mut();
-        let tried = last.tried;
-        match read {
-            Ok(keys) => (last.keys, last.read, last.problem) = (keys, tried, None),
+    async fn finish_fetch(&self, fetch_task: &mut Option<FetchTask>) {
+        let Some(task) = fetch_task.as_mut() else { return };
+        let fetched = task.await.unwrap_or_else(|error| Err(error.to_string()));
+        *fetch_task = None;
+        let mut cache = self.cache.borrow_mut();
+        let attempted_at = cache.attempted_at;
+        match fetched {
+            Ok(keys) => (cache.keys, cache.fetched_at, cache.problem) = (keys, attempted_at, None),
             Err(problem) => {
                 tracing::warn!(
                     issuer = self.server.url,
                     problem,
                     "cannot read the keys for logins"
                 );
-                last.problem = Some(problem);
+                cache.problem = Some(problem);
             }
         }
     }
 
     fn is_fresh(&self) -> bool {
-        let read = self.known.borrow().read;
-        read.is_some_and(|read| self.clock.now().saturating_sub(read) < FRESH)
+        let fetched_at = self.cache.borrow().fetched_at;
+        fetched_at.is_some_and(|fetched_at| self.clock.now().saturating_sub(fetched_at) < KEYS_TTL)
     }
 }
 
 impl Server {
-    async fn read(&self) -> Result<IssuerKeys, String> {
+    async fn fetch_keys(&self) -> Result<IssuerKeys, String> {
         let url = self.url.trim_end_matches('/');
         let url = format!("{url}/.well-known/openid-configuration");
         let document: Discovery =
@@ -167,21 +167,21 @@ impl Server {
     }
 
     async fn get(&self, url: &str) -> Result<Vec<u8>, String> {
-        let failed = |error: reqwest::Error| {
+        let describe_error = |error: reqwest::Error| {
             // The cause says more than the error itself.
             let cause = std::error::Error::source(&error).map(ToString::to_string);
             cause.unwrap_or_else(|| error.to_string())
         };
-        let answer = self.client.get(url).send().await.map_err(failed)?;
-        let mut answer = answer.error_for_status().map_err(failed)?;
-        if !answer.status().is_success() {
-            return Err(format!("{url} answers {}", answer.status()));
+        let response = self.client.get(url).send().await.map_err(describe_error)?;
+        let mut response = response.error_for_status().map_err(describe_error)?;
+        if !response.status().is_success() {
+            return Err(format!("{url} answers {}", response.status()));
         }
         let mut body = Vec::new();
-        while let Some(piece) = answer.chunk().await.map_err(failed)? {
+        while let Some(piece) = response.chunk().await.map_err(describe_error)? {
             body.extend_from_slice(&piece);
-            if body.len() > BYTES_MAX {
-                return Err(format!("{url} has more than {} KiB", BYTES_MAX >> 10));
+            if body.len() > RESPONSE_BYTES_MAX {
+                return Err(format!("{url} has more than {} KiB", RESPONSE_BYTES_MAX >> 10));
             }
         }
         Ok(body)

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use procfs::process::{FDTarget, Process};
 
-use super::volumes::aside;
+use super::volumes::run_blocking;
 
 /// A program of this machine that has connected to this process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,27 +20,27 @@ pub enum LocalClient {
 impl LocalClient {
     /// Identifies the client of the connection from `from` to `to`.
     pub async fn of(from: SocketAddr, to: SocketAddr) -> Self {
-        aside(move || Self::find(from, to))
+        run_blocking(move || Self::find(from, to))
             .await
             .unwrap_or(Self::Stranger)
     }
 
     fn find(from: SocketAddr, to: SocketAddr) -> Option<Self> {
         // This process's own files are read first: a socket that is still open afterwards was open all the time.
-        let own: Vec<_> = Process::myself().ok()?.fd().ok()?.flatten().collect();
-        let plain = |address: SocketAddr| (address.ip().to_canonical(), address.port());
+        let own_files: Vec<_> = Process::myself().ok()?.fd().ok()?.flatten().collect();
+        let canonical = |address: SocketAddr| (address.ip().to_canonical(), address.port());
         // A table that changes while it is read may leave a line out, so it is read again.
         let tables = [procfs::net::tcp, procfs::net::tcp6].repeat(3);
-        let mut all = tables
+        let mut sockets = tables
             .into_iter()
             .flat_map(|read| read().unwrap_or_default());
         // A socket that was closed has no inode, and seems to be root's.
-        let socket = all.find(|socket| {
+        let socket = sockets.find(|socket| {
             socket.inode != 0
-                && plain(socket.local_address) == plain(from)
-                && plain(socket.remote_address) == plain(to)
+                && canonical(socket.local_address) == canonical(from)
+                && canonical(socket.remote_address) == canonical(to)
         })?;
-        if own
+        if own_files
             .iter()
             .any(|file| matches!(file.target, FDTarget::Socket(inode) if inode == socket.inode))
         {

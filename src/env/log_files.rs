@@ -20,7 +20,7 @@ use tokio::sync::mpsc;
 use super::runtime::{LOG_PIECES_MAX, LogError, LogPieces, LogQuery};
 
 /// How often a followed log is checked for new entries.
-const POLL: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Bytes read at once.
 const PIECE_BYTES: usize = 64 << 10;
 /// The longest entry in bytes. The engine splits lines after 16 KiB, and each byte may take six in JSON.
@@ -88,7 +88,7 @@ pub(super) struct Reader {
     /// The files to read, the oldest first. The last one was the current file when it was opened.
     files: VecDeque<File>,
     /// The beginning of an entry that is not complete yet.
-    rest: Vec<u8>,
+    unparsed: Vec<u8>,
     /// Where to stop in the last file; none to follow the log.
     end: Option<u64>,
     timestamps: bool,
@@ -104,14 +104,14 @@ impl Reader {
         if let Some(lines) = query.tail_lines {
             seek_tail(format, &mut files, lines)?;
         }
-        let last = files.back().expect("the present file was opened");
+        let last = files.back().expect("the current file was opened");
         let end = (!query.follow).then(|| last.metadata()).transpose()?;
         Ok(Self {
             format,
             path,
             end: end.map(|meta| meta.len()),
             files,
-            rest: Vec::new(),
+            unparsed: Vec::new(),
             timestamps: query.timestamps,
             since: query.since,
             at_line_start: true,
@@ -130,34 +130,34 @@ impl Reader {
             let Some(file) = self.files.front_mut() else {
                 return Ok(None);
             };
-            let mut room = PIECE_BYTES as u64;
+            let mut bytes_max = PIECE_BYTES as u64;
             if let Some(end) = self.end.filter(|_| is_last) {
-                room = room.min(end.saturating_sub(file.stream_position()?));
+                bytes_max = bytes_max.min(end.saturating_sub(file.stream_position()?));
             }
-            let had = self.rest.len();
-            file.take(room).read_to_end(&mut self.rest)?;
-            if self.rest.len() > had {
-                return Ok(Some(self.entries()));
+            let old_length = self.unparsed.len();
+            file.take(bytes_max).read_to_end(&mut self.unparsed)?;
+            if self.unparsed.len() > old_length {
+                return Ok(Some(self.take_complete_entries()));
             } else if !is_last {
                 self.files.pop_front();
-                self.rest.clear();
-            } else if self.end.is_some() || !self.take_successors()? {
+                self.unparsed.clear();
+            } else if self.end.is_some() || !self.open_newer_files()? {
                 return Ok(None);
             }
         }
     }
 
-    /// The text of the complete entries in `rest`.
-    fn entries(&mut self) -> Vec<u8> {
+    /// The text of the complete entries in `unparsed`.
+    fn take_complete_entries(&mut self) -> Vec<u8> {
         let mut text = Vec::new();
-        let whole = self.rest.iter().rposition(|byte| *byte == b'\n');
-        let whole = whole.map_or(0, |at| at + 1);
-        for line in self.rest[..whole].split_inclusive(|byte| *byte == b'\n') {
+        let complete_bytes = self.unparsed.iter().rposition(|byte| *byte == b'\n');
+        let complete_bytes = complete_bytes.map_or(0, |at| at + 1);
+        for line in self.unparsed[..complete_bytes].split_inclusive(|byte| *byte == b'\n') {
             // Skip damaged entries, as the engine does.
             let Some(entry) = self.format.parse(line) else {
                 continue;
             };
-            let begins = std::mem::replace(&mut self.at_line_start, entry.text.ends_with(b"\n"));
+            let starts_line = std::mem::replace(&mut self.at_line_start, entry.text.ends_with(b"\n"));
             if self.timestamps || self.since.is_some() {
                 let Ok(time) = entry.time.parse::<Timestamp>() else {
                     continue;
@@ -165,28 +165,28 @@ impl Reader {
                 if self.since.is_some_and(|since| time < since) {
                     continue;
                 }
-                if self.timestamps && begins {
+                if self.timestamps && starts_line {
                     text.extend(format!("{time:.9} ").into_bytes());
                 }
             }
             text.extend(&*entry.text);
         }
-        self.rest.drain(..whole);
-        if self.rest.len() > ENTRY_BYTES_MAX {
-            self.rest.clear();
+        self.unparsed.drain(..complete_bytes);
+        if self.unparsed.len() > ENTRY_BYTES_MAX {
+            self.unparsed.clear();
         }
         text
     }
 
     /// After a rotation: opens the files that follow the last one. Returns whether there are any.
-    fn take_successors(&mut self) -> io::Result<bool> {
+    fn open_newer_files(&mut self) -> io::Result<bool> {
         let mut files = open_all(&self.path)?;
         let inode = |file: &File| file.metadata().map(|meta| meta.ino());
-        let own = self.files.back().map(inode).transpose()?;
-        if files.back().map(inode).transpose()? == own {
+        let last_inode = self.files.back().map(inode).transpose()?;
+        if files.back().map(inode).transpose()? == last_inode {
             return Ok(false);
         }
-        if files.front().map(inode).transpose()? == own {
+        if files.front().map(inode).transpose()? == last_inode {
             files.pop_front();
         }
         // Keep the last file, because lines may have been added since it was read.
@@ -197,18 +197,18 @@ impl Reader {
 
 /// Opens the files of a log, the oldest first, all from the same moment.
 fn open_all(path: &PathBuf) -> io::Result<VecDeque<File>> {
-    let mut before = path.clone().into_os_string();
-    before.push(".1");
+    let mut rotated_path = path.clone().into_os_string();
+    rotated_path.push(".1");
     loop {
-        let present = File::open(path)?;
-        let inode = present.metadata()?.ino();
-        let older = match File::open(&before) {
+        let current = File::open(path)?;
+        let inode = current.metadata()?.ino();
+        let older = match File::open(&rotated_path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             opened => Some(opened?),
         };
         // If they were rotated in between, the older file is the one that is already open: start again.
         if std::fs::metadata(path).is_ok_and(|meta| meta.ino() == inode) {
-            return Ok(older.into_iter().chain([present]).collect());
+            return Ok(older.into_iter().chain([current]).collect());
         }
     }
 }
@@ -220,9 +220,9 @@ fn seek_tail(format: Format, files: &mut VecDeque<File>, lines: u64) -> io::Resu
     let mut at_line_start = true;
     for (index, file) in files.iter_mut().enumerate() {
         let mut offset = 0;
-        let mut lines_of = io::BufReader::with_capacity(PIECE_BYTES, file);
+        let mut reader = io::BufReader::with_capacity(PIECE_BYTES, file);
         let mut line = Vec::new();
-        while read_entry(&mut lines_of, &mut line)? {
+        while read_entry(&mut reader, &mut line)? {
             if at_line_start {
                 starts.push_back((index, offset));
                 if starts.len() as u64 > lines {
@@ -273,7 +273,7 @@ pub(super) fn stream(mut reader: Reader, ended: impl Future<Output = ()> + 'stat
                         () = sender.closed() => return,
                         // Everything that the container wrote is in the files by then, and is still read.
                         () = &mut ended => expects_more = false,
-                        () = tokio::time::sleep(POLL) => {}
+                        () = tokio::time::sleep(POLL_INTERVAL) => {}
                     }
                     continue;
                 }
@@ -281,8 +281,8 @@ pub(super) fn stream(mut reader: Reader, ended: impl Future<Output = ()> + 'stat
                 Err(error) if error.kind() == io::ErrorKind::NotFound => return,
                 Err(error) => Err(LogError::Engine(error.to_string())),
             };
-            let failed = piece.is_err();
-            if sender.send(piece).await.is_err() || failed {
+            let has_failed = piece.is_err();
+            if sender.send(piece).await.is_err() || has_failed {
                 return;
             }
         }
@@ -314,7 +314,7 @@ mod tests {
         fs::write(path, "").unwrap();
     }
 
-    fn rest(reader: &mut Reader) -> String {
+    fn read_to_end(reader: &mut Reader) -> String {
         let mut text = Vec::new();
         while let Some(piece) = reader.next().unwrap() {
             text.extend(piece);
@@ -327,7 +327,7 @@ mod tests {
             tail_lines,
             ..LogQuery::default()
         };
-        rest(&mut Reader::open(Format::Json, path.to_owned(), &query).unwrap())
+        read_to_end(&mut Reader::open(Format::Json, path.to_owned(), &query).unwrap())
     }
 
     #[test]
@@ -342,18 +342,18 @@ mod tests {
             ..LogQuery::default()
         };
         let mut follower = Reader::open(Format::Json, path.clone(), &query).unwrap();
-        assert_eq!(rest(&mut follower), "1\n2\n");
+        assert_eq!(read_to_end(&mut follower), "1\n2\n");
         // Written after the last read, and before the rotation.
         write(&path, "3\n");
         rotate(&path);
         write(&path, "4\n");
-        assert_eq!(rest(&mut follower), "3\n4\n");
-        assert_eq!(rest(&mut follower), "");
+        assert_eq!(read_to_end(&mut follower), "3\n4\n");
+        assert_eq!(read_to_end(&mut follower), "");
         rotate(&path);
         write(&path, "5\n");
         rotate(&path);
         write(&path, "6\n");
-        assert_eq!(rest(&mut follower), "5\n6\n");
+        assert_eq!(read_to_end(&mut follower), "5\n6\n");
     }
 
     #[test]
@@ -377,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn times_stand_before_lines_and_not_before_their_parts() {
+    fn timestamps_prefix_lines_but_not_continuations() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("c.log");
         write(&path, "a ");
@@ -394,23 +394,23 @@ mod tests {
             ..LogQuery::default()
         };
         let mut reader = Reader::open(Format::Json, path.clone(), &query).unwrap();
-        assert_eq!(rest(&mut reader), "2026-01-02T03:04:05.500000000Z a b\n");
+        assert_eq!(read_to_end(&mut reader), "2026-01-02T03:04:05.500000000Z a b\n");
         query.since = Some("2026-01-02T03:04:06Z".parse().unwrap());
         assert_eq!(
-            rest(&mut Reader::open(Format::Json, path, &query).unwrap()),
+            read_to_end(&mut Reader::open(Format::Json, path, &query).unwrap()),
             ""
         );
     }
 
     #[test]
-    fn entries_of_cri_are_lines_and_parts() {
+    fn partial_cri_entries_are_joined_into_lines() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("log");
         let text = "2026-01-02T03:04:05.5Z stdout P a \n2026-01-02T03:04:05.6Z stdout F b c\n\
                     damaged\n2026-01-02T03:04:06Z stderr F \n2026-01-02T03:04:06Z stdout F \u{ff}\n";
         fs::write(&path, text).unwrap();
         let read =
-            |query: LogQuery| rest(&mut Reader::open(Format::Cri, path.clone(), &query).unwrap());
+            |query: LogQuery| read_to_end(&mut Reader::open(Format::Cri, path.clone(), &query).unwrap());
         assert_eq!(read(LogQuery::default()), "a b c\n\n\u{ff}\n");
         let last = LogQuery {
             tail_lines: Some(2),

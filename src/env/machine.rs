@@ -17,7 +17,7 @@ use prometheus::{Opts, Registry};
 use rustix::process::{Resource, getrlimit};
 
 use super::event_loop;
-use crate::agent::{Resource as Shared, Supply, Usage};
+use crate::agent::{Resource as NodeResource, Supply, Usage};
 
 /// What a node can find out about the machine that it runs on.
 pub trait Machine {
@@ -35,7 +35,7 @@ pub trait Machine {
     }
 
     /// The capacity and the free amount of memory and process ids. Empty if they are unknown.
-    fn supplies(&self) -> BTreeMap<Shared, Supply> {
+    fn supplies(&self) -> BTreeMap<NodeResource, Supply> {
         BTreeMap::new()
     }
 
@@ -83,7 +83,7 @@ impl Machine for ThisMachine {
         })
     }
 
-    fn supplies(&self) -> BTreeMap<Shared, Supply> {
+    fn supplies(&self) -> BTreeMap<NodeResource, Supply> {
         let memory = Meminfo::current().ok().and_then(|memory| {
             Some(Supply {
                 available: memory.mem_available?,
@@ -100,10 +100,10 @@ impl Machine for ThisMachine {
                 capacity,
             })
         };
-        let all = [(Shared::Memory, memory), (Shared::Pids, pids())];
+        let all = [(NodeResource::Memory, memory), (NodeResource::Pids, pids())];
         let known = all
             .into_iter()
-            .filter_map(|(one, supply)| Some((one, supply?)));
+            .filter_map(|(resource, supply)| Some((resource, supply?)));
         known.collect()
     }
 
@@ -256,7 +256,7 @@ fn seconds(ticks: u64) -> f64 {
 struct SourceCollector {
     source: Source,
     desc: Desc,
-    warned: Once,
+    warn_once: Once,
 }
 
 impl SourceCollector {
@@ -266,15 +266,15 @@ impl SourceCollector {
         Ok(Self {
             source,
             desc: opts.describe()?,
-            warned: Once::new(),
+            warn_once: Once::new(),
         })
     }
 
-    fn metric(&self, (value_of_label, value): Sample) -> Metric {
+    fn metric(&self, (label_value, value): Sample) -> Metric {
         let label = self.source.label.map(|name| {
             let mut label = LabelPair::default();
             label.set_name(name.to_owned());
-            label.set_value(value_of_label.to_owned());
+            label.set_value(label_value.to_owned());
             label
         });
         let mut metric = Metric::from_label(label.into_iter().collect());
@@ -300,7 +300,7 @@ impl Collector for SourceCollector {
         let samples = match (self.source.read)() {
             Ok(samples) => samples,
             Err(error) => {
-                self.warned.call_once(
+                self.warn_once.call_once(
                     || tracing::warn!(metric = self.source.name, %error, "cannot read a metric"),
                 );
                 return Vec::new();
@@ -364,18 +364,18 @@ mod tests {
                 .iter()
                 .map(|family| family.name().to_owned())
                 .collect();
-            let mut wanted: Vec<_> = SOURCES.iter().map(|source| source.name).collect();
-            wanted.sort_unstable();
-            assert_eq!(names, wanted);
+            let mut expected: Vec<_> = SOURCES.iter().map(|source| source.name).collect();
+            expected.sort_unstable();
+            assert_eq!(names, expected);
             assert!(
                 ThisMachine.register(&registry).is_err(),
-                "they are there already"
+                "the metrics are already registered"
             );
         }
     }
 
     #[test]
-    fn figures_are_plausible() {
+    fn metrics_are_plausible() {
         let registry = this_machine();
         let value = |series| value(&registry, series).unwrap();
         assert!(value("process_resident_memory_bytes") > f64::from(1 << 16));
@@ -421,11 +421,11 @@ mod tests {
     }
 
     #[test]
-    fn unreadable_figures_are_missing_and_the_rest_is_there() {
-        let without = "MemTotal: 1000 kB\nMemFree: 10 kB\nBuffers: 0 kB\nCached: 0 kB\nSwapCached: 0 kB\nActive: 0 kB\n\
+    fn an_unreadable_metric_is_omitted_and_the_others_are_exported() {
+        let meminfo_text = "MemTotal: 1000 kB\nMemFree: 10 kB\nBuffers: 0 kB\nCached: 0 kB\nSwapCached: 0 kB\nActive: 0 kB\n\
                        Inactive: 0 kB\nSwapTotal: 0 kB\nSwapFree: 0 kB\nDirty: 0 kB\nWriteback: 0 kB\nMapped: 0 kB\n\
                        Slab: 0 kB\nCommitted_AS: 0 kB\nVmallocTotal: 0 kB\nVmallocUsed: 0 kB\nVmallocChunk: 0 kB\n";
-        let memory = Meminfo::from_buf_read(without.as_bytes()).unwrap();
+        let memory = Meminfo::from_buf_read(meminfo_text.as_bytes()).unwrap();
         assert!(node_memory(&memory).is_err());
 
         let registry = this_machine();

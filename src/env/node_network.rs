@@ -21,17 +21,17 @@ use tracing::warn;
 
 use super::runtime::{Gateway, NetworkError, SandboxError};
 use super::timers;
-use super::volumes::aside;
+use super::volumes::run_blocking;
 use crate::agent::{PortMapping, SandboxSpec};
 
 /// The file with the node's range.
-const FILE: &str = "pod-range";
+const RANGE_FILE: &str = "pod-range";
 /// How often the host's firewall is checked: other programs may have removed the pods' rules.
 const REPAIR_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The capabilities that a user other than root needs for the pod network: to change routes and rules, to find and
 /// enter a pod's namespace, to listen on ports 53, 80 and 443, and to run `iptables-legacy`.
-pub(crate) const RIGHTS: CapabilitySet = CapabilitySet::NET_ADMIN
+pub(crate) const NETWORK_CAPABILITIES: CapabilitySet = CapabilitySet::NET_ADMIN
     .union(CapabilitySet::SYS_PTRACE)
     .union(CapabilitySet::SYS_ADMIN)
     .union(CapabilitySet::NET_BIND_SERVICE)
@@ -49,7 +49,7 @@ pub(super) struct NodeNetwork {
     gateway: watch::Sender<Option<Gateway>>,
 }
 
-#[expect(clippy::large_enum_variant, reason = "a node has one")]
+#[expect(clippy::large_enum_variant, reason = "there is only one per node")]
 enum State {
     /// The node never had a range, so none of its pods has an address.
     New,
@@ -65,7 +65,7 @@ impl NodeNetwork {
     pub(super) fn open(run_dir: &Path, node: &str, over_ipv6: bool) -> Self {
         let network = Self {
             node: node.to_owned(),
-            file: run_dir.join(FILE),
+            file: run_dir.join(RANGE_FILE),
             underlay: if over_ipv6 {
                 IpFamily::V6
             } else {
@@ -83,7 +83,7 @@ impl NodeNetwork {
     }
 
     /// Uses the range that the leader assigned. If the leader has none for this node, an earlier range stays in use.
-    pub(super) fn use_given(&self, range: Option<String>) -> io::Result<()> {
+    pub(super) fn use_assigned_range(&self, range: Option<String>) -> io::Result<()> {
         match range {
             Some(range) => self.use_range(&range),
             None if matches!(&*self.read(), State::Open(_)) => Ok(()),
@@ -106,15 +106,15 @@ impl NodeNetwork {
                 *state = State::Open(network);
                 return Ok(());
             }
-            State::Open(earlier) => {
-                let before = earlier.ranges();
+            State::Open(old_network) => {
+                let before = old_network.ranges();
                 warn!(%before, %range, "this node's pods get other addresses, and start again");
                 self.gateway.send_replace(None);
-                earlier.remove().map_err(io::Error::other)?;
+                old_network.remove().map_err(io::Error::other)?;
             }
             State::Removed => {
                 *state = State::Removed;
-                return Err(removed());
+                return Err(removed_error());
             }
             State::New | State::Failed(_) => {}
         }
@@ -177,17 +177,17 @@ impl NodeNetwork {
     ) -> Result<Vec<IpAddr>, SandboxError> {
         let ports: Vec<_> = spec.ports.iter().map(host_port).collect();
         let connected = self.with(|network| {
-            let address = network.attach(namespace, pod, None).map_err(engine)?;
+            let address = network.attach(namespace, pod, None).map_err(engine_error)?;
             let allowed = network.let_ask_cloud(pod, spec.asks_cloud);
-            allowed.map_err(engine)?;
+            allowed.map_err(engine_error)?;
             let published = network.publish(pod, &ports);
             published.map_err(|error| match error {
                 PublishError::PortInUse(binding) => SandboxError::PortInUse(binding.to_string()),
-                other => engine(other),
+                other => engine_error(other),
             })?;
             Ok(network.addresses(address))
         });
-        connected.map_err(engine)?
+        connected.map_err(engine_error)?
     }
 
     /// Disconnects a pod. Succeeds if the pod was not attached.
@@ -215,7 +215,7 @@ impl NodeNetwork {
                 "this node has no range of addresses for pods yet",
             )),
             State::Failed(reason) => Err(io::Error::other(reason.clone())),
-            State::Removed => Err(removed()),
+            State::Removed => Err(removed_error()),
         }
     }
 
@@ -245,8 +245,8 @@ pub(super) async fn use_pod_range(
     changed: &watch::Sender<u64>,
 ) -> Result<(), NetworkError> {
     let before = *network.gateway.borrow();
-    let (asked, range) = (Arc::clone(network), range.map(str::to_owned));
-    let used = aside(move || asked.use_given(range)).await;
+    let (cloned_network, range) = (Arc::clone(network), range.map(str::to_owned));
+    let used = run_blocking(move || cloned_network.use_assigned_range(range)).await;
     if *network.gateway.borrow() != before {
         changed.send_modify(|count| *count += 1);
     }
@@ -254,11 +254,11 @@ pub(super) async fn use_pod_range(
 }
 
 /// Restores rules and the address that other programs have removed.
-pub(super) async fn keep(network: Arc<NodeNetwork>) {
+pub(super) async fn repair_loop(network: Arc<NodeNetwork>) {
     loop {
         timers::sleep(REPAIR_INTERVAL).await;
         let network = Arc::clone(&network);
-        match aside(move || network.repair()).await {
+        match run_blocking(move || network.repair()).await {
             Ok(false) => {}
             Ok(true) => warn!(
                 "another program removed firewall rules or the address of the pods' network; they are restored"
@@ -284,34 +284,34 @@ fn host_port(port: &PortMapping) -> HostPort {
     }
 }
 
-fn engine(error: impl std::fmt::Display) -> SandboxError {
+fn engine_error(error: impl std::fmt::Display) -> SandboxError {
     SandboxError::Engine(error.to_string())
 }
 
-fn removed() -> io::Error {
+fn removed_error() -> io::Error {
     io::Error::other("the node's network was removed")
 }
 
-/// Whether this process may make the pods' network: it is root, or has the capabilities [`RIGHTS`].
-pub(crate) fn has_rights() -> bool {
-    let own = rustix::thread::capabilities(None);
-    rustix::process::geteuid().is_root() || own.is_ok_and(|own| own.effective.contains(RIGHTS))
+/// Whether this process may make the pods' network: it is root, or has the capabilities [`NETWORK_CAPABILITIES`].
+pub(crate) fn has_network_capabilities() -> bool {
+    let capabilities = rustix::thread::capabilities(None);
+    rustix::process::geteuid().is_root() || capabilities.is_ok_and(|sets| sets.effective.contains(NETWORK_CAPABILITIES))
 }
 
 /// Whether an earlier process of the node with this run directory has given pods addresses.
 pub(crate) fn had_range(run_dir: &Path) -> bool {
-    run_dir.join(FILE).exists()
+    run_dir.join(RANGE_FILE).exists()
 }
 
 /// Whether an address belongs to this machine. That includes the gateways of all its nodes.
-pub(crate) fn is_of_machine(address: impl Into<IpAddr>) -> bool {
+pub(crate) fn is_local_address(address: impl Into<IpAddr>) -> bool {
     UdpSocket::bind((address.into(), 0)).is_ok()
 }
 
 /// The address from which this machine sends along its default route of a family.
 pub(crate) fn default_address(family: IpFamily) -> io::Result<IpAddr> {
     // Addresses reserved for documentation stand in for any host on the internet.
-    let (any, far): (IpAddr, IpAddr) = match family {
+    let (any, remote): (IpAddr, IpAddr) = match family {
         IpFamily::V4 => (Ipv4Addr::UNSPECIFIED.into(), [203, 0, 113, 1].into()),
         IpFamily::V6 => (
             Ipv6Addr::UNSPECIFIED.into(),
@@ -319,7 +319,7 @@ pub(crate) fn default_address(family: IpFamily) -> io::Result<IpAddr> {
         ),
     };
     let socket = UdpSocket::bind((any, 0))?;
-    socket.connect((far, 1))?;
+    socket.connect((remote, 1))?;
     Ok(socket.local_addr()?.ip())
 }
 
@@ -334,7 +334,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let name = format!("{:016x}", fingerprint(&directory.path()));
         let open = || NodeNetwork::open(directory.path(), &name, false);
-        let gateway = |network: &NodeNetwork| network.gateway().borrow().map(|own| own.address);
+        let gateway = |network: &NodeNetwork| network.gateway().borrow().map(|gateway| gateway.address);
         let network = open();
         assert_eq!(gateway(&network), None);
         assert!(network.pods().unwrap().is_empty() && network.with(|_| ()).is_err());
@@ -346,12 +346,12 @@ mod tests {
         assert_eq!(gateway(&network), Some(first));
         network.use_range("10.90.2.0/24").unwrap();
         assert_eq!(gateway(&network), Some(second));
-        assert!(!is_of_machine(first) && is_of_machine(second));
+        assert!(!is_local_address(first) && is_local_address(second));
         network.remove().unwrap();
-        assert!(!is_of_machine(second));
+        assert!(!is_local_address(second));
         assert!(
             network.use_range("10.90.2.0/24").is_err(),
-            "it will not return"
+            "a removed network cannot be reopened"
         );
     }
 }

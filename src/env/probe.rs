@@ -53,7 +53,7 @@ impl NetworkProber {
             .no_proxy()
             .pool_max_idle_per_host(0)
             .tls_danger_accept_invalid_certs(true)
-            .redirect(Policy::custom(follow))
+            .redirect(Policy::custom(redirect_policy))
             .build();
         Self {
             network,
@@ -63,7 +63,7 @@ impl NetworkProber {
 }
 
 /// Follows redirects to the same host only. Another host says nothing about the container.
-fn follow(attempt: Attempt<'_>) -> reqwest::redirect::Action {
+fn redirect_policy(attempt: Attempt<'_>) -> reqwest::redirect::Action {
     let first = attempt.previous().first().and_then(reqwest::Url::host_str);
     if first != attempt.url().host_str() {
         attempt.stop()
@@ -97,9 +97,9 @@ fn headers(get: &HttpCheck) -> Result<HeaderMap, String> {
 }
 
 /// The beginning of an answer's body.
-async fn read(answer: &mut reqwest::Response) -> String {
+async fn read_body(response: &mut reqwest::Response) -> String {
     let mut body = Vec::new();
-    while let Ok(Some(piece)) = answer.chunk().await
+    while let Ok(Some(piece)) = response.chunk().await
         && body.len() < BODY_BYTES_MAX
     {
         body.extend_from_slice(&piece);
@@ -136,9 +136,9 @@ impl Prober for NetworkProber {
             Ok(headers) => headers,
             Err(error) => return Verdict::Errored(error),
         };
-        let asked = client.get(&get.url).headers(headers).timeout(timeout);
-        let mut answer = match asked.send().await {
-            Ok(answer) => answer,
+        let request = client.get(&get.url).headers(headers).timeout(timeout);
+        let mut response = match request.send().await {
+            Ok(response) => response,
             Err(error) => {
                 let address = error.url().and_then(|url| {
                     let (host, port) = (url.host_str()?, url.port_or_known_default()?);
@@ -154,8 +154,8 @@ impl Prober for NetworkProber {
                 return Verdict::Failed(format!("Get {:?}: {text}", get.url));
             }
         };
-        let status = answer.status().as_u16();
-        let body = read(&mut answer).await;
+        let status = response.status().as_u16();
+        let body = read_body(&mut response).await;
         match status {
             200..300 => Verdict::Succeeded,
             300..400 => {
@@ -175,9 +175,9 @@ impl Prober for NetworkProber {
     }
 
     async fn grpc(&self, address: &str, service: &str, timeout: Duration) -> Verdict {
-        let asked = tokio::time::timeout(timeout, self.health(address, service));
+        let request = tokio::time::timeout(timeout, self.health(address, service));
         let seconds = timeout.as_secs();
-        match asked.await {
+        match request.await {
             Ok(Ok(SERVING)) => Verdict::Succeeded,
             Ok(Ok(state)) => {
                 let state = usize::try_from(state)
@@ -202,8 +202,8 @@ impl NetworkProber {
             let error = dial_error(address, &error);
             format!("error: failed to connect service at {address:?}: {error}")
         })?;
-        let failed = |error: h2::Error| format!("error: health rpc probe failed: {error}");
-        let (client, connection) = h2::client::handshake(stream).await.map_err(failed)?;
+        let rpc_error = |error: h2::Error| format!("error: health rpc probe failed: {error}");
+        let (client, connection) = h2::client::handshake(stream).await.map_err(rpc_error)?;
         let call = async {
             let request =
                 hyper::Request::post(format!("http://{address}/grpc.health.v1.Health/Check"))
@@ -212,30 +212,30 @@ impl NetworkProber {
                     .header(USER_AGENT, "kube-probe/1.33")
                     .body(());
             let request = request.map_err(|error| error.to_string())?;
-            let mut client = client.ready().await.map_err(failed)?;
-            let (answer, mut body) = client.send_request(request, false).map_err(failed)?;
+            let mut client = client.ready().await.map_err(rpc_error)?;
+            let (response, mut body) = client.send_request(request, false).map_err(rpc_error)?;
             body.send_data(health_request(service), true)
-                .map_err(failed)?;
-            let answer = answer.await.map_err(failed)?;
-            refusal(answer.headers())?;
-            let mut answer = answer.into_body();
+                .map_err(rpc_error)?;
+            let response = response.await.map_err(rpc_error)?;
+            check_grpc_status(response.headers())?;
+            let mut response = response.into_body();
             let mut message = BytesMut::new();
-            while let Some(piece) = answer.data().await {
-                message.extend_from_slice(&piece.map_err(failed)?);
+            while let Some(piece) = response.data().await {
+                message.extend_from_slice(&piece.map_err(rpc_error)?);
                 if message.len() > BODY_BYTES_MAX {
                     return Err("error: health rpc probe failed: the answer is too long".to_owned());
                 }
             }
-            if let Some(trailers) = answer.trailers().await.map_err(failed)? {
-                refusal(&trailers)?;
+            if let Some(trailers) = response.trailers().await.map_err(rpc_error)? {
+                check_grpc_status(&trailers)?;
             }
-            Ok(state(&message))
+            Ok(parse_health_state(&message))
         };
         tokio::select! {
             biased;
             state = call => state,
             ended = connection => Err(match ended {
-                Err(error) => failed(error),
+                Err(error) => rpc_error(error),
                 Ok(()) => "error: health rpc probe failed: the server closed the connection".to_owned(),
             }),
         }
@@ -263,7 +263,7 @@ fn health_request(service: &str) -> Bytes {
 }
 
 /// `HealthCheckResponse {status: 1}` in a gRPC frame; 0 if the field is absent.
-fn state(frame: &[u8]) -> u64 {
+fn parse_health_state(frame: &[u8]) -> u64 {
     match frame.get(5..) {
         Some([0x08, state, ..]) => u64::from(*state), // field 1, varint
         _ => 0,
@@ -271,7 +271,7 @@ fn state(frame: &[u8]) -> u64 {
 }
 
 /// The error in a gRPC answer's headers or trailers.
-fn refusal(headers: &HeaderMap) -> Result<(), String> {
+fn check_grpc_status(headers: &HeaderMap) -> Result<(), String> {
     let text = |name: &str| {
         let value = headers.get(name).and_then(|value| value.to_str().ok());
         value.unwrap_or_default()

@@ -238,14 +238,14 @@ pub const LOG_PIECES_MAX: usize = 16;
 
 /// Reads the content of pull secrets.
 pub(super) fn credentials_of(secrets: &[Vec<u8>]) -> Result<Credentials, PullError> {
-    let mut all = Credentials::default();
+    let mut credentials = Credentials::default();
     for secret in secrets {
         let read = Credentials::of_secret(secret);
-        all = all.and(
+        credentials = credentials.and(
             read.map_err(|error| PullError::Unavailable(format!("imagePullSecrets: {error}")))?,
         );
     }
-    Ok(all)
+    Ok(credentials)
 }
 
 /// Why a runtime did not report its version.
@@ -329,7 +329,7 @@ pub enum ResizeError {
 
 impl ResizeError {
     /// Refuses a memory limit below what the container uses.
-    pub(super) fn if_in_use(limit: Option<u64>, usage: u64) -> Result<(), Self> {
+    pub(super) fn check_memory_limit(limit: Option<u64>, usage: u64) -> Result<(), Self> {
         match limit {
             Some(limit) if limit < usage => Err(Self::InUse { limit, usage }),
             _ => Ok(()),

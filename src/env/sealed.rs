@@ -26,27 +26,27 @@ pub struct SealedObjects {
     network: Rc<dyn Network>,
     entropy: Entropy,
     /// Also reads snapshots that are not encrypted.
-    accepts_open: bool,
+    accepts_unencrypted: bool,
 }
 
 impl SealedObjects {
-    /// Encrypts with the secret of this network, if it has one. `accepts_open`: also read snapshots that are not
+    /// Encrypts with the secret of this network, if it has one. `accepts_unencrypted`: also read snapshots that are not
     /// encrypted.
     pub fn new(
         objects: Rc<dyn Objects>,
         network: Rc<dyn Network>,
         entropy: Entropy,
-        accepts_open: bool,
+        accepts_unencrypted: bool,
     ) -> Self {
         Self {
             objects,
             network,
             entropy,
-            accepts_open,
+            accepts_unencrypted,
         }
     }
 
-    fn refused(&self, name: &str, reason: &OpenError) -> ObjectsError {
+    fn open_error(&self, name: &str, reason: &OpenError) -> ObjectsError {
         ObjectsError {
             operation: OPEN,
             name: name.to_owned(),
@@ -68,7 +68,7 @@ impl Objects for SealedObjects {
             return self.objects.create(name, pieces).await;
         };
         let (head, mut object) = SealedObject::create(&secret, name, self.entropy.bytes());
-        let mut content = pieces.into_iter().fold(Content::default(), Content::and);
+        let mut content = pieces.into_iter().fold(Content::default(), Content::with_piece);
         let mut sealed = vec![Bytes::from(head)];
         loop {
             let mut piece = content.take(PIECE_BYTES);
@@ -92,8 +92,8 @@ impl Objects for SealedObjects {
         };
         let mut object = match SealedObject::open(&secret, name, bytes) {
             Ok(object) => object,
-            Err(OpenError::Open) if self.accepts_open => return Ok(read),
-            Err(error) => return Err(self.refused(name, &error)),
+            Err(OpenError::Open) if self.accepts_unencrypted => return Ok(read),
+            Err(error) => return Err(self.open_error(name, &error)),
         };
         let mut rest = bytes.slice(HEAD_BYTES..);
         let mut content = Vec::with_capacity(rest.len());
@@ -102,7 +102,7 @@ impl Objects for SealedObjects {
             let mut piece = rest.split_to(length).to_vec();
             match object.open_piece(&mut piece, rest.is_empty()) {
                 Ok(piece) => content.extend(piece),
-                Err(error) => return Err(self.refused(name, &error)),
+                Err(error) => return Err(self.open_error(name, &error)),
             }
             if rest.is_empty() {
                 return Ok(Some(content.into()));
@@ -116,8 +116,8 @@ impl Objects for SealedObjects {
             return self.objects.upload(name, pieces).await;
         };
         let (head, object) = SealedObject::create(&secret, name, self.entropy.bytes());
-        let begin = Some((Chunks::of(pieces), object));
-        let sealed = stream::try_unfold(begin, |rest| async move {
+        let initial_state = Some((Chunks::of(pieces), object));
+        let sealed = stream::try_unfold(initial_state, |rest| async move {
             let Some((mut chunks, mut object)) = rest else {
                 return Ok(None);
             };
@@ -144,7 +144,7 @@ impl Objects for SealedObjects {
         let head = chunks.next(HEAD_BYTES).await;
         let (head, _) = head.map_err(|error| self.error("read", name, &error))?;
         let object = SealedObject::open(&secret, name, &head);
-        let object = object.map_err(|error| self.refused(name, &error))?;
+        let object = object.map_err(|error| self.open_error(name, &error))?;
         let opened = stream::try_unfold(Some((chunks, object)), |rest| async move {
             let Some((mut chunks, mut object)) = rest else {
                 return Ok(None);
@@ -178,7 +178,7 @@ struct Chunks {
     content: Content,
     /// Bytes in `content`.
     length: usize,
-    ended: bool,
+    has_ended: bool,
 }
 
 impl Chunks {
@@ -187,20 +187,20 @@ impl Chunks {
             pieces,
             content: Content::default(),
             length: 0,
-            ended: false,
+            has_ended: false,
         }
     }
 
     /// Returns the next `bytes` bytes, or fewer at the end, and whether they are the last ones.
     async fn next(&mut self, bytes: usize) -> io::Result<(Vec<u8>, bool)> {
         // One byte more shows that they are not the last ones.
-        while self.length <= bytes && !self.ended {
+        while self.length <= bytes && !self.has_ended {
             match self.pieces.next().await.transpose()? {
                 Some(piece) => {
                     self.length += piece.len();
-                    self.content = std::mem::take(&mut self.content).and(piece);
+                    self.content = std::mem::take(&mut self.content).with_piece(piece);
                 }
-                None => self.ended = true,
+                None => self.has_ended = true,
             }
         }
         let chunk = self.content.take(bytes);
@@ -214,7 +214,7 @@ impl Chunks {
 struct Content(Vec<Bytes>);
 
 impl Content {
-    fn and(mut self, piece: Bytes) -> Self {
+    fn with_piece(mut self, piece: Bytes) -> Self {
         if !piece.is_empty() {
             self.0.push(piece);
         }
@@ -251,10 +251,10 @@ mod tests {
     use crate::actors::testing::objects::MemoryObjectStore;
     use crate::env::network::Speaker;
 
-    fn sealed(bucket: &MemoryObjectStore, secret: &str, accepts_open: bool) -> SealedObjects {
+    fn sealed(bucket: &MemoryObjectStore, secret: &str, accepts_unencrypted: bool) -> SealedObjects {
         let secret = ClusterSecret::parse(&secret.repeat(2)).unwrap();
         let network = Wires::default().network_as(Speaker::Member, &secret);
-        SealedObjects::new(bucket.edge(), network, Entropy::from_seed(1), accepts_open)
+        SealedObjects::new(bucket.edge(), network, Entropy::from_seed(1), accepts_unencrypted)
     }
 
     #[tokio::test(start_paused = true)]
@@ -273,9 +273,9 @@ mod tests {
             let read = ours.download(&name).await.unwrap().unwrap();
             let read: Vec<Bytes> = read.try_collect().await.unwrap();
             assert_eq!(read.concat(), content);
-            let kept = bucket.objects.borrow()[&name].clone();
-            assert!(!kept.windows(4).any(|part| part == b"xxxx"));
-            let cut_off = kept.slice(..kept.len() - 1);
+            let stored = bucket.objects.borrow()[&name].clone();
+            assert!(!stored.windows(4).any(|part| part == b"xxxx"));
+            let cut_off = stored.slice(..stored.len() - 1);
             bucket.objects.borrow_mut().insert(name.clone(), cut_off);
             let read = ours.download(&name).await.unwrap().unwrap();
             assert!(read.try_collect::<Vec<Bytes>>().await.is_err());
@@ -300,12 +300,12 @@ mod tests {
             let pieces = [one, &[], two].map(Bytes::copy_from_slice);
             assert!(ours.create(&name, pieces.to_vec()).await.unwrap());
             assert_eq!(ours.read(&name, u64::MAX).await.unwrap().unwrap(), content);
-            let kept = bucket.objects.borrow()[&name].clone();
-            assert!(!kept.windows(4).any(|part| part == b"xxxx"));
+            let stored = bucket.objects.borrow()[&name].clone();
+            assert!(!stored.windows(4).any(|part| part == b"xxxx"));
         }
         let theirs = sealed(&bucket, "fedcba9876543210", false);
-        let refused = theirs.read("snapshots/1", u64::MAX).await.unwrap_err();
-        assert_eq!(refused.operation, OPEN);
+        let open_error = theirs.read("snapshots/1", u64::MAX).await.unwrap_err();
+        assert_eq!(open_error.operation, OPEN);
         let forged = vec![Bytes::from_static(b"forged")];
         bucket.edge().create("snapshots/9", forged).await.unwrap();
         assert!(ours.read("snapshots/9", u64::MAX).await.is_err());

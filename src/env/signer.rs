@@ -18,20 +18,20 @@ use crate::resource::request::FRONT_PROXY;
 
 /// How long the client certificate for extension API servers is used, and its validity before and after its creation.
 /// The margins allow for clock differences.
-const PROOF_USED: Duration = Duration::from_secs(86_400);
-const PROOF_VALID: [Duration; 2] = [PROOF_USED, Duration::from_secs(7 * 86_400)];
+const CERTIFICATE_RENEW_INTERVAL: Duration = Duration::from_secs(86_400);
+const CERTIFICATE_VALIDITY: [Duration; 2] = [CERTIFICATE_RENEW_INTERVAL, Duration::from_secs(7 * 86_400)];
 
 /// Derives keys from the secret that the node's connections use, and caches them.
 #[derive(Clone)]
 pub struct Signer {
     network: Rc<dyn Network>,
-    made: Rc<RefCell<Option<CachedKeys>>>,
-    proof: Rc<RefCell<Option<Proof>>>,
+    cached_keys: Rc<RefCell<Option<CachedKeys>>>,
+    cached_certificate: Rc<RefCell<Option<CachedCertificate>>>,
     authorities: Rc<RefCell<Option<(ClusterSecret, String)>>>,
 }
 
 /// The client certificate for extension API servers, with its secret and the time of its creation.
-type Proof = (ClusterSecret, SystemTime, Rc<Pair>);
+type CachedCertificate = (ClusterSecret, SystemTime, Rc<Pair>);
 
 /// Cached keys, and the secret that they were derived from.
 type CachedKeys = (ClusterSecret, Rc<TokenKeys>);
@@ -41,8 +41,8 @@ impl Signer {
     pub fn new(network: Rc<dyn Network>) -> Self {
         Self {
             network,
-            made: Rc::default(),
-            proof: Rc::default(),
+            cached_keys: Rc::default(),
+            cached_certificate: Rc::default(),
             authorities: Rc::default(),
         }
     }
@@ -55,12 +55,12 @@ impl Signer {
     /// The keys; `None` if the cluster has no secret, or if this node does not have it.
     pub fn keys(&self) -> Option<Rc<TokenKeys>> {
         let secret = self.network.secret()?;
-        let mut made = self.made.borrow_mut();
-        match &*made {
-            Some((known, keys)) if *known == secret => Some(keys.clone()),
+        let mut cached_keys = self.cached_keys.borrow_mut();
+        match &*cached_keys {
+            Some((cached_secret, keys)) if *cached_secret == secret => Some(keys.clone()),
             _ => {
                 let keys = Rc::new(TokenKeys::new(&secret));
-                *made = Some((secret, keys.clone()));
+                *cached_keys = Some((secret, keys.clone()));
                 Some(keys)
             }
         }
@@ -87,17 +87,17 @@ impl Signer {
     ///
     /// # Errors
     /// The certificate cannot be made.
-    pub fn proof(&self, now: SystemTime, entropy: &Entropy) -> io::Result<Option<Rc<Pair>>> {
+    pub fn front_proxy_certificate(&self, now: SystemTime, entropy: &Entropy) -> io::Result<Option<Rc<Pair>>> {
         let Some(secret) = self.network.secret() else {
             return Ok(None);
         };
-        if let Some((known, made, pair)) = &*self.proof.borrow()
-            && *known == secret
-            && now.duration_since(*made).is_ok_and(|age| age < PROOF_USED)
+        if let Some((cached_secret, issued_at, pair)) = &*self.cached_certificate.borrow()
+            && *cached_secret == secret
+            && now.duration_since(*issued_at).is_ok_and(|age| age < CERTIFICATE_RENEW_INTERVAL)
         {
             return Ok(Some(pair.clone()));
         }
-        let [before, after] = PROOF_VALID;
+        let [before, after] = CERTIFICATE_VALIDITY;
         let leaf = Leaf {
             user: FRONT_PROXY,
             groups: &[],
@@ -108,16 +108,16 @@ impl Signer {
         };
         let pair = Authorities::new(&secret, Realm::Api).issue(&leaf, entropy.bytes());
         let pair = Rc::new(pair.map_err(io::Error::other)?);
-        *self.proof.borrow_mut() = Some((secret, now, pair.clone()));
+        *self.cached_certificate.borrow_mut() = Some((secret, now, pair.clone()));
         Ok(Some(pair))
     }
 
     /// The authorities of the API's certificates in PEM, for clients in pods; `None` if the cluster has no secret.
     pub fn authorities(&self) -> Option<String> {
         let secret = self.network.secret()?;
-        let mut made = self.authorities.borrow_mut();
-        made.take_if(|(known, _)| *known != secret);
-        let (_, pem) = made.get_or_insert_with(|| {
+        let mut cached = self.authorities.borrow_mut();
+        cached.take_if(|(cached_secret, _)| *cached_secret != secret);
+        let (_, pem) = cached.get_or_insert_with(|| {
             let authorities = Authorities::new(&secret, Realm::Api);
             (secret, authorities.roots().map(certificate_pem).collect())
         });

@@ -39,18 +39,18 @@ pub struct Tcp;
 #[async_trait(?Send)]
 impl Network for Tcp {
     async fn listen(&self, address: &str) -> io::Result<Box<dyn Listener>> {
-        let mut failure = no_address(address);
+        let mut last_error = no_address(address);
         for address in lookup_host(address).await? {
             match listen(address) {
-                Ok(listener) => return Ok(Box::new(Accepting(listener))),
-                Err(error) => failure = error,
+                Ok(listener) => return Ok(Box::new(TcpAcceptor(listener))),
+                Err(error) => last_error = error,
             }
         }
-        Err(failure)
+        Err(last_error)
     }
 
     async fn connect(&self, address: &str) -> io::Result<BoxStream> {
-        let mut failure = no_address(address);
+        let mut last_error = no_address(address);
         let mut addresses = lookup_host(address).await?.peekable();
         while let Some(address) = addresses.next() {
             let attempt = async {
@@ -61,21 +61,21 @@ impl Network for Tcp {
             let connected = if addresses.peek().is_none() {
                 attempt.await
             } else {
-                let deadline = Duration::from_millis(ATTEMPT_MS_MAX);
-                let late = |_| Err(io::ErrorKind::TimedOut.into());
-                timeout(deadline, attempt).await.unwrap_or_else(late)
+                let attempt_timeout = Duration::from_millis(ATTEMPT_MS_MAX);
+                let timed_out = |_| Err(io::ErrorKind::TimedOut.into());
+                timeout(attempt_timeout, attempt).await.unwrap_or_else(timed_out)
             };
             match connected {
                 Ok(stream) => return Ok(Box::new(stream)),
-                Err(error) => failure = error,
+                Err(error) => last_error = error,
             }
         }
-        Err(failure)
+        Err(last_error)
     }
 }
 
 /// A connection that another thread has opened.
-pub(super) fn opened(stream: std::net::TcpStream) -> io::Result<BoxStream> {
+pub(super) fn from_std(stream: std::net::TcpStream) -> io::Result<BoxStream> {
     stream.set_nonblocking(true)?;
     let stream = TcpStream::from_std(stream)?;
     configure(&stream)?;
@@ -110,10 +110,10 @@ fn listen(address: SocketAddr) -> io::Result<TcpListener> {
 }
 
 #[derive(Debug)]
-struct Accepting(TcpListener);
+struct TcpAcceptor(TcpListener);
 
 #[async_trait(?Send)]
-impl Listener for Accepting {
+impl Listener for TcpAcceptor {
     fn local_addr(&self) -> io::Result<SocketAddr> {
         self.0.local_addr()
     }

@@ -41,15 +41,15 @@ use super::entropy::Entropy;
 use super::network::{BoxStream, Listener, Network, Speaker};
 use greeter::{Greeter, Greeting};
 use keys::Keys;
-use recheck::{Other, Recheck};
+use recheck::{PeerKind, Recheck};
 use verifiers::speaker;
 
 /// The name of every node in handshakes between nodes. Their certificates prove who they are, whatever the name.
-const NODE: &str = "node.kagero";
+const NODE_SERVER_NAME: &str = "node.kagero";
 /// The API's certificate is replaced after this time.
-const API_RENEWED_AFTER: Duration = days(1);
+const API_RENEW_INTERVAL: Duration = days(1);
 /// The most addresses whose refusal is remembered, so that each refusal is logged only once.
-const TOLD_MAX: usize = 100;
+const WARNED_MAX: usize = 100;
 
 const fn days(number: u64) -> Duration {
     Duration::from_secs(number * 86_400)
@@ -72,9 +72,9 @@ pub struct Secured {
     names: ServerNames,
     keys: Rc<RefCell<Keys>>,
     /// When the API's certificate was made.
-    issued: Cell<SystemTime>,
+    issued_at: Cell<SystemTime>,
     /// Addresses of nodes with another secret, for which a warning was already logged.
-    told: RefCell<BTreeSet<String>>,
+    warned: RefCell<BTreeSet<String>>,
 }
 
 impl Secured {
@@ -88,7 +88,7 @@ impl Secured {
     ) -> io::Result<Self> {
         let now = SystemTime::from(clock.wall());
         let keys = Keys::new(secret, &names, now, &entropy)?;
-        Ok(Self::with(network, keys, names, clock, entropy))
+        Ok(Self::with_keys(network, keys, names, clock, entropy))
     }
 
     /// TLS for a node without the secret. Other nodes serve its API clients. Until it has found such a node, it
@@ -102,10 +102,10 @@ impl Secured {
         let now = SystemTime::from(clock.wall());
         let keys = Keys::of_worker(pass, now, &entropy)?;
         let names = ServerNames::default();
-        Ok(Self::with(network, keys, names, clock, entropy))
+        Ok(Self::with_keys(network, keys, names, clock, entropy))
     }
 
-    fn with(
+    fn with_keys(
         network: Rc<dyn Network>,
         keys: Keys,
         names: ServerNames,
@@ -114,12 +114,12 @@ impl Secured {
     ) -> Self {
         Self {
             network,
-            issued: Cell::new(SystemTime::from(clock.wall())),
+            issued_at: Cell::new(SystemTime::from(clock.wall())),
             clock,
             entropy,
             names,
             keys: Rc::new(RefCell::new(keys)),
-            told: RefCell::default(),
+            warned: RefCell::default(),
         }
     }
 
@@ -136,27 +136,27 @@ impl Secured {
     /// whether the secret has changed.
     pub fn refresh(&self, secret: &ClusterSecret) -> io::Result<bool> {
         let now = SystemTime::from(self.clock.wall());
-        let issued = self.issued.get();
-        let age = now.duration_since(issued).unwrap_or(Duration::MAX);
-        let is_new = self.keys.borrow().secret.as_ref() != Some(secret);
-        if is_new || age > API_RENEWED_AFTER {
+        let issued_at = self.issued_at.get();
+        let age = now.duration_since(issued_at).unwrap_or(Duration::MAX);
+        let has_changed = self.keys.borrow().secret.as_ref() != Some(secret);
+        if has_changed || age > API_RENEW_INTERVAL {
             let keys = Keys::new(secret, &self.names, now, &self.entropy)?;
             *self.keys.borrow_mut() = keys;
-            self.issued.set(now);
+            self.issued_at.set(now);
         }
-        Ok(is_new)
+        Ok(has_changed)
     }
 
     /// Explains why a member could not be reached, and logs once if it has another secret.
-    fn explain(&self, address: &str, error: io::Error) -> io::Error {
+    fn explain_error(&self, address: &str, error: io::Error) -> io::Error {
         let source = error
             .get_ref()
             .and_then(|source| source.downcast_ref::<rustls::Error>());
         let Some(rustls::Error::General(reason)) = source else {
             return error;
         };
-        let mut told = self.told.borrow_mut();
-        if told.len() < TOLD_MAX && told.insert(address.to_owned()) {
+        let mut warned = self.warned.borrow_mut();
+        if warned.len() < WARNED_MAX && warned.insert(address.to_owned()) {
             tracing::error!(address, "no connection to this node: {reason}");
         }
         io::Error::other(reason.clone())
@@ -171,7 +171,7 @@ impl Network for Secured {
         let greeting: Greeting = Rc::new(move |stream| {
             let acceptor = TlsAcceptor::from(keys.borrow().listening.clone());
             let now = SystemTime::from(clock.wall());
-            let recheck = Recheck::new(&keys, clock.clone(), Other::Node);
+            let recheck = Recheck::new(&keys, clock.clone(), PeerKind::Node);
             Box::pin(async move {
                 let stream = acceptor.accept(stream).await?;
                 let speaker = speaker(stream.get_ref().1.peer_certificates(), now);
@@ -193,16 +193,16 @@ impl Network for Secured {
     async fn connect_to_any(&self, address: &str) -> io::Result<(BoxStream, Speaker)> {
         let stream = self.network.connect(address).await?;
         let connector = TlsConnector::from(self.keys.borrow().dialling.clone());
-        let recheck = Recheck::new(&self.keys, self.clock.clone(), Other::Node);
-        let name = ServerName::try_from(NODE).expect("a host name");
+        let recheck = Recheck::new(&self.keys, self.clock.clone(), PeerKind::Node);
+        let name = ServerName::try_from(NODE_SERVER_NAME).expect("the constant is a valid host name");
         match connector.connect(name, stream).await {
             Ok(stream) => {
-                self.told.borrow_mut().remove(address);
+                self.warned.borrow_mut().remove(address);
                 let now = SystemTime::from(self.clock.wall());
                 let speaker = speaker(stream.get_ref().1.peer_certificates(), now);
                 Ok((recheck.guard(TlsStream::Client(stream)), speaker))
             }
-            Err(error) => Err(self.explain(address, error)),
+            Err(error) => Err(self.explain_error(address, error)),
         }
     }
 
@@ -234,7 +234,7 @@ impl Network for Secured {
                 (keys.api.clone(), keys.authorities.clone())
             };
             let now = SystemTime::from(clock.wall());
-            let recheck = Recheck::new(&keys, clock.clone(), Other::User);
+            let recheck = Recheck::new(&keys, clock.clone(), PeerKind::User);
             Box::pin(greeter::greet_client(
                 stream,
                 config,

@@ -24,22 +24,22 @@ pub(super) fn remove(path: &Path) -> io::Result<()> {
     };
     let mut moved = 0;
     // Directories that were moved to the top during a pass may only be listed in the next pass.
-    while empty(&top, |name| dissolve(&top, name, &mut moved))? {}
+    while remove_files(&top, |name| flatten_into(&top, name, &mut moved))? {}
     std::fs::remove_dir(path)
 }
 
 /// How much disk a directory takes with everything in it, bytes. Files that change meanwhile may be missing.
 pub(super) fn size(path: &Path) -> u64 {
-    let mut waiting = vec![path.to_owned()];
+    let mut pending = vec![path.to_owned()];
     let mut blocks = 0;
-    while let Some(path) = waiting.pop() {
-        let Ok(found) = path.symlink_metadata() else {
+    while let Some(path) = pending.pop() {
+        let Ok(metadata) = path.symlink_metadata() else {
             continue;
         };
-        blocks += found.blocks();
-        if found.is_dir() {
+        blocks += metadata.blocks();
+        if metadata.is_dir() {
             let entries = std::fs::read_dir(&path).into_iter().flatten().flatten();
-            waiting.extend(entries.map(|entry| entry.path()));
+            pending.extend(entries.map(|entry| entry.path()));
         }
     }
     blocks * BLOCK_BYTES
@@ -51,8 +51,8 @@ fn open(dir: impl std::os::fd::AsFd, path: impl rustix::path::Arg) -> Result<Own
 }
 
 /// Removes a directory's files, and passes its subdirectories to `on_dir`. Returns whether there were any.
-fn empty(dir: &OwnedFd, mut on_dir: impl FnMut(&CStr) -> Result<(), Errno>) -> Result<bool, Errno> {
-    let mut any = false;
+fn remove_files(dir: &OwnedFd, mut on_dir: impl FnMut(&CStr) -> Result<(), Errno>) -> Result<bool, Errno> {
+    let mut has_subdirs = false;
     for entry in Dir::read_from(dir)? {
         let entry = entry?;
         let name = entry.file_name();
@@ -62,22 +62,22 @@ fn empty(dir: &OwnedFd, mut on_dir: impl FnMut(&CStr) -> Result<(), Errno>) -> R
         match unlinkat(dir, name, AtFlags::empty()) {
             Ok(()) | Err(Errno::NOENT) => {}
             Err(Errno::ISDIR) => {
-                any = true;
+                has_subdirs = true;
                 on_dir(name)?;
             }
             Err(error) => return Err(error),
         }
     }
-    Ok(any)
+    Ok(has_subdirs)
 }
 
 /// Moves the subdirectories of `name` into `top`, and removes the rest of it.
-fn dissolve(top: &OwnedFd, name: &CStr, moved: &mut u64) -> Result<(), Errno> {
+fn flatten_into(top: &OwnedFd, name: &CStr, moved: &mut u64) -> Result<(), Errno> {
     let dir = open(top, name)?;
-    empty(&dir, |below| {
+    remove_files(&dir, |subdir| {
         loop {
             *moved += 1;
-            match renameat(&dir, below, top, format!("~{moved}")) {
+            match renameat(&dir, subdir, top, format!("~{moved}")) {
                 // The name is taken: try the next one.
                 Err(Errno::NOTDIR | Errno::NOTEMPTY | Errno::EXIST) => {}
                 done => return done,
@@ -95,7 +95,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn removes_what_is_deeper_than_files_may_be_open() {
+    fn removes_a_tree_deeper_than_the_open_file_limit() {
         let dir = tempfile::tempdir().unwrap();
         let (root, host) = (dir.path().join("volume"), dir.path().join("host"));
         fs::create_dir(&root).unwrap();

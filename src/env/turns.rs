@@ -2,7 +2,7 @@
 //! turn.
 //!
 //! tokio runs ready tasks in the order in which they became ready, so Raft would wait for thousands of requests. After
-//! [`TAKEN_MAX`], clients wait until everything else that was ready has run, and then continue in the order in which
+//! [`TIME_SLICE`], clients wait until everything else that was ready has run, and then continue in the order in which
 //! they came. In the simulator computing takes no time, so clients never wait.
 
 use std::cell::RefCell;
@@ -16,7 +16,7 @@ use std::time::Duration;
 use super::clock::Clock;
 
 /// How long all clients together may run before everything else gets its turn: a fifth of Raft's heartbeat interval.
-const TAKEN_MAX: Duration = Duration::from_millis(10);
+const TIME_SLICE: Duration = Duration::from_millis(10);
 /// How many waiting clients are woken at once. If all were, each message between actors would wait until thousands of
 /// watchers had been asked whether it is their turn, and Raft needs several messages for a heartbeat.
 const WOKEN_MAX: usize = 32;
@@ -32,8 +32,8 @@ pub struct Turns {
 #[derive(Default)]
 struct Round {
     /// How long clients have run in this round.
-    taken: Duration,
-    last_number: u64,
+    time_used: Duration,
+    last_ticket: u64,
     /// The clients that wait for the next round, in the order in which they came.
     waiting: BTreeMap<u64, Waker>,
 }
@@ -42,7 +42,7 @@ struct Round {
 pub struct Turn {
     turns: Turns,
     /// Its key in `waiting`, while it waits.
-    number: Option<u64>,
+    ticket: Option<u64>,
 }
 
 impl Turns {
@@ -56,24 +56,24 @@ impl Turns {
     pub fn enter(&self) -> Turn {
         Turn {
             turns: self.clone(),
-            number: None,
+            ticket: None,
         }
     }
 
     /// Begins the next round after all tasks that are ready now.
-    fn begin_next_later(&self) {
+    fn schedule_next_round(&self) {
         let turns = self.clone();
-        tokio::task::spawn_local(async move { turns.begin_next() });
+        tokio::task::spawn_local(async move { turns.begin_next_round() });
     }
 
-    fn begin_next(&self) {
+    fn begin_next_round(&self) {
         let mut round = self.round.borrow_mut();
-        round.taken = Duration::ZERO;
+        round.time_used = Duration::ZERO;
         let next = round.waiting.values().take(WOKEN_MAX);
         next.for_each(Waker::wake_by_ref);
         if !round.waiting.is_empty() {
             // Clients that get no time in this round wait for the one after it.
-            self.begin_next_later();
+            self.schedule_next_round();
         }
     }
 }
@@ -97,36 +97,36 @@ impl Turn {
         let clock = &self.turns.clock;
         let began = clock.now();
         let polled = work(cx);
-        self.turns.round.borrow_mut().taken += clock.now().saturating_sub(began);
+        self.turns.round.borrow_mut().time_used += clock.now().saturating_sub(began);
         polled
     }
 
     fn must_wait(&mut self, waker: &Waker) -> bool {
         let mut round = self.turns.round.borrow_mut();
         // A new client must not overtake those that wait.
-        let others_first = self.number.is_none() && !round.waiting.is_empty();
-        if round.taken < TAKEN_MAX && !others_first {
-            if let Some(number) = self.number.take() {
-                round.waiting.remove(&number);
+        let are_others_waiting = self.ticket.is_none() && !round.waiting.is_empty();
+        if round.time_used < TIME_SLICE && !are_others_waiting {
+            if let Some(ticket) = self.ticket.take() {
+                round.waiting.remove(&ticket);
             }
             return false;
         }
         if round.waiting.is_empty() {
-            self.turns.begin_next_later();
+            self.turns.schedule_next_round();
         }
-        let number = *self.number.get_or_insert_with(|| {
-            round.last_number += 1;
-            round.last_number
+        let ticket = *self.ticket.get_or_insert_with(|| {
+            round.last_ticket += 1;
+            round.last_ticket
         });
-        round.waiting.insert(number, waker.clone());
+        round.waiting.insert(ticket, waker.clone());
         true
     }
 }
 
 impl Drop for Turn {
     fn drop(&mut self) {
-        if let Some(number) = self.number {
-            self.turns.round.borrow_mut().waiting.remove(&number);
+        if let Some(ticket) = self.ticket {
+            self.turns.round.borrow_mut().waiting.remove(&ticket);
         }
     }
 }
@@ -144,7 +144,7 @@ mod tests {
     const CLIENTS: usize = 30;
     const WORK: Duration = Duration::from_millis(2);
 
-    #[expect(clippy::disallowed_methods, reason = "work is what takes time")]
+    #[expect(clippy::disallowed_methods, reason = "sleeping stands in for a computation")]
     #[actix::test]
     async fn other_tasks_run_between_clients_and_clients_take_turns() {
         let turns = Turns::new(Rc::new(SystemClock::new()));
@@ -161,7 +161,7 @@ mod tests {
             let work = move |cx: &mut Context<'_>| {
                 thread::sleep(WORK);
                 since_others.set(since_others.get() + 1);
-                assert!(since_others.get() * WORK.as_millis() <= (TAKEN_MAX + WORK).as_millis());
+                assert!(since_others.get() * WORK.as_millis() <= (TIME_SLICE + WORK).as_millis());
                 let mut served = served.borrow_mut();
                 served[at] += 1;
                 let least = served.iter().min().copied().unwrap_or_default();
@@ -185,7 +185,7 @@ mod tests {
     #[actix::test]
     async fn only_a_few_clients_run_between_two_messages_of_other_tasks() {
         let turns = Turns::new(Rc::new(SystemClock::new()));
-        turns.round.borrow_mut().taken = TAKEN_MAX;
+        turns.round.borrow_mut().time_used = TIME_SLICE;
         let since_others = Rc::new(Cell::new(0));
         let client = |_| {
             let since_others = since_others.clone();
@@ -210,7 +210,7 @@ mod tests {
     #[actix::test]
     async fn client_that_leaves_while_it_waits_is_forgotten() {
         let turns = Turns::new(Rc::new(SystemClock::new()));
-        turns.round.borrow_mut().taken = TAKEN_MAX;
+        turns.round.borrow_mut().time_used = TIME_SLICE;
         let mut turn = turns.enter();
         let poll = |turn: &mut Turn| {
             let mut cx = Context::from_waker(Waker::noop());

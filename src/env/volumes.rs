@@ -29,7 +29,7 @@ use crate::agent::bounds::PATH_BYTES_MAX;
 use crate::agent::{File, Mount, MountSource, PodFiles, Supply, Volume, VolumeContent};
 
 /// Suffix of a file that is being written. No ConfigMap key can contain it.
-const TEMPORARY: &str = "~kagero";
+const TEMPORARY_SUFFIX: &str = "~kagero";
 
 /// Mode of the directories in a volume of files, as in Kubernetes. Each file's own mode says who may read it, because a
 /// container may run as any user.
@@ -102,21 +102,21 @@ impl VolumeStore {
     /// Creates a pod's volumes, or updates their files.
     pub async fn write(&self, uid: &str, volumes: &[Volume]) -> Result<(), VolumeError> {
         let (store, uid, volumes) = (self.clone(), uid.to_owned(), volumes.to_vec());
-        aside(move || store.write_now(&uid, &volumes)).await
+        run_blocking(move || store.write_blocking(&uid, &volumes)).await
     }
 
     /// Removes all volumes of a pod.
     pub async fn remove(&self, uid: &str) -> Result<(), RemoveError> {
         let (store, uid) = (self.clone(), uid.to_owned());
-        aside(move || store.remove_now(&uid)).await
+        run_blocking(move || store.remove_blocking(&uid)).await
     }
 
-    fn write_now(&self, uid: &str, volumes: &[Volume]) -> Result<(), VolumeError> {
+    fn write_blocking(&self, uid: &str, volumes: &[Volume]) -> Result<(), VolumeError> {
         let is_large = reserve::is_large(volumes);
         for volume in volumes {
             let written = match &volume.content {
                 VolumeContent::Files(files) => {
-                    stay_inside(files)?;
+                    check_paths_inside(files)?;
                     let path = self.make_parent(&self.pod_dir(uid), volume);
                     path.and_then(|path| {
                         if is_large {
@@ -134,7 +134,7 @@ impl VolumeStore {
                     };
                     let path = self.make_parent(&pod, volume);
                     path.and_then(|path| {
-                        make_dir_for(&path, EMPTY_MODE, GROUP_WRITES, volume.group)
+                        make_dir_with_group(&path, EMPTY_MODE, GROUP_WRITES, volume.group)
                     })
                 }
                 VolumeContent::Memory { bytes } => {
@@ -152,8 +152,8 @@ impl VolumeStore {
                 }),
                 VolumeContent::Folder { path } => {
                     let path = Path::new(path);
-                    folder::use_own(&self.data_dir.join(folder::ALL), path)
-                        .and_then(|()| folder::ready(path, volume.group, self.sees_host))
+                    folder::mount_if_managed(&self.data_dir.join(folder::STORAGE_DIR), path)
+                        .and_then(|()| folder::prepare(path, volume.group, self.sees_host))
                 }
                 VolumeContent::HostPath { path, kind } => {
                     host_path::ensure(Path::new(path), *kind, self.sees_host)
@@ -169,7 +169,7 @@ impl VolumeStore {
 
     /// Like [`replace_files`], but leaves the run directory's reserve to other pods.
     fn replace_large(&self, path: &Path, files: &[File], group: Option<u32>) -> io::Result<()> {
-        let _turn = self
+        let _guard = self
             .large_writes
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
@@ -192,7 +192,7 @@ impl VolumeStore {
         match volume.content {
             // The file server decides who owns its files.
             VolumeContent::Nfs { .. } | VolumeContent::Smb { .. } => Ok(()),
-            _ => make_dir_for(&path, EMPTY_MODE, GROUP_WRITES, volume.group),
+            _ => make_dir_with_group(&path, EMPTY_MODE, GROUP_WRITES, volume.group),
         }
     }
 
@@ -235,9 +235,9 @@ impl VolumeStore {
     /// Creates the folder of a PersistentVolume, unless it exists, and returns its path. `size` limits its content, in
     /// bytes.
     pub async fn make_folder(&self, name: &str, size: Option<u64>) -> Result<String, VolumeError> {
-        let (parent, bits) = (self.data_dir.join(folder::ALL), self.parents_mode);
+        let (parent, mode) = (self.data_dir.join(folder::STORAGE_DIR), self.parents_mode);
         let folder = name.to_owned();
-        let path = aside(move || folder::make(&parent, &folder, bits, size)).await;
+        let path = run_blocking(move || folder::make(&parent, &folder, mode, size)).await;
         path.map_err(|error| VolumeError::Write {
             volume: name.to_owned(),
             reason: error.to_string(),
@@ -246,21 +246,21 @@ impl VolumeStore {
 
     /// Whether the folder of a PersistentVolume exists.
     pub fn has_folder(&self, name: &str) -> bool {
-        self.data_dir.join(folder::ALL).join(name).is_dir()
+        self.data_dir.join(folder::STORAGE_DIR).join(name).is_dir()
     }
 
     /// Removes the folder of a PersistentVolume with everything in it.
     pub async fn remove_folder(&self, name: &str) -> Result<(), RemoveError> {
-        let (dir, name) = (self.data_dir.join(folder::ALL), name.to_owned());
-        let removed = aside(move || folder::remove(&dir, &name)).await;
+        let (dir, name) = (self.data_dir.join(folder::STORAGE_DIR), name.to_owned());
+        let removed = run_blocking(move || folder::remove(&dir, &name)).await;
         removed.map_err(|error| RemoveError::Engine(error.to_string()))
     }
 
     /// Unmounts all volumes, so that the node's directories can be removed. Removing a mounted volume of a file server
     /// would delete the server's files.
     pub async fn unmount_all(&self) -> Result<(), RemoveError> {
-        let (dir, pods) = (self.data_dir.join(folder::ALL), self.run_dir.join("pods"));
-        let unmounted = aside(move || {
+        let (dir, pods) = (self.data_dir.join(folder::STORAGE_DIR), self.run_dir.join("pods"));
+        let unmounted = run_blocking(move || {
             for pod in fs::read_dir(pods).into_iter().flatten() {
                 mounted::unmount_all(&pod?.path().join("volumes"))?;
             }
@@ -273,7 +273,7 @@ impl VolumeStore {
     /// The free space on the disk, and the space that the pods' emptyDirs use.
     pub async fn measure(&self, uids: &[String]) -> (Option<Supply>, BTreeMap<String, PodFiles>) {
         let (store, uids) = (self.clone(), uids.to_vec());
-        aside(move || {
+        run_blocking(move || {
             let disk = statvfs(&store.data_dir).ok().map(|disk| Supply {
                 available: disk.f_bavail * disk.f_frsize,
                 capacity: disk.f_blocks * disk.f_frsize,
@@ -295,11 +295,11 @@ impl VolumeStore {
         .await
     }
 
-    fn remove_now(&self, uid: &str) -> Result<(), RemoveError> {
+    fn remove_blocking(&self, uid: &str) -> Result<(), RemoveError> {
         for dir in [self.pod_dir(uid), self.disk_dir(uid)] {
-            let refused = |error| RemoveError::Engine(format!("{}: {error}", dir.display()));
-            mounted::unmount_all(&dir.join("volumes")).map_err(refused)?;
-            trees::remove(&dir).map_err(refused)?;
+            let remove_error = |error| RemoveError::Engine(format!("{}: {error}", dir.display()));
+            mounted::unmount_all(&dir.join("volumes")).map_err(remove_error)?;
+            trees::remove(&dir).map_err(remove_error)?;
         }
         Ok(())
     }
@@ -311,7 +311,7 @@ impl VolumeStore {
     clippy::disallowed_methods,
     reason = "no simulation has volumes of the host"
 )]
-pub(crate) async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+pub(crate) async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     let done = tokio::task::spawn_blocking(work).await;
     done.expect("the work does not panic, and its caller ends before the runtime")
 }
@@ -338,7 +338,7 @@ pub(super) fn make_dirs(path: &Path, mode: u32) -> io::Result<()> {
         .try_for_each(|dir| make_dir(dir, mode))
 }
 
-fn stay_inside(files: &[File]) -> Result<(), VolumeError> {
+fn check_paths_inside(files: &[File]) -> Result<(), VolumeError> {
     for file in files {
         let mut parts = Path::new(&file.path).components();
         if !parts.all(|part| matches!(part, Component::Normal(_))) {
@@ -348,17 +348,17 @@ fn stay_inside(files: &[File]) -> Result<(), VolumeError> {
     Ok(())
 }
 
-/// Creates a directory. If it has a `group`, that group gets the permissions `for_group` in addition to `mode`.
-fn make_dir_for(path: &Path, mode: u32, for_group: u32, group: Option<u32>) -> io::Result<()> {
+/// Creates a directory. If it has a `group`, that group gets the permissions `group_bits` in addition to `mode`.
+fn make_dir_with_group(path: &Path, mode: u32, group_bits: u32, group: Option<u32>) -> io::Result<()> {
     let Some(group) = group else {
         return make_dir(path, mode);
     };
     make_dir(path, mode)?;
-    give(path, group)?;
-    fs::set_permissions(path, fs::Permissions::from_mode(mode | for_group))
+    set_group(path, group)?;
+    fs::set_permissions(path, fs::Permissions::from_mode(mode | group_bits))
 }
 
-fn give(path: &Path, group: u32) -> io::Result<()> {
+fn set_group(path: &Path, group: u32) -> io::Result<()> {
     chown(path, None, Some(group)).map_err(|error| {
         let message = format!("cannot give it to group {group} (fsGroup): {error}");
         io::Error::new(error.kind(), message)
@@ -366,29 +366,29 @@ fn give(path: &Path, group: u32) -> io::Result<()> {
 }
 
 fn replace_files(root: &Path, files: &[File], group: Option<u32>) -> io::Result<()> {
-    make_dir_for(root, VOLUME_MODE, GROUP_READS, group)?;
+    make_dir_with_group(root, VOLUME_MODE, GROUP_READS, group)?;
     let mut kept = BTreeSet::new();
     for file in files {
         let path = root.join(&file.path);
-        let above = path.strip_prefix(root).ok().and_then(Path::parent);
+        let parent = path.strip_prefix(root).ok().and_then(Path::parent);
         let mut dir = root.to_path_buf();
-        for part in above.into_iter().flat_map(Path::components) {
+        for part in parent.into_iter().flat_map(Path::components) {
             dir.push(part);
-            make_dir_for(&dir, VOLUME_MODE, GROUP_READS, group)?;
+            make_dir_with_group(&dir, VOLUME_MODE, GROUP_READS, group)?;
         }
         let mut name = path.clone().into_os_string();
-        name.push(TEMPORARY);
+        name.push(TEMPORARY_SUFFIX);
         let temporary = PathBuf::from(name);
         let written = write_file(&temporary, file, group);
-        let placed = written.and_then(|()| fs::rename(&temporary, &path));
-        if placed.is_err() {
+        let renamed = written.and_then(|()| fs::rename(&temporary, &path));
+        if renamed.is_err() {
             // Remove the incomplete file: if the disk is full, it would take space from others.
             let _ = fs::remove_file(&temporary);
         }
-        placed?;
+        renamed?;
         kept.insert(path);
     }
-    remove_others(root, &kept)
+    remove_stale_files(root, &kept)
 }
 
 fn write_file(path: &Path, file: &File, group: Option<u32>) -> io::Result<()> {
@@ -403,18 +403,18 @@ fn write_file(path: &Path, file: &File, group: Option<u32>) -> io::Result<()> {
     out.write_all(&file.content)?;
     let mut mode = file.mode;
     if let Some(group) = group {
-        give(path, group)?;
+        set_group(path, group)?;
         mode |= GROUP_READS_FILE;
     }
     out.set_permissions(fs::Permissions::from_mode(mode))
 }
 
-fn remove_others(dir: &Path, kept: &BTreeSet<PathBuf>) -> io::Result<()> {
+fn remove_stale_files(dir: &Path, kept: &BTreeSet<PathBuf>) -> io::Result<()> {
     for entry in fs::read_dir(dir)? {
         let entry = entry?;
         let path = entry.path();
         if entry.file_type()?.is_dir() {
-            remove_others(&path, kept)?;
+            remove_stale_files(&path, kept)?;
         } else if !kept.contains(&path) {
             fs::remove_file(path)?;
         }

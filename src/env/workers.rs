@@ -49,7 +49,7 @@ type Job = Box<dyn FnOnce() + Send>;
 pub struct Workers(Option<Arc<Sender<Job>>>);
 
 thread_local! {
-    static CONTAINED: Cell<bool> = const { Cell::new(false) };
+    static IS_CONTAINED: Cell<bool> = const { Cell::new(false) };
 }
 
 /// Makes every panic end the process, except in [`contain`]. Without this, tokio would only end the task that panicked,
@@ -59,7 +59,7 @@ pub fn stop_on_panic() {
     let report = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         report(panic);
-        if !CONTAINED.get() || cfg!(debug_assertions) {
+        if !IS_CONTAINED.get() || cfg!(debug_assertions) {
             std::process::abort();
         }
     }));
@@ -67,10 +67,10 @@ pub fn stop_on_panic() {
 
 /// Runs a computation, and returns an error if it panics.
 pub fn contain<T>(job: impl FnOnce() -> T) -> Result<T, Panicked> {
-    let outer = CONTAINED.replace(true);
+    let was_contained = IS_CONTAINED.replace(true);
     // Unwind-safe, because such a computation only reads shared data; what it has half built is dropped.
     let result = catch_unwind(AssertUnwindSafe(job));
-    CONTAINED.set(outer);
+    IS_CONTAINED.set(was_contained);
     result.map_err(panicked)
 }
 
@@ -99,13 +99,13 @@ impl Workers {
 
     /// Runs long computations on threads.
     pub fn with_threads() -> Self {
-        Self(Some(Arc::new(start())))
+        Self(Some(Arc::new(start_threads())))
     }
 
     /// Returns an instance with its own threads, so that the two do not wait for each other's computations.
     #[must_use]
-    pub fn apart(&self) -> Self {
-        Self(self.0.as_ref().map(|_| Arc::new(start())))
+    pub fn separate_pool(&self) -> Self {
+        Self(self.0.as_ref().map(|_| Arc::new(start_threads())))
     }
 
     /// Runs a computation. `bytes` is roughly the size of its input, and decides whether it runs on another thread.
@@ -117,11 +117,11 @@ impl Workers {
         let Some(jobs) = self.0.as_ref().filter(|_| bytes >= LONG_BYTES_MIN) else {
             return contain(job);
         };
-        let (answer, result) = oneshot::channel();
+        let (result_sender, result) = oneshot::channel();
         let job = move || {
             // The client may have disconnected; then nobody needs the result.
-            if !answer.is_closed() {
-                drop(answer.send(contain(job)));
+            if !result_sender.is_closed() {
+                drop(result_sender.send(contain(job)));
             }
         };
         let sent = jobs.send(Box::new(job));
@@ -140,7 +140,7 @@ impl Workers {
 }
 
 /// Starts the threads.
-fn start() -> Sender<Job> {
+fn start_threads() -> Sender<Job> {
     let (jobs, queue) = channel();
     let queue = Arc::new(Mutex::new(queue));
     let processors = thread::available_parallelism().map_or(1, usize::from);
@@ -150,14 +150,14 @@ fn start() -> Sender<Job> {
             .name(format!("worker-{number}"))
             .stack_size(STACK_BYTES);
         thread
-            .spawn(move || work(&queue))
+            .spawn(move || run_jobs(&queue))
             .expect("the system lets a process have a few threads");
     }
     jobs
 }
 
 /// Runs jobs from the queue, one after the other.
-fn work(queue: &Mutex<Receiver<Job>>) {
+fn run_jobs(queue: &Mutex<Receiver<Job>>) {
     if let Err(error) = rustix::process::setpriority_process(None, NICENESS) {
         tracing::debug!(%error, "cannot lower the priority of a worker thread");
     }
@@ -176,13 +176,13 @@ mod tests {
 
     #[tokio::test]
     async fn long_work_runs_on_another_thread() {
-        let here = thread::current().id();
-        let whereabouts = || thread::current().id();
+        let test_thread = thread::current().id();
+        let thread_id = || thread::current().id();
         let workers = Workers::with_threads();
-        assert_eq!(workers.run(LONG_BYTES_MIN - 1, whereabouts).await, Ok(here));
-        assert_ne!(workers.run(LONG_BYTES_MIN, whereabouts).await, Ok(here));
+        assert_eq!(workers.run(LONG_BYTES_MIN - 1, thread_id).await, Ok(test_thread));
+        assert_ne!(workers.run(LONG_BYTES_MIN, thread_id).await, Ok(test_thread));
         let none = Workers::none();
-        assert_eq!(none.run(LONG_BYTES_MIN, whereabouts).await, Ok(here));
+        assert_eq!(none.run(LONG_BYTES_MIN, thread_id).await, Ok(test_thread));
     }
 
     #[test]
@@ -193,14 +193,14 @@ mod tests {
         } else {
             assert_eq!(broken(), Err(Panicked));
         }
-        assert!(!CONTAINED.get());
+        assert!(!IS_CONTAINED.get());
     }
 
     #[tokio::test]
     async fn a_future_is_contained_whenever_it_is_polled() {
         let breaks_later = async {
             tokio::task::yield_now().await;
-            assert!(CONTAINED.get());
+            assert!(IS_CONTAINED.get());
             panic!("broken")
         };
         let contained = contain_future::<_>(breaks_later);
@@ -210,7 +210,7 @@ mod tests {
         } else {
             assert_eq!(ended.unwrap(), Err::<(), _>(Panicked));
         }
-        assert!(!CONTAINED.get());
+        assert!(!IS_CONTAINED.get());
         assert_eq!(contain_future(async { 1 }).await, Ok(1));
     }
 }

@@ -72,8 +72,8 @@ pub(super) fn form(accept: &str) -> Result<Form, Status> {
         .filter(Clause::is_json)
         .find_map(|clause| match clause.parameter("as") {
             "" => Some(Form::Object),
-            "Table" if is_meta(&clause) => Some(Form::Table),
-            "PartialObjectMetadata" | "PartialObjectMetadataList" if is_meta(&clause) => {
+            "Table" if is_meta_v1(&clause) => Some(Form::Table),
+            "PartialObjectMetadata" | "PartialObjectMetadataList" if is_meta_v1(&clause) => {
                 Some(Form::Partial)
             }
             _ => None,
@@ -90,7 +90,7 @@ pub(super) fn json(accept: &str) -> Result<(), Status> {
     Err(failure::not_acceptable())
 }
 
-fn is_meta(clause: &Clause<'_>) -> bool {
+fn is_meta_v1(clause: &Clause<'_>) -> bool {
     clause.parameter("g") == "meta.k8s.io" && clause.parameter("v") == "v1"
 }
 

@@ -23,7 +23,7 @@ use hyper::body::{Body, Frame, Incoming, SizeHint};
 use hyper::{Request, Response, StatusCode, header};
 
 use super::answer;
-use super::connection::Limit;
+use super::connection::WriteLimit;
 use super::connections::InProgress;
 use super::route;
 use super::upgrade::Upgrade;
@@ -46,11 +46,11 @@ pub(super) async fn answer(
     application: &impl Application,
     request: Request<Incoming>,
     peer: &Remote,
-    (limit, upgrade): (Limit, Upgrade),
+    (limit, upgrade): (WriteLimit, Upgrade),
     in_progress: InProgress,
-) -> Response<Answer> {
-    let unread = Rc::new(Cell::new(false));
-    let answer = match translate(request, &unread) {
+) -> Response<ResponseBody> {
+    let has_unread_body = Rc::new(Cell::new(false));
+    let answer = match to_actix_request(request, &has_unread_body) {
         Ok(mut request) => {
             request.head_mut().peer_addr = Some(peer.address);
             if let Some(certificate) = &peer.certificate {
@@ -65,8 +65,8 @@ pub(super) async fn answer(
         }
         Err(status) => answer::failure(&status),
     };
-    let mut response = translate_back(answer, in_progress);
-    if unread.get() {
+    let mut response = to_hyper_response(answer, in_progress);
+    if has_unread_body.get() {
         // hyper closes the connection if the request was not read to its end. Tell the client, so that it does not send
         // another one.
         let close = header::HeaderValue::from_static("close");
@@ -75,10 +75,10 @@ pub(super) async fn answer(
     response
 }
 
-/// Converts a request. `unread` is true while a part of the body has not been read.
-fn translate(
+/// Converts a request. `has_unread_body` is true while a part of the body has not been read.
+fn to_actix_request(
     request: Request<Incoming>,
-    unread: &Rc<Cell<bool>>,
+    has_unread_body: &Rc<Cell<bool>>,
 ) -> Result<actix_http::Request, Status> {
     let (head, body) = request.into_parts();
     route::check_length(head.uri.path())?;
@@ -93,9 +93,9 @@ fn translate(
     let payload = if body.is_end_stream() {
         Payload::None
     } else {
-        unread.set(true);
-        let unread = unread.clone();
-        let payload: BoxedPayloadStream = Box::pin(Chunks { body, unread });
+        has_unread_body.set(true);
+        let has_unread_body = has_unread_body.clone();
+        let payload: BoxedPayloadStream = Box::pin(Chunks { body, has_unread_body });
         Payload::Stream { payload }
     };
     let mut request = actix_http::Request::with_payload(payload);
@@ -108,27 +108,27 @@ fn translate(
         };
         headers.append(name, value);
     }
-    let own = request.head_mut();
-    (own.uri, own.method) = (uri, method);
-    own.version = match head.version {
+    let actix_head = request.head_mut();
+    (actix_head.uri, actix_head.method) = (uri, method);
+    actix_head.version = match head.version {
         hyper::Version::HTTP_10 => Version::HTTP_10,
         _ => Version::HTTP_11,
     };
     Ok(request)
 }
 
-fn translate_back(answer: HttpResponse, in_progress: InProgress) -> Response<Answer> {
+fn to_hyper_response(answer: HttpResponse, in_progress: InProgress) -> Response<ResponseBody> {
     let (head, body) = answer.into_parts();
-    let mut response = Response::new(Answer {
+    let mut response = Response::new(ResponseBody {
         body,
         _in_progress: in_progress,
     });
-    let same = "both versions of `http` allow the same";
-    *response.status_mut() = StatusCode::from_u16(head.status().as_u16()).expect(same);
+    let expectation = "both versions of `http` accept the same values";
+    *response.status_mut() = StatusCode::from_u16(head.status().as_u16()).expect(expectation);
     let headers = response.headers_mut();
     for (name, value) in head.headers() {
-        let name = header::HeaderName::from_bytes(name.as_str().as_bytes()).expect(same);
-        let value = header::HeaderValue::from_bytes(value.as_bytes()).expect(same);
+        let name = header::HeaderName::from_bytes(name.as_str().as_bytes()).expect(expectation);
+        let value = header::HeaderValue::from_bytes(value.as_bytes()).expect(expectation);
         headers.append(name, value);
     }
     response
@@ -137,7 +137,7 @@ fn translate_back(answer: HttpResponse, in_progress: InProgress) -> Response<Ans
 /// A request's body in the form that actix-web reads.
 struct Chunks {
     body: Incoming,
-    unread: Rc<Cell<bool>>,
+    has_unread_body: Rc<Cell<bool>>,
 }
 
 impl Stream for Chunks {
@@ -147,7 +147,7 @@ impl Stream for Chunks {
         loop {
             let frame = ready!(Pin::new(&mut self.body).poll_frame(cx));
             if frame.is_none() || self.body.is_end_stream() {
-                self.unread.set(false);
+                self.has_unread_body.set(false);
             }
             let Some(frame) = frame else {
                 return Poll::Ready(None);
@@ -164,12 +164,12 @@ impl Stream for Chunks {
 }
 
 /// An answer's body in the form that hyper reads.
-pub(super) struct Answer {
+pub(super) struct ResponseBody {
     body: BoxBody,
     _in_progress: InProgress,
 }
 
-impl Body for Answer {
+impl Body for ResponseBody {
     type Data = Bytes;
     type Error = Box<dyn Error + Send + Sync>;
 

@@ -53,9 +53,9 @@ pub(super) fn text(body: impl Into<Bytes>) -> HttpResponse {
 pub(super) fn reply(reply: Reply, more_warnings: Vec<String>, answers: &Answers) -> HttpResponse {
     let Ok(body) = answers.keep(reply.body) else {
         // Not 429, because clients would repeat the write.
-        let why = "the write succeeded, but too many large answers of this node were not read by their clients yet: \
+        let message = "the write succeeded, but too many large answers of this node were not read by their clients yet: \
             read the object to see the result";
-        return failure(&Status::timeout(why));
+        return failure(&Status::timeout(message));
     };
     let mut builder = HttpResponse::build(code(reply.code));
     let warnings = more_warnings.iter().chain(&reply.warnings);
@@ -89,13 +89,13 @@ pub(super) fn failure_with(status: &Status, body: Value) -> HttpResponse {
     }
     let answer = builder
         .content_type("application/json")
-        .body(in_order(&body, &FIELDS) + "\n");
+        .body(serialize_in_order(&body, &STATUS_FIELDS) + "\n");
     with_annotations(answer, status.annotations.clone())
 }
 
 /// The fields of a `Status` and of its details, in the order that Kubernetes writes them. Users are used to this order,
 /// and some clients compare the text.
-const FIELDS: [&str; 8] = [
+const STATUS_FIELDS: [&str; 8] = [
     "kind",
     "apiVersion",
     "metadata",
@@ -105,7 +105,7 @@ const FIELDS: [&str; 8] = [
     "details",
     "code",
 ];
-const DETAILS: [&str; 6] = [
+const DETAILS_FIELDS: [&str; 6] = [
     "name",
     "group",
     "kind",
@@ -115,11 +115,11 @@ const DETAILS: [&str; 6] = [
 ];
 
 /// Serializes an object with the given fields in the given order.
-fn in_order(object: &Value, fields: &[&str]) -> String {
+fn serialize_in_order(object: &Value, fields: &[&str]) -> String {
     let member = |name: &&str| {
         let value = object.get(name)?;
         let text = match *name {
-            "details" => in_order(value, &DETAILS),
+            "details" => serialize_in_order(value, &DETAILS_FIELDS),
             _ => value.to_string(),
         };
         Some(format!("\"{name}\":{text}"))
@@ -183,6 +183,6 @@ mod tests {
             "reason": "AlreadyExists", "code": 409, "details": details,
         });
         let expected = r#"{"kind":"Status","apiVersion":"v1","metadata":{},"status":"Failure","message":"m","reason":"AlreadyExists","details":{"name":"a","group":"apps","kind":"deployments","uid":"u","causes":[]},"code":409}"#;
-        assert_eq!(in_order(&status, &FIELDS), expected);
+        assert_eq!(serialize_in_order(&status, &STATUS_FIELDS), expected);
     }
 }

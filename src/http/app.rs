@@ -53,10 +53,10 @@ pub(super) fn application(
         .wrap(from_fn(rights::admit))
         .wrap(from_fn(observe))
         .wrap(NormalizePath::new(TrailingSlash::Trim))
-        .wrap(from_fn(keep_target))
+        .wrap(from_fn(save_original_uri))
 }
 
-async fn keep_target<B: MessageBody>(
+async fn save_original_uri<B: MessageBody>(
     request: ServiceRequest,
     next: Next<B>,
 ) -> Result<ServiceResponse<B>, Error> {

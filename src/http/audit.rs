@@ -23,11 +23,11 @@ use crate::resource::limits::shown;
 use crate::resource::request::{names, time};
 
 /// The response header with the id of the request's audit record, as in Kubernetes.
-const ID: HeaderName = HeaderName::from_static("audit-id");
+const AUDIT_ID_HEADER: HeaderName = HeaderName::from_static("audit-id");
 /// The status code recorded if the client disconnected before the response. nginx uses the same code.
-const CLIENT_LEFT: u16 = 499;
+const CLIENT_CLOSED_REQUEST: u16 = 499;
 /// Subresources that connect to a pod. Clients may open them with GET.
-const INTO_PODS: [&str; 4] = ["/exec", "/attach", "/portforward", "/proxy"];
+const CONNECT_SUBRESOURCES: [&str; 4] = ["/exec", "/attach", "/portforward", "/proxy"];
 
 /// The name of a newly created object. It is recorded because the path of a create request has no name.
 #[derive(Clone)]
@@ -79,7 +79,7 @@ impl Drop for Unanswered<'_> {
             return;
         };
         let took = self.context.now().saturating_sub(self.started);
-        if let Some(line) = describe(self.context, request, Label::of(request), CLIENT_LEFT, took) {
+        if let Some(line) = build_record(self.context, request, Label::of(request), CLIENT_CLOSED_REQUEST, took) {
             audit.write(line);
         }
     }
@@ -96,7 +96,7 @@ pub(super) fn record<B: MessageBody>(
         return;
     };
     let code = response.status().as_u16();
-    let Some(mut line) = describe(context, response.request(), label, code, took) else {
+    let Some(mut line) = build_record(context, response.request(), label, code, took) else {
         return;
     };
     if let Some(Created(name)) = response.response().extensions().get() {
@@ -106,11 +106,11 @@ pub(super) fn record<B: MessageBody>(
         line["annotations"] = json!(annotations);
     }
     if let Some(Ok(id)) = line["auditId"].as_str().map(HeaderValue::from_str) {
-        response.headers_mut().insert(ID, id);
+        response.headers_mut().insert(AUDIT_ID_HEADER, id);
     }
-    let is_anybody =
+    let is_anonymous =
         response.request().extensions().get::<Identity>() == Some(&Identity::anybody());
-    if code == 401 || is_anybody {
+    if code == 401 || is_anonymous {
         audit.write_of_stranger(line, context.now());
     } else {
         audit.write(line);
@@ -118,7 +118,7 @@ pub(super) fn record<B: MessageBody>(
 }
 
 /// Builds the audit record of a request; `None` if the audit level does not require one.
-fn describe(
+fn build_record(
     context: &Context,
     request: &HttpRequest,
     label: Label,
@@ -128,10 +128,10 @@ fn describe(
     let level = context.state.audit.as_ref()?.level;
     // The percent-decoded path, as the handlers see it.
     let path = request.match_info().as_str();
-    let reads = [Method::GET, Method::HEAD].contains(request.method());
-    let into_pod = INTO_PODS.iter().any(|way| path.ends_with(way)) || path.contains("/proxy/");
-    let matters = !reads || into_pod || label.resource == "secrets" || [401, 403].contains(&code);
-    if !matters && level < AuditLevel::All {
+    let is_read = [Method::GET, Method::HEAD].contains(request.method());
+    let connects_to_pod = CONNECT_SUBRESOURCES.iter().any(|suffix| path.ends_with(suffix)) || path.contains("/proxy/");
+    let is_sensitive = !is_read || connects_to_pod || label.resource == "secrets" || [401, 403].contains(&code);
+    if !is_sensitive && level < AuditLevel::All {
         return None;
     }
     let id = names::uid(&mut context.state.entropy.clone());

@@ -27,7 +27,7 @@ const DRAIN_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Timeout for reading a body, so that a stuck client does not keep its request open.
 const BODY_SECONDS_MAX: u64 = 60;
 /// Parsing a byte of YAML takes about as long as parsing this many bytes of JSON.
-const YAML_WORK: usize = 8;
+const YAML_COST_FACTOR: usize = 8;
 
 const OBJECT_TYPES: &str =
     "application/json, application/yaml, application/vnd.kubernetes.protobuf";
@@ -53,7 +53,7 @@ async fn read_all(mut payload: web::Payload, bodies: &Bodies) -> Result<Complete
         } else if read > DRAIN_BYTES_MAX {
             break;
         } else {
-            body.give_up();
+            body.discard();
         }
     }
     if read > BODY_BYTES_MAX {
@@ -69,27 +69,27 @@ fn media_type(headers: &HeaderMap) -> String {
     media_type.unwrap_or_default().trim().to_ascii_lowercase()
 }
 
-/// Decodes an object that a client sent. `held` receives the reservation for its memory.
+/// Decodes an object that a client sent. Its memory is reserved in `reservation`.
 pub(super) async fn object(
     call: &Call,
     body: &CompleteBody,
-    held: &mut Option<Reservation>,
+    reservation: &mut Option<Reservation>,
 ) -> Result<Document, Status> {
-    decode(call, body, as_object, held).await
+    decode(call, body, decode_object, reservation).await
 }
 
-/// Decodes a patch. `held` receives the reservation for its memory.
+/// Decodes a patch. Its memory is reserved in `reservation`.
 pub(super) async fn patch(
     call: &Call,
     body: &CompleteBody,
-    held: &mut Option<Reservation>,
+    reservation: &mut Option<Reservation>,
 ) -> Result<(PatchType, Document), Status> {
-    decode(call, body, as_patch, held).await
+    decode(call, body, decode_patch, reservation).await
 }
 
 /// Decodes `DeleteOptions`. The second value says whether it is a dry run.
 pub(super) async fn deletion(call: &Call, body: &CompleteBody) -> Result<(Deletion, bool), Status> {
-    decode(call, body, as_deletion, &mut None).await
+    decode(call, body, decode_deletion, &mut None).await
 }
 
 /// A decoded body.
@@ -122,38 +122,38 @@ async fn decode<T: Decoded>(
     call: &Call,
     body: &CompleteBody,
     decode: fn(&str, &[u8]) -> Result<T, Status>,
-    held: &mut Option<Reservation>,
+    reservation: &mut Option<Reservation>,
 ) -> Result<T, Status> {
     let media_type = media_type(&call.headers);
-    let work = work(&media_type, body.len());
+    let cost = decoding_cost(&media_type, body.len());
     let body = body.bytes();
     // The decoded body's memory is only counted below, when this task runs again. The permit limits it until then.
-    let _turn = match work {
-        LONG_BYTES_MIN.. => Some(call.context.turn_of_decoding().await?),
+    let _permit = match cost {
+        LONG_BYTES_MIN.. => Some(call.context.acquire_decoding_permit().await?),
         _ => None,
     };
     let workers = &call.context.state.workers;
-    let measured = move || {
+    let decode_and_measure = move || {
         let decoded = decode(&media_type, &body)?;
         let bytes = decoded.memory_bytes();
         Ok::<_, Status>((decoded, bytes))
     };
-    let (decoded, bytes) = workers.run(work, measured).await??;
-    *held = Some(call.context.answers.hold_decoded(bytes)?);
+    let (decoded, bytes) = workers.run(cost, decode_and_measure).await??;
+    *reservation = Some(call.context.answers.hold_decoded(bytes)?);
     Ok(decoded)
 }
 
 /// The cost of decoding a body, as the length of a JSON text that takes equally long.
-fn work(media_type: &str, bytes: usize) -> usize {
+fn decoding_cost(media_type: &str, bytes: usize) -> usize {
     if media_type.contains("yaml") {
         // A two-byte alias may expand to thousands of values, so even a short text is kept off Raft's thread.
-        return LONG_BYTES_MIN.max(YAML_WORK * bytes);
+        return LONG_BYTES_MIN.max(YAML_COST_FACTOR * bytes);
     }
     bytes
 }
 
 /// Decodes an object.
-fn as_object(media_type: &str, body: &[u8]) -> Result<Document, Status> {
+fn decode_object(media_type: &str, body: &[u8]) -> Result<Document, Status> {
     let document = match media_type {
         "" | "application/json" => json(body)?,
         "application/yaml" | "text/yaml" | "application/x-yaml" => yaml(body)?,
@@ -169,7 +169,7 @@ fn as_object(media_type: &str, body: &[u8]) -> Result<Document, Status> {
 }
 
 /// Decodes a patch.
-fn as_patch(media_type: &str, body: &[u8]) -> Result<(PatchType, Document), Status> {
+fn decode_patch(media_type: &str, body: &[u8]) -> Result<(PatchType, Document), Status> {
     match media_type {
         "application/json-patch+json" => Ok((PatchType::Json, json(body)?)),
         "application/merge-patch+json" => Ok((PatchType::Merge, json(body)?)),
@@ -180,15 +180,15 @@ fn as_patch(media_type: &str, body: &[u8]) -> Result<(PatchType, Document), Stat
 }
 
 /// Decodes `DeleteOptions`.
-fn as_deletion(media_type: &str, body: &[u8]) -> Result<(Deletion, bool), Status> {
+fn decode_deletion(media_type: &str, body: &[u8]) -> Result<(Deletion, bool), Status> {
     let parsed = match body {
         [] => json!({}),
-        body => as_object(media_type, body)?.value,
+        body => decode_object(media_type, body)?.value,
     };
     let ty = schema::root("v1", "DeleteOptions").expect("the schema table has DeleteOptions");
     let mut problems = strict::check(&parsed, ty).into_iter();
-    if let Some(wrong) = problems.find(|p| p.kind == ProblemKind::WrongType) {
-        return Err(Status::bad_request(wrong.message));
+    if let Some(problem) = problems.find(|p| p.kind == ProblemKind::WrongType) {
+        return Err(Status::bad_request(problem.message));
     }
     let dry_runs = parsed["dryRun"].as_array().map_or(&[][..], Vec::as_slice);
     for value in dry_runs {
@@ -198,7 +198,7 @@ fn as_deletion(media_type: &str, body: &[u8]) -> Result<(Deletion, bool), Status
 }
 
 /// Sets options of a deletion that are in the query and not in the body.
-pub(super) fn complete(deletion: &mut Deletion, query: &query::Query) -> Result<(), Status> {
+pub(super) fn fill_from_query(deletion: &mut Deletion, query: &query::Query) -> Result<(), Status> {
     if deletion.grace_period_seconds.is_none() {
         deletion.grace_period_seconds = query.signed("gracePeriodSeconds")?;
     }
@@ -213,14 +213,14 @@ pub(super) fn complete(deletion: &mut Deletion, query: &query::Query) -> Result<
 }
 
 fn json(body: &[u8]) -> Result<Document, Status> {
-    document::from_json(body).map_err(|error| refused("JSON", error))
+    document::from_json(body).map_err(|error| document_error("JSON", error))
 }
 
 fn yaml(body: &[u8]) -> Result<Document, Status> {
-    document::from_yaml(body).map_err(|error| refused("YAML", error))
+    document::from_yaml(body).map_err(|error| document_error("YAML", error))
 }
 
-fn refused(format: &str, error: DocumentError) -> Status {
+fn document_error(format: &str, error: DocumentError) -> Status {
     match error {
         DocumentError::Malformed(why) => {
             Status::bad_request(format!("the body is not valid {format}: {why}"))
@@ -249,8 +249,8 @@ mod tests {
     fn delete_options_come_from_body_first_and_query_second() {
         let query = query::Query::parse("gracePeriodSeconds=3&propagationPolicy=Orphan").unwrap();
         let body = br#"{"gracePeriodSeconds":0,"preconditions":{"uid":"u"},"delete_options":null}"#;
-        let (mut deletion, dry_run) = as_deletion("application/json", body).unwrap();
-        complete(&mut deletion, &query).unwrap();
+        let (mut deletion, dry_run) = decode_deletion("application/json", body).unwrap();
+        fill_from_query(&mut deletion, &query).unwrap();
         assert_eq!(deletion.grace_period_seconds, Some(0));
         assert_eq!(deletion.propagation_policy.as_deref(), Some("Orphan"));
         assert_eq!(deletion.precondition.uid.as_deref(), Some("u"));
@@ -269,42 +269,42 @@ mod tests {
             ("", None),
         ] {
             let mut deletion = Deletion::default();
-            complete(&mut deletion, &query::Query::parse(query).unwrap()).unwrap();
+            fill_from_query(&mut deletion, &query::Query::parse(query).unwrap()).unwrap();
             assert_eq!(deletion.propagation_policy.as_deref(), policy, "{query}");
         }
     }
 
     #[test]
-    fn delete_options_may_be_absent_or_dry() {
+    fn delete_options_may_be_absent_or_request_a_dry_run() {
         let query = query::Query::default();
-        let (mut absent, _) = as_deletion("", b"").unwrap();
-        complete(&mut absent, &query).unwrap();
+        let (mut absent, _) = decode_deletion("", b"").unwrap();
+        fill_from_query(&mut absent, &query).unwrap();
         assert_eq!(absent, Deletion::default());
-        let (_, dry_run) = as_deletion("", br#"{"dryRun":["All"]}"#).unwrap();
+        let (_, dry_run) = decode_deletion("", br#"{"dryRun":["All"]}"#).unwrap();
         assert!(dry_run);
         assert_eq!(
-            as_deletion("", br#"{"dryRun":["x"]}"#).unwrap_err().code,
+            decode_deletion("", br#"{"dryRun":["x"]}"#).unwrap_err().code,
             400
         );
     }
 
     #[test]
-    fn content_types_decide() {
-        assert_eq!(as_object("text/html", b"{}").unwrap_err().code, 415);
-        assert_eq!(as_object("", b"[]").unwrap_err().code, 400);
+    fn the_content_type_selects_the_decoder() {
+        assert_eq!(decode_object("text/html", b"{}").unwrap_err().code, 415);
+        assert_eq!(decode_object("", b"[]").unwrap_err().code, 400);
         assert_eq!(
-            as_object("application/yaml", b"a: 1").unwrap().value["a"],
+            decode_object("application/yaml", b"a: 1").unwrap().value["a"],
             1
         );
-        assert_eq!(as_patch("application/json", b"{}").unwrap_err().code, 415);
-        let (patch_type, document) = as_patch("application/json-patch+json", b"[]").unwrap();
+        assert_eq!(decode_patch("application/json", b"{}").unwrap_err().code, 415);
+        let (patch_type, document) = decode_patch("application/json-patch+json", b"[]").unwrap();
         assert_eq!(patch_type, PatchType::Json);
         assert!(document.value.is_array());
     }
 
     #[test]
     fn yaml_is_never_decoded_on_the_nodes_thread() {
-        assert!(work("application/yaml", 1) >= LONG_BYTES_MIN);
-        assert!(work("application/json", 1) < LONG_BYTES_MIN);
+        assert!(decoding_cost("application/yaml", 1) >= LONG_BYTES_MIN);
+        assert!(decoding_cost("application/json", 1) < LONG_BYTES_MIN);
     }
 }

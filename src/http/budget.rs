@@ -30,7 +30,7 @@ const BODIES_BYTES_MAX: usize = 64 << 20;
 pub(super) const SMALL_BODY_BYTES: usize = 16 << 10;
 /// If the limit is reached, a body that has been arriving for this long is dropped in favour of others. 3 MB take 0.3 s
 /// at 100 Mbit/s.
-const SLOW_BODY: Duration = Duration::from_secs(1);
+const SLOW_BODY_AGE: Duration = Duration::from_secs(1);
 
 /// Bodies with at least this many bytes wait for a permit before they are parsed: 3 MB may become 100 MB in memory.
 pub(super) const LARGE_BODY_BYTES: usize = 256 << 10;
@@ -44,7 +44,7 @@ pub(super) const PERMIT_TIMEOUT: Duration = Duration::from_secs(10);
 const ANSWERS_OBJECTS_MAX: usize = 2_000_000;
 /// This many objects of each list and watch are not counted, so that clients can still look at the cluster if others
 /// use up the limit. It adds up to 200 MB for all connections.
-const FEW_OBJECTS: usize = 200;
+const UNCOUNTED_OBJECTS: usize = 200;
 
 /// The most bytes that decoded bodies take in memory, from parsing to the answer, for all requests. Two bytes of a body
 /// may become 700 bytes in memory, and a write holds up to three copies.
@@ -77,7 +77,7 @@ pub(super) struct Heads(Rc<Cell<usize>>);
 
 /// The part of a connection's next head that has arrived.
 pub(super) struct ArrivingHead {
-    all: Heads,
+    total: Heads,
     bytes: usize,
 }
 
@@ -85,7 +85,7 @@ impl Heads {
     /// Starts to count for one connection.
     pub(super) fn begin(&self) -> ArrivingHead {
         ArrivingHead {
-            all: self.clone(),
+            total: self.clone(),
             bytes: 0,
         }
     }
@@ -93,7 +93,7 @@ impl Heads {
 
 impl ArrivingHead {
     /// How many more bytes may arrive that are not counted.
-    pub(super) fn free(&self) -> usize {
+    pub(super) fn uncounted_bytes_left(&self) -> usize {
         SMALL_HEAD_BYTES.saturating_sub(self.bytes)
     }
 
@@ -101,11 +101,11 @@ impl ArrivingHead {
     pub(super) fn add(&mut self, bytes: usize) -> bool {
         let counted = |bytes: usize| bytes.saturating_sub(SMALL_HEAD_BYTES);
         let more = counted(self.bytes + bytes) - counted(self.bytes);
-        let all = self.all.0.get() + more;
-        if more > 0 && all > HEADS_BYTES_MAX {
+        let total = self.total.0.get() + more;
+        if more > 0 && total > HEADS_BYTES_MAX {
             return false;
         }
-        self.all.0.set(all);
+        self.total.0.set(total);
         self.bytes += bytes;
         true
     }
@@ -113,7 +113,7 @@ impl ArrivingHead {
     /// Stops counting this head, because it is complete or was abandoned.
     pub(super) fn finish(&mut self) {
         let counted = self.bytes.saturating_sub(SMALL_HEAD_BYTES);
-        self.all.0.set(self.all.0.get() - counted);
+        self.total.0.set(self.total.0.get() - counted);
         self.bytes = 0;
     }
 }
@@ -126,13 +126,13 @@ impl Drop for ArrivingHead {
 
 /// All request bodies of a node. Cheap to clone.
 #[derive(Clone, Default)]
-pub(super) struct Bodies(Rc<RefCell<Held>>);
+pub(super) struct Bodies(Rc<RefCell<BodyTable>>);
 
 /// Invariant: `counted` is the sum of all bodies' counted bytes, and at most [`BODIES_BYTES_MAX`].
 #[derive(Default)]
-struct Held {
+struct BodyTable {
     counted: usize,
-    next: u64,
+    last_id: u64,
     /// In the order of their arrival.
     bodies: BTreeMap<u64, Body>,
 }
@@ -145,7 +145,7 @@ struct Body {
 }
 
 /// A body that is arriving or being processed. Its memory is released when this is dropped.
-pub(super) struct Arriving {
+pub(super) struct ArrivingBody {
     bodies: Bodies,
     id: u64,
 }
@@ -154,7 +154,7 @@ pub(super) struct Arriving {
 #[derive(Default)]
 pub(super) struct CompleteBody {
     bytes: Bytes,
-    _room: Option<Arriving>,
+    _reservation: Option<ArrivingBody>,
 }
 
 impl CompleteBody {
@@ -174,24 +174,24 @@ impl Deref for CompleteBody {
 
 impl Bodies {
     /// Called when a body begins to arrive.
-    pub(super) fn begin(&self) -> Arriving {
-        let mut held = self.0.borrow_mut();
-        held.next += 1;
-        let id = held.next;
+    pub(super) fn begin(&self) -> ArrivingBody {
+        let mut table = self.0.borrow_mut();
+        table.last_id += 1;
+        let id = table.last_id;
         let body = Body {
             began: Instant::now(),
             bytes: BytesMut::new(),
             counted: 0,
         };
-        held.bodies.insert(id, body);
-        Arriving {
+        table.bodies.insert(id, body);
+        ArrivingBody {
             bodies: self.clone(),
             id,
         }
     }
 }
 
-impl Held {
+impl BodyTable {
     fn remove(&mut self, id: u64) -> Option<Body> {
         let body = self.bodies.remove(&id)?;
         self.counted -= body.counted;
@@ -201,11 +201,11 @@ impl Held {
     /// Frees memory for more bytes of a body by dropping the slowest other bodies. Returns false if that is not enough.
     fn make_room(&mut self, bytes: usize, id: u64) -> bool {
         while self.counted + bytes > BODIES_BYTES_MAX {
-            let gives_way = |(other, body): &(&u64, &Body)| {
-                let coming = body.counted > 0 && !body.bytes.is_empty();
-                coming && **other != id && body.began.elapsed() >= SLOW_BODY
+            let is_evictable = |(other, body): &(&u64, &Body)| {
+                let is_arriving = body.counted > 0 && !body.bytes.is_empty();
+                is_arriving && **other != id && body.began.elapsed() >= SLOW_BODY_AGE
             };
-            let Some(slowest) = self.bodies.iter().find(gives_way).map(|(id, _)| *id) else {
+            let Some(slowest) = self.bodies.iter().find(is_evictable).map(|(id, _)| *id) else {
                 return false;
             };
             self.remove(slowest);
@@ -214,49 +214,49 @@ impl Held {
     }
 }
 
-impl Arriving {
+impl ArrivingBody {
     /// Stores bytes that have arrived. If they do not fit, the body is dropped, and [`Self::finish`] returns an error.
     pub(super) fn add(&self, chunk: &[u8]) {
-        let mut held = self.bodies.0.borrow_mut();
-        let Some(body) = held.bodies.get(&self.id) else {
+        let mut table = self.bodies.0.borrow_mut();
+        let Some(body) = table.bodies.get(&self.id) else {
             return;
         };
         let counted = (body.bytes.len() + chunk.len()).saturating_sub(SMALL_BODY_BYTES);
         let more = counted - body.counted;
-        if !held.make_room(more, self.id) {
-            held.remove(self.id);
+        if !table.make_room(more, self.id) {
+            table.remove(self.id);
             return;
         }
-        held.counted += more;
-        if let Some(body) = held.bodies.get_mut(&self.id) {
+        table.counted += more;
+        if let Some(body) = table.bodies.get_mut(&self.id) {
             body.counted = counted;
             body.bytes.extend_from_slice(chunk);
         }
     }
 
     /// Drops the body, because the request is refused for another reason.
-    pub(super) fn give_up(&self) {
+    pub(super) fn discard(&self) {
         self.bodies.0.borrow_mut().remove(self.id);
     }
 
     /// Returns the complete body.
     pub(super) fn finish(self) -> Result<CompleteBody, Status> {
-        let mut held = self.bodies.0.borrow_mut();
-        let body = held.bodies.get_mut(&self.id);
-        let whole = body.map(|body| std::mem::take(&mut body.bytes).freeze());
-        drop(held);
-        let bytes = whole.ok_or_else(|| {
-            let why = "this node has too many unfinished requests, and this one arrived too slowly or too late";
-            Status::too_many_requests(why, 1)
+        let mut table = self.bodies.0.borrow_mut();
+        let body = table.bodies.get_mut(&self.id);
+        let complete = body.map(|body| std::mem::take(&mut body.bytes).freeze());
+        drop(table);
+        let bytes = complete.ok_or_else(|| {
+            let message = "this node has too many unfinished requests, and this one arrived too slowly or too late";
+            Status::too_many_requests(message, 1)
         })?;
         Ok(CompleteBody {
             bytes,
-            _room: Some(self),
+            _reservation: Some(self),
         })
     }
 }
 
-impl Drop for Arriving {
+impl Drop for ArrivingBody {
     fn drop(&mut self) {
         self.bodies.0.borrow_mut().remove(self.id);
     }
@@ -277,7 +277,7 @@ pub(super) struct Answers {
 /// A text whose memory is counted as long as any piece of it exists, even if only in hyper's buffers.
 struct CountedText {
     text: Bytes,
-    all: Arc<AtomicUsize>,
+    total: Arc<AtomicUsize>,
 }
 
 impl AsRef<[u8]> for CountedText {
@@ -288,34 +288,34 @@ impl AsRef<[u8]> for CountedText {
 
 impl Drop for CountedText {
     fn drop(&mut self) {
-        self.all.fetch_sub(self.text.len(), Ordering::Relaxed);
+        self.total.fetch_sub(self.text.len(), Ordering::Relaxed);
     }
 }
 
 /// A share of a limit, released when this is dropped.
 pub(super) struct Reservation {
-    all: Rc<Cell<usize>>,
-    part: usize,
-    /// How much of `part` is not counted.
-    free: usize,
-    most: usize,
+    total: Rc<Cell<usize>>,
+    amount: usize,
+    /// How much of `amount` is not counted.
+    uncounted: usize,
+    limit: usize,
     /// The error message if the limit is reached.
-    why: &'static str,
+    message: &'static str,
 }
 
 impl Answers {
     /// Counts the objects of a list or a watch. Fails if too many are waiting.
     pub(super) fn hold(&self, objects: usize) -> Result<Reservation, Status> {
-        let why = "too many answers of this node were not read by their clients yet";
-        let free = FEW_OBJECTS;
-        Reservation::of(&self.objects, (objects, free), ANSWERS_OBJECTS_MAX, why)
+        let message = "too many answers of this node were not read by their clients yet";
+        let uncounted = UNCOUNTED_OBJECTS;
+        Reservation::of(&self.objects, (objects, uncounted), ANSWERS_OBJECTS_MAX, message)
     }
 
     /// Counts the memory of a decoded body. Fails if the limit is reached.
     pub(super) fn hold_decoded(&self, bytes: usize) -> Result<Reservation, Status> {
-        let why = "this node is busy with other writes as large as this one";
-        let free = SMALL_DECODED_BYTES;
-        Reservation::of(&self.decoded, (bytes, free), DECODED_BYTES_MAX, why)
+        let message = "this node is busy with other writes as large as this one";
+        let uncounted = SMALL_DECODED_BYTES;
+        Reservation::of(&self.decoded, (bytes, uncounted), DECODED_BYTES_MAX, message)
     }
 
     /// Counts a text until its client has read all of it. Fails if too many are waiting.
@@ -325,62 +325,62 @@ impl Answers {
             return Ok(text);
         }
         let others = self.texts.fetch_add(text.len(), Ordering::Relaxed);
-        let all = self.texts.clone();
-        let kept = CountedText { text, all };
-        if others + kept.text.len() > TEXTS_BYTES_MAX {
-            let why = "too many large answers of this node were not read by their clients yet";
-            return Err(Status::too_many_requests(why, 1));
+        let total = self.texts.clone();
+        let counted_text = CountedText { text, total };
+        if others + counted_text.text.len() > TEXTS_BYTES_MAX {
+            let message = "too many large answers of this node were not read by their clients yet";
+            return Err(Status::too_many_requests(message, 1));
         }
-        Ok(Bytes::from_owner(kept))
+        Ok(Bytes::from_owner(counted_text))
     }
 
     /// Counts a client that is connected to a pod. Fails if the limit is reached.
     pub(super) fn hold_stream(&self) -> Result<Reservation, Status> {
-        let why = "too many clients are connected to pods through this node: use another node";
-        Reservation::of(&self.streams, (1, 0), STREAMS_MAX, why)
+        let message = "too many clients are connected to pods through this node: use another node";
+        Reservation::of(&self.streams, (1, 0), STREAMS_MAX, message)
     }
 }
 
 impl Reservation {
     fn of(
-        all: &Rc<Cell<usize>>,
-        (part, free): (usize, usize),
-        most: usize,
-        why: &'static str,
+        total: &Rc<Cell<usize>>,
+        (amount, uncounted): (usize, usize),
+        limit: usize,
+        message: &'static str,
     ) -> Result<Self, Status> {
-        let mut waiting = Self {
-            all: all.clone(),
-            part: 0,
-            free,
-            most,
-            why,
+        let mut reservation = Self {
+            total: total.clone(),
+            amount: 0,
+            uncounted,
+            limit,
+            message,
         };
-        waiting.grow(part)?;
-        Ok(waiting)
+        reservation.grow(amount)?;
+        Ok(reservation)
     }
 
     /// Counts more objects or bytes. Fails if too many are waiting.
     pub(super) fn grow(&mut self, more: usize) -> Result<(), Status> {
-        let (all, before) = (self.all.get(), self.counted());
-        self.part += more;
+        let (total, before) = (self.total.get(), self.counted());
+        self.amount += more;
         let counted = self.counted() - before;
         // A single answer is always allowed, because it cannot be split.
-        if counted > 0 && all > before && all + counted > self.most {
-            self.part -= more;
-            return Err(Status::too_many_requests(self.why, 1));
+        if counted > 0 && total > before && total + counted > self.limit {
+            self.amount -= more;
+            return Err(Status::too_many_requests(self.message, 1));
         }
-        self.all.set(all + counted);
+        self.total.set(total + counted);
         Ok(())
     }
 
     fn counted(&self) -> usize {
-        self.part.saturating_sub(self.free)
+        self.amount.saturating_sub(self.uncounted)
     }
 }
 
 impl Drop for Reservation {
     fn drop(&mut self) {
-        self.all.set(self.all.get() - self.counted());
+        self.total.set(self.total.get() - self.counted());
     }
 }
 
@@ -392,46 +392,46 @@ mod tests {
 
     const LARGE: usize = 3 << 20;
 
-    fn coming(bodies: &Bodies, bytes: usize) -> Arriving {
+    fn receive_body(bodies: &Bodies, bytes: usize) -> ArrivingBody {
         let body = bodies.begin();
         body.add(&vec![b'x'; bytes]);
         body
     }
 
     fn bytes(bodies: &Bodies) -> usize {
-        let held = bodies.0.borrow();
-        held.bodies.values().map(|body| body.bytes.len()).sum()
+        let table = bodies.0.borrow();
+        table.bodies.values().map(|body| body.bytes.len()).sum()
     }
 
     #[actix::test]
     async fn unfinished_bodies_have_one_bound_and_small_ones_get_through() {
         pause();
         let bodies = Bodies::default();
-        let stuck: Vec<_> = (0..300).map(|_| coming(&bodies, LARGE)).collect();
+        let stuck: Vec<_> = (0..300).map(|_| receive_body(&bodies, LARGE)).collect();
         assert!(bytes(&bodies) <= BODIES_BYTES_MAX + 300 * SMALL_BODY_BYTES);
-        let small = coming(&bodies, SMALL_BODY_BYTES).finish().unwrap();
+        let small = receive_body(&bodies, SMALL_BODY_BYTES).finish().unwrap();
         assert_eq!(small.len(), SMALL_BODY_BYTES);
-        let refused = coming(&bodies, LARGE).finish().err().unwrap();
-        assert_eq!(refused.code, 429, "all came within a second");
+        let refused = receive_body(&bodies, LARGE).finish().err().unwrap();
+        assert_eq!(refused.code, 429, "no body is slow enough to be dropped yet");
         // The first ones have had enough time to arrive.
-        advance(SLOW_BODY).await;
-        assert_eq!(coming(&bodies, LARGE).finish().unwrap().len(), LARGE);
+        advance(SLOW_BODY_AGE).await;
+        assert_eq!(receive_body(&bodies, LARGE).finish().unwrap().len(), LARGE);
         let mut stuck = stuck.into_iter();
         assert_eq!(stuck.next().unwrap().finish().err().unwrap().code, 429);
         drop(stuck);
         drop(small);
-        let held = bodies.0.borrow();
-        assert_eq!((held.counted, held.bodies.len()), (0, 0));
+        let table = bodies.0.borrow();
+        assert_eq!((table.counted, table.bodies.len()), (0, 0));
     }
 
     #[actix::test]
     async fn a_body_that_is_being_processed_is_not_dropped() {
         pause();
         let bodies = Bodies::default();
-        let in_progress = || coming(&bodies, LARGE).finish().unwrap();
+        let in_progress = || receive_body(&bodies, LARGE).finish().unwrap();
         let work: Vec<_> = (0..21).map(|_| in_progress()).collect();
-        advance(SLOW_BODY).await;
-        assert_eq!(coming(&bodies, LARGE).finish().err().unwrap().code, 429);
+        advance(SLOW_BODY_AGE).await;
+        assert_eq!(receive_body(&bodies, LARGE).finish().err().unwrap().code, 429);
         assert!(work.iter().all(|body| body.len() == LARGE));
         drop(work);
         assert_eq!(in_progress().len(), LARGE);
@@ -459,9 +459,9 @@ mod tests {
     fn unread_answers_are_bounded() {
         let answers = Answers::default();
         let huge = answers.hold(3 * ANSWERS_OBJECTS_MAX).unwrap();
-        let more = answers.hold(FEW_OBJECTS + 1);
+        let more = answers.hold(UNCOUNTED_OBJECTS + 1);
         assert_eq!(more.map(|_| ()).unwrap_err().code, 429);
-        assert!(answers.hold(FEW_OBJECTS).is_ok(), "a short list always may");
+        assert!(answers.hold(UNCOUNTED_OBJECTS).is_ok(), "short lists always fit");
         drop(huge);
         let mut lists: Vec<_> = (0..20).map(|_| answers.hold(0).unwrap()).collect();
         // All these lists grow at the same time. Lists that hit the limit end, and the others continue.
@@ -472,7 +472,7 @@ mod tests {
         drop(lists);
         let half = || answers.hold(ANSWERS_OBJECTS_MAX / 2);
         let (_first, _second) = (half().unwrap(), half().unwrap());
-        assert!(answers.hold(3 * FEW_OBJECTS + 1).is_err());
+        assert!(answers.hold(3 * UNCOUNTED_OBJECTS + 1).is_err());
     }
 
     #[test]
@@ -484,7 +484,7 @@ mod tests {
         assert_eq!(large().unwrap_err().code, 429);
         assert_eq!(answers.keep("small").unwrap(), "small");
         let last_piece = texts.pop().unwrap().split_off((1 << 20) - 1);
-        assert!(large().is_err(), "one byte keeps all of it");
+        assert!(large().is_err(), "one byte keeps the whole text counted");
         drop(last_piece);
         assert!(large().is_ok());
         drop(texts);

@@ -7,7 +7,7 @@ use actix_web::http::header::{ACCEPT, HeaderMap, HeaderName, USER_AGENT};
 use actix_web::web;
 use serde_json::Value;
 
-use super::connection::Limit;
+use super::connection::WriteLimit;
 use super::context::Context;
 use super::flow::Flow;
 use super::identity::Identity;
@@ -39,7 +39,7 @@ pub(super) struct Call {
     /// Its labels in the metrics.
     pub(super) label: Label,
     /// The timeout for a client that does not read the response.
-    pub(super) limit: Limit,
+    pub(super) limit: WriteLimit,
     /// Lets the handler switch the connection to another protocol after the response.
     pub(super) upgrade: Upgrade,
 }
@@ -55,7 +55,7 @@ impl Call {
     pub(super) async fn view(&self, consistency: Consistency) -> Result<View, Status> {
         let view = self.context.view(consistency);
         match consistency {
-            Consistency::AtLeast(wanted) if wanted > self.context.rights.revision() => {
+            Consistency::AtLeast(revision) if revision > self.context.rights.revision() => {
                 self.flow.without_seat(view).await?
             }
             _ => view.await,
@@ -125,17 +125,17 @@ pub(super) enum Verb {
 impl Verb {
     /// The verb that a request's method, path and query mean.
     pub(super) fn of(method: &Method, path: &ResourcePath, query: &Query) -> Result<Self, Status> {
-        let named = path.name.is_some();
+        let has_name = path.name.is_some();
         let is_proxy = path.subresource.as_deref() == Some("proxy");
         match *method {
             Method::HEAD | Method::OPTIONS if is_proxy => Ok(Self::Get),
-            Method::GET if named => Ok(Self::Get),
+            Method::GET if has_name => Ok(Self::Get),
             Method::GET if query.flag("watch") => Ok(Self::Watch),
             Method::GET => Ok(Self::List),
-            Method::POST if !named || path.subresource.is_some() => Ok(Self::Create),
-            Method::PUT if named => Ok(Self::Update),
-            Method::PATCH if named => Ok(Self::Patch),
-            Method::DELETE if named => Ok(Self::Delete),
+            Method::POST if !has_name || path.subresource.is_some() => Ok(Self::Create),
+            Method::PUT if has_name => Ok(Self::Update),
+            Method::PATCH if has_name => Ok(Self::Patch),
+            Method::DELETE if has_name => Ok(Self::Delete),
             Method::DELETE => Ok(Self::DeleteCollection),
             _ => Err(Status::method_not_allowed()),
         }
@@ -173,9 +173,9 @@ impl Verb {
             None => kind.verbs,
             Some(name) => kind.subresource(name).map_or(&[][..], |sub| sub.verbs),
         };
-        let nowhere = kind.namespaced && path.namespace.is_none();
-        let writes_nowhere = nowhere && matches!(self, Self::Create | Self::DeleteCollection);
-        if writes_nowhere || !verbs.contains(&self.name()) {
+        let lacks_namespace = kind.namespaced && path.namespace.is_none();
+        let writes_without_namespace = lacks_namespace && matches!(self, Self::Create | Self::DeleteCollection);
+        if writes_without_namespace || !verbs.contains(&self.name()) {
             return Err(Status::method_not_allowed());
         }
         Ok(())

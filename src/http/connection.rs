@@ -33,52 +33,52 @@ const AHEAD_BYTES_MAX: usize = 1 << 10;
 
 /// How long a closed connection still reads and drops what the client sends. If it were closed at once with unread
 /// data, it would be reset, and the client might not receive the last answer.
-const LINGER: Duration = Duration::from_secs(5);
+const LINGER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The write timeout for a client that does not read. Shared by a connection and its handlers.
 #[derive(Clone, Default)]
-pub(super) struct Limit(Rc<Cell<WriteTimeout>>);
+pub(super) struct WriteLimit(Rc<Cell<WriteTimeout>>);
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 enum WriteTimeout {
     /// [`READ_TIMEOUT`] after the client last read something.
     #[default]
-    Usual,
+    Standard,
     /// Until this time.
     Until(Instant),
     /// No limit.
-    Endless,
+    Unlimited,
 }
 
-impl Limit {
+impl WriteLimit {
     /// Sets the limit to `until`, as long as the guard lives.
-    pub(super) fn set(&self, until: Instant) -> LimitGuard {
+    pub(super) fn set(&self, until: Instant) -> WriteLimitGuard {
         self.0.set(WriteTimeout::Until(until));
-        LimitGuard(self.clone())
+        WriteLimitGuard(self.clone())
     }
 
     /// Removes the limit, as long as the guard lives.
-    pub(super) fn lift(&self) -> LimitGuard {
-        self.0.set(WriteTimeout::Endless);
-        LimitGuard(self.clone())
+    pub(super) fn lift(&self) -> WriteLimitGuard {
+        self.0.set(WriteTimeout::Unlimited);
+        WriteLimitGuard(self.clone())
     }
 }
 
-/// Restores the usual limit when it is dropped, because the connection may serve other requests.
-pub(super) struct LimitGuard(Limit);
+/// Restores the standard limit when it is dropped, because the connection may serve other requests.
+pub(super) struct WriteLimitGuard(WriteLimit);
 
-impl LimitGuard {
+impl WriteLimitGuard {
     /// Called when something was written: the client gets [`READ_TIMEOUT`] again, but not beyond `end`.
     pub(super) fn extend(&self, end: Option<Instant>) {
-        let soon = Instant::now() + READ_TIMEOUT;
-        let until = end.map_or(soon, |end| end.min(soon));
+        let next_deadline = Instant::now() + READ_TIMEOUT;
+        let until = end.map_or(next_deadline, |end| end.min(next_deadline));
         self.0.0.set(WriteTimeout::Until(until));
     }
 }
 
-impl Drop for LimitGuard {
+impl Drop for WriteLimitGuard {
     fn drop(&mut self) {
-        self.0.0.set(WriteTimeout::Usual);
+        self.0.0.set(WriteTimeout::Standard);
     }
 }
 
@@ -93,18 +93,18 @@ pub(super) struct Connection {
     /// Whether hyper waits for data.
     is_read_awaited: bool,
     /// Fires when `ahead` has been full for too long.
-    ahead_full: Option<Pin<Box<Sleep>>>,
-    limit: Limit,
-    /// When the pending write times out under the usual limit.
+    ahead_full_timer: Option<Pin<Box<Sleep>>>,
+    limit: WriteLimit,
+    /// When the pending write times out under the standard limit.
     stalled_until: Option<Instant>,
     /// Fires when the pending write times out.
-    alarm: Option<Pin<Box<Sleep>>>,
+    write_timer: Option<Pin<Box<Sleep>>>,
     /// Fires when a closed connection has been read for long enough.
-    lingers: Option<Pin<Box<Sleep>>>,
+    linger_timer: Option<Pin<Box<Sleep>>>,
 }
 
 impl Connection {
-    /// A connection with the usual limit.
+    /// A connection with the standard limit.
     pub(super) fn new(stream: BoxStream, activity: Rc<Activity>, head: ArrivingHead) -> Self {
         Self {
             stream: stream.take(READ_BYTES_MAX),
@@ -112,11 +112,11 @@ impl Connection {
             head,
             ahead: Vec::new(),
             is_read_awaited: false,
-            ahead_full: None,
-            limit: Limit::default(),
+            ahead_full_timer: None,
+            limit: WriteLimit::default(),
             stalled_until: None,
-            alarm: None,
-            lingers: None,
+            write_timer: None,
+            linger_timer: None,
         }
     }
 
@@ -128,83 +128,83 @@ impl Connection {
     }
 
     /// The connection's limit, for its handlers.
-    pub(super) fn limit(&self) -> Limit {
+    pub(super) fn limit(&self) -> WriteLimit {
         self.limit.clone()
     }
 
     /// Fails a write or flush that has been pending beyond the limit.
-    fn limited<T>(
+    fn apply_write_timeout<T>(
         &mut self,
         written: Poll<io::Result<T>>,
         cx: &mut Context<'_>,
     ) -> Poll<io::Result<T>> {
         self.finish_head();
-        let patience = self.limit.0.get();
+        let write_timeout = self.limit.0.get();
         if written.is_pending() {
             // The reader of a log holds no part of the cluster's state.
-            self.activity.set_stalled(patience != WriteTimeout::Endless);
+            self.activity.set_stalled(write_timeout != WriteTimeout::Unlimited);
         }
-        if written.is_ready() || patience == WriteTimeout::Endless {
-            (self.alarm, self.stalled_until) = (None, None);
+        if written.is_ready() || write_timeout == WriteTimeout::Unlimited {
+            (self.write_timer, self.stalled_until) = (None, None);
             return written;
         }
-        let usual = || Instant::now() + READ_TIMEOUT;
-        let until = match patience {
+        let default_deadline = || Instant::now() + READ_TIMEOUT;
+        let until = match write_timeout {
             WriteTimeout::Until(until) => until,
-            _ => *self.stalled_until.get_or_insert_with(usual),
+            _ => *self.stalled_until.get_or_insert_with(default_deadline),
         };
-        let alarm = self.alarm.take();
-        let alarm = alarm.filter(|alarm| alarm.deadline() == until);
-        let mut alarm = alarm.unwrap_or_else(|| Box::pin(sleep_until(until)));
-        let rung = alarm.as_mut().poll(cx);
-        self.alarm = Some(alarm);
-        rung.map(|()| Err(io::ErrorKind::TimedOut.into()))
+        let write_timer = self.write_timer.take();
+        let write_timer = write_timer.filter(|write_timer| write_timer.deadline() == until);
+        let mut write_timer = write_timer.unwrap_or_else(|| Box::pin(sleep_until(until)));
+        let expired = write_timer.as_mut().poll(cx);
+        self.write_timer = Some(write_timer);
+        expired.map(|()| Err(io::ErrorKind::TimedOut.into()))
     }
 
-    /// Like [`Self::limited`], for a write. If it succeeds, the client is still there.
-    fn limited_write(
+    /// Like [`Self::apply_write_timeout`], for a write. If it succeeds, the client is still there.
+    fn finish_write(
         &mut self,
         written: Poll<io::Result<usize>>,
         cx: &mut Context<'_>,
     ) -> Poll<io::Result<usize>> {
         if written.is_ready() {
-            self.ahead_full = None;
+            self.ahead_full_timer = None;
         }
-        self.limited(written, cx)
+        self.apply_write_timeout(written, cx)
     }
 
     /// Stops counting the request's head once the request has begun. Called at each write and flush too, because hyper
     /// may not read again before the end of the answer.
     fn finish_head(&mut self) {
-        if self.activity.has_begun_request() {
+        if self.activity.take_has_begun() {
             self.head.finish();
         }
     }
 
     /// Fails if the client of the request in progress has disconnected. hyper stops checking this once it has read
     /// bytes that follow the request, so a watch without events would stay open for hours.
-    fn look_for_end(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
+    fn check_disconnect(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         while self.ahead.len() < AHEAD_BYTES_MAX {
             let mut bytes = [0; AHEAD_BYTES_MAX];
-            let mut into = ReadBuf::new(&mut bytes[self.ahead.len()..]);
-            let Poll::Ready(read) = Pin::new(self.stream.get_mut()).poll_read(cx, &mut into) else {
+            let mut buf = ReadBuf::new(&mut bytes[self.ahead.len()..]);
+            let Poll::Ready(read) = Pin::new(self.stream.get_mut()).poll_read(cx, &mut buf) else {
                 return Ok(());
             };
             read?;
-            if into.filled().is_empty() {
+            if buf.filled().is_empty() {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
-            self.ahead.extend_from_slice(into.filled());
+            self.ahead.extend_from_slice(buf.filled());
             if std::mem::take(&mut self.is_read_awaited) {
                 cx.waker().wake_by_ref();
             }
         }
         // The read-ahead buffer is full, so a disconnect can no longer be detected. Clients that pipeline requests get
         // a response, or read a part of one, within this time.
-        let ahead_full = || Box::pin(sleep(READ_TIMEOUT));
+        let ahead_full_timer = || Box::pin(sleep(READ_TIMEOUT));
         match self
-            .ahead_full
-            .get_or_insert_with(ahead_full)
+            .ahead_full_timer
+            .get_or_insert_with(ahead_full_timer)
             .as_mut()
             .poll(cx)
         {
@@ -215,14 +215,14 @@ impl Connection {
 
     /// Reads and drops what still arrives, until the client closes its side too.
     fn poll_linger(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        let lingers = self.lingers.get_or_insert_with(|| Box::pin(sleep(LINGER)));
-        if lingers.as_mut().poll(cx).is_ready() {
+        let linger_timer = self.linger_timer.get_or_insert_with(|| Box::pin(sleep(LINGER_TIMEOUT)));
+        if linger_timer.as_mut().poll(cx).is_ready() {
             return Poll::Ready(());
         }
         let mut bytes = [0; 4 << 10];
-        let mut into = ReadBuf::new(&mut bytes);
-        let read = ready!(Pin::new(self.stream.get_mut()).poll_read(cx, &mut into));
-        if read.is_err() || into.filled().is_empty() {
+        let mut buf = ReadBuf::new(&mut bytes);
+        let read = ready!(Pin::new(self.stream.get_mut()).poll_read(cx, &mut buf));
+        if read.is_err() || buf.filled().is_empty() {
             return Poll::Ready(());
         }
         // Let other tasks run in between, because a client may send without end.
@@ -235,30 +235,30 @@ impl AsyncRead for Connection {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-        into: &mut ReadBuf<'_>,
+        buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         self.finish_head();
-        let before = into.filled().len();
+        let before = buf.filled().len();
         if self.ahead.is_empty() {
             // A body may follow directly after a short head, and must not count as part of it.
-            let limit = match self.head.free() as u64 {
-                free @ 1.. if !self.activity.is_in_progress() => free,
+            let limit = match self.head.uncounted_bytes_left() as u64 {
+                uncounted @ 1.. if !self.activity.is_in_progress() => uncounted,
                 _ => READ_BYTES_MAX,
             };
             self.stream.set_limit(limit);
-            let read = Pin::new(&mut self.stream).poll_read(cx, into);
+            let read = Pin::new(&mut self.stream).poll_read(cx, buf);
             self.is_read_awaited = read.is_pending();
             ready!(read)?;
         } else {
-            let handed = self.ahead.len().min(into.remaining());
-            into.put_slice(&self.ahead[..handed]);
-            self.ahead.drain(..handed);
-            self.ahead_full = None;
+            let copied = self.ahead.len().min(buf.remaining());
+            buf.put_slice(&self.ahead[..copied]);
+            self.ahead.drain(..copied);
+            self.ahead_full_timer = None;
         }
-        let read = into.filled().len() - before;
+        let read = buf.filled().len() - before;
         if !self.activity.is_in_progress() && !self.head.add(read) {
-            let why = "this node has too many unfinished requests, and this one has a long head";
-            return Poll::Ready(Err(io::Error::other(why)));
+            let message = "this node has too many unfinished requests, and this one has a long head";
+            return Poll::Ready(Err(io::Error::other(message)));
         }
         Poll::Ready(Ok(()))
     }
@@ -271,7 +271,7 @@ impl AsyncWrite for Connection {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         let written = Pin::new(self.stream.get_mut()).poll_write(cx, bytes);
-        self.limited_write(written, cx)
+        self.finish_write(written, cx)
     }
 
     fn poll_write_vectored(
@@ -280,7 +280,7 @@ impl AsyncWrite for Connection {
         pieces: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let written = Pin::new(self.stream.get_mut()).poll_write_vectored(cx, pieces);
-        self.limited_write(written, cx)
+        self.finish_write(written, cx)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -292,15 +292,15 @@ impl AsyncWrite for Connection {
         if flushed.is_ready() {
             self.activity.set_stalled(false);
         }
-        ready!(self.limited(flushed, cx))?;
+        ready!(self.apply_write_timeout(flushed, cx))?;
         if self.activity.is_in_progress() {
-            self.look_for_end(cx)?;
+            self.check_disconnect(cx)?;
         }
         Poll::Ready(Ok(()))
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        if self.lingers.is_none() {
+        if self.linger_timer.is_none() {
             ready!(Pin::new(self.stream.get_mut()).poll_shutdown(cx))?;
         }
         self.poll_linger(cx).map(Ok)
@@ -319,15 +319,15 @@ mod tests {
     #[tokio::test]
     async fn client_that_reads_nothing_is_cut_off_unless_it_follows_a_log() {
         pause();
-        let (near, _far) = duplex(8);
+        let (server_end, _client_end) = duplex(8);
         let (slot, _) = Connections::new(1).enter([127, 0, 0, 1].into());
         let head = Heads::default().begin();
-        let mut connection = Connection::new(Box::new(near), slot.activity(), head);
-        let reads_a_log = connection.limit().lift();
-        let waits = timeout(2 * READ_TIMEOUT, connection.write_all(b"more than fits"));
-        assert!(waits.await.is_err(), "it waits for ever");
+        let mut connection = Connection::new(Box::new(server_end), slot.activity(), head);
+        let no_timeout_guard = connection.limit().lift();
+        let write = timeout(2 * READ_TIMEOUT, connection.write_all(b"more than fits"));
+        assert!(write.await.is_err(), "the write has no timeout");
         assert!(!slot.activity().is_stalled());
-        drop(reads_a_log);
+        drop(no_timeout_guard);
         let began = Instant::now();
         let error = connection.write_all(b"x").await.unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::TimedOut);
@@ -347,11 +347,11 @@ mod tests {
     async fn a_body_does_not_count_among_heads() {
         let heads = Heads::default();
         let _stuck = stuck(&heads);
-        let (near, mut far) = duplex(64 << 10);
+        let (server_end, mut client_end) = duplex(64 << 10);
         let (slot, _) = Connections::new(1).enter([127, 0, 0, 1].into());
-        let mut connection = Connection::new(Box::new(near), slot.activity(), heads.begin());
+        let mut connection = Connection::new(Box::new(server_end), slot.activity(), heads.begin());
         // A short head, and the data after it.
-        far.write_all(&vec![b'x'; 20 << 10]).await.unwrap();
+        client_end.write_all(&vec![b'x'; 20 << 10]).await.unwrap();
         let mut bytes = [0; 16 << 10];
         let read = connection.read(&mut bytes).await.unwrap();
         let _in_progress = slot.activity().begin();
@@ -361,12 +361,12 @@ mod tests {
     #[tokio::test]
     async fn client_that_keeps_sending_and_reads_nothing_is_cut_off() {
         pause();
-        let (near, mut far) = duplex(64 << 10);
+        let (server_end, mut client_end) = duplex(64 << 10);
         let (slot, _) = Connections::new(1).enter([127, 0, 0, 1].into());
         let head = Heads::default().begin();
-        let mut connection = Connection::new(Box::new(near), slot.activity(), head);
+        let mut connection = Connection::new(Box::new(server_end), slot.activity(), head);
         let in_progress = slot.activity().begin();
-        far.write_all(&[b'x'; AHEAD_BYTES_MAX]).await.unwrap();
+        client_end.write_all(&[b'x'; AHEAD_BYTES_MAX]).await.unwrap();
         connection.flush().await.unwrap();
         advance(READ_TIMEOUT / 2).await;
         connection.write_all(b"an event").await.unwrap();

@@ -23,15 +23,15 @@ const OLD_BYTES_MAX: u64 = 256 << 20;
 
 /// A connection without a request only counts as idle after this time. A client that has just connected, or has just
 /// got an answer, is about to send a request: on a slow machine or network that takes a second or two.
-const IDLE_MIN: Duration = Duration::from_secs(3);
+const IDLE_THRESHOLD: Duration = Duration::from_secs(3);
 
 /// All connections of a server. Cheap to clone.
 #[derive(Clone)]
-pub(super) struct Connections(Rc<RefCell<Open>>);
+pub(super) struct Connections(Rc<RefCell<ConnectionTable>>);
 
-struct Open {
-    most: usize,
-    next: u64,
+struct ConnectionTable {
+    limit: usize,
+    last_number: u64,
     /// By number, in the order of their arrival.
     entries: BTreeMap<u64, Entry>,
     /// The number of connections from each address.
@@ -41,11 +41,11 @@ struct Open {
 struct Entry {
     from: IpAddr,
     /// The number of connections from the same address.
-    siblings: Rc<Cell<usize>>,
+    address_count: Rc<Cell<usize>>,
     activity: Rc<Activity>,
     /// The state when the connection was first seen stalled; `None` if it is not stalled.
     stalled_at: Option<View>,
-    end: AbortHandle,
+    abort_handle: AbortHandle,
 }
 
 /// A connection's entry in [`Connections`], removed when this is dropped.
@@ -60,7 +60,7 @@ pub(super) struct Activity {
     is_in_progress: Cell<bool>,
     /// When the request in progress began, or when the last one ended.
     since: Cell<Instant>,
-    /// Whether a request has begun since the last call of [`Activity::has_begun_request`].
+    /// Whether a request has begun since the last call of [`Activity::take_has_begun`].
     has_begun: Cell<bool>,
     /// Whether a request may begin during the present poll of the connection's task.
     may_begin: Cell<bool>,
@@ -72,11 +72,11 @@ pub(super) struct Activity {
 pub(super) struct InProgress(Rc<Activity>);
 
 impl Connections {
-    /// Creates an empty set that holds at most `most` connections.
-    pub(super) fn new(most: usize) -> Self {
-        Self(Rc::new(RefCell::new(Open {
-            most,
-            next: 0,
+    /// Creates an empty set that holds at most `limit` connections.
+    pub(super) fn new(limit: usize) -> Self {
+        Self(Rc::new(RefCell::new(ConnectionTable {
+            limit,
+            last_number: 0,
             entries: BTreeMap::new(),
             addresses: BTreeMap::new(),
         })))
@@ -85,13 +85,13 @@ impl Connections {
     /// Adds a connection, and closes another one if there are too many. The new connection must end when the returned
     /// registration is aborted.
     pub(super) fn enter(&self, from: IpAddr) -> (ConnectionSlot, AbortRegistration) {
-        let mut open = self.0.borrow_mut();
-        while open.entries.len() >= open.most.max(1) {
-            open.close_one();
+        let mut table = self.0.borrow_mut();
+        while table.entries.len() >= table.limit.max(1) {
+            table.close_one();
         }
-        let (end, registration) = AbortHandle::new_pair();
-        let siblings = open.addresses.entry(from).or_default().clone();
-        siblings.set(siblings.get() + 1);
+        let (abort_handle, registration) = AbortHandle::new_pair();
+        let address_count = table.addresses.entry(from).or_default().clone();
+        address_count.set(address_count.get() + 1);
         let activity = Rc::new(Activity {
             is_in_progress: Cell::new(false),
             since: Cell::new(Instant::now()),
@@ -101,14 +101,14 @@ impl Connections {
         });
         let entry = Entry {
             from,
-            siblings,
+            address_count,
             activity: activity.clone(),
             stalled_at: None,
-            end,
+            abort_handle,
         };
-        open.next += 1;
-        let number = open.next;
-        open.entries.insert(number, entry);
+        table.last_number += 1;
+        let number = table.last_number;
+        table.entries.insert(number, entry);
         let connections = self.clone();
         let slot = ConnectionSlot {
             connections,
@@ -120,8 +120,8 @@ impl Connections {
 
     /// Whether any response is blocked because its client does not read.
     pub(super) fn is_any_stalled(&self) -> bool {
-        let open = self.0.borrow();
-        open.entries
+        let table = self.0.borrow();
+        table.entries
             .values()
             .any(|entry| entry.activity.is_stalled())
     }
@@ -137,31 +137,31 @@ impl Connections {
             let at = entry.stalled_at.get_or_insert_with(|| newest.clone());
             if newest.bytes_gone_since(at) > OLD_BYTES_MAX {
                 tracing::debug!(from = %entry.from, "closing a connection: its client reads so slowly that the answer is outdated");
-                entry.end.abort();
+                entry.abort_handle.abort();
             }
         }
     }
 }
 
-impl Open {
+impl ConnectionTable {
     /// Closes one connection from the address that has the most connections. It chooses the one that has been idle
     /// longest, or else the one with the oldest request, which is a watch. Clients that connect at the same time do not
     /// close each other's connections.
     fn close_one(&mut self) {
         let entries = self.entries.iter();
-        let missed_least = entries.min_by_key(|(_, entry)| {
+        let victim = entries.min_by_key(|(_, entry)| {
             let Activity {
                 is_in_progress,
                 since,
                 ..
             } = &*entry.activity;
-            let most_first = usize::MAX - entry.siblings.get();
-            let is_busy = is_in_progress.get() || since.get().elapsed() < IDLE_MIN;
-            (most_first, is_busy, since.get())
+            let busiest_address_first = usize::MAX - entry.address_count.get();
+            let is_busy = is_in_progress.get() || since.get().elapsed() < IDLE_THRESHOLD;
+            (busiest_address_first, is_busy, since.get())
         });
-        if let Some((&number, entry)) = missed_least {
+        if let Some((&number, entry)) = victim {
             tracing::debug!(from = %entry.from, "too many connections: closing one for a new one");
-            entry.end.abort();
+            entry.abort_handle.abort();
             self.remove(number);
         }
     }
@@ -170,8 +170,8 @@ impl Open {
         let Some(entry) = self.entries.remove(&number) else {
             return;
         };
-        entry.siblings.set(entry.siblings.get() - 1);
-        if entry.siblings.get() == 0 {
+        entry.address_count.set(entry.address_count.get() - 1);
+        if entry.address_count.get() == 0 {
             self.addresses.remove(&entry.from);
         }
     }
@@ -205,7 +205,7 @@ impl Activity {
     }
 
     /// Whether a request has begun since the last call.
-    pub(super) fn has_begun_request(&self) -> bool {
+    pub(super) fn take_has_begun(&self) -> bool {
         self.has_begun.replace(false)
     }
 
@@ -226,7 +226,7 @@ impl Activity {
 
     /// Yields if a request has already begun in this poll of the task. A client may pipeline thousands of requests, and
     /// other tasks must run between them, including tasks that wait for the network.
-    pub(super) async fn turn(&self) {
+    pub(super) async fn yield_between_requests(&self) {
         while !self.may_begin.replace(false) {
             yield_now().await;
         }
@@ -252,7 +252,7 @@ mod tests {
 
     /// Adds a connection after all others have become idle.
     async fn enter(connections: &Connections, from: IpAddr) -> (ConnectionSlot, AbortRegistration) {
-        advance(IDLE_MIN).await;
+        advance(IDLE_THRESHOLD).await;
         connections.enter(from)
     }
 
@@ -269,17 +269,17 @@ mod tests {
             slots.push(enter(&connections, ONE).await);
         }
         let watch = slots[0].0.activity().begin();
-        advance(IDLE_MIN).await;
+        advance(IDLE_THRESHOLD).await;
         drop(slots[1].0.activity().begin());
         // The second has just got an answer; the third never sent a request.
         slots.push(enter(&connections, ONE).await);
         assert_eq!(numbers(&connections), [1, 2, 4]);
         let others = [1, 3].map(|at: usize| slots[at].0.activity().begin());
         slots.push(enter(&connections, ONE).await);
-        assert_eq!(numbers(&connections), [2, 4, 5], "the longest watch");
+        assert_eq!(numbers(&connections), [2, 4, 5], "the oldest watch is closed");
         drop((watch, others, slots));
-        let open = connections.0.borrow();
-        assert!(open.entries.is_empty() && open.addresses.is_empty());
+        let table = connections.0.borrow();
+        assert!(table.entries.is_empty() && table.addresses.is_empty());
     }
 
     #[tokio::test]
@@ -294,12 +294,12 @@ mod tests {
         let new = [ONE; 3].map(|from| connections.enter(from));
         assert_eq!(numbers(&connections), [4, 5, 6, 7, 8, 9]);
         // Two of them send a request after a while, the third never does.
-        advance(IDLE_MIN / 2).await;
-        let asked = [0, 1].map(|at: usize| new[at].0.activity().begin());
-        advance(IDLE_MIN / 2).await;
+        advance(IDLE_THRESHOLD / 2).await;
+        let requests = [0, 1].map(|at: usize| new[at].0.activity().begin());
+        advance(IDLE_THRESHOLD / 2).await;
         let last = connections.enter(ONE);
         assert_eq!(numbers(&connections), [4, 5, 6, 7, 8, 10]);
-        drop((asked, last, new, watches));
+        drop((requests, last, new, watches));
     }
 
     #[tokio::test]
@@ -340,7 +340,7 @@ mod tests {
         };
         let connections = Connections::new(3);
         let [stalled, slow, quick] = [ONE; 3].map(|from| connections.enter(from));
-        let is_cut_off = |(_, end): &(ConnectionSlot, AbortRegistration)| end.handle().is_aborted();
+        let is_cut_off = |(_, abort_handle): &(ConnectionSlot, AbortRegistration)| abort_handle.handle().is_aborted();
         stalled.0.activity().set_stalled(true);
         for sequence in 1..=6 {
             assert!(!is_cut_off(&stalled), "{sequence}");

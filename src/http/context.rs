@@ -41,11 +41,11 @@ pub(super) struct Context {
     /// Bodies that are arriving or being processed.
     pub(super) bodies: Bodies,
     /// Limits how many large bodies are processed at once.
-    pub(super) large: Semaphore,
+    pub(super) large_body_permits: Semaphore,
     /// Allows one deletion of a collection at a time.
-    pub(super) collection: Semaphore,
+    pub(super) collection_permits: Semaphore,
     /// Limits how many bodies are decoded on other threads at once.
-    pub(super) decoding: Semaphore,
+    pub(super) decoding_permits: Semaphore,
     /// The logs that are being read.
     pub(super) logs: Connections,
     /// Counts what clients have not read yet.
@@ -71,9 +71,9 @@ impl Context {
             state,
             views: Views::default(),
             bodies: Bodies::default(),
-            large: Semaphore::new(LARGE_BODIES_MAX),
-            collection: Semaphore::new(1),
-            decoding: Semaphore::new(DECODED_AT_ONCE_MAX),
+            large_body_permits: Semaphore::new(LARGE_BODIES_MAX),
+            collection_permits: Semaphore::new(1),
+            decoding_permits: Semaphore::new(DECODED_AT_ONCE_MAX),
             logs: Connections::new(LOGS_MAX),
             answers: Answers::default(),
             documents: Documents::default(),
@@ -94,44 +94,44 @@ impl Context {
     }
 
     /// Waits for a permit to process a large body.
-    async fn turn_of_large(&self) -> Result<SemaphorePermit<'_>, Status> {
-        let why = "this node is busy with other requests as large as this one";
-        turn(&self.large, why).await
+    async fn acquire_large_body_permit(&self) -> Result<SemaphorePermit<'_>, Status> {
+        let message = "this node is busy with other requests as large as this one";
+        acquire(&self.large_body_permits, message).await
     }
 
     /// Waits until a body may be decoded on another thread. Keep the permit until its memory is counted.
-    pub(super) async fn turn_of_decoding(&self) -> Result<SemaphorePermit<'_>, Status> {
-        let why = "this node is busy with the bodies of other requests";
-        turn(&self.decoding, why).await
+    pub(super) async fn acquire_decoding_permit(&self) -> Result<SemaphorePermit<'_>, Status> {
+        let message = "this node is busy with the bodies of other requests";
+        acquire(&self.decoding_permits, message).await
     }
 
     /// Waits until a collection may be deleted. All its objects are checked without a pause, which may take a second.
-    async fn turn_of_collection(&self) -> Result<SemaphorePermit<'_>, Status> {
-        let why = "this node is busy with the deletion of another collection";
-        turn(&self.collection, why).await
+    async fn acquire_collection_permit(&self) -> Result<SemaphorePermit<'_>, Status> {
+        let message = "this node is busy with the deletion of another collection";
+        acquire(&self.collection_permits, message).await
     }
 
     /// Waits for what a write needs before it may run: a seat, or permits if it is large or deletes a collection.
-    pub(super) async fn turns(&self, wait: &Waits) -> Result<Turns<'_>, Status> {
+    pub(super) async fn acquire_permits(&self, needs: &WriteNeeds) -> Result<WritePermits<'_>, Status> {
         // These writes have limits of their own. A seat held while waiting for those permits would be wasted.
-        let seat = if wait.for_collection || wait.for_large {
-            wait.flow.leave();
+        let seat = if needs.deletes_collection || needs.has_large_body {
+            needs.flow.leave();
             None
         } else {
-            wait.flow.take_seat().await?
+            needs.flow.take_seat().await?
         };
         // Acquired first, so that a request that waits for this permit does not block large bodies.
-        let collection = if wait.for_collection {
-            Some(self.turn_of_collection().await?)
+        let collection = if needs.deletes_collection {
+            Some(self.acquire_collection_permit().await?)
         } else {
             None
         };
-        let large = if wait.for_large {
-            Some(self.turn_of_large().await?)
+        let large = if needs.has_large_body {
+            Some(self.acquire_large_body_permit().await?)
         } else {
             None
         };
-        Ok(Turns {
+        Ok(WritePermits {
             _seat: seat,
             _collection: collection,
             _large: large,
@@ -143,15 +143,15 @@ impl Context {
     pub(super) async fn submit(
         &self,
         request: Request,
-        turns: Turns<'_>,
-        wait: &Waits,
+        permits: WritePermits<'_>,
+        needs: &WriteNeeds,
     ) -> Result<Reply, Status> {
         let view = self.view(Consistency::AtLeast(0)).await?;
         if concern(&view, &request) {
-            drop((view, turns));
+            drop((view, permits));
             let admission = &self.state.admission;
             return admission
-                .write(request, async || self.turns(wait).await)
+                .write(request, async || self.acquire_permits(needs).await)
                 .await;
         }
         drop(view);
@@ -187,24 +187,24 @@ impl Context {
 
 /// The seat and permits that a write needs.
 #[derive(Default)]
-pub(super) struct Waits {
+pub(super) struct WriteNeeds {
     pub(super) flow: Flow,
-    pub(super) for_collection: bool,
-    pub(super) for_large: bool,
+    pub(super) deletes_collection: bool,
+    pub(super) has_large_body: bool,
 }
 
 /// The seat and permits that a write holds.
 #[derive(Default)]
-pub(super) struct Turns<'a> {
+pub(super) struct WritePermits<'a> {
     _seat: Option<Seat>,
     _collection: Option<SemaphorePermit<'a>>,
     _large: Option<SemaphorePermit<'a>>,
 }
 
-async fn turn<'a>(turns: &'a Semaphore, why: &str) -> Result<SemaphorePermit<'a>, Status> {
-    let turn = tokio::time::timeout(PERMIT_TIMEOUT, turns.acquire()).await;
-    let refused = || Status::too_many_requests(why, 1);
-    turn.ok().and_then(Result::ok).ok_or_else(refused)
+async fn acquire<'a>(semaphore: &'a Semaphore, message: &str) -> Result<SemaphorePermit<'a>, Status> {
+    let permit = tokio::time::timeout(PERMIT_TIMEOUT, semaphore.acquire()).await;
+    let refused = || Status::too_many_requests(message, 1);
+    permit.ok().and_then(Result::ok).ok_or_else(refused)
 }
 
 /// Sends a message to an actor and waits for its answer, for at most [`ANSWER_SECONDS_MAX`].

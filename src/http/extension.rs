@@ -25,7 +25,7 @@ pub(super) use lists::aggregated;
 
 use self::request_info::RequestInfo;
 use super::budget::CompleteBody;
-use super::connection::Limit;
+use super::connection::WriteLimit;
 use super::context::Context;
 use super::identity::Identity;
 use super::metrics::Label;
@@ -93,7 +93,7 @@ pub(super) async fn pass_on(
     if let Some(why) = rejection(answer.status()) {
         return Err(failed(why));
     }
-    let limit = request.extensions().get::<Limit>().cloned();
+    let limit = request.extensions().get::<WriteLimit>().cloned();
     // A watch may be idle for hours.
     let patience = limit.filter(|_| info.lasts()).map(|limit| limit.lift());
     let guards = (call, context.metrics.stream(label), patience);
@@ -146,7 +146,7 @@ async fn send(
 ) -> io::Result<hyper::Response<Incoming>> {
     address(request.headers_mut(), extension, user)?;
     let state = &context.state;
-    let own = state.signer.proof(context.wall().into(), &state.entropy)?;
+    let own = state.signer.front_proxy_certificate(context.wall().into(), &state.entropy)?;
     let servers = state.admission.webhooks();
     let stream = connect(servers, view, extension, own.as_deref()).await?;
     proxy::send(stream, request).await

@@ -18,7 +18,7 @@ use super::accept;
 use super::answer;
 use super::budget::Reservation;
 use super::call::Call;
-use super::connection::{LimitGuard, READ_TIMEOUT};
+use super::connection::{WriteLimitGuard, READ_TIMEOUT};
 use super::context::Context;
 use super::continuation::Token;
 use super::convert::convert;
@@ -271,7 +271,7 @@ struct Writer {
     /// Counts the items until the client has read them.
     _held: Reservation,
     /// The connection's time limit; `None` until the first chunk is complete.
-    limit: Option<LimitGuard>,
+    limit: Option<WriteLimitGuard>,
 }
 
 impl Writer {

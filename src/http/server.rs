@@ -157,7 +157,7 @@ async fn serve_requests(
         let (application, activity, peer, place) = (&application, &activity, &peer, &place);
         let shared = (limit.clone(), upgrade.clone());
         async move {
-            activity.turn().await;
+            activity.yield_between_requests().await;
             let answer = adapter::answer(&**application, request, peer, shared, in_progress).await;
             if proves_authentication(&answer) {
                 place.set(None);

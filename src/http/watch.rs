@@ -23,7 +23,7 @@ use super::accept::{self, Form};
 use super::answer;
 use super::budget::Reservation;
 use super::call::Call;
-use super::connection::LimitGuard;
+use super::connection::WriteLimitGuard;
 use super::context::Context;
 use super::convert::convert;
 use super::flow::Flow;
@@ -213,7 +213,7 @@ struct Watcher {
     end: Instant,
     ended: bool,
     guard: StreamGuard,
-    limit: LimitGuard,
+    limit: WriteLimitGuard,
 }
 
 /// Changes that were not sent yet, in batches that all watches of a collection share.

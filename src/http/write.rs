@@ -12,7 +12,7 @@ use super::audit::Created;
 use super::body;
 use super::budget::{CompleteBody, LARGE_BODY_BYTES};
 use super::call::{Call, Verb};
-use super::context::Waits;
+use super::context::WriteNeeds;
 use super::render::partial;
 use super::route::ResourcePath;
 use crate::resource::schema::document::Document;
@@ -28,12 +28,12 @@ pub(super) async fn write(
     let form = accept::form(call.accept())?;
     let mut options = call.query.write_options(call.user_agent())?;
     let context = call.context.clone();
-    let wait = Waits {
+    let wait = WriteNeeds {
         flow: std::mem::take(&mut call.flow),
-        for_collection: verb == Verb::DeleteCollection,
-        for_large: body.len() >= LARGE_BODY_BYTES,
+        deletes_collection: verb == Verb::DeleteCollection,
+        has_large_body: body.len() >= LARGE_BODY_BYTES,
     };
-    let turns = context.turns(&wait).await?;
+    let turns = context.acquire_permits(&wait).await?;
     // Counts the memory of the decoded body until the answer.
     let mut held = None;
     let mut warnings = Vec::new();
@@ -59,7 +59,7 @@ pub(super) async fn write(
         Verb::Delete | Verb::DeleteCollection => {
             let deletion = body::deletion(&call, &body).await?;
             let (mut deletion, dry_run) = deletion;
-            body::complete(&mut deletion, &call.query)?;
+            body::fill_from_query(&mut deletion, &call.query)?;
             options.dry_run |= dry_run;
             match verb {
                 Verb::Delete => resource::Verb::Delete(deletion),

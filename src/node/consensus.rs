@@ -208,7 +208,7 @@ fn informer(
     .measuring(usage, outside_metrics)
     .admitting(admission, known.clone());
     // Separate threads, so that these actors do not wait behind clients' requests.
-    let own_workers = workers.apart();
+    let own_workers = workers.separate_pool();
     let controllers = controllers.with_workers(own_workers.clone()).start();
     let scheduler = Scheduler::new(submit, clock, entropy);
     let scheduler = scheduler.with_workers(own_workers).start();

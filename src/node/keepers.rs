@@ -266,7 +266,7 @@ pub(super) fn network(parts: &Parts, env: &Env, node: &str, id: PeerId) {
     tokio::task::spawn_local(services.run());
     let routes = keep_routes(replica(), node.to_owned(), env.data_plane.clone());
     tokio::task::spawn_local(routes);
-    let workers = env.workers.apart();
+    let workers = env.workers.separate_pool();
     let policies = PolicyKeeper::new(node.to_owned(), replica(), env.data_plane.clone(), workers);
     tokio::task::spawn_local(policies.run());
 }

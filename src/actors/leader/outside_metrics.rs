@@ -71,7 +71,7 @@ impl MetricServers {
             let mut user = User::service_account("kube-system", "horizontal-pod-autoscaler");
             user.groups.push(MASTERS.to_owned());
             address(request.headers_mut(), &server, &user)?;
-            let own = self.signer.proof(self.clock.wall().into(), &self.entropy)?;
+            let own = self.signer.front_proxy_certificate(self.clock.wall().into(), &self.entropy)?;
             let stream = connect(&self.servers, view, &server, own.as_deref()).await?;
             self.servers.converse(stream, request).await
         };

@@ -195,7 +195,7 @@ impl NodeAgent {
     /// messages.
     #[must_use]
     pub fn with_workers(self, workers: &Workers) -> Self {
-        let workers = workers.apart();
+        let workers = workers.separate_pool();
         Self { workers, ..self }
     }
 

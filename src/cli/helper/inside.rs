@@ -15,7 +15,7 @@ use rustix::process::{Gid, Pid, Signal, Uid, kill_process};
 use rustix::thread::{self, CapabilitySets, LinkNameSpaceType};
 
 use super::{FILES, Request, STARTED};
-use crate::env::node_network::RIGHTS;
+use crate::env::node_network::NETWORK_CAPABILITIES;
 
 /// Arguments of `kagero helper`.
 #[derive(Args, Debug)]
@@ -97,7 +97,7 @@ fn start(request: Request, user: Uid, files: [OwnedFd; FILES]) -> anyhow::Result
     started.with_context(|| format!("it cannot start {}", request.program.display()))
 }
 
-/// Changes the user, and passes [`RIGHTS`] on to the programs that this process starts.
+/// Changes the user, and passes [`NETWORK_CAPABILITIES`] on to the programs that this process starts.
 fn become_user(user: Uid, request: &Request) -> io::Result<()> {
     let groups: Vec<_> = request.groups.iter().copied().map(Gid::from_raw).collect();
     let group = Gid::from_raw(request.group);
@@ -106,12 +106,12 @@ fn become_user(user: Uid, request: &Request) -> io::Result<()> {
     thread::set_thread_res_gid(group, group, group)?;
     thread::set_thread_res_uid(user, user, user)?;
     let kept = CapabilitySets {
-        effective: RIGHTS,
-        permitted: RIGHTS,
-        inheritable: RIGHTS,
+        effective: NETWORK_CAPABILITIES,
+        permitted: NETWORK_CAPABILITIES,
+        inheritable: NETWORK_CAPABILITIES,
     };
     thread::set_capabilities(None, kept)?;
-    for right in RIGHTS {
+    for right in NETWORK_CAPABILITIES {
         thread::configure_capability_in_ambient_set(right, true)?;
     }
     Ok(())

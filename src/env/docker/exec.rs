@@ -20,10 +20,10 @@ use crate::env::exec::{
     AttachSpec, EXEC_PIECES_MAX, Exec, ExecError, ExecOutput, ExecSpec, TerminalSize, feed,
     of_stream,
 };
-use crate::env::native::{dial, opened};
+use crate::env::native::{dial, exec_of_socket};
 use crate::env::network::Network;
 use crate::env::tcp::Tcp;
-use crate::env::volumes::aside;
+use crate::env::volumes::run_blocking;
 
 /// How often the engine is asked for a command's exit code. It closes the command's output a moment before it knows the
 /// code.
@@ -106,7 +106,7 @@ pub(super) async fn connect(docker: &Docker, id: &str, port: u16) -> Result<Exec
     let pid = pid.ok_or_else(|| ExecError::NotRunning(id.to_owned()))?;
     let namespace = PathBuf::from(format!("/proc/{pid}/ns/net"));
     if File::open(&namespace).is_ok() {
-        return opened(aside(move || dial(Some(&namespace), port)).await?);
+        return exec_of_socket(run_blocking(move || dial(Some(&namespace), port)).await?);
     }
     let networks = inspected
         .network_settings

@@ -4,7 +4,7 @@ use bollard::models::{ContainerCreateBody, HostConfig, HostConfigCgroupnsModeEnu
 use futures::StreamExt;
 
 use super::{DockerRuntime, errors};
-use crate::env::node_network::RIGHTS;
+use crate::env::node_network::NETWORK_CAPABILITIES;
 use crate::env::runtime::SandboxError;
 
 impl DockerRuntime {
@@ -12,7 +12,7 @@ impl DockerRuntime {
     /// when it has ended; the engine then removes the container. The container keeps running if this call is cancelled.
     pub async fn run_helper(&self, arguments: Vec<String>) -> Result<(), SandboxError> {
         let host = || Some("host".to_owned());
-        let rights = RIGHTS.iter_names().map(|(name, _)| name.to_owned());
+        let rights = NETWORK_CAPABILITIES.iter_names().map(|(name, _)| name.to_owned());
         let unconfined = ["apparmor=unconfined", "label=disable"];
         let body = ContainerCreateBody {
             image: Some(self.pause_image().await?),

@@ -9,7 +9,7 @@ use std::io::{self, Read};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use super::pieces::Pieces;
+use super::pieces::TarStream;
 use crate::agent::render::fingerprint;
 
 /// How many bytes of an executable are read to find its loader. The headers and the loader's name are in the first
@@ -74,8 +74,8 @@ impl Program {
     }
 
     /// The image's file system, streamed.
-    pub(in crate::env) fn tar(&self) -> Pieces {
-        Pieces::new(self.files())
+    pub(in crate::env) fn tar(&self) -> TarStream {
+        TarStream::new(self.files())
     }
 
     /// The files of the image: their path on disk, and their path in the image.

@@ -22,7 +22,7 @@ mod states;
 mod usage;
 
 pub use image::Program;
-pub use network::{has_pod_network, is_engine_here};
+pub use network::{has_pod_network, is_engine_local};
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -54,7 +54,7 @@ use super::runtime::{
     RemoveError, ResizeError, RuntimeVersion, SandboxError, StartError, StartedContainer,
     StartedSandbox, StopError, VersionError, VolumeError, credentials_of,
 };
-use super::volumes::{VolumeStore, aside};
+use super::volumes::{VolumeStore, run_blocking};
 use crate::agent::{
     CPU_PERIOD_US, ContainerRecord, ContainerSpec, ContainerState, Exit, Inventory, Limits, PodRef,
     PodUsage, SandboxRecord, SandboxSpec, Volume,
@@ -152,7 +152,7 @@ impl DockerRuntime {
             Rc::clone(&changed),
         ));
         let network = network::open(&options).await;
-        let keeper = network.clone().map(node_network::keep);
+        let keeper = network.clone().map(node_network::repair_loop);
         let tasks = [events].into_iter().chain(keeper.map(actix_rt::spawn));
         Ok(Self {
             docker,
@@ -200,7 +200,7 @@ impl DockerRuntime {
             let command = self.pause_command();
             let mut body = create::sandbox(spec, &hostname, scope, &image, command);
             if self.network_of(spec).is_some() {
-                network::leave_out(&mut body);
+                network::disable_network(&mut body);
             }
             match self.create(&name, body).await {
                 // Another build of this program, using the same engine, has removed the image.
@@ -249,7 +249,7 @@ impl DockerRuntime {
     async fn found(
         &self,
         summary: &ContainerSummary,
-        attached: &network::Attached,
+        attached: &network::PodAddresses,
         until: Instant,
     ) -> Option<Found> {
         let labels = summary.labels.as_ref();
@@ -263,7 +263,7 @@ impl DockerRuntime {
             message_from_log,
         } = identity.role
         else {
-            let (ips, connected) = network::connection(summary, attached.get(&id));
+            let (ips, connected) = network::sandbox_addresses(summary, attached.get(&id));
             return Some(Found::Sandbox(SandboxRecord {
                 id,
                 pod: identity.pod,
@@ -278,12 +278,12 @@ impl DockerRuntime {
         if listed == ContainerSummaryStateEnum::PAUSED {
             let resumed = self.starts.resume(&self.docker, uid, &id);
             // If this takes longer, the next listing tries again.
-            let resumed_by = until.min(Instant::now() + states::ANSWER_MAX);
+            let resumed_by = until.min(Instant::now() + states::INSPECT_TIMEOUT);
             let _ = tokio::time::timeout_at(resumed_by, resumed).await;
         }
         let message = || self.volumes.message(uid, &name, identity.attempt);
         let question = self.inspect(&id, message, message_from_log);
-        let state = self.states.of(&id, summary, until, question).await?;
+        let state = self.states.get_or_inspect(&id, summary, until, question).await?;
         Some(Found::Container(Box::new(ContainerRecord {
             id,
             pod: identity.pod,
@@ -405,7 +405,7 @@ impl ContainerRuntime for DockerRuntime {
         let Some(network) = self.network.clone() else {
             return Ok(());
         };
-        let removed = aside(move || network.remove()).await;
+        let removed = run_blocking(move || network.remove()).await;
         removed.map_err(|error| RemoveError::Engine(error.to_string()))
     }
 
@@ -438,12 +438,12 @@ impl ContainerRuntime for DockerRuntime {
 
     async fn list(&self) -> Result<Inventory, ListError> {
         let mut inventory = Inventory::default();
-        let attached = self.attached().await?;
+        let attached = self.pod_addresses().await?;
         let summaries = self.summaries().await?;
         let ids: BTreeSet<_> = summaries.iter().filter_map(|s| s.id.as_ref()).collect();
         self.states.retain(&ids);
-        self.forget_lost(&attached, &ids).await;
-        let until = Instant::now() + states::ANSWERS_MAX;
+        self.free_leaked_addresses(&attached, &ids).await;
+        let until = Instant::now() + states::INSPECT_ALL_TIMEOUT;
         let questions = summaries
             .iter()
             .map(|summary| self.found(summary, &attached, until));
@@ -507,7 +507,7 @@ impl ContainerRuntime for DockerRuntime {
 
     async fn resize_container(&self, id: &str, limits: Limits) -> Result<(), ResizeError> {
         let usage = usage::of_container(id).unwrap_or_default();
-        ResizeError::if_in_use(limits.memory_bytes, usage.memory_bytes)?;
+        ResizeError::check_memory_limit(limits.memory_bytes, usage.memory_bytes)?;
         let memory = limits.memory_bytes.map(|bytes| bytes as i64);
         let update = ContainerUpdateBody {
             cpu_shares: Some(limits.cpu_shares as i64),

@@ -16,20 +16,20 @@ use super::{DockerOptions, DockerRuntime, create, errors};
 use crate::agent::render::fingerprint;
 use crate::agent::{ContainerSpec, SandboxSpec};
 use crate::env::native::pod_files;
-use crate::env::node_network::{NodeNetwork, has_rights};
+use crate::env::node_network::{NodeNetwork, has_network_capabilities};
 use crate::env::runtime::{ListError, SandboxError};
-use crate::env::volumes::aside;
+use crate::env::volumes::run_blocking;
 
 /// The addresses of pods, by their pause containers.
-pub(super) type Attached = BTreeMap<String, Vec<IpAddr>>;
+pub(super) type PodAddresses = BTreeMap<String, Vec<IpAddr>>;
 
 /// Whether pods can have a network of their own.
 pub fn has_pod_network() -> bool {
-    has_rights() && is_engine_here()
+    has_network_capabilities() && is_engine_local()
 }
 
 /// Whether the engine is reached by a socket of this machine.
-pub fn is_engine_here() -> bool {
+pub fn is_engine_local() -> bool {
     let engine = std::env::var("DOCKER_HOST").unwrap_or_default();
     engine.is_empty() || engine.starts_with("unix:")
 }
@@ -45,12 +45,12 @@ pub(super) async fn open(options: &DockerOptions) -> Option<Arc<NodeNetwork>> {
     }
     let (run_dir, over_ipv6) = (options.run_dir.clone(), options.over_ipv6);
     let node = format!("{:016x}", fingerprint(&run_dir));
-    let opened = aside(move || NodeNetwork::open(&run_dir, &node, over_ipv6)).await;
+    let opened = run_blocking(move || NodeNetwork::open(&run_dir, &node, over_ipv6)).await;
     Some(Arc::new(opened))
 }
 
 /// Makes a pause container start without a network.
-pub(super) fn leave_out(body: &mut ContainerCreateBody) {
+pub(super) fn disable_network(body: &mut ContainerCreateBody) {
     body.network_disabled = Some(true);
     body.exposed_ports = None;
     if let Some(host) = &mut body.host_config {
@@ -71,23 +71,23 @@ impl DockerRuntime {
         id: &str,
         spec: &SandboxSpec,
     ) -> Result<Vec<IpAddr>, SandboxError> {
-        let refused = |error| errors::of_sandbox(&error);
+        let to_sandbox_error = |error| errors::of_sandbox(&error);
         let started = self.docker.start_container(id, None).await;
-        started.map_err(refused)?;
+        started.map_err(to_sandbox_error)?;
         let Some(network) = self.network_of(spec) else {
             let summaries = self.summaries().await;
             let summaries = summaries.map_err(|error| SandboxError::Engine(error.to_string()))?;
-            let own = summaries.iter().find(|s| s.id.as_deref() == Some(id));
-            return Ok(own.map(addresses).unwrap_or_default());
+            let summary = summaries.iter().find(|s| s.id.as_deref() == Some(id));
+            return Ok(summary.map(addresses).unwrap_or_default());
         };
         let inspected = self.docker.inspect_container(id, None).await;
-        let state = inspected.map_err(refused)?.state.unwrap_or_default();
+        let state = inspected.map_err(to_sandbox_error)?.state.unwrap_or_default();
         let pid = state.pid.filter(|pid| *pid > 0);
         let pid =
             pid.ok_or_else(|| SandboxError::Engine("the pause container has ended".into()))?;
         let (id, spec) = (id.to_owned(), spec.clone());
-        let pod_dir = pod_files::place(&self.volumes, &spec.pod.uid);
-        let connected = aside(move || {
+        let pod_dir = pod_files::locate(&self.volumes, &spec.pod.uid);
+        let connected = run_blocking(move || {
             let namespace = PathBuf::from(format!("/proc/{pid}/ns/net"));
             let ips = network.connect(&namespace, &id, &spec)?;
             let written = pod_files::write(&pod_dir, &spec, &ips, network.address());
@@ -99,8 +99,8 @@ impl DockerRuntime {
 
     /// Adds the pod's own `/etc/hosts` and the like, which the engine does not write without a network.
     pub(super) fn mount_pod_files(&self, body: &mut ContainerCreateBody, spec: &ContainerSpec) {
-        let pod_dir = pod_files::place(&self.volumes, &spec.pod.uid);
-        if self.network.is_none() || !pod_files::are_in(&pod_dir) {
+        let pod_dir = pod_files::locate(&self.volumes, &spec.pod.uid);
+        if self.network.is_none() || !pod_files::exist_in(&pod_dir) {
             return;
         }
         let is_taken = |path: &str| spec.mounts.iter().any(|mount| mount.target == path);
@@ -116,20 +116,20 @@ impl DockerRuntime {
     }
 
     /// The addresses of the pods in the network, by their pause containers.
-    pub(super) async fn attached(&self) -> Result<Attached, ListError> {
+    pub(super) async fn pod_addresses(&self) -> Result<PodAddresses, ListError> {
         let Some(network) = self.network.clone() else {
             return Ok(BTreeMap::new());
         };
-        let pods = aside(move || network.pods()).await;
+        let pods = run_blocking(move || network.pods()).await;
         pods.map_err(|error| ListError::Unavailable(error.to_string()))
     }
 
     /// Frees the addresses of pause containers that another program removed. `attached` must be read before
     /// `containers`.
-    pub(super) async fn forget_lost(&self, attached: &Attached, containers: &BTreeSet<&String>) {
+    pub(super) async fn free_leaked_addresses(&self, attached: &PodAddresses, containers: &BTreeSet<&String>) {
         // Other ids are left from an earlier run of the node with another runtime.
-        let is_engines = |id: &&String| id.len() == 64 && id.bytes().all(|b| b.is_ascii_hexdigit());
-        let lost = attached.keys().filter(is_engines);
+        let is_docker_id = |id: &&String| id.len() == 64 && id.bytes().all(|b| b.is_ascii_hexdigit());
+        let lost = attached.keys().filter(is_docker_id);
         for id in lost.filter(|id| !containers.contains(id)) {
             if let Err(error) = self.disconnect(id).await {
                 tracing::warn!(%error, container = id, "cannot free a lost pod's address");
@@ -143,13 +143,13 @@ impl DockerRuntime {
             return Ok(());
         };
         let id = id.to_owned();
-        aside(move || network.detach(&id)).await
+        run_blocking(move || network.detach(&id)).await
     }
 }
 
 /// The addresses of a listed sandbox, and whether it is still usable. It is not if its pod lost its address because the
 /// node has another range now.
-pub(super) fn connection(
+pub(super) fn sandbox_addresses(
     summary: &ContainerSummary,
     attached: Option<&Vec<IpAddr>>,
 ) -> (Vec<IpAddr>, bool) {
@@ -158,8 +158,8 @@ pub(super) fn connection(
         .host_config
         .as_ref()
         .and_then(|host| host.network_mode.as_deref());
-    let connected = !ips.is_empty() || mode == Some("host");
-    (ips, connected)
+    let is_connected = !ips.is_empty() || mode == Some("host");
+    (ips, is_connected)
 }
 
 /// A container's addresses on all its networks.

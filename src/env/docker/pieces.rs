@@ -15,43 +15,43 @@ const PIECE_BYTES: usize = 256 << 10;
 /// A tar archive consists of blocks of this size.
 const BLOCK_BYTES: usize = 512;
 /// The end of an archive: two empty blocks.
-const END: [u8; 2 * BLOCK_BYTES] = [0; 2 * BLOCK_BYTES];
+const END_OF_ARCHIVE: [u8; 2 * BLOCK_BYTES] = [0; 2 * BLOCK_BYTES];
 
 /// An archive that is being read.
-pub(in crate::env) struct Pieces {
+pub(in crate::env) struct TarStream {
     /// The files that are still to come: their path on disk, and their path in the archive.
     files: VecDeque<(PathBuf, PathBuf)>,
     /// The file that is being read, and the length of the padding after it.
-    open: Option<(io::Take<File>, usize)>,
-    ended: bool,
+    current_file: Option<(io::Take<File>, usize)>,
+    has_ended: bool,
 }
 
-impl Pieces {
+impl TarStream {
     /// An archive of these files, in this order. Each has its path on disk and its path in the archive.
     pub(super) fn new(files: impl IntoIterator<Item = (PathBuf, PathBuf)>) -> Self {
         Self {
             files: files.into_iter().collect(),
-            open: None,
-            ended: false,
+            current_file: None,
+            has_ended: false,
         }
     }
 
-    fn begin(&mut self, path: &Path, inside: &Path) -> io::Result<Bytes> {
+    fn begin_file(&mut self, path: &Path, archive_path: &Path) -> io::Result<Bytes> {
         let file = File::open(path)?;
         let meta = file.metadata()?;
         let mut header = tar::Header::new_gnu();
         header.set_metadata(&meta);
-        header.set_path(inside)?;
+        header.set_path(archive_path)?;
         header.set_cksum();
         let bytes = meta.len();
         let padding = (BLOCK_BYTES - bytes as usize % BLOCK_BYTES) % BLOCK_BYTES;
-        self.open = Some((file.take(bytes), padding));
+        self.current_file = Some((file.take(bytes), padding));
         Ok(Bytes::copy_from_slice(header.as_bytes()))
     }
 
     /// The next piece of the open file; after its end the padding, which closes it.
     fn read(&mut self) -> io::Result<Option<Bytes>> {
-        let Some((file, padding)) = &mut self.open else {
+        let Some((file, padding)) = &mut self.current_file else {
             return Ok(None);
         };
         let mut piece = Vec::with_capacity(PIECE_BYTES.min(file.limit() as usize));
@@ -68,7 +68,7 @@ impl Pieces {
             ));
         }
         let padding = vec![0; *padding];
-        self.open = None;
+        self.current_file = None;
         Ok(Some(padding.into()))
     }
 
@@ -76,21 +76,21 @@ impl Pieces {
         if let Some(piece) = self.read()? {
             return Ok(Some(piece));
         }
-        if let Some((path, inside)) = self.files.pop_front() {
-            return self.begin(&path, &inside).map(Some);
+        if let Some((path, archive_path)) = self.files.pop_front() {
+            return self.begin_file(&path, &archive_path).map(Some);
         }
-        let first = !std::mem::replace(&mut self.ended, true);
-        Ok(first.then(|| Bytes::from_static(&END)))
+        let is_end_unsent = !std::mem::replace(&mut self.has_ended, true);
+        Ok(is_end_unsent.then(|| Bytes::from_static(&END_OF_ARCHIVE)))
     }
 }
 
-impl Iterator for Pieces {
+impl Iterator for TarStream {
     type Item = io::Result<Bytes>;
 
     fn next(&mut self) -> Option<Self::Item> {
         let piece = self.advance().transpose();
         if matches!(piece, Some(Err(_))) {
-            (self.open, self.ended) = (None, true);
+            (self.current_file, self.has_ended) = (None, true);
             self.files.clear();
         }
         piece
@@ -111,7 +111,7 @@ mod tests {
             std::fs::write(&path, content(size)).unwrap();
             (path, PathBuf::from(format!("files/{size}")))
         });
-        let packed: Vec<u8> = Pieces::new(files)
+        let packed: Vec<u8> = TarStream::new(files)
             .flat_map(|piece| piece.unwrap().to_vec())
             .collect();
         let mut archive = tar::Archive::new(packed.as_slice());
@@ -126,8 +126,8 @@ mod tests {
     }
 
     #[test]
-    fn ends_with_the_error_of_a_file_that_is_not_there() {
-        let mut pieces = Pieces::new([(PathBuf::from("/nowhere"), PathBuf::from("x"))]);
+    fn a_missing_file_ends_the_stream_with_an_error() {
+        let mut pieces = TarStream::new([(PathBuf::from("/nowhere"), PathBuf::from("x"))]);
         assert!(pieces.next().unwrap().is_err());
         assert!(pieces.next().is_none());
     }

@@ -24,25 +24,25 @@ impl DockerRuntime {
         name: &str,
         entrypoint: &[String],
     ) -> Result<String, PullError> {
-        let unreadable = |error: std::io::Error| PullError::Unavailable(error.to_string());
+        let read_error = |error: std::io::Error| PullError::Unavailable(error.to_string());
         let program = &self.options.program;
-        let tag = program.tag(entrypoint).map_err(unreadable)?;
-        let full = format!("{name}:{tag}");
-        if self.docker.inspect_image(&full).await.is_ok() {
-            return Ok(full);
+        let tag = program.tag(entrypoint).map_err(read_error)?;
+        let full_name = format!("{name}:{tag}");
+        if self.docker.inspect_image(&full_name).await.is_ok() {
+            return Ok(full_name);
         }
-        let content = program.content(entrypoint).map_err(unreadable)?;
-        let made_as = format!("{name}.{:016x}", fingerprint(&entrypoint));
-        let earlier = self.self_images(&made_as).await.map_err(refused)?;
+        let content = program.content(entrypoint).map_err(read_error)?;
+        let self_label = format!("{name}.{:016x}", fingerprint(&entrypoint));
+        let old_images = self.self_images(&self_label).await.map_err(pull_error)?;
         let is_same = |image: &&ImageSummary| image.labels.get(labels::CONTENT) == Some(&content);
-        if let Some(same) = earlier.iter().find(is_same) {
-            self.name_image(&same.id, name, &tag).await?;
-            return Ok(full);
+        if let Some(same_image) = old_images.iter().find(is_same) {
+            self.tag_image(&same_image.id, name, &tag).await?;
+            return Ok(full_name);
         }
         let changes = [
             format!("ENTRYPOINT {}", serde_json::json!(entrypoint)),
             format!(
-                "LABEL {}={made_as} {}={content}",
+                "LABEL {}={self_label} {}={content}",
                 labels::SELF,
                 labels::CONTENT
             ),
@@ -57,33 +57,33 @@ impl DockerRuntime {
         let body = bollard::body_try_stream(futures::stream::iter(program.tar()));
         let mut progress = self.docker.create_image(Some(options), Some(body), None);
         while let Some(step) = progress.next().await {
-            step.map_err(refused)?;
+            step.map_err(pull_error)?;
         }
-        for replaced in &earlier {
-            if let Err(error) = self.remove_unused(replaced).await {
+        for replaced in &old_images {
+            if let Err(error) = self.remove_if_unused(replaced).await {
                 // It only takes disk space. The next import tries again.
                 let error = errors::text(&error);
                 warn!(image = replaced.id, error, "cannot remove an old image");
             }
         }
-        Ok(full)
+        Ok(full_name)
     }
 
     /// Adds a tag to an image. An image that had this tag loses it.
-    pub async fn name_image(&self, image: &str, name: &str, tag: &str) -> Result<(), PullError> {
+    pub async fn tag_image(&self, image: &str, name: &str, tag: &str) -> Result<(), PullError> {
         let options = TagImageOptions {
             repo: Some(name.to_owned()),
             tag: Some(tag.to_owned()),
         };
-        let named = self.docker.tag_image(image, Some(options)).await;
-        named.map_err(refused)
+        let tagged = self.docker.tag_image(image, Some(options)).await;
+        tagged.map_err(pull_error)
     }
 
-    /// All images that were imported under `made_as`, whatever build of the program they contain.
-    async fn self_images(&self, made_as: &str) -> Result<Vec<ImageSummary>, Error> {
+    /// All images that were imported under `self_label`, whatever build of the program they contain.
+    async fn self_images(&self, self_label: &str) -> Result<Vec<ImageSummary>, Error> {
         let filters = [(
             "label".to_owned(),
-            vec![format!("{}={made_as}", labels::SELF)],
+            vec![format!("{}={self_label}", labels::SELF)],
         )];
         let options = ListImagesOptions {
             filters: Some(filters.into_iter().collect()),
@@ -93,7 +93,7 @@ impl DockerRuntime {
     }
 
     /// Removes an image with all its names, unless a container uses it, running or not.
-    async fn remove_unused(&self, image: &ImageSummary) -> Result<(), Error> {
+    async fn remove_if_unused(&self, image: &ImageSummary) -> Result<(), Error> {
         let filters = [("ancestor".to_owned(), vec![image.id.clone()])];
         let options = ListContainersOptions {
             all: true,
@@ -126,6 +126,6 @@ impl DockerRuntime {
     }
 }
 
-fn refused(error: Error) -> PullError {
+fn pull_error(error: Error) -> PullError {
     PullError::Unavailable(errors::text(&error))
 }

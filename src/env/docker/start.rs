@@ -26,22 +26,22 @@ use super::{DockerRuntime, create, errors, force_remove};
 use crate::agent::{ContainerSpec, MountSource};
 use crate::env::image_user;
 use crate::env::runtime::{StartError, StartedContainer};
-use crate::env::volumes::{VolumeStore, aside};
+use crate::env::volumes::{VolumeStore, run_blocking};
 
-/// How many containers of one pod may start at once; more than a pod can have. A start that must be alone takes all
+/// How many containers of one pod may start at once; more than a pod can have. An exclusive start takes all
 /// permits.
 const STARTS_MAX: u32 = 1_024;
 
 /// The key of the permits shared by all containers that mount a host path. They are acquired after the pod's permits.
-const HOST_PATHS: &str = "host paths";
+const HOST_PATHS_KEY: &str = "host paths";
 
 /// The first version of the engine's API that can mount the files of an image.
-const IMAGES_SINCE: (usize, usize) = (1, 48);
+const IMAGE_MOUNTS_API_VERSION_MIN: (usize, usize) = (1, 48);
 
 /// The starts in progress. Invariant: a container is only paused while the start that paused it holds all permits.
 #[derive(Default)]
 pub(super) struct Starts {
-    /// By the pod's UID, and [`HOST_PATHS`].
+    /// By the pod's UID, and [`HOST_PATHS_KEY`].
     permits: RefCell<BTreeMap<String, Arc<Semaphore>>>,
 }
 
@@ -52,20 +52,20 @@ impl Starts {
         Arc::clone(permits.entry(uid.to_owned()).or_insert_with(new))
     }
 
-    async fn turn(&self, uid: &str, alone: bool) -> OwnedSemaphorePermit {
-        let wanted = if alone { STARTS_MAX } else { 1 };
-        let turn = self.permits(uid).acquire_many_owned(wanted).await;
-        turn.expect("the semaphore is never closed")
+    async fn acquire(&self, uid: &str, is_exclusive: bool) -> OwnedSemaphorePermit {
+        let permit_count = if is_exclusive { STARTS_MAX } else { 1 };
+        let permit = self.permits(uid).acquire_many_owned(permit_count).await;
+        permit.expect("the semaphore is never closed")
     }
 
     /// Resumes a paused container, unless a start in progress has paused it. An earlier process may have ended and left
     /// the container paused.
     pub(super) async fn resume(&self, docker: &Docker, uid: &str, id: &str) {
-        let turn = |key| self.permits(key).try_acquire_owned().ok();
-        if let Some(turn) = turn(uid).zip(turn(HOST_PATHS)) {
+        let try_acquire = |key| self.permits(key).try_acquire_owned().ok();
+        if let Some(permits) = try_acquire(uid).zip(try_acquire(HOST_PATHS_KEY)) {
             // If this fails, the next listing tries again.
             let _ = docker.unpause_container(id).await;
-            drop(turn);
+            drop(permits);
         }
     }
 
@@ -90,37 +90,37 @@ struct Start {
 impl DockerRuntime {
     /// The user that a container runs as; `None` if the pod leaves it to the image.
     async fn user(&self, spec: &ContainerSpec) -> Result<Option<String>, StartError> {
-        let mut of_image = None;
-        if image_user::matters(spec) {
+        let mut configured_user = None;
+        if image_user::is_needed(spec) {
             let image = self.docker.inspect_image(&spec.image).await;
             let image = image.map_err(|error| errors::of_start(&error, &spec.sandbox_id))?;
-            of_image = image.config.and_then(|config| config.user);
+            configured_user = image.config.and_then(|config| config.user);
         }
-        image_user::user(spec, &of_image.unwrap_or_default())
+        image_user::user(spec, &configured_user.unwrap_or_default())
     }
 
     pub(super) async fn start(&self, spec: &ContainerSpec) -> Result<StartedContainer, StartError> {
-        let config = |error: io::Error| StartError::Config(error.to_string());
-        let refused = |error: Error| errors::of_start(&error, &spec.sandbox_id);
-        self.refuse_images(spec)?;
-        let turn = self.starts.turn(&spec.pod.uid, is_below_volume(spec)).await;
-        let mut turn = vec![turn];
+        let config_error = |error: io::Error| StartError::Config(error.to_string());
+        let start_error = |error: Error| errors::of_start(&error, &spec.sandbox_id);
+        self.check_image_mounts_supported(spec)?;
+        let pod_permit = self.starts.acquire(&spec.pod.uid, has_sub_path_mount(spec)).await;
+        let mut permits = vec![pod_permit];
         if host_paths(spec).next().is_some() {
-            let alone = host_paths(spec).any(|(_, is_below)| is_below);
-            turn.push(self.starts.turn(HOST_PATHS, alone).await);
+            let is_exclusive = host_paths(spec).any(|(_, has_sub_path)| has_sub_path);
+            permits.push(self.starts.acquire(HOST_PATHS_KEY, is_exclusive).await);
         }
-        let sources = resolve(&self.volumes, spec).await.map_err(config)?;
+        let sources = resolve(&self.volumes, spec).await.map_err(config_error)?;
         let message = spec.message_path.as_ref().map(|_| {
             let uid = &spec.pod.uid;
-            self.volumes.make_message(uid, &spec.name, spec.attempt)
+            self.volumes.create_message_file(uid, &spec.name, spec.attempt)
         });
-        let message = message.transpose().map_err(config)?;
+        let message = message.transpose().map_err(config_error)?;
         let scope = &self.options.scope;
         let mut body = create::container(spec, scope, &sources, message.as_deref());
         self.mount_pod_files(&mut body, spec);
         body.user = self.user(spec).await?;
         let name = Identity::of_container(spec).name(scope);
-        let id = self.create(&name, body).await.map_err(refused)?;
+        let id = self.create(&name, body).await.map_err(start_error)?;
         let start = Start {
             docker: self.docker.clone(),
             volumes: self.volumes.clone(),
@@ -133,7 +133,7 @@ impl DockerRuntime {
         // paused.
         let started = actix_rt::spawn(async move {
             let started = start.perform().await;
-            drop(turn);
+            drop(permits);
             started
         });
         let started = started.await.unwrap_or_else(|_| Err(errors::closed()));
@@ -151,7 +151,7 @@ impl DockerRuntime {
             Err(error) => {
                 // If this fails too, the agent finds the container at its next listing.
                 let _ = force_remove(&self.docker, &id).await;
-                Err(refused(error))
+                Err(start_error(error))
             }
         }
     }
@@ -159,9 +159,9 @@ impl DockerRuntime {
 
 impl DockerRuntime {
     /// Refuses volumes of images if the engine is too old for them. Its own error would not say what to do.
-    fn refuse_images(&self, spec: &ContainerSpec) -> Result<(), StartError> {
+    fn check_image_mounts_supported(&self, spec: &ContainerSpec) -> Result<(), StartError> {
         let version = self.docker.client_version();
-        let is_old = (version.major_version, version.minor_version) < IMAGES_SINCE;
+        let is_old = (version.major_version, version.minor_version) < IMAGE_MOUNTS_API_VERSION_MIN;
         let has_image = |mount: &crate::agent::Mount| matches!(mount.source, MountSource::Image(_));
         if is_old && spec.mounts.iter().any(has_image) {
             let text = "volumes of images need Docker 28 or newer; or use --runtime kagero";
@@ -173,26 +173,26 @@ impl DockerRuntime {
 
 impl Start {
     async fn perform(&self) -> Result<(), Error> {
-        if !is_below_volume(&self.spec) {
+        if !has_sub_path_mount(&self.spec) {
             return self.docker.start_container(&self.id, None).await;
         }
         let mut paused = Vec::new();
-        let held = self.pause_writers(&mut paused).await;
-        let now = resolve(&self.volumes, &self.spec).await;
-        let started = match held {
-            Ok(()) if now.ok().as_ref() == Some(&self.sources) => {
+        let pause_result = self.pause_writers(&mut paused).await;
+        let current_sources = resolve(&self.volumes, &self.spec).await;
+        let started = match pause_result {
+            Ok(()) if current_sources.ok().as_ref() == Some(&self.sources) => {
                 self.docker.start_container(&self.id, None).await
             }
             Ok(()) => {
-                let words = "the pod's volumes were changed while the container was created";
-                let err = io::Error::other(words);
+                let message = "the pod's volumes were changed while the container was created";
+                let err = io::Error::other(message);
                 Err(Error::IOError { err })
             }
             Err(error) => Err(error),
         };
         for id in paused {
             let resumed = self.docker.unpause_container(&id).await;
-            if let Err(error) = resumed.or_else(unless_ended) {
+            if let Err(error) = resumed.or_else(ignore_if_ended) {
                 warn!(container = id, error = %errors::text(&error), "cannot resume a container; the next listing tries again");
             }
         }
@@ -203,9 +203,9 @@ impl Start {
     /// follows.
     async fn pause_writers(&self, paused: &mut Vec<String>) -> Result<(), Error> {
         let uid = &self.spec.pod.uid;
-        let shared = host_paths(&self.spec).filter(|(_, is_below)| *is_below);
-        let shared: Vec<_> = shared.map(|(path, _)| path).collect();
-        let label = if shared.is_empty() {
+        let shared_paths = host_paths(&self.spec).filter(|(_, has_sub_path)| *has_sub_path);
+        let shared_paths: Vec<_> = shared_paths.map(|(path, _)| path).collect();
+        let label = if shared_paths.is_empty() {
             format!("{}={uid}", labels::POD_UID)
         } else {
             self.scope.clone()
@@ -214,20 +214,20 @@ impl Start {
             let Some(id) = container
                 .id
                 .clone()
-                .filter(|_| writes(&container, uid, &shared))
+                .filter(|_| can_write_to_volumes(&container, uid, &shared_paths))
             else {
                 continue;
             };
             paused.push(id.clone());
             let done = self.docker.pause_container(&id).await;
-            done.or_else(unless_ended)?;
+            done.or_else(ignore_if_ended)?;
         }
         Ok(())
     }
 }
 
 /// Ignores the error if the container has ended or was removed.
-fn unless_ended(error: Error) -> Result<(), Error> {
+fn ignore_if_ended(error: Error) -> Result<(), Error> {
     if errors::is_missing(&error) || errors::is_already(&error) {
         return Ok(());
     }
@@ -235,11 +235,11 @@ fn unless_ended(error: Error) -> Result<(), Error> {
 }
 
 /// Whether the container has a `subPath` mount in a volume that containers can change.
-fn is_below_volume(spec: &ContainerSpec) -> bool {
-    let below = |mount: &crate::agent::Mount| {
+fn has_sub_path_mount(spec: &ContainerSpec) -> bool {
+    let has_sub_path = |mount: &crate::agent::Mount| {
         !mount.sub_path.is_empty() && !matches!(mount.source, MountSource::Image(_))
     };
-    spec.mounts.iter().any(below)
+    spec.mounts.iter().any(has_sub_path)
 }
 
 /// The host paths that the container mounts, each with a flag for whether only a `subPath` is mounted.
@@ -261,17 +261,17 @@ async fn resolve(volumes: &VolumeStore, spec: &ContainerSpec) -> io::Result<Vec<
         });
         resolved.collect()
     };
-    aside(resolved).await
+    run_blocking(resolved).await
 }
 
 /// Whether a container runs and can write to the pod's volumes, or in one of these paths of the host.
-fn writes(container: &ContainerSummary, uid: &str, shared: &[&Path]) -> bool {
+fn can_write_to_volumes(container: &ContainerSummary, uid: &str, shared_paths: &[&Path]) -> bool {
     let volumes = format!("/pods/{uid}/volumes/");
     let mut mounts = container.mounts.iter().flatten();
     container.state == Some(ContainerSummaryStateEnum::RUNNING)
         && mounts.any(|mount| {
             let source = mount.source.as_deref().unwrap_or_default();
-            let is_shared = shared
+            let is_shared = shared_paths
                 .iter()
                 .any(|path| Path::new(source).starts_with(path));
             mount.rw == Some(true) && (source.contains(&volumes) || is_shared)
@@ -290,7 +290,7 @@ mod tests {
             let container =
                 json!({"State": "running", "Mounts": [{"Source": source, "RW": is_writable}]});
             let container = serde_json::from_value(container).unwrap();
-            writes(&container, "uid", &[Path::new("/claims/a")])
+            can_write_to_volumes(&container, "uid", &[Path::new("/claims/a")])
         };
         assert!(is_paused("/claims/a", true) && is_paused("/claims/a/b", true));
         assert!(!is_paused("/claims/a", false) && !is_paused("/claims/ab", true));

@@ -18,15 +18,15 @@ use tracing::warn;
 use crate::agent::{ContainerState, EXIT_CODE_UNKNOWN, Exit};
 
 /// Timeout for inspecting one container; some hundred times what an idle engine needs.
-pub(super) const ANSWER_MAX: Duration = Duration::from_secs(1);
+pub(super) const INSPECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Timeout for all inspections of one listing together. Hundreds of containers may hang, and the states of the others
 /// must be known soon.
-pub(super) const ANSWERS_MAX: Duration = Duration::from_secs(5);
+pub(super) const INSPECT_ALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// The first delay before a container without an answer is inspected again. It doubles each time, because each
 /// unanswered request takes memory in the engine.
-const ASK_AGAIN: Duration = Duration::from_secs(60);
+const RETRY_DELAY_MIN: Duration = Duration::from_secs(60);
 /// The longest of these delays.
-const ASK_AGAIN_MAX: Duration = Duration::from_secs(3_600);
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(3_600);
 
 /// The last known state of each container, by id. It is valid as long as the container is listed with the same state.
 #[derive(Default)]
@@ -36,21 +36,21 @@ struct LastSeen {
     listed: Listed,
     state: ContainerState,
     /// Set if the engine did not answer, and `state` was derived from the list.
-    ask_again: Option<Pause>,
+    backoff: Option<Backoff>,
 }
 
 /// The delay before the next inspection, and when it ends.
 #[derive(Clone, Copy)]
-struct Pause {
-    length: Duration,
+struct Backoff {
+    delay: Duration,
     end: Instant,
 }
 
-impl Pause {
-    fn after(before: Option<Self>) -> Self {
-        let length = before.map_or(ASK_AGAIN, |before| (2 * before.length).min(ASK_AGAIN_MAX));
-        let end = Instant::now() + length;
-        Self { length, end }
+impl Backoff {
+    fn after(previous: Option<Self>) -> Self {
+        let delay = previous.map_or(RETRY_DELAY_MIN, |previous| (2 * previous.delay).min(RETRY_DELAY_MAX));
+        let end = Instant::now() + delay;
+        Self { delay, end }
     }
 }
 
@@ -61,50 +61,50 @@ impl States {
     }
 
     /// The state of a listed container: the cached state, otherwise the result of `inspection`, otherwise the state
-    /// that the list shows. `None` if the container no longer exists. After `until` no container is inspected; the next
-    /// listing continues from there.
-    pub(super) async fn of(
+    /// that the list shows. `None` if the container no longer exists. After `deadline` no container is inspected; the
+    /// next listing continues from there.
+    pub(super) async fn get_or_inspect(
         &self,
         id: &str,
         summary: &ContainerSummary,
-        until: Instant,
+        deadline: Instant,
         inspection: impl Future<Output = Result<Option<ContainerState>, String>>,
     ) -> Option<ContainerState> {
         let listed = summary.state?;
-        let mut pause = None;
-        if let Some(known) = self.0.borrow().get(id) {
-            pause = known.ask_again;
-            if known.listed == listed && pause.is_none_or(|pause| Instant::now() < pause.end) {
-                return Some(known.state.clone());
+        let mut backoff = None;
+        if let Some(cached) = self.0.borrow().get(id) {
+            backoff = cached.backoff;
+            if cached.listed == listed && backoff.is_none_or(|backoff| Instant::now() < backoff.end) {
+                return Some(cached.state.clone());
             }
         }
-        let answer_until = Instant::now() + ANSWER_MAX;
-        let answer = timeout_at(answer_until.min(until), inspection).await;
-        if answer.is_err() && until < answer_until {
-            return Some(as_listed(listed, summary));
+        let inspect_deadline = Instant::now() + INSPECT_TIMEOUT;
+        let answer = timeout_at(inspect_deadline.min(deadline), inspection).await;
+        if answer.is_err() && deadline < inspect_deadline {
+            return Some(state_from_summary(listed, summary));
         }
         let answer = answer.unwrap_or_else(|_| Err("no answer".to_owned()));
-        let (state, ask_again) = match answer {
+        let (state, backoff) = match answer {
             // If the container has ended since it was listed, the next listing shows another state, so this one is not
             // used for long.
             Ok(state) => (state?, None),
             Err(error) => {
-                let pause = Pause::after(pause);
-                let seconds = pause.length.as_secs();
+                let backoff = Backoff::after(backoff);
+                let seconds = backoff.delay.as_secs();
                 warn!(
                     container = id,
                     error,
                     "cannot inspect a container; using its state from the list, next attempt in {seconds} s"
                 );
-                (as_listed(listed, summary), Some(pause))
+                (state_from_summary(listed, summary), Some(backoff))
             }
         };
-        let known = LastSeen {
+        let cached = LastSeen {
             listed,
             state: state.clone(),
-            ask_again,
+            backoff,
         };
-        self.0.borrow_mut().insert(id.to_owned(), known);
+        self.0.borrow_mut().insert(id.to_owned(), cached);
         Some(state)
     }
 }
@@ -116,7 +116,7 @@ pub(super) fn created_at(summary: &ContainerSummary) -> Timestamp {
 }
 
 /// The state as far as the list shows it. Its only time is that of the creation.
-fn as_listed(listed: Listed, summary: &ContainerSummary) -> ContainerState {
+fn state_from_summary(listed: Listed, summary: &ContainerSummary) -> ContainerState {
     match listed {
         Listed::CREATED | Listed::EMPTY => ContainerState::Created,
         Listed::EXITED | Listed::DEAD => ContainerState::Exited(Exit {
@@ -155,8 +155,8 @@ mod tests {
         }
     }
 
-    fn later() -> Instant {
-        Instant::now() + ANSWERS_MAX
+    fn listing_deadline() -> Instant {
+        Instant::now() + INSPECT_ALL_TIMEOUT
     }
 
     #[tokio::test(start_paused = true)]
@@ -166,48 +166,48 @@ mod tests {
         let started_at = Timestamp::from_second(7).unwrap();
         let running = Some(ContainerState::Running { started_at });
         let began = Instant::now();
-        let hangs = std::future::pending();
-        assert_eq!(states.of("a", &listed, later(), hangs).await, running);
-        assert_eq!(began.elapsed(), ANSWER_MAX);
-        let not_asked = async { panic!("it was asked for again") };
-        assert_eq!(states.of("a", &listed, later(), not_asked).await, running);
-        tokio::time::sleep(ASK_AGAIN).await;
+        let hanging = std::future::pending();
+        assert_eq!(states.get_or_inspect("a", &listed, listing_deadline(), hanging).await, running);
+        assert_eq!(began.elapsed(), INSPECT_TIMEOUT);
+        let unexpected_inspection = async { panic!("inspected again during the backoff") };
+        assert_eq!(states.get_or_inspect("a", &listed, listing_deadline(), unexpected_inspection).await, running);
+        tokio::time::sleep(RETRY_DELAY_MIN).await;
         let answer = async { Ok(Some(ContainerState::Created)) };
-        let result = states.of("a", &listed, later(), answer).await;
+        let result = states.get_or_inspect("a", &listed, listing_deadline(), answer).await;
         assert_eq!(result, Some(ContainerState::Created));
-        tokio::time::sleep(2 * ASK_AGAIN).await;
-        let not_asked = async { panic!("what is known is asked for again") };
-        assert_eq!(states.of("a", &listed, later(), not_asked).await, result);
+        tokio::time::sleep(2 * RETRY_DELAY_MIN).await;
+        let unexpected_inspection = async { panic!("inspected again although the state is cached") };
+        assert_eq!(states.get_or_inspect("a", &listed, listing_deadline(), unexpected_inspection).await, result);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn container_that_cannot_be_inspected_ended_as_it_is_listed() {
+    async fn a_failed_inspection_falls_back_to_the_listed_exit_code() {
         let states = States::default();
         let refused = || async { Err("layer does not exist".to_owned()) };
         let listed = summary(Listed::EXITED, "Exited (3) 2 minutes ago");
-        match states.of("a", &listed, later(), refused()).await {
+        match states.get_or_inspect("a", &listed, listing_deadline(), refused()).await {
             Some(ContainerState::Exited(exit)) => assert_eq!(exit.code, 3),
             other => panic!("{other:?}"),
         }
         let gone = async { Ok(None) };
-        assert_eq!(states.of("b", &listed, later(), gone).await, None);
+        assert_eq!(states.get_or_inspect("b", &listed, listing_deadline(), gone).await, None);
     }
 
     #[tokio::test(start_paused = true)]
     async fn inspections_of_a_hanging_container_back_off() {
         let states = States::default();
         let listed = summary(Listed::RUNNING, "Up 2 minutes");
-        let mut asked_at = Vec::new();
+        let mut inspected_at = Vec::new();
         let began = Instant::now();
         while began.elapsed() < Duration::from_hours(6) {
             let inspection = async {
-                asked_at.push(began.elapsed().as_secs() / 60);
+                inspected_at.push(began.elapsed().as_secs() / 60);
                 std::future::pending().await
             };
-            states.of("a", &listed, later(), inspection).await;
+            states.get_or_inspect("a", &listed, listing_deadline(), inspection).await;
             tokio::time::sleep(Duration::from_secs(10)).await;
         }
-        assert_eq!(asked_at, [0, 1, 3, 7, 15, 31, 63, 123, 183, 243, 303]);
+        assert_eq!(inspected_at, [0, 1, 3, 7, 15, 31, 63, 123, 183, 243, 303]);
     }
 
     /// Inspecting eight containers at a time for a second each would take two minutes for 1,000 containers, which is
@@ -217,16 +217,16 @@ mod tests {
         let states = States::default();
         let listed = summary(Listed::RUNNING, "Up 2 minutes");
         let began = Instant::now();
-        let until = later();
+        let deadline = listing_deadline();
         for n in 0..1_000 {
-            let hangs = std::future::pending();
+            let hanging = std::future::pending();
             let id = n.to_string();
-            assert!(states.of(&id, &listed, until, hangs).await.is_some());
+            assert!(states.get_or_inspect(&id, &listed, deadline, hanging).await.is_some());
         }
-        assert_eq!(began.elapsed(), ANSWERS_MAX);
+        assert_eq!(began.elapsed(), INSPECT_ALL_TIMEOUT);
         // The next listing begins with the containers that were not inspected.
         let answer = async { Ok(Some(ContainerState::Created)) };
-        let result = states.of("999", &listed, later(), answer).await;
+        let result = states.get_or_inspect("999", &listed, listing_deadline(), answer).await;
         assert_eq!(result, Some(ContainerState::Created));
     }
 }

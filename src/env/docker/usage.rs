@@ -15,8 +15,8 @@ pub(super) fn of_pods(summaries: &[ContainerSummary]) -> Vec<PodUsage> {
     for summary in summaries {
         let labels = summary.labels.as_ref();
         let identity = Identity::parse(|key| labels.and_then(|labels| labels.get(key)));
-        let running = summary.state == Some(ContainerSummaryStateEnum::RUNNING);
-        let id = summary.id.as_ref().filter(|_| running);
+        let is_running = summary.state == Some(ContainerSummaryStateEnum::RUNNING);
+        let id = summary.id.as_ref().filter(|_| is_running);
         if let (Some(identity), Some(usage)) = (identity, id.and_then(|id| of_container(id)))
             && let Role::Container { name, .. } = identity.role
         {

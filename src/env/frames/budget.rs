@@ -12,10 +12,10 @@ pub const UNFINISHED_BYTES_MAX: usize = 256 << 20;
 
 /// The sum for all connections of a listener. Clones share it.
 #[derive(Clone, Debug, Default)]
-pub struct Budget(Rc<Sums>);
+pub struct Budget(Rc<Totals>);
 
 #[derive(Debug, Default)]
-struct Sums {
+struct Totals {
     bytes: Cell<usize>,
     connections: Cell<usize>,
 }
@@ -23,15 +23,15 @@ struct Sums {
 /// One connection's part of the budget. Invariant: `bytes` is included in the sum.
 #[derive(Debug)]
 pub(super) struct Share {
-    sums: Rc<Sums>,
+    totals: Rc<Totals>,
     bytes: usize,
 }
 
 impl Budget {
     pub(super) fn share(&self) -> Share {
-        let sums = Rc::clone(&self.0);
-        sums.connections.set(sums.connections.get() + 1);
-        Share { sums, bytes: 0 }
+        let totals = Rc::clone(&self.0);
+        totals.connections.set(totals.connections.get() + 1);
+        Share { totals, bytes: 0 }
     }
 }
 
@@ -39,17 +39,17 @@ impl Share {
     /// Sets how many bytes this connection holds. Returns false if the budget is exceeded and this connection holds
     /// more than an equal share: then it must be closed.
     pub(super) fn hold(&mut self, bytes: usize) -> bool {
-        let all = self.sums.bytes.get() - self.bytes + bytes;
-        self.sums.bytes.set(all);
+        let total = self.totals.bytes.get() - self.bytes + bytes;
+        self.totals.bytes.set(total);
         self.bytes = bytes;
-        all <= UNFINISHED_BYTES_MAX || bytes <= UNFINISHED_BYTES_MAX / self.sums.connections.get()
+        total <= UNFINISHED_BYTES_MAX || bytes <= UNFINISHED_BYTES_MAX / self.totals.connections.get()
     }
 }
 
 impl Drop for Share {
     fn drop(&mut self) {
         self.hold(0);
-        self.sums.connections.set(self.sums.connections.get() - 1);
+        self.totals.connections.set(self.totals.connections.get() - 1);
     }
 }
 
@@ -62,10 +62,10 @@ mod tests {
         let budget = Budget::default();
         let (mut greedy, mut modest) = (budget.share(), budget.share());
         assert!(greedy.hold(UNFINISHED_BYTES_MAX));
-        assert!(modest.hold(1_000), "less than its part");
+        assert!(modest.hold(1_000), "it holds less than its share");
         assert!(!greedy.hold(UNFINISHED_BYTES_MAX));
         drop(greedy);
-        assert!(modest.hold(UNFINISHED_BYTES_MAX), "it is alone");
+        assert!(modest.hold(UNFINISHED_BYTES_MAX), "no other connection is left");
         drop(modest);
         assert_eq!(budget.0.bytes.get(), 0);
     }

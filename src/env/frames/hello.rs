@@ -31,13 +31,13 @@ pub async fn write_hello<H: Serialize>(
     rmp_serde::encode::write_named(&mut out, hello)
         .map_err(|error| ConnectionError::Unwritable(error.to_string()))?;
     let start = PREAMBLE.len() + HEADER_BYTES;
-    let bytes = bounded(out.len() - start)?;
+    let bytes = check_size(out.len() - start)?;
     out[PREAMBLE.len()..start].copy_from_slice(&(bytes as u32).to_be_bytes());
     let write = async {
         stream.write_all(&out).await?;
         Ok(stream.flush().await?)
     };
-    within(HELLO_MS_MAX, write).await
+    with_timeout(HELLO_MS_MAX, write).await
 }
 
 /// Receives a handshake message, and reads no byte after it.
@@ -48,25 +48,25 @@ pub async fn read_hello<H: DeserializeOwned>(stream: &mut BoxStream) -> Result<H
         if preamble != PREAMBLE {
             return Err(ConnectionError::Foreign);
         }
-        let mut body = vec![0; bounded(stream.read_u32().await? as usize)?];
+        let mut body = vec![0; check_size(stream.read_u32().await? as usize)?];
         stream.read_exact(&mut body).await?;
         decode(&body)
     };
-    within(HELLO_MS_MAX, read).await
+    with_timeout(HELLO_MS_MAX, read).await
 }
 
-fn bounded(bytes: usize) -> Result<usize, ConnectionError> {
+fn check_size(bytes: usize) -> Result<usize, ConnectionError> {
     let max = HELLO_BYTES_MAX;
     let fits = bytes <= max;
     fits.then_some(bytes)
         .ok_or(ConnectionError::TooLarge { bytes, max })
 }
 
-async fn within<T>(
+async fn with_timeout<T>(
     ms: u64,
     step: impl Future<Output = Result<T, ConnectionError>>,
 ) -> Result<T, ConnectionError> {
-    let deadline = Duration::from_millis(ms);
-    let late = |_| Err(ConnectionError::Silent(deadline));
-    timeout(deadline, step).await.unwrap_or_else(late)
+    let duration = Duration::from_millis(ms);
+    let timed_out = |_| Err(ConnectionError::Silent(duration));
+    timeout(duration, step).await.unwrap_or_else(timed_out)
 }

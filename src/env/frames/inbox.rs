@@ -22,7 +22,7 @@ use super::budget::Share;
 use super::outbox::{Phase, Shared};
 use super::shape::count_values;
 use super::{
-    BoxStream, ConnectionError, FAREWELL, FRAME_BYTES_MAX, HEADER_BYTES, HEARTBEAT, Pace, decode,
+    BoxStream, ConnectionError, FAREWELL, FRAME_BYTES_MAX, HEADER_BYTES, HEARTBEAT, Timeouts, decode,
 };
 
 /// Bytes read at once.
@@ -42,7 +42,7 @@ pub struct Inbox<R> {
     /// once more, so an owner that was busy for longer than the timeout still receives what has arrived since.
     deadline: Option<Pin<Box<Sleep>>>,
     shared: Rc<Shared>,
-    pace: Pace,
+    timeouts: Timeouts,
     message: PhantomData<fn() -> R>,
 }
 
@@ -50,7 +50,7 @@ impl<R> Inbox<R> {
     pub(super) fn new(
         read: ReadHalf<BoxStream>,
         shared: Rc<Shared>,
-        pace: Pace,
+        timeouts: Timeouts,
         share: Share,
     ) -> Self {
         Self {
@@ -61,7 +61,7 @@ impl<R> Inbox<R> {
             share,
             deadline: None,
             shared,
-            pace,
+            timeouts,
             message: PhantomData,
         }
     }
@@ -82,7 +82,7 @@ impl<R> Inbox<R> {
         self.share.hold(0);
         self.deadline = None;
         if let Some(read) = self.read.take() {
-            self.shared.retire(read);
+            self.shared.return_reader(read);
             self.shared.close(phase);
         }
     }
@@ -125,8 +125,8 @@ impl<R: DeserializeOwned> Inbox<R> {
                     if let Some(max) = self.values_max
                         && count_values(&body[..bytes]).is_ok_and(|values| values > max)
                     {
-                        let why = format!("it has more than {max} values");
-                        return Err(ConnectionError::Unreadable(why));
+                        let reason = format!("it has more than {max} values");
+                        return Err(ConnectionError::Unreadable(reason));
                     }
                     let message = decode(&body[..bytes])?;
                     self.buffer.advance(HEADER_BYTES + bytes);
@@ -144,7 +144,7 @@ impl<R: DeserializeOwned> Inbox<R> {
         }
         let mut chunk = [const { MaybeUninit::uninit() }; READ_BYTES];
         let mut chunk = ReadBuf::uninit(&mut chunk);
-        let read = self.read.as_mut().expect("polled only while it reads");
+        let read = self.read.as_mut().expect("polled only while the stream is open");
         if Pin::new(read).poll_read(cx, &mut chunk)?.is_ready() {
             if chunk.filled().is_empty() {
                 return Poll::Ready(Err(ConnectionError::Gone(io::ErrorKind::UnexpectedEof)));
@@ -153,13 +153,13 @@ impl<R: DeserializeOwned> Inbox<R> {
             if !self.share.hold(self.buffer.len()) {
                 return Poll::Ready(Err(ConnectionError::Crowded));
             }
-            let deadline = Instant::now() + self.pace.silence;
+            let deadline = Instant::now() + self.timeouts.silence;
             if let Some(sleep) = &mut self.deadline {
                 sleep.as_mut().reset(deadline);
             }
             return Poll::Ready(Ok(()));
         }
-        if let Some(failure) = self.shared.failure() {
+        if let Some(failure) = self.shared.take_failure() {
             return Poll::Ready(Err(failure));
         }
         self.shared.wake_on_close(cx.waker());
@@ -167,7 +167,7 @@ impl<R: DeserializeOwned> Inbox<R> {
     }
 
     fn poll_silence(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), ConnectionError>> {
-        let silence = self.pace.silence;
+        let silence = self.timeouts.silence;
         let start = || Box::pin(sleep_until(Instant::now() + silence));
         let deadline = self.deadline.get_or_insert_with(start);
         ready!(deadline.as_mut().poll(cx));

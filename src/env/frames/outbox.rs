@@ -18,7 +18,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::sync::Notify;
 use tokio::time::{timeout, timeout_at};
 
-use super::{BoxStream, ConnectionError, FAREWELL, FRAME_BYTES_MAX, HEADER_BYTES, HEARTBEAT, Pace};
+use super::{BoxStream, ConnectionError, FAREWELL, FRAME_BYTES_MAX, HEADER_BYTES, HEARTBEAT, Timeouts};
 use crate::env::timers;
 
 /// The most messages in the queue: a burst from one turn of the event loop. If there are more, the peer cannot keep up.
@@ -29,7 +29,7 @@ pub const OUTBOX_BYTES_MAX: usize = 2 * (FRAME_BYTES_MAX + HEADER_BYTES);
 
 /// [`Outbox::send_when_ready`] waits until no more bytes than this are unsent: enough to keep the connection busy,
 /// without much memory.
-pub const OUTBOX_BYTES_WAITED_FOR: usize = 256 << 10;
+pub const OUTBOX_READY_BYTES_MAX: usize = 256 << 10;
 
 /// How long a closed connection still reads and drops what the peer sends. Otherwise the kernel would answer unread
 /// bytes with a reset, which could overtake the farewell, so that the peer would count this process as dead.
@@ -82,14 +82,14 @@ impl<S: Serialize> Outbox<S> {
             return Err(SendError::Closed);
         }
         self.shared.queue.borrow_mut().push(message)?;
-        self.shared.work.notify_one();
+        self.shared.has_work.notify_one();
         Ok(())
     }
 
-    /// Waits until no more than [`OUTBOX_BYTES_WAITED_FOR`] bytes are unsent, then queues a message. For senders that
+    /// Waits until no more than [`OUTBOX_READY_BYTES_MAX`] bytes are unsent, then queues a message. For senders that
     /// can wait but must not lose anything, such as a log stream.
     pub async fn send_when_ready(&self, message: &S) -> Result<(), SendError> {
-        self.shared.drained().await;
+        self.shared.wait_until_drained().await;
         self.send(message)
     }
 }
@@ -123,25 +123,25 @@ pub(super) enum Phase {
 /// State that both halves of a connection share with its writing task.
 pub(super) struct Shared {
     queue: RefCell<Queue>,
-    work: Notify,
+    has_work: Notify,
     /// Notified when something was written, or when the connection ended.
     progress: Notify,
     phase: Cell<Phase>,
     failure: RefCell<Option<ConnectionError>>,
     reader: RefCell<Option<Waker>>,
-    retired: RefCell<Option<ReadHalf<BoxStream>>>,
+    returned_reader: RefCell<Option<ReadHalf<BoxStream>>>,
 }
 
 impl Shared {
     pub(super) fn new() -> Rc<Self> {
         Rc::new(Self {
             queue: RefCell::default(),
-            work: Notify::new(),
+            has_work: Notify::new(),
             progress: Notify::new(),
             phase: Cell::new(Phase::Open),
             failure: RefCell::default(),
             reader: RefCell::default(),
-            retired: RefCell::default(),
+            returned_reader: RefCell::default(),
         })
     }
 
@@ -152,7 +152,7 @@ impl Shared {
     /// Ends the connection and wakes the tasks that wait for either half.
     pub(super) fn close(&self, phase: Phase) {
         self.phase.set(self.phase.get().max(phase));
-        self.work.notify_one();
+        self.has_work.notify_one();
         self.progress.notify_waiters();
         if let Some(reader) = self.reader.take() {
             reader.wake();
@@ -160,13 +160,13 @@ impl Shared {
     }
 
     /// Waits until few bytes are unsent, or the connection has ended.
-    async fn drained(&self) {
+    async fn wait_until_drained(&self) {
         loop {
             // Register first, then check, so that no notification is missed in between.
             let mut progress = std::pin::pin!(self.progress.notified());
             progress.as_mut().enable();
             let unsent = self.queue.borrow().unsent();
-            if unsent <= OUTBOX_BYTES_WAITED_FOR || self.phase.get() != Phase::Open {
+            if unsent <= OUTBOX_READY_BYTES_MAX || self.phase.get() != Phase::Open {
                 return;
             }
             progress.await;
@@ -174,22 +174,22 @@ impl Shared {
     }
 
     /// Takes the reading half from the inbox, which no longer needs it.
-    pub(super) fn retire(&self, read: ReadHalf<BoxStream>) {
-        *self.retired.borrow_mut() = Some(read);
-        self.work.notify_one();
+    pub(super) fn return_reader(&self, read: ReadHalf<BoxStream>) {
+        *self.returned_reader.borrow_mut() = Some(read);
+        self.has_work.notify_one();
     }
 
-    async fn retired(&self) -> ReadHalf<BoxStream> {
+    async fn wait_for_reader(&self) -> ReadHalf<BoxStream> {
         loop {
-            if let Some(read) = self.retired.take() {
+            if let Some(read) = self.returned_reader.take() {
                 return read;
             }
-            self.work.notified().await;
+            self.has_work.notified().await;
         }
     }
 
     /// Why writing failed. Returned only once.
-    pub(super) fn failure(&self) -> Option<ConnectionError> {
+    pub(super) fn take_failure(&self) -> Option<ConnectionError> {
         self.failure.take()
     }
 
@@ -206,7 +206,7 @@ impl Shared {
                 Phase::Over => return Next::Nothing,
                 _ if !frames.is_empty() => return Next::Frames(frames),
                 Phase::Closing => return Next::Farewell,
-                Phase::Open => self.work.notified().await,
+                Phase::Open => self.has_work.notified().await,
             }
         }
     }
@@ -271,8 +271,8 @@ impl Queue {
 }
 
 /// The writing task. It runs until the connection ends.
-pub(super) async fn write(mut stream: WriteHalf<BoxStream>, shared: Rc<Shared>, pace: Pace) {
-    match write_frames(&mut stream, &shared, pace).await {
+pub(super) async fn write(mut stream: WriteHalf<BoxStream>, shared: Rc<Shared>, timeouts: Timeouts) {
+    match write_frames(&mut stream, &shared, timeouts).await {
         Ok(()) => linger(&shared).await,
         Err(error) => {
             *shared.failure.borrow_mut() = Some(error);
@@ -284,20 +284,20 @@ pub(super) async fn write(mut stream: WriteHalf<BoxStream>, shared: Rc<Shared>, 
 async fn write_frames(
     stream: &mut WriteHalf<BoxStream>,
     shared: &Shared,
-    pace: Pace,
+    timeouts: Timeouts,
 ) -> Result<(), ConnectionError> {
     loop {
-        match timeout_at(timers::deadline(pace.heartbeat), shared.next()).await {
-            Ok(Next::Frames(frames)) => write_all(stream, frames, shared, pace).await?,
-            Err(_idle) => write_header(stream, HEARTBEAT, pace).await?,
+        match timeout_at(timers::deadline(timeouts.heartbeat), shared.next()).await {
+            Ok(Next::Frames(frames)) => write_all(stream, frames, shared, timeouts).await?,
+            Err(_idle) => write_header(stream, HEARTBEAT, timeouts).await?,
             Ok(Next::Farewell) => {
-                write_header(stream, FAREWELL, pace).await?;
+                write_header(stream, FAREWELL, timeouts).await?;
                 break;
             }
             Ok(Next::Nothing) => break,
         }
     }
-    within(pace.silence, stream.shutdown()).await
+    with_timeout(timeouts.silence, stream.shutdown()).await
 }
 
 /// Writes all frames. Each piece has its own timeout, because a slow connection is not a dead one.
@@ -305,10 +305,10 @@ async fn write_all(
     stream: &mut WriteHalf<BoxStream>,
     mut frames: BytesMut,
     shared: &Shared,
-    pace: Pace,
+    timeouts: Timeouts,
 ) -> Result<(), ConnectionError> {
     while frames.has_remaining() {
-        let written = within(pace.silence, stream.write(&frames)).await?;
+        let written = with_timeout(timeouts.silence, stream.write(&frames)).await?;
         if written == 0 {
             return Err(ConnectionError::Gone(io::ErrorKind::WriteZero));
         }
@@ -316,22 +316,22 @@ async fn write_all(
         shared.queue.borrow_mut().in_flight = frames.len();
         shared.progress.notify_waiters();
     }
-    within(pace.silence, stream.flush()).await
+    with_timeout(timeouts.silence, stream.flush()).await
 }
 
 async fn write_header(
     stream: &mut WriteHalf<BoxStream>,
     header: u32,
-    pace: Pace,
+    timeouts: Timeouts,
 ) -> Result<(), ConnectionError> {
     let write = async {
         stream.write_all(&header.to_be_bytes()).await?;
         stream.flush().await
     };
-    within(pace.silence, write).await
+    with_timeout(timeouts.silence, write).await
 }
 
-async fn within<T>(
+async fn with_timeout<T>(
     silence: Duration,
     io: impl Future<Output = io::Result<T>>,
 ) -> Result<T, ConnectionError> {
@@ -343,10 +343,10 @@ async fn within<T>(
 
 /// Reads and drops what still arrives until the peer closes too, see [`LINGER_MS_MAX`].
 async fn linger(shared: &Shared) {
-    let swallow = async {
-        let mut read = shared.retired().await;
+    let drain = async {
+        let mut read = shared.wait_for_reader().await;
         let mut sink = [0; 1 << 12];
         while matches!(read.read(&mut sink).await, Ok(1..)) {}
     };
-    let _ = timeout(Duration::from_millis(LINGER_MS_MAX), swallow).await;
+    let _ = timeout(Duration::from_millis(LINGER_MS_MAX), drain).await;
 }

@@ -18,19 +18,19 @@ pub const MESSAGE_VALUES_MAX: usize = 1 << 20;
 pub(super) enum InvalidFrame {
     /// A length or a count is larger than the rest of the message.
     #[error("it ends in the middle of a value")]
-    CutOff,
+    Truncated,
     /// Bytes follow after the first value.
     #[error("bytes follow its end")]
     Trailing,
     /// A byte that cannot begin a value.
     #[error("it is not MessagePack")]
-    Foreign,
+    NotMessagePack,
     /// Nested too deeply.
     #[error("it is nested deeper than {MESSAGE_DEPTH_MAX} levels")]
-    Deep,
+    TooDeep,
     /// Too many values.
     #[error("it has more than {MESSAGE_VALUES_MAX} values")]
-    Many,
+    TooManyValues,
 }
 
 /// The header of a value (<https://github.com/msgpack/msgpack/blob/master/spec.md>).
@@ -50,11 +50,11 @@ pub(super) fn check(message: &[u8]) -> Result<(), InvalidFrame> {
 pub(super) fn count_values(message: &[u8]) -> Result<usize, InvalidFrame> {
     let mut rest = message;
     // For each open level: how many values are still to come.
-    let mut open = [0_usize; MESSAGE_DEPTH_MAX + 1];
-    open[0] = 1;
+    let mut remaining = [0_usize; MESSAGE_DEPTH_MAX + 1];
+    remaining[0] = 1;
     let (mut depth, mut values) = (0, 1);
     loop {
-        while open[depth] == 0 {
+        while remaining[depth] == 0 {
             if depth == 0 {
                 return rest
                     .is_empty()
@@ -63,60 +63,60 @@ pub(super) fn count_values(message: &[u8]) -> Result<usize, InvalidFrame> {
             }
             depth -= 1;
         }
-        open[depth] -= 1;
-        match header(&mut rest)? {
+        remaining[depth] -= 1;
+        match read_header(&mut rest)? {
             Header::Scalar(bytes) => drop(take(&mut rest, bytes)?),
             // Each value has at least one byte, so a false count is found here and not after reading that many values.
-            Header::Container(count) if count > rest.len() => return Err(InvalidFrame::CutOff),
+            Header::Container(count) if count > rest.len() => return Err(InvalidFrame::Truncated),
             Header::Container(count) => {
                 values += count;
                 if values > MESSAGE_VALUES_MAX {
-                    return Err(InvalidFrame::Many);
+                    return Err(InvalidFrame::TooManyValues);
                 }
                 depth += 1;
-                *open.get_mut(depth).ok_or(InvalidFrame::Deep)? = count;
+                *remaining.get_mut(depth).ok_or(InvalidFrame::TooDeep)? = count;
             }
         }
     }
 }
 
-fn header(rest: &mut &[u8]) -> Result<Header, InvalidFrame> {
+fn read_header(rest: &mut &[u8]) -> Result<Header, InvalidFrame> {
     use Header::{Container, Scalar};
     let first = take(rest, 1)?[0];
-    let low = |bits: u8| usize::from(first & bits);
+    let low_bits = |bits: u8| usize::from(first & bits);
     Ok(match first {
         0x00..=0x7f | 0xc0 | 0xc2 | 0xc3 | 0xe0..=0xff => Scalar(0),
-        0x80..=0x8f => Container(2 * low(0x0f)),
-        0x90..=0x9f => Container(low(0x0f)),
-        0xa0..=0xbf => Scalar(low(0x1f)),
-        0xc4 | 0xd9 => Scalar(length(rest, 1)?),
-        0xc5 | 0xda => Scalar(length(rest, 2)?),
-        0xc6 | 0xdb => Scalar(length(rest, 4)?),
+        0x80..=0x8f => Container(2 * low_bits(0x0f)),
+        0x90..=0x9f => Container(low_bits(0x0f)),
+        0xa0..=0xbf => Scalar(low_bits(0x1f)),
+        0xc4 | 0xd9 => Scalar(read_length(rest, 1)?),
+        0xc5 | 0xda => Scalar(read_length(rest, 2)?),
+        0xc6 | 0xdb => Scalar(read_length(rest, 4)?),
         // Extensions have one more byte for their type; numbers have 1, 2, 4 or 8 bytes.
-        0xc7 => Scalar(length(rest, 1)? + 1),
-        0xc8 => Scalar(length(rest, 2)? + 1),
-        0xc9 => Scalar(length(rest, 4)? + 1),
+        0xc7 => Scalar(read_length(rest, 1)? + 1),
+        0xc8 => Scalar(read_length(rest, 2)? + 1),
+        0xc9 => Scalar(read_length(rest, 4)? + 1),
         0xca | 0xce | 0xd2 => Scalar(4),
         0xcb | 0xcf | 0xd3 => Scalar(8),
         0xcc | 0xd0 => Scalar(1),
         0xcd | 0xd1 => Scalar(2),
         0xd4..=0xd8 => Scalar((1 << (first - 0xd4)) + 1),
-        0xdc => Container(length(rest, 2)?),
-        0xdd => Container(length(rest, 4)?),
-        0xde => Container(2 * length(rest, 2)?),
-        0xdf => Container(2 * length(rest, 4)?),
-        0xc1 => return Err(InvalidFrame::Foreign),
+        0xdc => Container(read_length(rest, 2)?),
+        0xdd => Container(read_length(rest, 4)?),
+        0xde => Container(2 * read_length(rest, 2)?),
+        0xdf => Container(2 * read_length(rest, 4)?),
+        0xc1 => return Err(InvalidFrame::NotMessagePack),
     })
 }
 
 /// A big-endian number with this many bytes, 4 at most.
-fn length(rest: &mut &[u8], bytes: usize) -> Result<usize, InvalidFrame> {
+fn read_length(rest: &mut &[u8], bytes: usize) -> Result<usize, InvalidFrame> {
     let digits = take(rest, bytes)?.iter();
     Ok(digits.fold(0, |number, byte| number << 8 | usize::from(*byte)))
 }
 
 fn take<'a>(rest: &mut &'a [u8], bytes: usize) -> Result<&'a [u8], InvalidFrame> {
-    let (taken, left) = rest.split_at_checked(bytes).ok_or(InvalidFrame::CutOff)?;
+    let (taken, left) = rest.split_at_checked(bytes).ok_or(InvalidFrame::Truncated)?;
     *rest = left;
     Ok(taken)
 }
@@ -137,7 +137,7 @@ mod tests {
     fn every_written_message_passes() {
         let long = "x".repeat(70_000);
         let many: Vec<u32> = (0..70_000).collect();
-        let some = vec![1.5; 300];
+        let floats = vec![1.5; 300];
         let numbers = json!([
             0,
             -1,
@@ -159,7 +159,7 @@ mod tests {
             &long[..300],
             long,
             many,
-            some,
+            floats,
             numbers,
             wide,
             {},
@@ -176,11 +176,11 @@ mod tests {
     fn cut_off_or_too_long_message_is_refused() {
         let message = rmp_serde::to_vec(&json!({"a": [1.5, "text", {"b": null}]})).unwrap();
         for end in 0..message.len() {
-            assert_eq!(check(&message[..end]), Err(InvalidFrame::CutOff), "{end}");
+            assert_eq!(check(&message[..end]), Err(InvalidFrame::Truncated), "{end}");
         }
         let longer = [&message[..], &[0]].concat();
         assert_eq!(check(&longer), Err(InvalidFrame::Trailing));
-        assert_eq!(check(&[0xc1]), Err(InvalidFrame::Foreign));
+        assert_eq!(check(&[0xc1]), Err(InvalidFrame::NotMessagePack));
     }
 
     #[test]
@@ -188,7 +188,7 @@ mod tests {
         for marker in [0xdd, 0xdf, 0xdb, 0xc6, 0xc9] {
             let mut message = vec![marker, 0xff, 0xff, 0xff, 0xff];
             message.resize(1_000, 0);
-            assert_eq!(check(&message), Err(InvalidFrame::CutOff), "{marker:x}");
+            assert_eq!(check(&message), Err(InvalidFrame::Truncated), "{marker:x}");
         }
     }
 
@@ -197,9 +197,9 @@ mod tests {
         assert_eq!(check(&nested(MESSAGE_DEPTH_MAX)), Ok(()));
         assert_eq!(
             check(&nested(MESSAGE_DEPTH_MAX + 1)),
-            Err(InvalidFrame::Deep)
+            Err(InvalidFrame::TooDeep)
         );
-        assert_eq!(check(&nested(1 << 20)), Err(InvalidFrame::Deep));
+        assert_eq!(check(&nested(1 << 20)), Err(InvalidFrame::TooDeep));
         let nils = |count: usize| {
             let mut message = vec![0xdd];
             message.extend((count as u32).to_be_bytes());
@@ -207,6 +207,6 @@ mod tests {
             message
         };
         assert_eq!(check(&nils(MESSAGE_VALUES_MAX - 1)), Ok(()));
-        assert_eq!(check(&nils(MESSAGE_VALUES_MAX)), Err(InvalidFrame::Many));
+        assert_eq!(check(&nils(MESSAGE_VALUES_MAX)), Err(InvalidFrame::TooManyValues));
     }
 }

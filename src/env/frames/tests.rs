@@ -12,24 +12,24 @@ use tokio::time::{Instant, sleep};
 
 use super::*;
 
-const SILENCE: Duration = Duration::from_millis(SILENCE_MS_MAX);
+const SILENCE_TIMEOUT: Duration = Duration::from_millis(SILENCE_MS_MAX);
 
 /// Like the size of a socket's buffer.
 const PIPE_BYTES: usize = 64 << 10;
 
-type Text = (Outbox<String>, Inbox<String>);
+type TextConnection = (Outbox<String>, Inbox<String>);
 
-async fn local<T>(test: impl Future<Output = T>) -> T {
+async fn in_local_set<T>(test: impl Future<Output = T>) -> T {
     LocalSet::new().run_until(test).await
 }
 
-fn pair() -> (Text, Text) {
+fn pair() -> (TextConnection, TextConnection) {
     let (one, other) = duplex(PIPE_BYTES);
     (open(Box::new(one)), open(Box::new(other)))
 }
 
 /// A connection, and the raw stream of its peer.
-fn raw() -> (Text, DuplexStream) {
+fn with_raw_peer() -> (TextConnection, DuplexStream) {
     let (one, other) = duplex(PIPE_BYTES);
     (open(Box::new(one)), other)
 }
@@ -43,7 +43,7 @@ fn frame(message: &str) -> Vec<u8> {
 
 #[tokio::test(start_paused = true)]
 async fn messages_arrive_in_order_both_ways() {
-    local(async {
+    in_local_set(async {
         let ((out_one, mut in_one), (out_other, mut in_other)) = pair();
         for n in 0..100 {
             out_one.send(&format!("to {n}")).unwrap();
@@ -59,8 +59,8 @@ async fn messages_arrive_in_order_both_ways() {
 
 #[tokio::test(start_paused = true)]
 async fn queued_messages_go_out_in_one_write() {
-    local(async {
-        let ((outbox, _inbox), mut peer) = raw();
+    in_local_set(async {
+        let ((outbox, _inbox), mut peer) = with_raw_peer();
         for message in ["a", "b", "c"] {
             outbox.send(&message.into()).unwrap();
         }
@@ -72,8 +72,8 @@ async fn queued_messages_go_out_in_one_write() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_idle_connection_lives_by_heartbeats() {
-    local(async {
+async fn heartbeats_keep_an_idle_connection_open() {
+    in_local_set(async {
         let ((out_one, mut in_one), (out_other, mut in_other)) = pair();
         let start = Instant::now();
         let hour = Duration::from_secs(3_600);
@@ -96,14 +96,14 @@ async fn an_idle_connection_lives_by_heartbeats() {
 
 #[tokio::test(start_paused = true)]
 async fn a_silent_peer_is_reported_once() {
-    local(async {
-        let ((outbox, mut inbox), _peer) = raw();
+    in_local_set(async {
+        let ((outbox, mut inbox), _peer) = with_raw_peer();
         let start = Instant::now();
         assert_eq!(
             inbox.next().await,
-            Some(Err(ConnectionError::Silent(SILENCE)))
+            Some(Err(ConnectionError::Silent(SILENCE_TIMEOUT)))
         );
-        assert_eq!(start.elapsed(), SILENCE);
+        assert_eq!(start.elapsed(), SILENCE_TIMEOUT);
         assert_eq!(inbox.next().await, None);
         assert_eq!(outbox.send(&String::new()), Err(SendError::Closed));
     })
@@ -112,8 +112,8 @@ async fn a_silent_peer_is_reported_once() {
 
 #[tokio::test(start_paused = true)]
 async fn frequent_polling_does_not_hide_silence() {
-    local(async {
-        let ((_outbox, mut inbox), _peer) = raw();
+    in_local_set(async {
+        let ((_outbox, mut inbox), _peer) = with_raw_peer();
         let start = Instant::now();
         let step = Duration::from_millis(100);
         let silent = loop {
@@ -121,19 +121,19 @@ async fn frequent_polling_does_not_hide_silence() {
                 break received;
             }
         };
-        assert_eq!(silent, Some(Err(ConnectionError::Silent(SILENCE))));
-        assert!(start.elapsed() <= SILENCE + step);
+        assert_eq!(silent, Some(Err(ConnectionError::Silent(SILENCE_TIMEOUT))));
+        assert!(start.elapsed() <= SILENCE_TIMEOUT + step);
     })
     .await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_busy_owner_does_not_report_its_peer_as_silent() {
-    local(async {
+    in_local_set(async {
         let ((_out_one, mut in_one), (out_other, _in_other)) = pair();
         let first = tokio::time::timeout(Duration::from_millis(1), in_one.next()).await;
         assert!(first.is_err(), "nothing was sent");
-        sleep(3 * SILENCE).await;
+        sleep(3 * SILENCE_TIMEOUT).await;
         out_other.send(&"alive".into()).unwrap();
         assert_eq!(in_one.next().await, Some(Ok("alive".into())));
     })
@@ -142,16 +142,16 @@ async fn a_busy_owner_does_not_report_its_peer_as_silent() {
 
 #[tokio::test(start_paused = true)]
 async fn a_slowly_arriving_frame_does_not_count_as_silence() {
-    local(async {
-        let ((_outbox, mut inbox), mut peer) = raw();
+    in_local_set(async {
+        let ((_outbox, mut inbox), mut peer) = with_raw_peer();
         let message = "slow".repeat(5);
         let bytes = frame(&message);
         tokio::task::spawn_local(async move {
             for byte in bytes {
-                sleep(SILENCE / 2).await;
+                sleep(SILENCE_TIMEOUT / 2).await;
                 peer.write_all(&[byte]).await.unwrap();
             }
-            sleep(SILENCE / 2).await;
+            sleep(SILENCE_TIMEOUT / 2).await;
         });
         assert_eq!(inbox.next().await, Some(Ok(message)));
     })
@@ -159,10 +159,10 @@ async fn a_slowly_arriving_frame_does_not_count_as_silence() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_end_without_farewell_means_gone() {
+async fn eof_without_farewell_reports_the_peer_as_gone() {
     for partial in [&[][..], &[0, 0], &[0, 0, 0, 9, 1], &[0, 0, 0, 0]] {
-        local(async {
-            let ((outbox, mut inbox), mut peer) = raw();
+        in_local_set(async {
+            let ((outbox, mut inbox), mut peer) = with_raw_peer();
             peer.write_all(partial).await.unwrap();
             drop(peer);
             let gone = inbox.next().await.unwrap().unwrap_err();
@@ -176,7 +176,7 @@ async fn an_end_without_farewell_means_gone() {
 
 #[tokio::test(start_paused = true)]
 async fn messages_queued_before_the_end_arrive() {
-    local(async {
+    in_local_set(async {
         let ((out_one, in_one), (_out_other, mut in_other)) = pair();
         let large = "x".repeat(3 * PIPE_BYTES);
         out_one.send(&large).unwrap();
@@ -191,7 +191,7 @@ async fn messages_queued_before_the_end_arrive() {
 
 #[tokio::test(start_paused = true)]
 async fn either_half_ends_the_other() {
-    local(async {
+    in_local_set(async {
         let ((out_one, mut in_one), (out_other, in_other)) = pair();
         drop(in_other);
         assert_eq!(out_other.send(&String::new()), Err(SendError::Closed));
@@ -200,19 +200,19 @@ async fn either_half_ends_the_other() {
 
         let ((out_one, mut in_one), _other) = pair();
         let ended = tokio::task::spawn_local(async move { in_one.next().await });
-        sleep(HEARTBEAT_WAIT).await;
+        sleep(HEARTBEAT_INTERVAL).await;
         drop(out_one);
         assert_eq!(ended.await.unwrap(), None);
     })
     .await;
 }
 
-const HEARTBEAT_WAIT: Duration = Duration::from_millis(HEARTBEAT_MS);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(HEARTBEAT_MS);
 
 #[tokio::test(start_paused = true)]
 async fn a_peer_that_does_not_read_fills_the_outbox_and_then_counts_as_silent() {
-    local(async {
-        let ((outbox, mut inbox), mut peer) = raw();
+    in_local_set(async {
+        let ((outbox, mut inbox), mut peer) = with_raw_peer();
         let megabyte = "x".repeat(1 << 20);
         let sent = (0..100).take_while(|_| outbox.send(&megabyte).is_ok());
         assert_eq!(sent.count(), OUTBOX_BYTES_MAX / frame(&megabyte).len());
@@ -220,12 +220,12 @@ async fn a_peer_that_does_not_read_fills_the_outbox_and_then_counts_as_silent() 
         outbox.send(&"a small one still fits".into()).unwrap();
         tokio::task::spawn_local(async move {
             while peer.write_all(&HEARTBEAT.to_be_bytes()).await.is_ok() {
-                sleep(HEARTBEAT_WAIT).await;
+                sleep(HEARTBEAT_INTERVAL).await;
             }
         });
         assert_eq!(
             inbox.next().await,
-            Some(Err(ConnectionError::Silent(SILENCE)))
+            Some(Err(ConnectionError::Silent(SILENCE_TIMEOUT)))
         );
         assert_eq!(outbox.send(&megabyte), Err(SendError::Closed));
     })
@@ -234,7 +234,7 @@ async fn a_peer_that_does_not_read_fills_the_outbox_and_then_counts_as_silent() 
 
 #[tokio::test(start_paused = true)]
 async fn the_outbox_limits_messages_and_recovers() {
-    local(async {
+    in_local_set(async {
         let ((outbox, _inbox), (_out_other, mut in_other)) = pair();
         let sent = (0..).take_while(|_| outbox.send(&String::new()).is_ok());
         assert_eq!(sent.count(), OUTBOX_MESSAGES_MAX);
@@ -246,7 +246,7 @@ async fn the_outbox_limits_messages_and_recovers() {
 
 #[tokio::test(start_paused = true)]
 async fn an_oversized_message_leaves_the_queue_unchanged() {
-    local(async {
+    in_local_set(async {
         let ((outbox, _inbox), (_out_other, mut in_other)) = pair();
         let refused = outbox.send(&"x".repeat(FRAME_BYTES_MAX)).unwrap_err();
         let bytes = FRAME_BYTES_MAX + 5;
@@ -263,8 +263,8 @@ async fn bad_frames_are_errors_and_end_the_connection() {
     let too_large = (FRAME_BYTES_MAX as u32 + 1).to_be_bytes();
     let not_a_string = [0, 0, 0, 1, 0xc0];
     for bad in [&too_large[..], &not_a_string] {
-        local(async {
-            let ((_outbox, mut inbox), mut peer) = raw();
+        in_local_set(async {
+            let ((_outbox, mut inbox), mut peer) = with_raw_peer();
             peer.write_all(&frame("good")).await.unwrap();
             peer.write_all(bad).await.unwrap();
             peer.write_all(&frame("unheard")).await.unwrap();
@@ -294,7 +294,7 @@ async fn messages_are_bounded_in_depth_and_count() {
         (deep, "deeper than 144"),
         (wide, "more than 1048576 values"),
     ] {
-        local(async {
+        in_local_set(async {
             let (one, mut peer) = duplex(FRAME_BYTES_MAX);
             let (_outbox, mut inbox) = open::<(), serde_json::Value>(Box::new(one));
             peer.write_u32(message.len() as u32).await.unwrap();
@@ -310,12 +310,12 @@ async fn messages_are_bounded_in_depth_and_count() {
 
 proptest! {
     #[test]
-    fn garbage_never_panics(garbage: Vec<u8>, typed in prop::collection::vec(any::<u8>(), 1..40)) {
+    fn garbage_never_panics(garbage: Vec<u8>, body in prop::collection::vec(any::<u8>(), 1..40)) {
         let mut runtime = tokio::runtime::Builder::new_current_thread();
         runtime.enable_time().start_paused(true);
-        let test = local(async {
-            let mut framed = (typed.len() as u32).to_be_bytes().to_vec();
-            framed.extend(&typed);
+        let test = in_local_set(async {
+            let mut framed = (body.len() as u32).to_be_bytes().to_vec();
+            framed.extend(&body);
             for bytes in [garbage, framed] {
                 let (one, mut peer) = duplex(PIPE_BYTES);
                 let (_outbox, mut inbox) = open::<(), Vec<Option<(u8, String)>>>(Box::new(one));
@@ -330,7 +330,7 @@ proptest! {
 
 #[tokio::test(start_paused = true)]
 async fn a_peer_that_is_not_trusted_may_send_fewer_values() {
-    local(async {
+    in_local_set(async {
         let (one, mut peer) = duplex(FRAME_BYTES_MAX);
         let (_outbox, mut inbox) = open::<(), serde_json::Value>(Box::new(one));
         inbox.limit_values(3);

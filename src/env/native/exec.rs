@@ -13,32 +13,33 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::unix::pipe;
 use tokio::sync::Semaphore;
 
-use super::{NativeRuntime, aside};
-use crate::env::exec::{AttachSpec, Ends, Exec, ExecError, ExecSpec, TerminalSize, of_stream};
+use super::{NativeRuntime, run_blocking};
+use crate::env::exec::{AttachSpec, CommandIo, Exec, ExecError, ExecSpec, TerminalSize, of_stream};
 use crate::env::tcp;
 
 /// Commands that start in one pod at the same time. A start takes milliseconds, but a container that stops the command
 /// holds a thread for 20 s, and 110 pods share tokio's 512 threads with all other work on files and containers.
 const POD_STARTS_MAX: usize = 3;
 
-/// The turns to start a command, by the pod's UID. An entry lives as long as a start holds or awaits a turn.
+/// The semaphores that limit starts of commands, by the pod's UID. An entry lives as long as a start holds or awaits a
+/// permit.
 #[derive(Default)]
 pub(super) struct Starts(RefCell<BTreeMap<String, Weak<Semaphore>>>);
 
 impl Starts {
-    /// The turns of this container's pod. A container's id begins with that pod's UID (`labels.rs`).
-    fn of(&self, container: &str) -> Arc<Semaphore> {
+    /// The semaphore of this container's pod. A container's id begins with that pod's UID (`labels.rs`).
+    fn for_container(&self, container: &str) -> Arc<Semaphore> {
         let pod = container.split('.').next().unwrap_or_default();
         let mut pods = self.0.borrow_mut();
-        pods.retain(|_, turns| turns.strong_count() > 0);
-        let known = pods.get(pod).and_then(Weak::upgrade);
-        let turns = known.unwrap_or_else(|| Arc::new(Semaphore::new(POD_STARTS_MAX)));
-        pods.insert(pod.to_owned(), Arc::downgrade(&turns));
-        turns
+        pods.retain(|_, semaphore| semaphore.strong_count() > 0);
+        let existing = pods.get(pod).and_then(Weak::upgrade);
+        let semaphore = existing.unwrap_or_else(|| Arc::new(Semaphore::new(POD_STARTS_MAX)));
+        pods.insert(pod.to_owned(), Arc::downgrade(&semaphore));
+        semaphore
     }
 }
 
-fn engine(error: impl std::fmt::Display) -> ExecError {
+fn engine_error(error: impl std::fmt::Display) -> ExecError {
     ExecError::Engine(error.to_string())
 }
 
@@ -49,42 +50,42 @@ pub(in crate::env) fn non_blocking(file: OwnedFd) -> io::Result<OwnedFd> {
 }
 
 impl NativeRuntime {
-    pub(super) async fn run(&self, id: &str, spec: &ExecSpec) -> Result<Exec, ExecError> {
-        let wanted = ExecDescription {
+    pub(super) async fn exec_command(&self, id: &str, spec: &ExecSpec) -> Result<Exec, ExecError> {
+        let description = ExecDescription {
             command: spec.command.clone(),
             env: terminal_environment(spec.terminal),
             stdin: spec.stdin,
             terminal: spec.terminal,
         };
-        let turn = self.starts.of(id).acquire_owned().await.map_err(engine)?;
+        let permit = self.starts.for_container(id).acquire_owned().await.map_err(engine_error)?;
         let (parts, id) = (Arc::clone(&self.parts), id.to_owned());
-        let started = aside(move || {
-            let state = parts.containers.state(&id).map_err(engine)?;
+        let started = run_blocking(move || {
+            let state = parts.containers.state(&id).map_err(engine_error)?;
             if !matches!(state, Some(State::Running { .. })) {
                 return Err(ExecError::NotRunning(id));
             }
-            let started = parts.containers.exec(&id, &wanted);
-            // The thread keeps the turn, because it goes on after a probe's timeout.
-            drop(turn);
+            let started = parts.containers.exec(&id, &description);
+            // The thread keeps the permit, because it goes on after a probe's timeout.
+            drop(permit);
             started.map_err(|error| match error {
                 StartError::Command(text) => ExecError::Command(text),
-                other => engine(other),
+                other => engine_error(other),
             })
         });
-        connect(started.await?, spec).map_err(engine)
+        connect(started.await?, spec).map_err(engine_error)
     }
 }
 
 impl NativeRuntime {
-    pub(super) async fn join(&self, id: &str, spec: &AttachSpec) -> Result<Exec, ExecError> {
+    pub(super) async fn attach_container(&self, id: &str, spec: &AttachSpec) -> Result<Exec, ExecError> {
         let (parts, id, spec) = (Arc::clone(&self.parts), id.to_owned(), *spec);
-        let attached = aside(move || {
-            let state = parts.containers.state(&id).map_err(engine)?;
+        let attached = run_blocking(move || {
+            let state = parts.containers.state(&id).map_err(engine_error)?;
             if !matches!(state, Some(State::Running { .. })) {
                 return Err(ExecError::NotRunning(id));
             }
-            let last_input = spec.stdin && spec.stdin_once;
-            parts.containers.attach(&id, last_input).map_err(engine)
+            let closes_stdin = spec.stdin && spec.stdin_once;
+            parts.containers.attach(&id, closes_stdin).map_err(engine_error)
         });
         let attached = attached.await?;
         let stdin = attached.stdin.filter(|_| spec.stdin);
@@ -92,25 +93,25 @@ impl NativeRuntime {
         let terminal = terminal
             .map(OwnedFd::try_clone)
             .transpose()
-            .map_err(engine)?;
-        let ends = Ends {
-            stdin: stdin.map(writer).transpose().map_err(engine)?,
-            stdout: attached.stdout.map(reader).transpose().map_err(engine)?,
-            stderr: attached.stderr.map(reader).transpose().map_err(engine)?,
+            .map_err(engine_error)?;
+        let command_io = CommandIo {
+            stdin: stdin.map(writer).transpose().map_err(engine_error)?,
+            stdout: attached.stdout.map(reader).transpose().map_err(engine_error)?,
+            stderr: attached.stderr.map(reader).transpose().map_err(engine_error)?,
             resize: terminal.map(resizer),
         };
-        Ok(ends.connect_for_good())
+        Ok(command_io.connect_until_eof())
     }
 
     pub(super) async fn dial(&self, sandbox_id: &str, port: u16) -> Result<Exec, ExecError> {
         let (parts, id) = (Arc::clone(&self.parts), sandbox_id.to_owned());
-        let dialled = aside(move || {
-            let sandbox = parts.containers.sandbox(&id).map_err(engine)?;
+        let dialled = run_blocking(move || {
+            let sandbox = parts.containers.sandbox(&id).map_err(engine_error)?;
             let sandbox = sandbox.ok_or(ExecError::NotRunning(id))?;
             let namespace = sandbox.network();
             dial(namespace.as_deref(), port)
         });
-        opened(dialled.await?)
+        exec_of_socket(dialled.await?)
     }
 }
 
@@ -132,8 +133,8 @@ pub(in crate::env) fn dial(
     clippy::disallowed_types,
     reason = "no simulation has network namespaces"
 )]
-pub(in crate::env) fn opened(stream: std::net::TcpStream) -> Result<Exec, ExecError> {
-    tcp::opened(stream).map(of_stream).map_err(engine)
+pub(in crate::env) fn exec_of_socket(stream: std::net::TcpStream) -> Result<Exec, ExecError> {
+    tcp::from_std(stream).map(of_stream).map_err(engine_error)
 }
 
 fn reader(file: OwnedFd) -> io::Result<Box<dyn AsyncRead + Unpin>> {
@@ -156,7 +157,7 @@ fn connect(mut command: kagero_containers::Exec, spec: &ExecSpec) -> io::Result<
     let terminal = command.stdout.as_ref().filter(|_| spec.terminal);
     let terminal = terminal.map(OwnedFd::try_clone).transpose()?;
     let stdin = command.stdin.take().filter(|_| spec.stdin);
-    let ends = Ends {
+    let command_io = CommandIo {
         stdin: stdin.map(writer).transpose()?,
         stdout: command.stdout.take().map(reader).transpose()?,
         stderr: command.stderr.take().map(reader).transpose()?,
@@ -164,9 +165,9 @@ fn connect(mut command: kagero_containers::Exec, spec: &ExecSpec) -> io::Result<
     };
     // A pipe receiver can wait for the readiness of any file. This file is never read.
     let end = pipe::Receiver::from_owned_fd_unchecked(command.end().map_err(io::Error::other)?)?;
-    let mut command = Command(Some(command));
-    Ok(ends.connect(async move {
-        end.readable().await.map_err(engine)?;
+    let mut command = KillOnDrop(Some(command));
+    Ok(command_io.connect(async move {
+        end.readable().await.map_err(engine_error)?;
         command.wait()
     }))
 }
@@ -178,16 +179,16 @@ pub(in crate::env) fn resizer(terminal: OwnedFd) -> Box<dyn Fn(TerminalSize)> {
 }
 
 /// Kills its command when dropped, on a thread that may wait for its end.
-struct Command(Option<kagero_containers::Exec>);
+struct KillOnDrop(Option<kagero_containers::Exec>);
 
-impl Command {
+impl KillOnDrop {
     fn wait(&mut self) -> Result<i32, ExecError> {
         let command = self.0.as_mut();
-        command.map_or(Ok(0), |command| command.wait().map_err(engine))
+        command.map_or(Ok(0), |command| command.wait().map_err(engine_error))
     }
 }
 
-impl Drop for Command {
+impl Drop for KillOnDrop {
     #[expect(clippy::disallowed_methods, reason = "no simulation has containers")]
     fn drop(&mut self) {
         let command = self.0.take();
@@ -202,7 +203,7 @@ mod tests {
     #[test]
     fn a_pod_starts_few_commands_at_once_and_delays_no_other_pod() {
         let starts = Starts::default();
-        let take = |container: &str| starts.of(container).try_acquire_owned().ok();
+        let take = |container: &str| starts.for_container(container).try_acquire_owned().ok();
         let held: Vec<_> = (0..9).filter_map(|n| take(&format!("a.c{n}.0"))).collect();
         assert_eq!(held.len(), POD_STARTS_MAX);
         assert!(take("b.c0.0").is_some());

@@ -38,7 +38,7 @@ use super::runtime::{
     RemoveError, ResizeError, RuntimeOptions, RuntimeVersion, SandboxError, StartError,
     StartedContainer, StartedSandbox, StopError, VersionError, VolumeError, credentials_of,
 };
-use super::volumes::{CLOSED_MODE, VolumeStore, aside};
+use super::volumes::{CLOSED_MODE, VolumeStore, run_blocking};
 use crate::agent::bounds::MESSAGE_BYTES_MAX;
 use crate::agent::render::fingerprint;
 use crate::agent::{
@@ -46,7 +46,7 @@ use crate::agent::{
     PodFiles, PodRef, PodUsage, SandboxRecord, SandboxSpec, SharedLimits, Supply, Volume,
 };
 
-pub(super) use exec::{dial, non_blocking, opened, resizer};
+pub(super) use exec::{dial, non_blocking, exec_of_socket, resizer};
 pub use own_image::import_program;
 pub use probe::probe;
 
@@ -61,7 +61,7 @@ const PIDS_MAX: u64 = 32_768;
 /// How often unused images are removed if the disk is nearly full.
 const COLLECT_INTERVAL: Duration = Duration::from_secs(300);
 /// Delay before a keeper that has ended is started again.
-const KEEPER_RETRY: Duration = Duration::from_secs(1);
+const KEEPER_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Runs containers with Kagero's built-in runtime.
 pub struct NativeRuntime {
@@ -110,12 +110,12 @@ impl NativeRuntime {
         options: RuntimeOptions,
         clock: Rc<dyn Clock>,
     ) -> io::Result<Self> {
-        let parts = Arc::new(aside(move || Parts::open(kagero, &options)).await?);
+        let parts = Arc::new(run_blocking(move || Parts::open(kagero, &options)).await?);
         let credentials = Credentials::of_docker(Path::new(DOCKER_CONFIG));
         let changed = Rc::new(watch::Sender::new(0));
         let tasks = vec![
-            actix_rt::spawn(watch_ends(Arc::clone(&parts), Rc::clone(&changed))),
-            actix_rt::spawn(node_network::keep(Arc::clone(&parts.network))),
+            actix_rt::spawn(watch_exits(Arc::clone(&parts), Rc::clone(&changed))),
+            actix_rt::spawn(node_network::repair_loop(Arc::clone(&parts.network))),
             actix_rt::spawn(collect_images(Arc::clone(&parts), Rc::clone(&clock))),
         ];
         Ok(Self {
@@ -135,7 +135,7 @@ impl NativeRuntime {
 
     async fn with<T: Send + 'static>(&self, work: impl FnOnce(&Parts) -> T + Send + 'static) -> T {
         let parts = Arc::clone(&self.parts);
-        aside(move || work(&parts)).await
+        run_blocking(move || work(&parts)).await
     }
 }
 
@@ -159,11 +159,11 @@ impl Parts {
         let users = sandboxes
             .iter()
             .filter_map(|sandbox| sandbox.description.first_user);
-        let choice = kagero_images::Options {
+        let image_options = kagero_images::Options {
             mirrors: options.registry_mirrors.clone(),
             ..kagero_images::Options::default()
         };
-        let images = ImageStore::open(&options.image_dir, choice);
+        let images = ImageStore::open(&options.image_dir, image_options);
         let parts = Self {
             network: Arc::new(NodeNetwork::open(
                 &options.run_dir,
@@ -182,12 +182,12 @@ impl Parts {
             users: UserRanges::new(options, users.collect()),
             node,
         };
-        parts.forget_lost()?;
+        parts.release_leaked()?;
         Ok(parts)
     }
 
     /// Frees the addresses and images of pods that are gone, because the machine was restarted or a start interrupted.
-    fn forget_lost(&self) -> io::Result<()> {
+    fn release_leaked(&self) -> io::Result<()> {
         let sandboxes = self.containers.sandboxes().map_err(io::Error::other)?;
         // If the network cannot be opened now, a later start of the node frees them.
         for pod in self.network.pods().unwrap_or_default().into_keys() {
@@ -242,15 +242,15 @@ impl Parts {
 
     fn record(&self, found: Found) -> Option<ContainerRecord> {
         let identity = Identity::parse(&found.labels)?;
-        let own = identity.container?;
+        let details = identity.container?;
         let uid = &identity.pod.uid;
         let state = match found.state {
             State::Created => ContainerState::Created,
             State::Running { started_at, .. } => ContainerState::Running { started_at },
             State::Exited(exit) => {
                 let code = exit.code.unwrap_or(EXIT_CODE_UNKNOWN);
-                let mut message = self.volumes.message(uid, &own.name, identity.attempt);
-                if message.is_empty() && own.message_from_log && code != 0 {
+                let mut message = self.volumes.message(uid, &details.name, identity.attempt);
+                if message.is_empty() && details.message_from_log && code != 0 {
                     message = self.last_lines(&found.id);
                 }
                 let reason = match exit.code {
@@ -270,10 +270,10 @@ impl Parts {
         Some(ContainerRecord {
             id: found.id,
             pod: identity.pod,
-            name: own.name,
+            name: details.name,
             attempt: identity.attempt,
-            sandbox_id: own.sandbox_id,
-            spec_hash: own.spec_hash,
+            sandbox_id: details.sandbox_id,
+            spec_hash: details.spec_hash,
             limits: Some(Limits {
                 cpu_shares: found.resources.cpu_shares.unwrap_or_default(),
                 cpu_quota_us: found.resources.cpu_quota_us,
@@ -284,8 +284,8 @@ impl Parts {
                     memory_bytes: group.memory_bytes,
                 }),
             }),
-            image: own.image,
-            image_id: own.image_id,
+            image: details.image,
+            image_id: details.image_id,
             state,
         })
     }
@@ -326,16 +326,16 @@ impl Parts {
 
 /// A quarter of the machine's process ids, at most [`PIDS_MAX`]: a fork bomb must leave some for the node itself.
 fn pids_max() -> u64 {
-    let all = std::fs::read_to_string("/proc/sys/kernel/pid_max").ok();
-    let all = all.and_then(|text| text.trim().parse::<u64>().ok());
-    all.map_or(PIDS_MAX, |all| (all / 4).min(PIDS_MAX))
+    let pid_max = std::fs::read_to_string("/proc/sys/kernel/pid_max").ok();
+    let pid_max = pid_max.and_then(|text| text.trim().parse::<u64>().ok());
+    pid_max.map_or(PIDS_MAX, |pid_max| (pid_max / 4).min(PIDS_MAX))
 }
 
 /// Increments `changed` whenever a container ends. Restarts the keeper (the containers' parent process) if it ends.
-async fn watch_ends(parts: Arc<Parts>, changed: Rc<watch::Sender<u64>>) {
+async fn watch_exits(parts: Arc<Parts>, changed: Rc<watch::Sender<u64>>) {
     loop {
         let watching = Arc::clone(&parts);
-        let socket = aside(move || {
+        let socket = run_blocking(move || {
             let socket = watching.containers.watch()?;
             Ok::<_, kagero_containers::Error>(socket)
         });
@@ -346,9 +346,9 @@ async fn watch_ends(parts: Arc<Parts>, changed: Rc<watch::Sender<u64>>) {
         if let Err(error) = result {
             warn!(%error, "the containers' keeper does not answer; starting it again");
         }
-        tokio::time::sleep(KEEPER_RETRY).await;
+        tokio::time::sleep(KEEPER_RETRY_DELAY).await;
         let parts = Arc::clone(&parts);
-        let reopened = aside(move || {
+        let reopened = run_blocking(move || {
             if parts.network.is_removed() {
                 return Ok(None); // the runtime was retired, which ended the keeper
             }
@@ -388,7 +388,8 @@ async fn collect_images(parts: Arc<Parts>, clock: Rc<dyn Clock>) {
     loop {
         tokio::time::sleep(COLLECT_INTERVAL).await;
         let (parts, now) = (Arc::clone(&parts), clock.wall().into());
-        match aside(move || parts.images.collect(kagero_images::Limits::default(), now)).await {
+        let collect = move || parts.images.collect(kagero_images::Limits::default(), now);
+        match run_blocking(collect).await {
             Ok(collected) if collected.is_stuck => warn!(
                 percent = collected.percent,
                 "the disk of the images is nearly full, and all images are in use: free some space"
@@ -486,10 +487,10 @@ impl ContainerRuntime for NativeRuntime {
         if !grace.is_zero() {
             // No thread waits for the grace period: hundreds of containers may have one at the same time.
             let mut changed = self.changed();
-            let ends = async {
+            let exited = async {
                 loop {
-                    let asked = id.to_owned();
-                    let state = self.with(move |parts| parts.containers.state(&asked)).await;
+                    let id = id.to_owned();
+                    let state = self.with(move |parts| parts.containers.state(&id)).await;
                     if !matches!(
                         state.map_err(engine)?,
                         Some(State::Created | State::Running { .. })
@@ -501,12 +502,12 @@ impl ContainerRuntime for NativeRuntime {
                     }
                 }
             };
-            let asked = id.to_owned();
-            let asked = self
-                .with(move |parts| parts.containers.ask_to_stop(&asked))
+            let id_copy = id.to_owned();
+            let result = self
+                .with(move |parts| parts.containers.ask_to_stop(&id_copy))
                 .await;
-            asked.map_err(engine)?;
-            if let Ok(ended) = tokio::time::timeout(grace, ends).await {
+            result.map_err(engine)?;
+            if let Ok(ended) = tokio::time::timeout(grace, exited).await {
                 return ended;
             }
         }
@@ -549,18 +550,19 @@ impl ContainerRuntime for NativeRuntime {
     }
 
     async fn open_log(&self, id: &str, query: &LogQuery) -> Result<LogPieces, LogError> {
-        let (asked, query) = (id.to_owned(), query.clone());
-        let reader = self.with(move |parts| parts.open_log(&asked, &query)).await;
-        let ended = ended(Arc::clone(&self.parts), id.to_owned(), self.changed());
-        Ok(log_files::stream(reader?, ended))
+        let (id_copy, query) = (id.to_owned(), query.clone());
+        let reader = self.with(move |parts| parts.open_log(&id_copy, &query));
+        let reader = reader.await;
+        let exited = wait_for_exit(Arc::clone(&self.parts), id.to_owned(), self.changed());
+        Ok(log_files::stream(reader?, exited))
     }
 
     async fn exec(&self, id: &str, spec: &ExecSpec) -> Result<Exec, ExecError> {
-        self.run(id, spec).await
+        self.exec_command(id, spec).await
     }
 
     async fn attach(&self, id: &str, spec: &AttachSpec) -> Result<Exec, ExecError> {
-        self.join(id, spec).await
+        self.attach_container(id, spec).await
     }
 
     async fn connect(&self, sandbox_id: &str, port: u16) -> Result<Exec, ExecError> {
@@ -569,8 +571,8 @@ impl ContainerRuntime for NativeRuntime {
 
     async fn files(&self, uids: &[String]) -> (Option<Supply>, BTreeMap<String, PodFiles>) {
         let (disk, mut files) = self.parts.volumes.measure(uids).await;
-        let wanted = uids.to_vec();
-        let written = self.with(move |parts| parts.written(&wanted)).await;
+        let pod_uids = uids.to_vec();
+        let written = self.with(move |parts| parts.disk_usage(&pod_uids)).await;
         for (uid, containers) in written {
             files.entry(uid).or_default().containers = containers;
         }
@@ -584,13 +586,13 @@ impl ContainerRuntime for NativeRuntime {
 }
 
 /// Waits until a container does not run any more.
-async fn ended(parts: Arc<Parts>, id: String, mut changed: watch::Receiver<u64>) {
+async fn wait_for_exit(parts: Arc<Parts>, id: String, mut changed: watch::Receiver<u64>) {
     loop {
         changed.mark_unchanged();
-        let (asked, id) = (Arc::clone(&parts), id.clone());
-        let state = aside(move || asked.containers.state(&id)).await;
-        let runs = matches!(state, Ok(Some(State::Created | State::Running { .. })));
-        if !runs || changed.changed().await.is_err() {
+        let (parts, id) = (Arc::clone(&parts), id.clone());
+        let state = run_blocking(move || parts.containers.state(&id)).await;
+        let is_running = matches!(state, Ok(Some(State::Created | State::Running { .. })));
+        if !is_running || changed.changed().await.is_err() {
             return;
         }
     }

@@ -8,10 +8,10 @@ use kagero_images::{Image, ImageError, ImageStore, Options, RemoveError};
 use serde_json::json;
 
 use crate::env::docker::Program;
-use crate::env::volumes::aside;
+use crate::env::volumes::run_blocking;
 
 /// The label with the hash of the program and its libraries.
-const CONTENT: &str = "kagero.dev/content";
+const CONTENT_LABEL: &str = "kagero.dev/content";
 
 /// Imports this program as the image `name`, unless the same build was imported before. Removes the image of another
 /// build that had this name.
@@ -23,22 +23,22 @@ pub async fn import_program(
 ) -> Result<(), ImageError> {
     let (directory, name) = (image_dir.to_path_buf(), name.to_owned());
     let entrypoint = entrypoint.to_vec();
-    aside(move || {
+    run_blocking(move || {
         let store = ImageStore::open(&directory, Options::default())?;
         let content = program.content(&entrypoint);
         let content = content.map_err(|error| ImageError::Store(error.to_string()))?;
-        let earlier = store.find(&name)?;
-        let is_same = |image: &Image| image.config.labels.get(CONTENT) == Some(&content);
-        if earlier.as_ref().is_some_and(is_same) {
+        let old_image = store.find(&name)?;
+        let is_same = |image: &Image| image.config.labels.get(CONTENT_LABEL) == Some(&content);
+        if old_image.as_ref().is_some_and(is_same) {
             return Ok(());
         }
-        let config = json!({"Entrypoint": entrypoint, "Labels": {CONTENT: content}});
-        let archive = Stream {
+        let config = json!({"Entrypoint": entrypoint, "Labels": {CONTENT_LABEL: content}});
+        let archive = PieceReader {
             pieces: program.tar(),
             piece: Bytes::new(),
         };
         store.import_root(archive, &config, &name)?;
-        match earlier.map(|image| store.remove(&image.id.to_string())) {
+        match old_image.map(|image| store.remove(&image.id.to_string())) {
             // Containers of a running cluster may still use it.
             None | Some(Ok(()) | Err(RemoveError::InUse { .. } | RemoveError::NotFound(_))) => {
                 Ok(())
@@ -50,12 +50,12 @@ pub async fn import_program(
 }
 
 /// Reads pieces one after the other.
-struct Stream<P> {
+struct PieceReader<P> {
     pieces: P,
     piece: Bytes,
 }
 
-impl<P: Iterator<Item = io::Result<Bytes>>> Read for Stream<P> {
+impl<P: Iterator<Item = io::Result<Bytes>>> Read for PieceReader<P> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         while self.piece.is_empty() {
             match self.pieces.next() {

@@ -19,13 +19,13 @@ const RESOLV_CONF: &str = "resolv.conf";
 const MODE: u32 = 0o644;
 /// The file in which systemd-resolved lists its upstream name servers. With systemd-resolved, `/etc/resolv.conf` names
 /// only a local address that pods cannot reach.
-const RESOLVED: &str = "/run/systemd/resolve/resolv.conf";
+const SYSTEMD_RESOLV_CONF: &str = "/run/systemd/resolve/resolv.conf";
 
 /// The pod directory that holds these files. It is on disk, because containers may write to the files, and a full run
 /// directory would stop the node. Earlier versions used the run directory, and their pods may still be running.
-pub(in crate::env) fn place(volumes: &VolumeStore, uid: &str) -> PathBuf {
+pub(in crate::env) fn locate(volumes: &VolumeStore, uid: &str) -> PathBuf {
     let in_memory = volumes.pod_dir(uid);
-    if are_in(&in_memory) {
+    if exist_in(&in_memory) {
         in_memory
     } else {
         volumes.disk_dir(uid)
@@ -52,18 +52,18 @@ pub(in crate::env) fn write(
         _ => "127.0.0.1\tlocalhost\n::1\tlocalhost ip6-localhost ip6-loopback\n".to_owned(),
     };
     for address in addresses {
-        writeln!(hosts, "{address}\t{}", own_names(spec)).expect("a string takes everything");
+        writeln!(hosts, "{address}\t{}", host_names(spec)).expect("a String write cannot fail");
     }
     for (address, names) in &spec.host_aliases {
-        writeln!(hosts, "{address}\t{}", names.join("\t")).expect("a string takes everything");
+        writeln!(hosts, "{address}\t{}", names.join("\t")).expect("a String write cannot fail");
     }
     let hostname = spec.kernel_hostname().map_err(io::Error::other)?;
-    let written = [
+    let files = [
         (HOSTS, hosts),
         (HOSTNAME, format!("{hostname}\n")),
-        (RESOLV_CONF, spec.resolver.text(node, &name_servers())),
+        (RESOLV_CONF, spec.resolver.text(node, &host_resolv_conf())),
     ];
-    for (name, content) in written {
+    for (name, content) in files {
         let path = directory.join(name);
         fs::write(&path, content)?;
         fs::set_permissions(&path, fs::Permissions::from_mode(MODE))?;
@@ -72,7 +72,7 @@ pub(in crate::env) fn write(
 }
 
 /// The pod's fully qualified name, if it has one, followed by its host name.
-fn own_names(spec: &SandboxSpec) -> String {
+fn host_names(spec: &SandboxSpec) -> String {
     match &*spec.domain {
         "" => spec.hostname.clone(),
         domain => format!("{0}.{domain}\t{0}", spec.hostname),
@@ -80,19 +80,19 @@ fn own_names(spec: &SandboxSpec) -> String {
 }
 
 /// The host's `resolv.conf`, as a pod with an address of its own can use it.
-fn name_servers() -> String {
-    let own = fs::read_to_string("/etc/resolv.conf").unwrap_or_default();
-    let mut servers = own
+fn host_resolv_conf() -> String {
+    let host_config = fs::read_to_string("/etc/resolv.conf").unwrap_or_default();
+    let mut servers = host_config
         .lines()
         .filter_map(|line| line.trim().strip_prefix("nameserver"));
     if servers.any(|server| !server.trim().starts_with("127.")) {
-        return own;
+        return host_config;
     }
-    fs::read_to_string(RESOLVED).unwrap_or(own)
+    fs::read_to_string(SYSTEMD_RESOLV_CONF).unwrap_or(host_config)
 }
 
 /// Whether a pod's files were written.
-pub(in crate::env) fn are_in(pod_dir: &Path) -> bool {
+pub(in crate::env) fn exist_in(pod_dir: &Path) -> bool {
     directory(pod_dir).join(HOSTS).exists()
 }
 
@@ -122,10 +122,10 @@ mod tests {
     fn files_that_containers_may_write_to_are_on_disk() {
         let dir = tempfile::tempdir().unwrap();
         let volumes = VolumeStore::new(dir.path().join("run"), dir.path().join("data"));
-        assert_eq!(place(&volumes, "u"), volumes.disk_dir("u"));
-        let earlier = directory(&volumes.pod_dir("u"));
-        fs::create_dir_all(&earlier).unwrap();
-        fs::write(earlier.join(HOSTS), "").unwrap();
-        assert_eq!(place(&volumes, "u"), volumes.pod_dir("u"));
+        assert_eq!(locate(&volumes, "u"), volumes.disk_dir("u"));
+        let legacy_dir = directory(&volumes.pod_dir("u"));
+        fs::create_dir_all(&legacy_dir).unwrap();
+        fs::write(legacy_dir.join(HOSTS), "").unwrap();
+        assert_eq!(locate(&volumes, "u"), volumes.pod_dir("u"));
     }
 }

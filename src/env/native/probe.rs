@@ -7,7 +7,7 @@ use kagero_pod_network::OpenError;
 
 use super::Parts;
 use crate::env::runtime::RuntimeOptions;
-use crate::env::volumes::aside;
+use crate::env::volumes::run_blocking;
 
 /// Address ranges reserved for documentation (RFC 5737). Some machines, such as sandboxes, use one of them anyway.
 const RANGES: [&str; 3] = ["192.0.2.0/24", "198.51.100.0/24", "203.0.113.0/24"];
@@ -18,35 +18,35 @@ fn use_free_range(mut use_range: impl FnMut(&str) -> io::Result<()>) -> io::Resu
         let cause = error.get_ref().and_then(|cause| cause.downcast_ref());
         matches!(cause, Some(OpenError::Overlaps { .. }))
     };
-    let mut used = Ok(());
+    let mut result = Ok(());
     for range in RANGES {
-        used = use_range(range);
-        if !used.as_ref().is_err_and(overlaps) {
+        result = use_range(range);
+        if !result.as_ref().is_err_and(overlaps) {
             break;
         }
     }
-    used
+    result
 }
 
 /// Checks that this machine can run containers. It starts a container without a program, so every step before the exec
 /// must succeed. `run_dir` and `data_dir` must be empty directories; nothing is left in them.
 pub async fn probe(options: RuntimeOptions) -> io::Result<()> {
     const ID: &str = "probe";
-    aside(move || {
+    run_blocking(move || {
         let parts = Parts::open(std::env::current_exe()?, &options)?;
-        let networked = use_free_range(|range| parts.network.use_range(range));
+        let network_result = use_free_range(|range| parts.network.use_range(range));
         let layer = options.data_dir.join("empty");
         std::fs::create_dir_all(&layer)?;
-        let wanted = ContainerDescription {
+        let description = ContainerDescription {
             command: vec!["/no-such-program".to_owned()],
             ..ContainerDescription::default()
         };
         let image = ImageConfig::default();
         let started = parts
             .containers
-            .start(ID, &image, &[layer], &wanted, Output::Log);
+            .start(ID, &image, &[layer], &description, Output::Log);
         let retired = parts.retire();
-        networked?;
+        network_result?;
         match started {
             Err(StartError::Command(_)) => retired,
             Err(error) => Err(io::Error::other(error)),

@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use jiff::Timestamp;
 use kagero_containers::{
     ContainerDescription, Group, ImageConfig, Mount, MountSource, NamespaceChoice, Output,
-    Resources, Sandbox, SandboxDescription, StartError as Refused, State,
+    Resources, Sandbox, SandboxDescription, StartError as ContainerStartError, State,
 };
 use kagero_images::Image;
 
@@ -20,7 +20,7 @@ use crate::env::runtime::{
     ResizeError, SandboxError, StartError, StartedContainer, StartedSandbox,
 };
 
-fn engine(error: impl std::fmt::Display) -> SandboxError {
+fn sandbox_error(error: impl std::fmt::Display) -> SandboxError {
     SandboxError::Engine(error.to_string())
 }
 
@@ -32,11 +32,11 @@ impl Parts {
     ) -> Result<StartedSandbox, SandboxError> {
         let id = sandbox_id(spec);
         // An interrupted start may have left one.
-        self.remove_sandbox(&id).map_err(engine)?;
+        self.remove_sandbox(&id).map_err(sandbox_error)?;
         // This may fail, so it is done before a range of user ids is allocated.
         let hostname = spec.kernel_hostname().map_err(SandboxError::Engine)?;
         let description = SandboxDescription {
-            first_user: self.users.take(spec.users).map_err(SandboxError::Engine)?,
+            first_user: self.users.allocate(spec.users).map_err(SandboxError::Engine)?,
             users: POD_USERS,
             hostname,
             host_network: spec.host_network,
@@ -47,13 +47,13 @@ impl Parts {
         };
         let created = self.containers.create_sandbox(&id, &description);
         if created.is_err() {
-            self.give_back_users(&description);
+            self.release_users(&description);
         }
-        let sandbox = created.map_err(engine)?;
+        let sandbox = created.map_err(sandbox_error)?;
         let started = self.connect(&sandbox, spec).and_then(|ips| {
-            let pod_dir = pod_files::place(&self.volumes, &spec.pod.uid);
+            let pod_dir = pod_files::locate(&self.volumes, &spec.pod.uid);
             let node = self.network.address();
-            pod_files::write(&pod_dir, spec, &ips, node).map_err(engine)?;
+            pod_files::write(&pod_dir, spec, &ips, node).map_err(sandbox_error)?;
             Ok(ips)
         });
         match started {
@@ -80,14 +80,14 @@ impl Parts {
         let removed = self.containers.remove_sandbox(id);
         removed.map_err(io::Error::other)?;
         if let Some(sandbox) = sandbox {
-            self.give_back_users(&sandbox.description);
+            self.release_users(&sandbox.description);
         }
         Ok(())
     }
 
-    fn give_back_users(&self, description: &SandboxDescription) {
+    fn release_users(&self, description: &SandboxDescription) {
         if let Some(first) = description.first_user {
-            self.users.give_back(first);
+            self.users.release(first);
         }
     }
 
@@ -96,14 +96,14 @@ impl Parts {
         spec: &ContainerSpec,
         now: Timestamp,
     ) -> Result<StartedContainer, StartError> {
-        let refused = |error: &dyn std::fmt::Display| StartError::Engine(error.to_string());
+        let engine_error = |error: &dyn std::fmt::Display| StartError::Engine(error.to_string());
         let id = container_id(spec);
         let sandbox = self.containers.sandbox(&spec.sandbox_id);
-        let sandbox = sandbox.map_err(|error| refused(&error))?;
+        let sandbox = sandbox.map_err(|error| engine_error(&error))?;
         let sandbox = sandbox.ok_or_else(|| StartError::NoSandbox(spec.sandbox_id.clone()))?;
         let image = self.images.acquire(&spec.image, &self.image_user(&id));
         let image = image
-            .map_err(|error| refused(&error))?
+            .map_err(|error| engine_error(&error))?
             .ok_or_else(|| StartError::NoImage(spec.image.clone()))?;
         let description = self
             .description(spec, &sandbox, &image, now)
@@ -130,9 +130,9 @@ impl Parts {
 
     pub(super) fn resize_container(&self, id: &str, limits: Limits) -> Result<(), ResizeError> {
         let usage = self.containers.usage(id).unwrap_or_default();
-        ResizeError::if_in_use(limits.memory_bytes, usage.memory_bytes)?;
+        ResizeError::check_memory_limit(limits.memory_bytes, usage.memory_bytes)?;
         let engine = |error: kagero_containers::Error| ResizeError::Engine(error.to_string());
-        let shared = limits.shared.as_ref().map(shared);
+        let shared = limits.shared.as_ref().map(pod_resources);
         let limit_pod = || {
             let shared = shared.iter();
             let mut limited = shared.map(|shared| self.containers.limit_group(id, shared));
@@ -140,11 +140,11 @@ impl Parts {
         };
         if let Some(shared) = &shared {
             let usage = self.containers.group_usage(id).unwrap_or_default();
-            ResizeError::if_in_use(shared.memory_bytes, usage.memory_bytes)?;
+            ResizeError::check_memory_limit(shared.memory_bytes, usage.memory_bytes)?;
         }
         // With cgroup v1 a container cannot have more CPU than its pod. So the pod's limit is changed first when it
         // grows, and last when it shrinks.
-        let is_first = limit_pod().is_ok();
+        let is_pod_limited = limit_pod().is_ok();
         let resources = Resources {
             cpu_shares: Some(limits.cpu_shares),
             cpu_quota_us: limits.cpu_quota_us,
@@ -152,7 +152,7 @@ impl Parts {
             pids: None,
         };
         self.containers.limit(id, &resources).map_err(engine)?;
-        if is_first { Ok(()) } else { limit_pod() }
+        if is_pod_limited { Ok(()) } else { limit_pod() }
     }
 
     fn description(
@@ -175,9 +175,9 @@ impl Parts {
         }
         // The image's own variables override this one.
         let variables = &image.config.env;
-        let names_itself = variables.iter().any(|one| one.starts_with("HOSTNAME="));
+        let sets_hostname = variables.iter().any(|variable| variable.starts_with("HOSTNAME="));
         let hostname = sandbox.description.hostname.clone();
-        let hostname = (!names_itself).then(|| ("HOSTNAME".to_owned(), hostname));
+        let hostname = (!sets_hostname).then(|| ("HOSTNAME".to_owned(), hostname));
         let groups = spec.groups.iter().map(|group| u32::try_from(*group));
         let limits = spec.limits;
         Ok(ContainerDescription {
@@ -195,7 +195,7 @@ impl Parts {
             },
             group: limits.shared.as_ref().map(|limits| Group {
                 name: spec.pod.uid.clone(),
-                resources: shared(limits),
+                resources: pod_resources(limits),
             }),
             oom_score: spec.oom_score,
             capabilities_add: spec.capabilities_add.clone(),
@@ -224,7 +224,7 @@ impl Parts {
             });
         }
         if let Some(path) = &spec.message_path {
-            let file = self.volumes.make_message(uid, &spec.name, spec.attempt)?;
+            let file = self.volumes.create_message_file(uid, &spec.name, spec.attempt)?;
             mounts.push(Mount {
                 destination: path.clone(),
                 source: MountSource::Host(file),
@@ -232,9 +232,9 @@ impl Parts {
             });
         }
         let is_taken = |path: &str| mounts.iter().any(|mount| mount.destination == path);
-        let pod_dir = pod_files::place(&self.volumes, uid);
-        let own = pod_files::mounts(&pod_dir, is_taken, spec.read_only_root);
-        Ok(own.into_iter().chain(mounts).collect())
+        let pod_dir = pod_files::locate(&self.volumes, uid);
+        let etc_mounts = pod_files::mounts(&pod_dir, is_taken, spec.read_only_root);
+        Ok(etc_mounts.into_iter().chain(mounts).collect())
     }
 
     /// Mounts the files of an image, and keeps the image as long as the container exists.
@@ -283,7 +283,7 @@ impl Parts {
 }
 
 /// The limits that all containers of a pod share.
-fn shared(limits: &SharedLimits) -> Resources {
+fn pod_resources(limits: &SharedLimits) -> Resources {
     Resources {
         cpu_shares: Some(limits.cpu_shares),
         cpu_quota_us: limits.cpu_quota_us,
@@ -304,11 +304,11 @@ fn image_config(image: &Image) -> ImageConfig {
     }
 }
 
-fn start_error(error: Refused) -> StartError {
+fn start_error(error: ContainerStartError) -> StartError {
     let text = error.to_string();
     match error {
-        Refused::Config(_) | Refused::User(_) => StartError::Config(text),
-        Refused::Command(_) => StartError::Command(text),
-        Refused::Exists(_) | Refused::Setup(_) | Refused::Other(_) => StartError::Engine(text),
+        ContainerStartError::Config(_) | ContainerStartError::User(_) => StartError::Config(text),
+        ContainerStartError::Command(_) => StartError::Command(text),
+        ContainerStartError::Exists(_) | ContainerStartError::Setup(_) | ContainerStartError::Other(_) => StartError::Engine(text),
     }
 }

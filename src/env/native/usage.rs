@@ -13,14 +13,14 @@ use crate::env::trees;
 impl Parts {
     /// The bytes that each container of these pods has written, including its log. Containers that cannot be listed now
     /// are omitted.
-    pub(super) fn written(&self, uids: &[String]) -> BTreeMap<String, BTreeMap<String, u64>> {
+    pub(super) fn disk_usage(&self, uids: &[String]) -> BTreeMap<String, BTreeMap<String, u64>> {
         let mut pods: BTreeMap<String, BTreeMap<String, u64>> = BTreeMap::new();
-        for found in self.containers.list().unwrap_or_default() {
-            let Some(identity) = Identity::parse(&found.labels) else {
+        for listed in self.containers.list().unwrap_or_default() {
+            let Some(identity) = Identity::parse(&listed.labels) else {
                 continue;
             };
-            let name = identity.container.map(|own| own.name);
-            let paths = self.containers.written_paths(&found.id).unwrap_or_default();
+            let name = identity.container.map(|container| container.name);
+            let paths = self.containers.written_paths(&listed.id).unwrap_or_default();
             if let Some(name) = name.filter(|_| uids.contains(&identity.pod.uid)) {
                 let bytes: u64 = paths.iter().map(|path| trees::size(path)).sum();
                 *pods
@@ -35,14 +35,14 @@ impl Parts {
 
     pub(super) fn usage(&self) -> io::Result<Vec<PodUsage>> {
         let mut pods: BTreeMap<String, BTreeMap<String, Usage>> = BTreeMap::new();
-        for found in self.containers.list().map_err(io::Error::other)? {
-            let identity = Identity::parse(&found.labels);
-            let used = self.containers.usage(&found.id);
-            let (Some(identity), Some(used), State::Running { .. }) = (identity, used, found.state)
+        for listed in self.containers.list().map_err(io::Error::other)? {
+            let identity = Identity::parse(&listed.labels);
+            let used = self.containers.usage(&listed.id);
+            let (Some(identity), Some(used), State::Running { .. }) = (identity, used, listed.state)
             else {
                 continue;
             };
-            let name = identity.container.map(|own| own.name).unwrap_or_default();
+            let name = identity.container.map(|container| container.name).unwrap_or_default();
             let usage = Usage {
                 cpu_nanos: used.cpu_nanos,
                 memory_bytes: used.memory_bytes,

@@ -12,7 +12,7 @@ use crate::env::runtime::RuntimeOptions;
 /// The most pods with their own user ids on one node. This is more than the usual `--max-pods`.
 const RANGES: u32 = 256;
 /// How many nodes of one machine can get separate user ids.
-const NODES: u32 = 250;
+const NODES_MAX: u32 = 250;
 /// The first kernel version with ID-mapped mounts of a tmpfs, which each pod needs for its `/dev/shm`.
 const KERNEL_MIN: (u32, u32) = (6, 3);
 
@@ -22,63 +22,63 @@ pub(super) struct UserRanges {
     first: u32,
     used: Mutex<BTreeSet<u32>>,
     /// Why this node cannot give pods users of their own.
-    obstacle: Option<&'static str>,
+    unsupported_reason: Option<&'static str>,
 }
 
 impl UserRanges {
     /// Creates the ranges of a node. `used` holds the ranges that are already allocated.
     pub(super) fn new(options: &RuntimeOptions, used: BTreeSet<u32>) -> Self {
-        let obstacle = obstacle(Path::new("/proc"), options.oci_runtime.is_some());
-        if let Some(reason) = obstacle {
+        let unsupported_reason = unsupported_reason(Path::new("/proc"), options.oci_runtime.is_some());
+        if let Some(reason) = unsupported_reason {
             tracing::warn!(
                 "root in a pod is the host's root with fewer rights, as with Docker: {reason}"
             );
         }
         let node = fingerprint(&options.run_dir);
-        let number = u32::try_from(node % u64::from(NODES)).unwrap_or_default();
+        let number = u32::try_from(node % u64::from(NODES_MAX)).unwrap_or_default();
         Self {
             // Lower ids belong to the host and to the ranges in `/etc/subuid`.
             first: (1 + number) * RANGES * POD_USERS,
             used: Mutex::new(used),
-            obstacle,
+            unsupported_reason,
         }
     }
 
     /// Takes a free range for a pod; `None` if the pod gets the host's users. Fails if all ranges are in use: how well a
     /// pod is isolated must not depend on how many others there are.
-    pub(super) fn take(&self, wanted: PodUsers) -> Result<Option<u32>, String> {
-        if let Some(reason) = self.obstacle {
-            return wanted.allow_host(reason).map(|()| None);
+    pub(super) fn allocate(&self, requested: PodUsers) -> Result<Option<u32>, String> {
+        if let Some(reason) = self.unsupported_reason {
+            return requested.allow_host(reason).map(|()| None);
         }
-        if wanted == PodUsers::Host {
+        if requested == PodUsers::Host {
             return Ok(None);
         }
         let mut used = self.used.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut all = (0..RANGES).map(|number| self.first + number * POD_USERS);
-        let free = all.find(|first| !used.contains(first)).ok_or_else(|| {
+        let mut first_ids = (0..RANGES).map(|number| self.first + number * POD_USERS);
+        let first_id = first_ids.find(|first| !used.contains(first)).ok_or_else(|| {
             format!(
                 "this node has {RANGES} pods with users of their own, and can have no more: lower --max-pods, or set \
                  hostUsers: true in some pods"
             )
         })?;
-        used.insert(free);
-        Ok(Some(free))
+        used.insert(first_id);
+        Ok(Some(first_id))
     }
 
     /// Gives a range back.
-    pub(super) fn give_back(&self, first: u32) {
+    pub(super) fn release(&self, first: u32) {
         let mut used = self.used.lock().unwrap_or_else(PoisonError::into_inner);
         used.remove(&first);
     }
 }
 
 /// Why pods cannot have user namespaces.
-fn obstacle(proc: &Path, has_other_runtime: bool) -> Option<&'static str> {
-    let most = std::fs::read_to_string(proc.join("sys/user/max_user_namespaces"));
+fn unsupported_reason(proc: &Path, has_other_runtime: bool) -> Option<&'static str> {
+    let namespaces_max = std::fs::read_to_string(proc.join("sys/user/max_user_namespaces"));
     let (major, minor) = KERNEL_MIN;
     if has_other_runtime {
         Some("--oci-runtime gets no user namespaces")
-    } else if most.is_ok_and(|most| most.trim() == "0") {
+    } else if namespaces_max.is_ok_and(|text| text.trim() == "0") {
         Some(
             "user namespaces are switched off; set the sysctl user.max_user_namespaces to 1000 or more",
         )
@@ -96,7 +96,7 @@ mod tests {
     #[test]
     fn a_kernel_without_user_namespaces_is_noticed() {
         let proc = tempfile::tempdir().unwrap();
-        let reason = || obstacle(proc.path(), false).unwrap();
+        let reason = || unsupported_reason(proc.path(), false).unwrap();
         assert!(reason().contains("CONFIG_USER_NS"));
         std::fs::create_dir_all(proc.path().join("sys/user")).unwrap();
         std::fs::write(proc.path().join("sys/user/max_user_namespaces"), "0\n").unwrap();
@@ -108,20 +108,20 @@ mod tests {
         let ranges = UserRanges {
             first: POD_USERS,
             used: Mutex::new([POD_USERS].into()),
-            obstacle: None,
+            unsupported_reason: None,
         };
-        let take = || ranges.take(PodUsers::OwnIfPossible);
+        let take = || ranges.allocate(PodUsers::OwnIfPossible);
         let taken: BTreeSet<_> = (1..RANGES).map(|_| take().unwrap().unwrap()).collect();
-        assert_eq!(taken.len(), RANGES as usize - 1, "one was in use");
+        assert_eq!(taken.len(), RANGES as usize - 1, "one range was in use");
         assert!(take().unwrap_err().contains("lower --max-pods"));
-        assert_eq!(ranges.take(PodUsers::Host), Ok(None));
-        ranges.give_back(5 * POD_USERS);
+        assert_eq!(ranges.allocate(PodUsers::Host), Ok(None));
+        ranges.release(5 * POD_USERS);
         assert_eq!(take(), Ok(Some(5 * POD_USERS)));
     }
 
     #[test]
     fn the_last_range_is_within_the_kernels_ids() {
-        let last = u64::from(NODES) * u64::from(RANGES) * u64::from(POD_USERS);
+        let last = u64::from(NODES_MAX) * u64::from(RANGES) * u64::from(POD_USERS);
         assert!(last + u64::from(RANGES * POD_USERS) < u64::from(u32::MAX));
     }
 }

@@ -5,7 +5,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use super::super::tcp::Tcp;
 use super::*;
 
-const SOON: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 fn prober() -> NetworkProber {
     NetworkProber::new(Rc::new(Tcp))
@@ -43,7 +43,7 @@ async fn http_statuses_mean_what_they_mean_to_the_kubelet() {
         let line = |status: &str| format!("HTTP/1.1 {status}\r\ncontent-length: 0\r\n");
         let path = head.split(' ').nth(1).unwrap();
         assert!(head.contains("x-which: this\r\n") && head.contains("user-agent: kube-probe/1.33"));
-        let (status, more) = match path {
+        let (status, extra_headers) = match path {
             "/well?a=b" => ("200 OK", ""),
             "/ill" => ("503 Unavailable", ""),
             "/moved" => ("302 Found", "location: /ill\r\n"),
@@ -51,27 +51,27 @@ async fn http_statuses_mean_what_they_mean_to_the_kubelet() {
             "/round" => ("302 Found", "location: /round\r\n"),
             other => panic!("{other}"),
         };
-        format!("{}{more}\r\n", line(status))
+        format!("{}{extra_headers}\r\n", line(status))
     })
     .await;
     let failed = |text: &str| Verdict::Failed(text.to_owned());
-    let ask = async |path: &str| {
+    let probe = async |path: &str| {
         prober()
-            .http(&get(format!("http://{address}{path}")), SOON)
+            .http(&get(format!("http://{address}{path}")), TIMEOUT)
             .await
     };
-    assert_eq!(ask("/well?a=b").await, Verdict::Succeeded);
-    let ill = failed("HTTP probe failed with statuscode: 503");
-    assert_eq!(ask("/ill").await, ill);
+    assert_eq!(probe("/well?a=b").await, Verdict::Succeeded);
+    let unhealthy = failed("HTTP probe failed with statuscode: 503");
+    assert_eq!(probe("/ill").await, unhealthy);
     assert_eq!(
-        ask("/moved").await,
-        ill,
+        probe("/moved").await,
+        unhealthy,
         "redirects to the same host are followed"
     );
     assert!(
-        matches!(ask("/gone").await, Verdict::Warned(text) if text.starts_with("Probe terminated redirects"))
+        matches!(probe("/gone").await, Verdict::Warned(text) if text.starts_with("Probe terminated redirects"))
     );
-    assert!(matches!(ask("/round").await, Verdict::Failed(_)));
+    assert!(matches!(probe("/round").await, Verdict::Failed(_)));
 }
 
 #[actix::test]
@@ -82,15 +82,15 @@ async fn a_closed_port_is_reported_with_the_kubelets_message() {
     };
     let refused = format!("dial tcp {address}: connect: connection refused");
     assert_eq!(
-        prober().tcp(&address, SOON).await,
+        prober().tcp(&address, TIMEOUT).await,
         Verdict::Failed(refused.clone())
     );
     let url = format!("http://{address}/healthz");
     assert_eq!(
-        prober().http(&get(url.clone()), SOON).await,
+        prober().http(&get(url.clone()), TIMEOUT).await,
         Verdict::Failed(format!("Get {url:?}: {refused}"))
     );
-    let grpc = prober().grpc(&address, "", SOON).await;
+    let grpc = prober().grpc(&address, "", TIMEOUT).await;
     assert!(matches!(grpc, Verdict::Failed(text) if text.ends_with(&refused)));
 }
 
@@ -104,11 +104,11 @@ async fn a_server_that_does_not_answer_in_time_has_failed() {
             held.push(listener.accept().await.unwrap());
         }
     });
-    let soon = Duration::from_millis(100);
-    assert_eq!(prober().tcp(&address, soon).await, Verdict::Succeeded);
-    let http = prober().http(&get(format!("http://{address}")), soon).await;
+    let short_timeout = Duration::from_millis(100);
+    assert_eq!(prober().tcp(&address, short_timeout).await, Verdict::Succeeded);
+    let http = prober().http(&get(format!("http://{address}")), short_timeout).await;
     assert!(matches!(http, Verdict::Failed(text) if text.contains("deadline exceeded")));
-    let grpc = prober().grpc(&address, "", soon).await;
+    let grpc = prober().grpc(&address, "", short_timeout).await;
     assert!(matches!(grpc, Verdict::Failed(text) if text.starts_with("timeout")));
 }
 
@@ -123,8 +123,8 @@ async fn grpc_server() -> String {
             while let Some(Ok((request, mut answer))) = connection.accept().await {
                 assert_eq!(request.uri().path(), "/grpc.health.v1.Health/Check");
                 tokio::task::spawn_local(async move {
-                    let asked = request.into_body().data().await.unwrap().unwrap();
-                    let state = match &asked[5..] {
+                    let request_body = request.into_body().data().await.unwrap().unwrap();
+                    let state = match &request_body[5..] {
                         b"" | b"\x0a\x04well" => 1,
                         b"\x0a\x03ill" => 2,
                         _ => 0,
@@ -152,11 +152,11 @@ async fn grpc_server() -> String {
 #[actix::test]
 async fn grpc_servers_report_their_health() {
     let address = grpc_server().await;
-    let ask = async |service: &str| prober().grpc(&address, service, SOON).await;
-    assert_eq!(ask("").await, Verdict::Succeeded);
-    assert_eq!(ask("well").await, Verdict::Succeeded);
-    let ill = "service unhealthy (responded with \"NOT_SERVING\")";
-    assert_eq!(ask("ill").await, Verdict::Failed(ill.to_owned()));
-    let missing = ask(&"x".repeat(200)).await;
+    let probe = async |service: &str| prober().grpc(&address, service, TIMEOUT).await;
+    assert_eq!(probe("").await, Verdict::Succeeded);
+    assert_eq!(probe("well").await, Verdict::Succeeded);
+    let unhealthy = "service unhealthy (responded with \"NOT_SERVING\")";
+    assert_eq!(probe("ill").await, Verdict::Failed(unhealthy.to_owned()));
+    let missing = probe(&"x".repeat(200)).await;
     assert!(matches!(missing, Verdict::Failed(text) if text.contains("does not implement")));
 }

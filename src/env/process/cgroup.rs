@@ -37,15 +37,15 @@ pub(super) fn detect() -> Cgroups {
         let parent = root.join(PARENT);
         // Controllers must be enabled for children at each level. If that fails, the group's files are missing later.
         let _ = fs::write(root.join("cgroup.subtree_control"), "+cpu +memory");
-        let made = fs::create_dir_all(&parent).is_ok()
+        let is_enabled = fs::create_dir_all(&parent).is_ok()
             && fs::write(parent.join("cgroup.subtree_control"), "+cpu +memory").is_ok();
-        return if made { Cgroups::V2 } else { Cgroups::None };
+        return if is_enabled { Cgroups::V2 } else { Cgroups::None };
     }
-    let writable = |controller: &str| {
+    let is_writable = |controller: &str| {
         let dir = root.join(controller);
         dir.join("cgroup.procs").exists() && fs::create_dir_all(dir.join(PARENT)).is_ok()
     };
-    if writable("cpu") && writable("memory") && writable("cpuacct") {
+    if is_writable("cpu") && is_writable("memory") && is_writable("cpuacct") {
         Cgroups::V1
     } else {
         Cgroups::None
@@ -113,15 +113,15 @@ impl Cgroups {
             let all = procfs::process::all_processes().into_iter().flatten();
             let stats = all.filter_map(|process| process.ok()?.stat().ok());
             let group = stats.filter(|stat| stat.pgrp == leader);
-            let new: Vec<i32> = group
+            let new_pids: Vec<i32> = group
                 .map(|stat| stat.pid)
                 .filter(|pid| seen.insert(*pid))
                 .collect();
-            if new.is_empty() {
+            if new_pids.is_empty() {
                 break;
             }
             // Children that these processes start after the move are in the cgroup automatically.
-            for pid in new {
+            for pid in new_pids {
                 let _ = enter(pid);
             }
         }

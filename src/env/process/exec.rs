@@ -12,15 +12,15 @@ use tokio::process::{Child, Command};
 
 use super::cgroup::Cgroups;
 use super::proc::{Process, exit_code};
-use crate::env::exec::{Ends, Exec, ExecError, ExecSpec};
+use crate::env::exec::{CommandIo, Exec, ExecError, ExecSpec};
 use crate::env::native::{non_blocking, resizer};
 
-fn engine(error: impl std::fmt::Display) -> ExecError {
+fn engine_error(error: impl std::fmt::Display) -> ExecError {
     ExecError::Engine(error.to_string())
 }
 
 pub(super) fn start(
-    beside: Process,
+    main_process: Process,
     id: &str,
     cgroups: Cgroups,
     spec: &ExecSpec,
@@ -30,11 +30,11 @@ pub(super) fn start(
     };
     let mut command = Command::new(program);
     command.args(args);
-    inherit_from(beside, &mut command).map_err(engine)?;
+    inherit_from(main_process, &mut command).map_err(engine_error)?;
     let terminal = if spec.terminal {
         command.env("TERM", "xterm");
         let terminal = kagero_containers::give_terminal(command.as_std_mut());
-        Some(terminal.and_then(non_blocking).map_err(engine)?)
+        Some(terminal.and_then(non_blocking).map_err(engine_error)?)
     } else {
         let stdin = if spec.stdin {
             Stdio::piped()
@@ -56,8 +56,8 @@ pub(super) fn start(
     drop(command);
     let process = child.id().and_then(|pid| i32::try_from(pid).ok());
     let process = process.and_then(Process::of);
-    let process = process.ok_or_else(|| engine("the process is not in /proc"))?;
-    let mut ends = Ends {
+    let process = process.ok_or_else(|| engine_error("the process is not in /proc"))?;
+    let mut command_io = CommandIo {
         stdin: child.stdin.take().map(|stdin| Box::new(stdin) as _),
         stdout: child.stdout.take().map(|stdout| Box::new(stdout) as _),
         stderr: child.stderr.take().map(|stderr| Box::new(stderr) as _),
@@ -66,25 +66,25 @@ pub(super) fn start(
     let running = Running {
         process,
         child,
-        ended: false,
+        has_ended: false,
     };
     // A process that has already ended cannot be moved into the cgroup.
     if let Err(error) = cgroups.enter(id, process.pid)
         && process.is_alive()
     {
-        return Err(engine(error));
+        return Err(engine_error(error));
     }
     if let Some(terminal) = terminal {
-        let copy = || terminal.try_clone().map_err(engine);
+        let copy = || terminal.try_clone().map_err(engine_error);
         if spec.stdin {
-            let stdin = pipe::Sender::from_owned_fd_unchecked(copy()?).map_err(engine)?;
-            ends.stdin = Some(Box::new(stdin));
+            let stdin = pipe::Sender::from_owned_fd_unchecked(copy()?).map_err(engine_error)?;
+            command_io.stdin = Some(Box::new(stdin));
         }
-        let stdout = pipe::Receiver::from_owned_fd_unchecked(copy()?).map_err(engine)?;
-        ends.stdout = Some(Box::new(stdout));
-        ends.resize = Some(resizer(terminal));
+        let stdout = pipe::Receiver::from_owned_fd_unchecked(copy()?).map_err(engine_error)?;
+        command_io.stdout = Some(Box::new(stdout));
+        command_io.resize = Some(resizer(terminal));
     }
-    Ok(ends.connect(running.wait()))
+    Ok(command_io.connect(running.wait()))
 }
 
 /// Gives a command the user, directory and environment of a running process.
@@ -105,20 +105,20 @@ fn inherit_from(process: Process, command: &mut Command) -> io::Result<()> {
 struct Running {
     process: Process,
     child: Child,
-    ended: bool,
+    has_ended: bool,
 }
 
 impl Running {
     async fn wait(mut self) -> Result<i32, ExecError> {
-        let status = self.child.wait().await.map_err(engine)?;
-        self.ended = true;
+        let status = self.child.wait().await.map_err(engine_error)?;
+        self.has_ended = true;
         Ok(exit_code(status))
     }
 }
 
 impl Drop for Running {
     fn drop(&mut self) {
-        if !self.ended {
+        if !self.has_ended {
             self.process.signal(Signal::KILL);
         }
     }

@@ -23,10 +23,10 @@ use super::{ProcessRuntime, log};
 use crate::agent::{ContainerSpec, EXIT_CODE_UNKNOWN};
 use crate::env::image_user;
 use crate::env::runtime::StartError;
-use crate::env::volumes::aside;
+use crate::env::volumes::run_blocking;
 
 /// How often a process is polled after its keeper has died, because nothing reports its end then.
-const ORPHAN_POLL: Duration = Duration::from_millis(500);
+const ORPHAN_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 impl ProcessRuntime {
     /// Builds the command that runs a container's command line.
@@ -36,22 +36,22 @@ impl ProcessRuntime {
         spec: &ContainerSpec,
     ) -> Result<PlainCommand, StartError> {
         // There is no image, so a container that names no user runs as this process's user.
-        let own = rustix::process::geteuid().to_string();
-        let user = image_user::user(spec, &own)?;
+        let own_uid = rustix::process::geteuid().to_string();
+        let user = image_user::user(spec, &own_uid)?;
         let user = user.as_deref().map(parse_user).transpose()?;
         if let Some((_, gid)) = user {
             refuse_groups(&spec.groups, gid)?;
         }
         let root = directory.root();
-        let usual = [
+        let default_env = [
             ("PATH", std::env::var("PATH").unwrap_or_default()),
             ("HOSTNAME", spec.pod.name.clone()),
             ("CONTAINER_SANDBOX_MOUNT_POINT", root.display().to_string()),
         ];
-        let usual = usual.map(|(name, value)| (name.to_owned(), value));
+        let default_env = default_env.map(|(name, value)| (name.to_owned(), value));
         Ok(PlainCommand {
             line: self.command_line(spec)?,
-            env: usual.into_iter().chain(spec.env.clone()).collect(),
+            env: default_env.into_iter().chain(spec.env.clone()).collect(),
             working_dir: spec.working_dir.as_ref().map_or(root, PathBuf::from),
             user,
             cgroups: self.cgroups.dirs(&directory.id),
@@ -77,8 +77,8 @@ impl ProcessRuntime {
             .open(directory.log())?;
         if let Some((uid, gid)) = command.user {
             // The directory where it starts, and its log, must belong to its user.
-            for own in [directory.root(), directory.log()] {
-                chown(own, Some(uid), gid)?;
+            for path in [directory.root(), directory.log()] {
+                chown(path, Some(uid), gid)?;
             }
         }
         let saved = SavedContainer {
@@ -103,8 +103,8 @@ impl ProcessRuntime {
         command: PlainCommand,
         log: fs::File,
     ) -> io::Result<Timestamp> {
-        let (keeper, kept) = (self.keeper.clone(), directory.kept());
-        aside(move || keeper.start(&kept, &command, &log)).await?;
+        let (keeper, keeper_file) = (self.keeper.clone(), directory.keeper_file());
+        run_blocking(move || keeper.start(&keeper_file, &command, &log)).await?;
         let started = directory.started().ok_or(io::ErrorKind::NotFound)?;
         self.supervise(directory, started.process);
         Ok(started.started_at)
@@ -122,18 +122,18 @@ impl ProcessRuntime {
         actix_rt::spawn(async move {
             let ended = async {
                 // An error means that there is no keeper: the process has ended, or the keeper was killed.
-                let _ = left_keeper(keeper, directory.kept()).await;
-                process.ended(ORPHAN_POLL).await;
+                let _ = wait_until_reaped(keeper, directory.keeper_file()).await;
+                process.wait_for_exit(ORPHAN_POLL_INTERVAL).await;
             };
-            log::keep_short(&directory, ended).await;
+            log::trim_until(&directory, ended).await;
             // A container ends with its first process, so kill what that has started.
             process.signal(Signal::KILL);
             cgroups.kill(&directory.id);
-            log::cut_last(&directory).await;
+            log::trim_after_exit(&directory).await;
             // If this fails, the next listing tries again.
-            let saved = save(&directory.exit(), &exit(&directory, cgroups, clock.wall()));
+            let saved = save(&directory.exit(), &read_exit(&directory, cgroups, clock.wall()));
             if saved.is_err() {
-                tokio::time::sleep(ORPHAN_POLL).await;
+                tokio::time::sleep(ORPHAN_POLL_INTERVAL).await;
             }
             shared.supervised.borrow_mut().remove(&directory.id);
             shared.changed.send_modify(|count| *count += 1);
@@ -151,26 +151,26 @@ impl ProcessRuntime {
 }
 
 /// Waits until a process is not the keeper's child any more.
-async fn left_keeper(keeper: PlainProcesses, kept: PathBuf) -> io::Result<()> {
-    let socket = UnixStream::from(aside(move || keeper.wait(&kept)).await?);
+async fn wait_until_reaped(keeper: PlainProcesses, keeper_file: PathBuf) -> io::Result<()> {
+    let socket = UnixStream::from(run_blocking(move || keeper.wait(&keeper_file)).await?);
     socket.set_nonblocking(true)?;
     let mut socket = tokio::net::UnixStream::from_std(socket)?;
     socket.read_to_end(&mut Vec::new()).await.map(drop)
 }
 
 /// How a process has ended. Its exit code is unknown if its keeper died before it.
-fn exit(directory: &ContainerDirectory, cgroups: Cgroups, now: Timestamp) -> SavedExit {
-    let Some((code, finished_at)) = PlainProcesses::ended(&directory.kept()) else {
+fn read_exit(directory: &ContainerDirectory, cgroups: Cgroups, now: Timestamp) -> SavedExit {
+    let Some((code, finished_at)) = PlainProcesses::ended(&directory.keeper_file()) else {
         return SavedExit {
             code: EXIT_CODE_UNKNOWN,
             finished_at: now,
             reason: Some("ContainerStatusUnknown".to_owned()),
         };
     };
-    let starved = code != 0 && cgroups.was_out_of_memory(&directory.id);
+    let is_oom_killed = code != 0 && cgroups.was_out_of_memory(&directory.id);
     SavedExit {
         code,
         finished_at,
-        reason: starved.then(|| "OOMKilled".to_owned()),
+        reason: is_oom_killed.then(|| "OOMKilled".to_owned()),
     }
 }

@@ -7,7 +7,7 @@ use std::path::{Component, Path, PathBuf};
 use super::ProcessRuntime;
 use super::state::ContainerDirectory;
 use crate::agent::ContainerSpec;
-use crate::env::volumes::{aside, make_dirs};
+use crate::env::volumes::{run_blocking, make_dirs};
 
 impl ProcessRuntime {
     /// Links volumes into a container's directory. Runs on another thread, because there may be hundreds of volumes
@@ -23,7 +23,7 @@ impl ProcessRuntime {
             make_dirs(&root, mode)?;
             for mount in &mounts {
                 let source = volumes.resolve(&uid, mount)?;
-                let target = inside(&root, &mount.target)?;
+                let target = path_inside(&root, &mount.target)?;
                 if let Some(parent) = target.parent() {
                     make_dirs(parent, mode)?;
                 }
@@ -31,16 +31,16 @@ impl ProcessRuntime {
             }
             Ok(())
         };
-        aside(link).await
+        run_blocking(link).await
     }
 }
 
 /// The path of a mount below the container's directory. A path that leads out of it is refused, because it would create
 /// a link among the host's own files.
-pub(super) fn inside(root: &Path, mount_path: &str) -> io::Result<PathBuf> {
+pub(super) fn path_inside(root: &Path, mount_path: &str) -> io::Result<PathBuf> {
     let relative = Path::new(mount_path.trim_start_matches('/'));
-    let stays = |part| matches!(part, Component::Normal(_) | Component::CurDir);
-    if relative.components().all(stays) {
+    let stays_inside = |part| matches!(part, Component::Normal(_) | Component::CurDir);
+    if relative.components().all(stays_inside) {
         return Ok(root.join(relative));
     }
     let message = format!("mount path {mount_path:?} leads out of its container");
@@ -54,9 +54,9 @@ mod tests {
     #[test]
     fn no_mount_leaves_its_container() {
         let root = Path::new("/r");
-        let found = inside(root, "/etc/./app").unwrap();
+        let found = path_inside(root, "/etc/./app").unwrap();
         assert_eq!(found, Path::new("/r/etc/app"));
-        assert!(inside(root, "/../etc").is_err());
-        assert!(inside(root, "/a/../../etc").is_err());
+        assert!(path_inside(root, "/../etc").is_err());
+        assert!(path_inside(root, "/a/../../etc").is_err());
     }
 }

@@ -25,66 +25,66 @@ use tokio::sync::mpsc;
 use super::super::runtime::{LOG_PIECES_MAX, LogError, LogPieces, LogQuery};
 use super::state::ContainerDirectory;
 
-/// Bytes that remain of a log after it was cut. It is cut at twice this length. A multiple of the page size, because
-/// the kernel frees whole pages.
+/// Bytes that remain of a log after it was trimmed. It is trimmed at twice this length. A multiple of the page size,
+/// because the kernel frees whole pages.
 const LOG_BYTES_KEPT: u64 = 4 << 20;
 /// How often the length of a running container's log is checked, with one `fstat`.
-const CUT_POLL: Duration = Duration::from_millis(100);
+const TRIM_INTERVAL: Duration = Duration::from_millis(100);
 /// Bytes read at once.
 const PIECE_BYTES: usize = 64 << 10;
 /// How often a followed file is checked for new lines.
-const POLL: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The largest page size, in bytes. Only whole pages can be freed.
 const PAGE_BYTES: u64 = 64 << 10;
 
-/// Cuts a log whenever it is too long, until the process that writes it has ended (`ended`).
-pub(super) async fn keep_short<T>(
+/// Trims a log whenever it is too long, until the process that writes it has ended (`ended`).
+pub(super) async fn trim_until<T>(
     directory: &ContainerDirectory,
     ended: impl Future<Output = T>,
 ) -> T {
     let log = directory.log();
-    let cut = async {
-        let mut length = 0;
+    let trim = async {
+        let mut trimmed_length = 0;
         loop {
-            tokio::time::sleep(CUT_POLL).await;
+            tokio::time::sleep(TRIM_INTERVAL).await;
             // Check further only if it has grown. A missing log was removed with its container.
-            let Ok(now) = fs::metadata(&log).map(|meta| meta.len()) else {
+            let Ok(current_length) = fs::metadata(&log).map(|meta| meta.len()) else {
                 continue;
             };
-            if now > 2 * LOG_BYTES_KEPT && (now > length + LOG_BYTES_KEPT || now < length) {
-                length = now;
-                cut_in_background(log.clone()).await;
+            if current_length > 2 * LOG_BYTES_KEPT && (current_length > trimmed_length + LOG_BYTES_KEPT || current_length < trimmed_length) {
+                trimmed_length = current_length;
+                trim_in_background(log.clone()).await;
             }
         }
     };
     let ended = std::pin::pin!(ended);
-    let cut = std::pin::pin!(cut);
-    match futures::future::select(ended, cut).await {
+    let trim = std::pin::pin!(trim);
+    match futures::future::select(ended, trim).await {
         futures::future::Either::Left((value, _)) => value,
         futures::future::Either::Right((never, _)) => never,
     }
 }
 
-/// Cuts a log after its process has ended, because it may have grown much since the last check.
-pub(super) async fn cut_last(directory: &ContainerDirectory) {
-    cut_in_background(directory.log()).await;
+/// Trims a log after its process has ended, because it may have grown much since the last check.
+pub(super) async fn trim_after_exit(directory: &ContainerDirectory) {
+    trim_in_background(directory.log()).await;
 }
 
-/// Cuts a log on another thread, because freeing a gigabyte takes a while.
-async fn cut_in_background(log: PathBuf) {
-    let shown = log.display().to_string();
-    let cut = tokio::task::spawn_blocking(move || cut_if_long(&log)).await;
-    match cut {
+/// Trims a log on another thread, because freeing a gigabyte takes a while.
+async fn trim_in_background(log: PathBuf) {
+    let log_path = log.display().to_string();
+    let trim = tokio::task::spawn_blocking(move || trim_if_long(&log)).await;
+    match trim {
         Ok(Err(error)) if error.kind() != io::ErrorKind::NotFound => {
-            tracing::warn!(log = shown, %error, "cannot cut a long container log");
+            tracing::warn!(log = log_path, %error, "cannot cut a long container log");
         }
         Ok(_) => {}
-        Err(error) => tracing::warn!(log = shown, %error, "cutting a long container log failed"),
+        Err(error) => tracing::warn!(log = log_path, %error, "cutting a long container log failed"),
     }
 }
 
 /// Frees the older part of a log that is too long. Nothing is copied, and what is written meanwhile is kept.
-fn cut_if_long(log: &Path) -> io::Result<()> {
+fn trim_if_long(log: &Path) -> io::Result<()> {
     let mut file = fs::OpenOptions::new().read(true).write(true).open(log)?;
     let length = file.metadata()?.len();
     let start = first_data(&mut file)?;
@@ -120,14 +120,14 @@ pub(super) fn open(
     let log = directory.log();
     let (sender, receiver) = mpsc::channel(LOG_PIECES_MAX);
     actix_rt::spawn(async move {
-        let failed = |error: io::Error| LogError::Engine(error.to_string());
-        let (path, asked) = (log.clone(), query.clone());
+        let log_error = |error: io::Error| LogError::Engine(error.to_string());
+        let (path, owned_query) = (log.clone(), query.clone());
         // Searching for lines may read the whole file.
-        let found = tokio::task::spawn_blocking(move || part(&path, &asked)).await;
+        let found = tokio::task::spawn_blocking(move || requested_range(&path, &owned_query)).await;
         let part = match found.map_err(io::Error::other).and_then(|found| found) {
             Ok(part) => part,
             // If the receiver is gone, nobody needs the error.
-            Err(error) => return drop(sender.send(Err(failed(error))).await),
+            Err(error) => return drop(sender.send(Err(log_error(error))).await),
         };
         let mut reader = Reader {
             path: log,
@@ -137,7 +137,7 @@ pub(super) fn open(
         };
         let end = if query.follow { u64::MAX } else { part.end };
         if let Err(error) = stream(&mut reader, end, is_running, &sender).await {
-            drop(sender.send(Err(failed(error))).await);
+            drop(sender.send(Err(log_error(error))).await);
         }
     });
     receiver
@@ -145,27 +145,27 @@ pub(super) fn open(
 
 /// The requested part of a log: positions in the file.
 #[derive(Debug, PartialEq, Eq)]
-struct Part {
+struct ByteRange {
     start: u64,
     end: u64,
 }
 
-fn part(path: &Path, query: &LogQuery) -> io::Result<Part> {
+fn requested_range(path: &Path, query: &LogQuery) -> io::Result<ByteRange> {
     let mut file = fs::File::open(path)?;
     let end = file.metadata()?.len();
     if query.since.is_some_and(|since| modified(&file) < since) {
-        return Ok(Part { start: end, end });
+        return Ok(ByteRange { start: end, end });
     }
     let mut first = first_data(&mut file)?;
     if first > 0 {
-        // The log was cut in the middle of a line.
+        // The log was trimmed in the middle of a line.
         first = after_line(&mut file, first, end)?;
     }
     let start = match query.tail_lines {
         None => first,
         Some(lines) => tail_start(&mut file, first, end, lines)?,
     };
-    Ok(Part { start, end })
+    Ok(ByteRange { start, end })
 }
 
 fn modified(file: &fs::File) -> Timestamp {
@@ -179,8 +179,8 @@ fn after_line(file: &mut fs::File, from: u64, end: u64) -> io::Result<u64> {
     let mut at = from;
     while at < end {
         let piece = read_at(file, at, end)?;
-        if let Some(place) = piece.iter().position(|byte| *byte == b'\n') {
-            return Ok(at + place as u64 + 1);
+        if let Some(index) = piece.iter().position(|byte| *byte == b'\n') {
+            return Ok(at + index as u64 + 1);
         }
         if piece.is_empty() {
             break;
@@ -199,8 +199,8 @@ fn tail_start(file: &mut fs::File, first: u64, end: u64, lines: u64) -> io::Resu
     while at > first {
         let from = at.saturating_sub(PIECE_BYTES as u64).max(first);
         let piece = read_at(file, from, at)?;
-        for (place, _) in piece.iter().enumerate().rev().filter(|(_, b)| **b == b'\n') {
-            let after = from + place as u64 + 1;
+        for (index, _) in piece.iter().enumerate().rev().filter(|(_, b)| **b == b'\n') {
+            let after = from + index as u64 + 1;
             // The line break at the very end does not separate two lines.
             if after == end {
                 continue;
@@ -268,7 +268,7 @@ async fn stream(
 ) -> io::Result<()> {
     loop {
         // Check before reading, so that the last lines of a process that has just ended are still read.
-        let last = end < u64::MAX || !is_running();
+        let is_last_read = end < u64::MAX || !is_running();
         let piece = match reader.next(end) {
             // The log was removed with its container.
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
@@ -278,13 +278,13 @@ async fn stream(
             if sender.send(Ok(piece.into())).await.is_err() {
                 return Ok(());
             }
-        } else if last {
+        } else if is_last_read {
             return Ok(());
         } else {
             tokio::select! {
                 biased;
                 () = sender.closed() => return Ok(()),
-                () = tokio::time::sleep(POLL) => {}
+                () = tokio::time::sleep(POLL_INTERVAL) => {}
             }
         }
     }
@@ -301,7 +301,7 @@ mod tests {
             tail_lines,
             ..LogQuery::default()
         };
-        let part = part(path, &query).unwrap();
+        let part = requested_range(path, &query).unwrap();
         let mut file = fs::File::open(path).unwrap();
         let mut text = Vec::new();
         let mut at = part.start;
@@ -345,15 +345,15 @@ mod tests {
         let text = lines.concat();
         assert!(text.len() as u64 > 4 * LOG_BYTES_KEPT);
         fs::write(&path, &text).unwrap();
-        cut_if_long(&path).unwrap();
-        let kept = fs::metadata(&path).unwrap().blocks() * 512;
-        assert!(kept <= LOG_BYTES_KEPT + 2 * PAGE_BYTES, "{kept} bytes");
+        trim_if_long(&path).unwrap();
+        let allocated_bytes = fs::metadata(&path).unwrap().blocks() * 512;
+        assert!(allocated_bytes <= LOG_BYTES_KEPT + 2 * PAGE_BYTES, "{allocated_bytes} bytes");
         assert_eq!(read_log(&path, Some(2)), "line 1999998\nline 1999999\n");
-        let left = read_log(&path, None);
-        assert!(left.len() as u64 > LOG_BYTES_KEPT - PAGE_BYTES);
-        assert!(left.starts_with("line ") && text.ends_with(&left));
-        // A second cut finds nothing to free.
-        cut_if_long(&path).unwrap();
-        assert_eq!(read_log(&path, None), left);
+        let remaining_text = read_log(&path, None);
+        assert!(remaining_text.len() as u64 > LOG_BYTES_KEPT - PAGE_BYTES);
+        assert!(remaining_text.starts_with("line ") && text.ends_with(&remaining_text));
+        // A second trim finds nothing to free.
+        trim_if_long(&path).unwrap();
+        assert_eq!(read_log(&path, None), remaining_text);
     }
 }

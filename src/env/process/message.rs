@@ -6,11 +6,11 @@ use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-use super::links::inside;
+use super::links::path_inside;
 use super::state::{ContainerDirectory, Location, SavedContainer};
 use crate::agent::{ContainerSpec, Mount, MountSource};
 use crate::env::volumes::beneath::{make_file, open_file};
-use crate::env::volumes::message::{end_of, end_of_file};
+use crate::env::volumes::message::{read_tail, read_file_tail};
 use crate::env::volumes::{VolumeStore, make_dirs};
 
 /// The process may run as another user.
@@ -27,9 +27,9 @@ impl Location {
         spec: &ContainerSpec,
     ) -> Option<Self> {
         let path = below_root(spec.message_path.as_deref()?);
-        let above = |mount: &Mount| path.strip_prefix(below_root(&mount.target)).ok();
+        let path_below_mount = |mount: &Mount| path.strip_prefix(below_root(&mount.target)).ok();
         let mounts = spec.mounts.iter();
-        let mounts = mounts.filter_map(|mount| Some((above(mount)?, mount)));
+        let mounts = mounts.filter_map(|mount| Some((path_below_mount(mount)?, mount)));
         let innermost = mounts.min_by_key(|(rest, _)| rest.components().count());
         let location = match innermost {
             Some((rest, mount)) => Self {
@@ -53,7 +53,7 @@ impl Location {
 
     /// Creates the empty file, unless something exists there.
     pub(super) fn make(&self, dirs_mode: u32) -> io::Result<()> {
-        let file = inside(&self.root, &self.path.to_string_lossy())?;
+        let file = path_inside(&self.root, &self.path.to_string_lossy())?;
         if self.in_volume {
             return make_file(&self.root, &self.path, MODE);
         }
@@ -78,12 +78,12 @@ pub(super) fn read(directory: &ContainerDirectory, saved: &SavedContainer, code:
     // A file that was removed, is not readable, or was replaced by a link to a file of the host counts as empty.
     let content = location.and_then(|at| open_file(&at.root, &at.path).ok());
     let content = content
-        .and_then(|file| end_of_file(file).ok())
+        .and_then(|file| read_file_tail(file).ok())
         .unwrap_or_default();
     if !content.is_empty() || !saved.message_from_log || code == 0 {
         return content;
     }
-    let log = end_of(&directory.log()).unwrap_or_default();
+    let log = read_tail(&directory.log()).unwrap_or_default();
     let mut start = log.len().saturating_sub(LOG_BYTES_MAX);
     while !log.is_char_boundary(start) {
         start += 1;

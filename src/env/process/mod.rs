@@ -33,7 +33,7 @@ use kagero_containers::PlainProcesses;
 use tokio::sync::watch;
 
 use self::cgroup::Cgroups;
-use self::proc::{Process, STOP_POLL};
+use self::proc::{Process, STOP_POLL_INTERVAL};
 use self::refusals::refuse_unsupported;
 use self::state::{
     ContainerDirectory, SavedContainer, SavedExit, SavedSandbox, Started, entries, load, save,
@@ -41,13 +41,13 @@ use self::state::{
 use super::clock::Clock;
 use super::exec::{AttachSpec, Exec, ExecError, ExecSpec};
 use super::machine::os_image;
-use super::native::{HELPER, dial, opened};
+use super::native::{HELPER, dial, exec_of_socket};
 use super::runtime::{
     ContainerRuntime, ListError, LogError, LogPieces, LogQuery, PullError, RemoveError,
     ResizeError, RuntimeVersion, SandboxError, StartError, StartedContainer, StartedSandbox,
     StopError, VersionError, VolumeError,
 };
-use super::volumes::{CLOSED_MODE, PASSABLE_MODE, VolumeStore, aside, make_dirs};
+use super::volumes::{CLOSED_MODE, PASSABLE_MODE, VolumeStore, run_blocking, make_dirs};
 use crate::agent::{
     ContainerRecord, ContainerSpec, ContainerState, Exit, Inventory, Limits, PodRef, PodUsage,
     SandboxRecord, SandboxSpec, Usage, Volume,
@@ -57,7 +57,7 @@ use crate::resource::image;
 /// The image (with any tag) that runs this program's own `web` command.
 pub const WEB_IMAGE: &str = "kagero.dev/web";
 /// How long a removal waits for a killed process to end.
-const KILL_WAIT: Duration = Duration::from_secs(10);
+const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Runs pods as processes.
 ///
@@ -73,7 +73,7 @@ pub struct ProcessRuntime {
     clock: Rc<dyn Clock>,
     shared: Rc<Shared>,
     /// Held while a process is prepared, so that starts run one at a time and other tasks can run between them.
-    starting: tokio::sync::Mutex<()>,
+    start_lock: tokio::sync::Mutex<()>,
 }
 
 #[derive(Debug)]
@@ -119,7 +119,7 @@ impl ProcessRuntime {
                 supervised: RefCell::default(),
                 changed: watch::Sender::new(0),
             }),
-            starting: tokio::sync::Mutex::default(),
+            start_lock: tokio::sync::Mutex::default(),
         })
     }
 
@@ -189,7 +189,7 @@ impl ProcessRuntime {
 }
 
 /// A container's process; `None` once its exit is saved, because its pid may then belong to another process.
-fn unended(directory: &ContainerDirectory) -> Option<Process> {
+fn unexited_process(directory: &ContainerDirectory) -> Option<Process> {
     let started = directory.started()?;
     (!directory.exit().exists()).then_some(started.process)
 }
@@ -238,9 +238,9 @@ impl ContainerRuntime for ProcessRuntime {
             }
             for directory in self.directories(&pod) {
                 // A container that ended while no agent ran must not be reported as running.
-                let is_new = !self.shared.supervised.borrow().contains(&directory.id);
-                if is_new
-                    && let Some(process) = unended(&directory)
+                let is_unsupervised = !self.shared.supervised.borrow().contains(&directory.id);
+                if is_unsupervised
+                    && let Some(process) = unexited_process(&directory)
                     && !process.is_alive()
                 {
                     self.await_exit(&directory, process).await;
@@ -301,15 +301,15 @@ impl ContainerRuntime for ProcessRuntime {
         let directory = ContainerDirectory::of(&self.pods, spec);
         let command = self.command(&directory, spec)?;
         refuse_unsupported(spec)?;
-        let config = |error: io::Error| StartError::Config(error.to_string());
-        directory.remove().await.map_err(config)?;
-        self.link_volumes(&directory, spec).await.map_err(config)?;
+        let config_error = |error: io::Error| StartError::Config(error.to_string());
+        directory.remove().await.map_err(config_error)?;
+        self.link_volumes(&directory, spec).await.map_err(config_error)?;
         // Hundreds of containers may start at the same moment, and each start takes a millisecond of the node's only
         // thread.
-        let turn = self.starting.lock().await;
+        let start_guard = self.start_lock.lock().await;
         tokio::task::yield_now().await;
-        let log = self.prepare(&directory, spec, &command).map_err(config)?;
-        drop(turn);
+        let log = self.prepare(&directory, spec, &command).map_err(config_error)?;
+        drop(start_guard);
         let program = command.line[0].clone();
         let started = self.start(&directory, command, log).await;
         match started {
@@ -318,7 +318,7 @@ impl ContainerRuntime for ProcessRuntime {
                 started_at,
             }),
             Err(error) => {
-                self.end_group(&directory.id).await.map_err(config)?;
+                self.kill_and_remove_cgroup(&directory.id).await.map_err(config_error)?;
                 // If this fails, the next attempt or the pod's removal removes the rest.
                 let _ = directory.remove().await;
                 Err(StartError::Command(format!("exec {program:?}: {error}")))
@@ -328,7 +328,7 @@ impl ContainerRuntime for ProcessRuntime {
 
     async fn stop_container(&self, id: &str, grace: Duration) -> Result<(), StopError> {
         if let Some(directory) = self.directory(id)
-            && let Some(process) = unended(&directory)
+            && let Some(process) = unexited_process(&directory)
         {
             process.stop(grace).await;
             self.await_exit(&directory, process).await;
@@ -338,7 +338,7 @@ impl ContainerRuntime for ProcessRuntime {
 
     async fn resize_container(&self, id: &str, limits: Limits) -> Result<(), ResizeError> {
         let usage = self.cgroups.usage(id).unwrap_or_default();
-        ResizeError::if_in_use(limits.memory_bytes, usage.memory_bytes)?;
+        ResizeError::check_memory_limit(limits.memory_bytes, usage.memory_bytes)?;
         let created = self.cgroups.create(id, &limits);
         created.map_err(|error| ResizeError::Engine(error.to_string()))
     }
@@ -347,15 +347,15 @@ impl ContainerRuntime for ProcessRuntime {
         let Some(directory) = self.directory(id) else {
             return Ok(());
         };
-        let failed = |error: &dyn std::fmt::Display| RemoveError::Engine(error.to_string());
-        if let Some(process) = unended(&directory) {
-            let killed = tokio::time::timeout(KILL_WAIT, process.stop(Duration::ZERO)).await;
-            killed.map_err(|_| failed(&"the process survived SIGKILL"))?;
+        let remove_error = |error: &dyn std::fmt::Display| RemoveError::Engine(error.to_string());
+        if let Some(process) = unexited_process(&directory) {
+            let killed = tokio::time::timeout(KILL_TIMEOUT, process.stop(Duration::ZERO)).await;
+            killed.map_err(|_| remove_error(&"the process survived SIGKILL"))?;
             self.await_exit(&directory, process).await;
         }
-        self.end_group(id).await.map_err(|error| failed(&error))?;
+        self.kill_and_remove_cgroup(id).await.map_err(|error| remove_error(&error))?;
         let removed = directory.remove().await;
-        removed.map_err(|error| failed(&error))
+        removed.map_err(|error| remove_error(&error))
     }
 
     async fn find_image(&self, image: &str) -> Result<Option<String>, ListError> {
@@ -373,13 +373,13 @@ impl ContainerRuntime for ProcessRuntime {
         let directory = self.directory(id).ok_or_else(missing)?;
         let started = directory.started().ok_or_else(missing)?;
         let exit = directory.exit();
-        let alive = move || !exit.exists() && started.process.is_alive();
-        Ok(log::open(&directory, query.clone(), alive))
+        let is_alive = move || !exit.exists() && started.process.is_alive();
+        Ok(log::open(&directory, query.clone(), is_alive))
     }
 
     async fn exec(&self, id: &str, spec: &ExecSpec) -> Result<Exec, ExecError> {
         let directory = self.directory(id);
-        let process = directory.as_ref().and_then(unended);
+        let process = directory.as_ref().and_then(unexited_process);
         let process = process.filter(|process| process.is_alive());
         let process = process.ok_or_else(|| ExecError::NotRunning(id.to_owned()))?;
         exec::start(process, id, self.cgroups, spec)
@@ -391,55 +391,55 @@ impl ContainerRuntime for ProcessRuntime {
     }
 
     async fn connect(&self, _: &str, port: u16) -> Result<Exec, ExecError> {
-        let dialled = aside(move || dial(None, port)).await;
-        opened(dialled?)
+        let dialled = run_blocking(move || dial(None, port)).await;
+        exec_of_socket(dialled?)
     }
 
     async fn usage(&self) -> Result<Vec<PodUsage>, ListError> {
-        let mut all = Vec::new();
+        let mut pod_usages = Vec::new();
         for pod in entries(&self.pods) {
             let mut containers = BTreeMap::new();
             for directory in self.directories(&pod) {
                 let Some(saved) = load::<SavedContainer>(&directory.state()) else {
                     continue;
                 };
-                let Some(own) = unended(&directory).and_then(Process::usage) else {
+                let Some(process_usage) = unexited_process(&directory).and_then(Process::usage) else {
                     continue;
                 };
                 // Memory that a process used before it entered its cgroup is not counted there, so the process's own
                 // usage is the minimum.
                 let group = self.cgroups.usage(&directory.id).unwrap_or_default();
                 let usage = Usage {
-                    cpu_nanos: group.cpu_nanos.max(own.cpu_nanos),
-                    memory_bytes: group.memory_bytes.max(own.memory_bytes),
+                    cpu_nanos: group.cpu_nanos.max(process_usage.cpu_nanos),
+                    memory_bytes: group.memory_bytes.max(process_usage.memory_bytes),
                 };
                 containers.insert(saved.name, usage);
             }
             if !containers.is_empty() {
                 let uid = file_name(&pod);
-                all.push(PodUsage { uid, containers });
+                pod_usages.push(PodUsage { uid, containers });
             }
         }
-        Ok(all)
+        Ok(pod_usages)
     }
 }
 
 impl ProcessRuntime {
     /// Kills what is left in a container's cgroup until it can be removed.
-    async fn end_group(&self, id: &str) -> io::Result<()> {
+    async fn kill_and_remove_cgroup(&self, id: &str) -> io::Result<()> {
         let removed = async {
             loop {
                 match self.cgroups.remove(id) {
                     Err(error) if error.kind() == io::ErrorKind::ResourceBusy => {
                         self.cgroups.kill(id);
-                        tokio::time::sleep(STOP_POLL).await;
+                        tokio::time::sleep(STOP_POLL_INTERVAL).await;
                     }
                     other => return other,
                 }
             }
         };
         let survived = |_| io::Error::other("a process of the cgroup survived SIGKILL");
-        tokio::time::timeout(KILL_WAIT, removed)
+        tokio::time::timeout(KILL_TIMEOUT, removed)
             .await
             .map_err(survived)?
     }

@@ -12,12 +12,12 @@ use serde::{Deserialize, Serialize};
 use crate::agent::{EXIT_CODE_UNKNOWN, Usage};
 
 /// Clock ticks per second in `/proc/<pid>/stat`: 100 on all current Linux systems (`getconf CLK_TCK`).
-const TICKS_A_SECOND: u64 = 100;
+const TICKS_PER_SECOND: u64 = 100;
 /// The length of a tick in nanoseconds.
-const NANOS_A_TICK: u64 = 1_000_000_000 / TICKS_A_SECOND;
+const NANOS_PER_TICK: u64 = 1_000_000_000 / TICKS_PER_SECOND;
 
 /// How often a process that is being stopped is checked. Each check is a short read of `/proc`.
-pub(super) const STOP_POLL: Duration = Duration::from_millis(20);
+pub(super) const STOP_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A process, identified by its pid and its start time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,7 +29,7 @@ pub(super) struct Process {
 }
 
 struct Stat {
-    zombie: bool,
+    is_zombie: bool,
     cpu_ticks: u64,
     start_ticks: u64,
 }
@@ -42,7 +42,7 @@ fn stat(pid: i32) -> Option<Stat> {
     let fields: Vec<&str> = rest.split(' ').collect();
     let number = |index: usize| fields.get(index)?.parse::<u64>().ok();
     Some(Stat {
-        zombie: fields
+        is_zombie: fields
             .first()
             .is_some_and(|state| matches!(*state, "Z" | "X")),
         cpu_ticks: (11..=14).filter_map(number).sum(),
@@ -78,14 +78,14 @@ impl Process {
 
     /// Whether it runs. A zombie does not.
     pub(super) fn is_alive(self) -> bool {
-        self.stat().is_some_and(|stat| !stat.zombie)
+        self.stat().is_some_and(|stat| !stat.is_zombie)
     }
 
     /// CPU time of the process and its ended children, and its own resident memory. More is not known without a cgroup.
     pub(super) fn usage(self) -> Option<Usage> {
         let stat = self.stat()?;
         Some(Usage {
-            cpu_nanos: stat.cpu_ticks * NANOS_A_TICK,
+            cpu_nanos: stat.cpu_ticks * NANOS_PER_TICK,
             memory_bytes: resident_bytes(self.pid)?,
         })
     }
@@ -95,17 +95,17 @@ impl Process {
     /// The group's id is not reused while any member lives. So if another process has the pid now, the group was
     /// already empty, and no signal is sent.
     pub(super) fn signal(self, signal: Signal) {
-        let is_anothers = stat(self.pid).is_some_and(|stat| stat.start_ticks != self.start_ticks);
-        if !is_anothers && let Some(pid) = Pid::from_raw(self.pid) {
+        let is_pid_reused = stat(self.pid).is_some_and(|stat| stat.start_ticks != self.start_ticks);
+        if !is_pid_reused && let Some(pid) = Pid::from_raw(self.pid) {
             // An error means that the group is empty.
             let _ = kill_process_group(pid, signal);
         }
     }
 
-    /// Waits until the process has ended, and checks it once per `look_every`.
-    pub(super) async fn ended(self, look_every: Duration) {
+    /// Waits until the process has ended, and checks it once per `poll_interval`.
+    pub(super) async fn wait_for_exit(self, poll_interval: Duration) {
         while self.is_alive() {
-            tokio::time::sleep(look_every).await;
+            tokio::time::sleep(poll_interval).await;
         }
     }
 
@@ -114,9 +114,9 @@ impl Process {
         if !grace.is_zero() {
             self.signal(Signal::TERM);
             // A timeout is not an error: SIGKILL follows for the rest of the group in both cases.
-            let _ = tokio::time::timeout(grace, self.ended(STOP_POLL)).await;
+            let _ = tokio::time::timeout(grace, self.wait_for_exit(STOP_POLL_INTERVAL)).await;
         }
         self.signal(Signal::KILL);
-        self.ended(STOP_POLL).await;
+        self.wait_for_exit(STOP_POLL_INTERVAL).await;
     }
 }

@@ -30,10 +30,10 @@ pub(super) fn refuse_unsupported(spec: &ContainerSpec) -> Result<(), StartError>
 
 /// Refuses supplementary groups: a process of another user gets only one group, and a pod that relies on others must
 /// not start without them.
-pub(super) fn refuse_groups(groups: &[i64], own: Option<u32>) -> Result<(), StartError> {
+pub(super) fn refuse_groups(groups: &[i64], primary_group: Option<u32>) -> Result<(), StartError> {
     let other = groups
         .iter()
-        .find(|group| own.map(i64::from) != Some(**group));
+        .find(|group| primary_group.map(i64::from) != Some(**group));
     let Some(group) = other else { return Ok(()) };
     Err(StartError::Config(format!(
         "the process runtime cannot add a user to group {group} (fsGroup, supplementalGroups); set it as runAsGroup"

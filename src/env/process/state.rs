@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use super::proc::Process;
 use crate::agent::{ContainerSpec, PodRef};
 use crate::env::trees;
-use crate::env::volumes::aside;
+use crate::env::volumes::run_blocking;
 
 /// A sandbox. It is only an entry, because processes use the host's network.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -96,8 +96,8 @@ impl ContainerDirectory {
         let attempt = parts.next()?.parse().ok()?;
         let name = parts.next()?;
         let uid = parts.next()?;
-        let plain = |part: &str| !part.is_empty() && !part.contains('/') && part != "..";
-        (plain(name) && plain(uid)).then(|| Self::new(pods, uid, name, attempt))
+        let is_valid_part = |part: &str| !part.is_empty() && !part.contains('/') && part != "..";
+        (is_valid_part(name) && is_valid_part(uid)).then(|| Self::new(pods, uid, name, attempt))
     }
 
     pub(super) fn state(&self) -> PathBuf {
@@ -109,13 +109,13 @@ impl ContainerDirectory {
     }
 
     /// The file in which the keeper records the state of the process.
-    pub(super) fn kept(&self) -> PathBuf {
+    pub(super) fn keeper_file(&self) -> PathBuf {
         self.dir.join("kept")
     }
 
     /// Its process, once the command was executed.
     pub(super) fn started(&self) -> Option<Started> {
-        let Some((pid, start_ticks, started_at)) = PlainProcesses::started(&self.kept()) else {
+        let Some((pid, start_ticks, started_at)) = PlainProcesses::started(&self.keeper_file()) else {
             // Older versions, which had no keeper, saved it in the state file.
             return load(&self.state());
         };
@@ -142,7 +142,7 @@ impl ContainerDirectory {
         let mut name = dir.clone().into_os_string();
         name.push(".removed");
         let removed = PathBuf::from(name);
-        aside(move || {
+        run_blocking(move || {
             // Remove what an interrupted removal has left.
             trees::remove(&removed)?;
             match fs::rename(&dir, &removed) {

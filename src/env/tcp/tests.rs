@@ -6,7 +6,7 @@ use tokio::task::LocalSet;
 use super::*;
 use crate::env::frames::{ConnectionError, SendError, open, read_hello, write_hello};
 
-async fn local<T>(test: impl Future<Output = T>) -> T {
+async fn in_local_set<T>(test: impl Future<Output = T>) -> T {
     LocalSet::new().run_until(test).await
 }
 
@@ -73,9 +73,9 @@ async fn invalid_addresses_are_errors() {
 
 #[tokio::test]
 async fn a_dialled_peer_answers_after_it_has_read_the_handshake() {
-    local(async {
+    in_local_set(async {
         let (mut listener, address) = listening("127.0.0.1").await;
-        let answering = tokio::task::spawn_local(async move {
+        let server = tokio::task::spawn_local(async move {
             let (mut stream, _) = listener.accept().await.unwrap();
             let name: String = read_hello(&mut stream).await.unwrap();
             write_hello(&mut stream, &format!("hello, {name}"))
@@ -87,13 +87,13 @@ async fn a_dialled_peer_answers_after_it_has_read_the_handshake() {
         });
         let mut stream = Tcp.connect(&address).await.unwrap();
         write_hello(&mut stream, &"n1").await.unwrap();
-        let theirs: String = read_hello(&mut stream).await.unwrap();
-        assert_eq!(theirs, "hello, n1");
+        let reply: String = read_hello(&mut stream).await.unwrap();
+        assert_eq!(reply, "hello, n1");
         let (outbox, mut inbox) = open::<u64, String>(stream);
         outbox.send(&42).unwrap();
         assert_eq!(inbox.next().await, Some(Ok("42".into())));
         assert_eq!(inbox.next().await, None);
-        answering.await.unwrap();
+        server.await.unwrap();
     })
     .await;
 }
@@ -109,7 +109,7 @@ async fn refused_connection_means_gone() {
 
 #[tokio::test]
 async fn a_killed_process_means_gone() {
-    local(async {
+    in_local_set(async {
         let (one, mut other) = connected().await;
         let (outbox, mut inbox) = open::<String, String>(one);
         outbox.send(&"unread".into()).unwrap();
@@ -126,7 +126,7 @@ async fn a_killed_process_means_gone() {
 /// sent yet.
 #[tokio::test]
 async fn an_orderly_close_under_full_traffic_does_not_count_as_gone() {
-    local(async {
+    in_local_set(async {
         let (one, other) = connected().await;
         let (out_one, mut in_one) = open::<String, String>(one);
         let (out_other, mut in_other) = open::<String, String>(other);

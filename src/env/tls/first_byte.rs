@@ -26,15 +26,15 @@ impl AsyncRead for FirstByte {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-        into: &mut ReadBuf<'_>,
+        buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if into.remaining() > 0
+        if buf.remaining() > 0
             && let Some(first) = self.first.take()
         {
-            into.put_slice(&[first]);
+            buf.put_slice(&[first]);
             return Poll::Ready(Ok(()));
         }
-        Pin::new(&mut self.stream).poll_read(cx, into)
+        Pin::new(&mut self.stream).poll_read(cx, buf)
     }
 }
 

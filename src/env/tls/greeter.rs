@@ -33,27 +33,27 @@ const HANDSHAKES_MAX: usize = 256;
 const HANDSHAKES_KEPT: usize = 4;
 /// No handshake is aborted until [`HANDSHAKES_MAX`] handshakes have had this much time. So a burst of honest clients
 /// only waits.
-const HANDSHAKE_PATIENCE: Duration = Duration::from_millis(500);
+const HANDSHAKE_GRACE_PERIOD: Duration = Duration::from_millis(500);
 /// The first byte of a TLS connection: a handshake's record.
-const HANDSHAKE: u8 = 0x16;
+const HANDSHAKE_RECORD_TYPE: u8 = 0x16;
 /// How much of a plain HTTP request is read before it is answered. Closing with unread data could lose the response.
 const REQUEST_READ_BYTES: usize = 4_096;
 
 /// The result of a handshake: the decrypted stream, the certificate if the client is a user, and the role if it is a
 /// node.
-type Greeted = io::Result<(BoxStream, Option<Rc<Certificate>>, Speaker)>;
+type HandshakeResult = io::Result<(BoxStream, Option<Rc<Certificate>>, Speaker)>;
 /// Runs the handshake with one client.
-pub(super) type Greeting = Rc<dyn Fn(BoxStream) -> LocalBoxFuture<'static, Greeted>>;
+pub(super) type Greeting = Rc<dyn Fn(BoxStream) -> LocalBoxFuture<'static, HandshakeResult>>;
 
 /// Wraps another listener and adds the handshakes.
 pub(super) struct Greeter {
     listener: Box<dyn Listener>,
     greeting: Greeting,
-    unfinished: FuturesUnordered<LocalBoxFuture<'static, (SocketAddr, Greeted)>>,
+    unfinished: FuturesUnordered<LocalBoxFuture<'static, (SocketAddr, HandshakeResult)>>,
     /// Counts the unfinished handshakes.
     crowd: Crowd,
     /// The start times of the last [`HANDSHAKES_MAX`] handshakes.
-    begun: VecDeque<Instant>,
+    start_times: VecDeque<Instant>,
 }
 
 impl Greeter {
@@ -63,19 +63,19 @@ impl Greeter {
             greeting,
             unfinished: FuturesUnordered::new(),
             crowd: Crowd::new(HANDSHAKES_MAX),
-            begun: VecDeque::new(),
+            start_times: VecDeque::new(),
         }
     }
 
-    fn begin(&mut self, stream: BoxStream, address: SocketAddr) {
-        if self.begun.len() == HANDSHAKES_MAX {
-            self.begun.pop_front();
+    fn start_handshake(&mut self, stream: BoxStream, address: SocketAddr) {
+        if self.start_times.len() == HANDSHAKES_MAX {
+            self.start_times.pop_front();
         }
-        self.begun.push_back(Instant::now());
+        self.start_times.push_back(Instant::now());
         let greeted = timeout(HANDSHAKE_TIMEOUT, (self.greeting)(stream));
         let greeted = self.crowd.admit(address.ip(), greeted);
         self.unfinished.push(Box::pin(async move {
-            let greeted: Greeted = match greeted.await {
+            let greeted: HandshakeResult = match greeted.await {
                 Some(Ok(greeted)) => greeted,
                 Some(Err(_)) => Err(io::ErrorKind::TimedOut.into()),
                 None => Err(io::Error::other("it gave way to another client")),
@@ -94,10 +94,10 @@ impl Listener for Greeter {
     async fn accept(&mut self) -> io::Result<(BoxStream, Remote)> {
         loop {
             let is_full = self.unfinished.len() >= HANDSHAKES_MAX;
-            let first = self.begun.front().copied().filter(|_| is_full);
+            let first = self.start_times.front().copied().filter(|_| is_full);
             let next = async {
                 if let Some(first) = first {
-                    sleep_until(first + HANDSHAKE_PATIENCE).await;
+                    sleep_until(first + HANDSHAKE_GRACE_PERIOD).await;
                 }
                 self.listener.accept().await
             };
@@ -112,7 +112,7 @@ impl Listener for Greeter {
                 arrived = next, if self.crowd.has_room(HANDSHAKES_KEPT) => arrived,
             };
             let (stream, Remote { address, .. }) = arrived?;
-            self.begin(stream, address);
+            self.start_handshake(stream, address);
         }
     }
 }
@@ -124,10 +124,10 @@ pub(super) async fn greet_client(
     authorities: Rc<Authorities>,
     now: SystemTime,
     recheck: Recheck,
-) -> Greeted {
+) -> HandshakeResult {
     let first = stream.read_u8().await?;
-    if first != HANDSHAKE {
-        refuse_plain(stream).await?;
+    if first != HANDSHAKE_RECORD_TYPE {
+        refuse_plain_http(stream).await?;
         return Err(io::Error::other("it speaks plain HTTP"));
     }
     let stream = TlsAcceptor::from(config)
@@ -137,14 +137,14 @@ pub(super) async fn greet_client(
     let certificate = certificates.and_then(<[_]>::first);
     let certificate = certificate.map(|der| Rc::new(authorities.judge(der, now)));
     let stream: BoxStream = match &certificate {
-        Some(shown) if shown.problem.is_none() => recheck.guard(TlsStream::Server(stream)),
+        Some(presented) if presented.problem.is_none() => recheck.guard(TlsStream::Server(stream)),
         _ => Box::new(stream),
     };
     Ok((stream, certificate, Speaker::Stranger))
 }
 
 /// Tells a client without TLS what to do, in the form that kubectl shows.
-async fn refuse_plain(mut stream: BoxStream) -> io::Result<()> {
+async fn refuse_plain_http(mut stream: BoxStream) -> io::Result<()> {
     const STATUS: &str = concat!(
         r#"{"kind":"Status","apiVersion":"v1","metadata":{},"status":"Failure","reason":"BadRequest","code":400,"#,
         r#""message":"this API speaks https, not http: use a kubeconfig that `kagero kubeconfig` made, or --secret FILE"}"#,
@@ -183,24 +183,24 @@ mod tests {
             let Some(from) = self.0.pop() else {
                 return pending().await;
             };
-            let (near, mut far) = duplex(1);
+            let (server_end, mut client_end) = duplex(1);
             if from.port() == 1 {
                 // If this yielded to other tasks, the connection could be lost.
-                tokio::task::unconstrained(far.write_u8(1)).await?;
+                tokio::task::unconstrained(client_end.write_u8(1)).await?;
             }
-            self.1.push(Box::new(far));
-            Ok((Box::new(near), from.into()))
+            self.1.push(Box::new(client_end));
+            Ok((Box::new(server_end), from.into()))
         }
     }
 
-    async fn read_a_byte(mut stream: BoxStream) -> Greeted {
+    async fn read_a_byte(mut stream: BoxStream) -> HandshakeResult {
         stream.read_u8().await?;
         Ok((stream, None, Speaker::Stranger))
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_few_silent_addresses_keep_nobody_waiting() {
-        // It shares its address with half of the silent ones.
+        // The honest client shares its address with half of the silent ones.
         let honest = SocketAddr::from(([10, 0, 0, 1], 1));
         let silent =
             (0..2 * HANDSHAKES_MAX).map(|n| SocketAddr::from(([10, 0, 0, (n % 2) as u8], 2)));
@@ -216,7 +216,7 @@ mod tests {
         let clients = vec![SocketAddr::from(([10, 0, 0, 1], 1)); 3 * HANDSHAKES_MAX];
         let greeting: Greeting = Rc::new(|stream| {
             Box::pin(async {
-                tokio::time::sleep(HANDSHAKE_PATIENCE / 5).await;
+                tokio::time::sleep(HANDSHAKE_GRACE_PERIOD / 5).await;
                 read_a_byte(stream).await
             })
         });

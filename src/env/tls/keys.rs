@@ -13,13 +13,13 @@ use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 use rustls::{ClientConfig, RootCertStore, ServerConfig, version};
 
 use super::crypto::provider;
-use super::verifiers::{Anybody, Nodes, OneMoment};
-use super::{NODE, ServerNames, days};
+use super::verifiers::{AnyClientVerifier, NodeVerifier, FixedTime};
+use super::{NODE_SERVER_NAME, ServerNames, days};
 use crate::env::entropy::Entropy;
 
 /// How long before and after its creation the API's certificate is valid. Clients' clocks may be wrong by weeks. The
 /// total cannot be longer, because macOS refuses more than 398 days.
-const API_VALID: [Duration; 2] = [days(30), days(365)];
+const API_VALIDITY: [Duration; 2] = [days(30), days(365)];
 
 /// A worker's credentials: its own certificate, and the authorities by which it recognises members.
 #[derive(Clone, PartialEq, Eq)]
@@ -45,7 +45,7 @@ pub(super) struct Keys {
     /// Verifies clients' certificates.
     pub(super) authorities: Rc<Authorities>,
     /// Verifies other nodes' certificates.
-    pub(super) nodes: Arc<Nodes>,
+    pub(super) nodes: Arc<NodeVerifier>,
 }
 
 impl Keys {
@@ -57,9 +57,9 @@ impl Keys {
         entropy: &Entropy,
     ) -> io::Result<Self> {
         let members = Authorities::new(secret, Realm::Members);
-        let own = member(&members, entropy)?;
+        let own = issue_member_certificate(&members, entropy)?;
         let workers = Authorities::new(secret, Realm::Workers);
-        let nodes = Nodes::new(
+        let nodes = NodeVerifier::new(
             &roots(members.roots())?,
             Some(&roots(workers.roots())?),
             (
@@ -67,8 +67,8 @@ impl Keys {
                 "give this node the file of --secret of a member",
             ),
         )?;
-        let known = (Some(secret.clone()), secret.fingerprint());
-        Self::with(known, nodes, (&own, Some(&own)), names, now, entropy)
+        let secret_and_fingerprint = (Some(secret.clone()), secret.fingerprint());
+        Self::build(secret_and_fingerprint, nodes, (&own, Some(&own)), names, now, entropy)
     }
 
     /// The keys of a worker.
@@ -78,55 +78,55 @@ impl Keys {
         entropy: &Entropy,
     ) -> io::Result<Self> {
         let authorities = pass.authorities.iter().map(Vec::as_slice);
-        let own = pass.authorities.first().map(Vec::as_slice);
-        let own = own.and_then(issuers_fingerprint).unwrap_or_default();
-        let cure = "this node's --token is for that: make a new one with `kagero token`";
-        let known = (None, own.clone());
-        let nodes = Nodes::new(&roots(authorities)?, None, (own, cure))?;
-        let nothing = member(
-            &Authorities::new(&worthless(entropy)?, Realm::Members),
+        let authority = pass.authorities.first().map(Vec::as_slice);
+        let fingerprint = authority.and_then(issuers_fingerprint).unwrap_or_default();
+        let remedy = "this node's --token is for that: make a new one with `kagero token`";
+        let secret_and_fingerprint = (None, fingerprint.clone());
+        let nodes = NodeVerifier::new(&roots(authorities)?, None, (fingerprint, remedy))?;
+        let throwaway_pair = issue_member_certificate(
+            &Authorities::new(&throwaway_secret(entropy)?, Realm::Members),
             entropy,
         )?;
-        let own = (pass.own.as_ref().unwrap_or(&nothing), pass.own.as_ref());
-        Self::with(known, nodes, own, &ServerNames::default(), now, entropy)
+        let own = (pass.own.as_ref().unwrap_or(&throwaway_pair), pass.own.as_ref());
+        Self::build(secret_and_fingerprint, nodes, own, &ServerNames::default(), now, entropy)
     }
 
-    fn with(
+    fn build(
         (secret, fingerprint): (Option<ClusterSecret>, String),
-        nodes: Arc<Nodes>,
-        (shown, proof): (&Pair, Option<&Pair>),
+        nodes: Arc<NodeVerifier>,
+        (server_pair, client_pair): (&Pair, Option<&Pair>),
         names: &ServerNames,
         now: SystemTime,
         entropy: &Entropy,
     ) -> io::Result<Self> {
         let provider = provider();
         // The validity period of members' certificates is not checked, because a node's clock may be wrong by years.
-        let moment = Arc::new(OneMoment);
-        let listening = ServerConfig::builder_with_details(provider.clone(), moment.clone())
+        let time_provider = Arc::new(FixedTime);
+        let listening = ServerConfig::builder_with_details(provider.clone(), time_provider.clone())
             .with_protocol_versions(&[&version::TLS13])
             .map_err(io::Error::other)?
             .with_client_cert_verifier(nodes.clone())
-            .with_single_cert(chain(shown), key(shown))
+            .with_single_cert(chain(server_pair), key(server_pair))
             .map_err(io::Error::other)?;
-        let dialling = ClientConfig::builder_with_details(provider.clone(), moment)
+        let dialling = ClientConfig::builder_with_details(provider.clone(), time_provider)
             .with_protocol_versions(&[&version::TLS13])
             .map_err(io::Error::other)?
             .dangerous() // its verifier asks rustls' own, for members and for workers
             .with_custom_certificate_verifier(nodes.clone());
-        let dialling = match proof {
+        let dialling = match client_pair {
             Some(pair) => dialling.with_client_auth_cert(chain(pair), key(pair)),
             None => Ok(dialling.with_no_client_auth()),
         };
         let api = match &secret {
             Some(secret) => Authorities::new(secret, Realm::Api),
-            None => Authorities::new(&worthless(entropy)?, Realm::Api),
+            None => Authorities::new(&throwaway_secret(entropy)?, Realm::Api),
         };
-        let shown = server_certificate(&api, names, now, entropy.bytes())?;
+        let api_pair = server_certificate(&api, names, now, entropy.bytes())?;
         let mut serving = ServerConfig::builder_with_provider(provider.clone())
             .with_safe_default_protocol_versions()
             .map_err(io::Error::other)?
-            .with_client_cert_verifier(Arc::new(Anybody(provider)))
-            .with_single_cert(chain(&shown), key(&shown))
+            .with_client_cert_verifier(Arc::new(AnyClientVerifier(provider)))
+            .with_single_cert(chain(&api_pair), key(&api_pair))
             .map_err(io::Error::other)?;
         serving.alpn_protocols = vec![b"http/1.1".to_vec()];
         Ok(Self {
@@ -142,30 +142,30 @@ impl Keys {
 }
 
 /// A random throwaway secret, for certificates that TLS requires but that no peer trusts.
-fn worthless(entropy: &Entropy) -> io::Result<ClusterSecret> {
+fn throwaway_secret(entropy: &Entropy) -> io::Result<ClusterSecret> {
     ClusterSecret::parse(&ClusterSecret::generate(entropy.bytes())).map_err(io::Error::other)
 }
 
-fn member(authorities: &Authorities, entropy: &Entropy) -> io::Result<Pair> {
+fn issue_member_certificate(authorities: &Authorities, entropy: &Entropy) -> io::Result<Pair> {
     let leaf = Leaf {
         user: "member",
         groups: &[],
-        names: &[NODE.to_owned()],
+        names: &[NODE_SERVER_NAME.to_owned()],
         addresses: &[],
         uses: Uses::Both,
         valid: None,
     };
-    let made = authorities.issue(&leaf, entropy.bytes());
-    made.map_err(io::Error::other)
+    let issued = authorities.issue(&leaf, entropy.bytes());
+    issued.map_err(io::Error::other)
 }
 
 fn server_certificate(
     authorities: &Authorities,
-    given: &ServerNames,
+    extra: &ServerNames,
     now: SystemTime,
     entropy: [u8; 32],
 ) -> io::Result<Pair> {
-    let usual = [
+    let default_names = [
         SERVER_NAME,
         "localhost",
         "kubernetes",
@@ -173,16 +173,16 @@ fn server_certificate(
         "kubernetes.default.svc",
         "kubernetes.default.svc.cluster.local",
     ];
-    let names = usual
+    let names = default_names
         .map(str::to_owned)
         .into_iter()
-        .chain(given.names.clone());
-    let [before, after] = API_VALID;
+        .chain(extra.names.clone());
+    let [before, after] = API_VALIDITY;
     let leaf = Leaf {
         user: SERVER_NAME,
         groups: &[],
         names: &names.collect::<Vec<_>>(),
-        addresses: &given.addresses,
+        addresses: &extra.addresses,
         uses: Uses::Server,
         valid: Some((
             now.checked_sub(before).unwrap_or(SystemTime::UNIX_EPOCH),

@@ -24,7 +24,7 @@ use crate::env::network::{BoxStream, Stream};
 
 /// The kind of peer at the other end.
 #[derive(Clone, Copy)]
-pub(super) enum Other {
+pub(super) enum PeerKind {
     User,
     Node,
 }
@@ -35,17 +35,17 @@ pub(super) struct Recheck {
     /// Identifies the keys that last accepted the connection. New keys have a different `Rc`.
     accepted_by: Rc<Authorities>,
     clock: Rc<dyn Clock>,
-    other: Other,
+    peer_kind: PeerKind,
 }
 
 impl Recheck {
     /// Must be made before the handshake, because the keys may change during it.
-    pub(super) fn new(keys: &Rc<RefCell<Keys>>, clock: Rc<dyn Clock>, other: Other) -> Self {
+    pub(super) fn new(keys: &Rc<RefCell<Keys>>, clock: Rc<dyn Clock>, peer_kind: PeerKind) -> Self {
         Self {
             keys: keys.clone(),
             accepted_by: keys.borrow().authorities.clone(),
             clock,
-            other,
+            peer_kind,
         }
     }
 
@@ -57,23 +57,23 @@ impl Recheck {
         })
     }
 
-    fn check(&mut self, shown: Option<&[CertificateDer<'_>]>) -> io::Result<()> {
+    fn check(&mut self, chain: Option<&[CertificateDer<'_>]>) -> io::Result<()> {
         let keys = self.keys.borrow();
         if Rc::ptr_eq(&keys.authorities, &self.accepted_by) {
             return Ok(());
         }
-        if let Some((own, others)) = shown.and_then(<[_]>::split_first) {
-            match self.other {
-                Other::User => {
-                    let judged = keys.authorities.judge(own, self.clock.wall().into());
+        if let Some((end_entity, intermediates)) = chain.and_then(<[_]>::split_first) {
+            match self.peer_kind {
+                PeerKind::User => {
+                    let judged = keys.authorities.judge(end_entity, self.clock.wall().into());
                     if let Some(problem) = judged.problem {
                         return Err(io::Error::new(io::ErrorKind::ConnectionAborted, problem));
                     }
                 }
                 // This kind of error is not interpreted as the end of the other process.
-                Other::Node => keys
+                PeerKind::Node => keys
                     .nodes
-                    .recognise(own, others)
+                    .verify_chain(end_entity, intermediates)
                     .map_err(io::Error::other)?,
             }
         }
@@ -88,9 +88,9 @@ struct Guarded<S> {
 }
 
 impl<S: Stream> Guarded<S> {
-    fn checked(&mut self) -> io::Result<Pin<&mut TlsStream<S>>> {
-        let shown = self.stream.get_ref().1.peer_certificates();
-        self.recheck.check(shown)?;
+    fn checked_stream(&mut self) -> io::Result<Pin<&mut TlsStream<S>>> {
+        let chain = self.stream.get_ref().1.peer_certificates();
+        self.recheck.check(chain)?;
         Ok(Pin::new(&mut self.stream))
     }
 }
@@ -101,7 +101,7 @@ impl<S: Stream> AsyncRead for Guarded<S> {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        self.checked()?.poll_read(cx, buf)
+        self.checked_stream()?.poll_read(cx, buf)
     }
 }
 
@@ -111,7 +111,7 @@ impl<S: Stream> AsyncWrite for Guarded<S> {
         cx: &mut Context<'_>,
         buf: &[u8],
     ) -> Poll<io::Result<usize>> {
-        self.checked()?.poll_write(cx, buf)
+        self.checked_stream()?.poll_write(cx, buf)
     }
 
     fn poll_write_vectored(
@@ -119,7 +119,7 @@ impl<S: Stream> AsyncWrite for Guarded<S> {
         cx: &mut Context<'_>,
         bufs: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        self.checked()?.poll_write_vectored(cx, bufs)
+        self.checked_stream()?.poll_write_vectored(cx, bufs)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -127,7 +127,7 @@ impl<S: Stream> AsyncWrite for Guarded<S> {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.checked()?.poll_flush(cx)
+        self.checked_stream()?.poll_flush(cx)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {

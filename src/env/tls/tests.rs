@@ -30,7 +30,7 @@ fn now() -> SystemTime {
 }
 
 /// Sends a byte from one network to the other.
-async fn talk(from: &dyn Network, mut listener: Box<dyn Listener>) -> io::Result<Remote> {
+async fn exchange_bytes(from: &dyn Network, mut listener: Box<dyn Listener>) -> io::Result<Remote> {
     let address = listener.local_addr()?.to_string();
     let sending = async {
         let mut stream = from.connect(&address).await?;
@@ -39,24 +39,24 @@ async fn talk(from: &dyn Network, mut listener: Box<dyn Listener>) -> io::Result
         // Waits until the other side has refused the connection or read the data.
         stream.read_u8().await
     };
-    let hearing = async {
+    let receiving = async {
         let (mut stream, remote) = listener.accept().await?;
-        let mut heard = [0; 4];
-        stream.read_exact(&mut heard).await?;
-        assert_eq!(&heard, b"word");
+        let mut received = [0; 4];
+        stream.read_exact(&mut received).await?;
+        assert_eq!(&received, b"word");
         stream.write_all(b"!").await?;
         stream.shutdown().await?;
         Ok(remote)
     };
     tokio::select! {
         Err(error) = sending => Err(error),
-        remote = hearing => remote,
+        remote = receiving => remote,
     }
 }
 
-async fn members_talk(from: &[&str], to: &[&str]) -> io::Result<Remote> {
+async fn connect_members(from: &[&str], to: &[&str]) -> io::Result<Remote> {
     let listener = member(to).listen("127.0.0.1:0").await?;
-    talk(&member(from), listener).await
+    exchange_bytes(&member(from), listener).await
 }
 
 #[tokio::test]
@@ -64,15 +64,15 @@ async fn a_secret_is_replaced_node_by_node_in_any_order() {
     let steps: [&[&str]; 3] = [&["old"], &["new", "old"], &["new"]];
     for (index, from) in steps.iter().enumerate() {
         for (other, to) in steps.iter().enumerate() {
-            let talked = members_talk(from, to).await;
-            assert_eq!(talked.is_ok(), index.abs_diff(other) < 2, "{from:?} {to:?}");
+            let result = connect_members(from, to).await;
+            assert_eq!(result.is_ok(), index.abs_diff(other) < 2, "{from:?} {to:?}");
         }
     }
 }
 
 #[tokio::test]
 async fn a_node_with_another_secret_learns_which_and_what_to_do() {
-    let refused = members_talk(&["ours"], &["theirs"]).await.unwrap_err();
+    let refused = connect_members(&["ours"], &["theirs"]).await.unwrap_err();
     let refused = refused.to_string();
     let fingerprints = [secret(&["ours"]), secret(&["theirs"])].map(|secret| secret.fingerprint());
     for part in [&*fingerprints[0], &*fingerprints[1], "--secret"] {
@@ -86,7 +86,7 @@ async fn a_new_secret_is_used_without_a_restart() {
     assert!(running.refresh(&secret(&["new", "old"])).unwrap());
     assert!(!running.refresh(&secret(&["new", "old"])).unwrap());
     let listener = running.listen("127.0.0.1:0").await.unwrap();
-    talk(&member(&["new"]), listener).await.unwrap();
+    exchange_bytes(&member(&["new"]), listener).await.unwrap();
 }
 
 /// A user of the cluster `one`, who trusts the API of `trusted`.
@@ -120,14 +120,14 @@ async fn api(of: &str) -> Box<dyn Listener> {
 }
 
 #[tokio::test]
-async fn the_api_learns_whom_a_certificate_names_and_whether_that_is_true() {
-    let remote = talk(&user("one", true), api("one").await).await.unwrap();
+async fn the_api_learns_a_certificates_user_and_validity() {
+    let remote = exchange_bytes(&user("one", true), api("one").await).await.unwrap();
     let certificate = remote.certificate.unwrap();
     assert_eq!((&*certificate.user, &certificate.problem), ("alice", &None));
     assert_eq!(certificate.groups, ["dev"]);
-    let remote = talk(&user("one", false), api("one").await).await.unwrap();
+    let remote = exchange_bytes(&user("one", false), api("one").await).await.unwrap();
     assert_eq!(remote.certificate, None);
-    let remote = talk(&user("two", true), api("two").await).await.unwrap();
+    let remote = exchange_bytes(&user("two", true), api("two").await).await.unwrap();
     let problem = remote.certificate.unwrap().problem.clone().unwrap();
     assert!(problem.contains("another cluster"), "{problem}");
 }
@@ -135,8 +135,8 @@ async fn the_api_learns_whom_a_certificate_names_and_whether_that_is_true() {
 #[tokio::test]
 async fn no_users_certificate_opens_a_connection_for_members() {
     let listener = member(&["one"]).listen("127.0.0.1:0").await.unwrap();
-    let user = user_of("one", true, (Realm::Members, NODE));
-    let refused = talk(&user, listener).await.unwrap_err().to_string();
+    let user = user_of("one", true, (Realm::Members, NODE_SERVER_NAME));
+    let refused = exchange_bytes(&user, listener).await.unwrap_err().to_string();
     assert!(refused.contains("fatal alert"), "{refused}");
 }
 
@@ -150,21 +150,21 @@ fn worker(seconds_ago: u64) -> Secured {
         labels: BTreeMap::new(),
         ends: None,
     });
-    let wish = WorkersWish {
+    let request = WorkersWish {
         node: "spot-1".to_owned(),
         labels: BTreeMap::new(),
     };
     let allowed = tokens.read(&text).unwrap();
-    let then = now() - Duration::from_secs(seconds_ago);
-    let chain = tokens.certify((&allowed, &wish), (&key.public, None), then, [5; 32]);
+    let issued_at = now() - Duration::from_secs(seconds_ago);
+    let chain = tokens.certify((&allowed, &request), (&key.public, None), issued_at, [5; 32]);
     let own = Pair {
         chain: chain.unwrap(),
         key: key.key,
     };
-    pass(&text, Some(own))
+    worker_with_token(&text, Some(own))
 }
 
-fn pass(token: &str, own: Option<Pair>) -> Secured {
+fn worker_with_token(token: &str, own: Option<Pair>) -> Secured {
     let authorities = vec![JoinToken::parse(token).unwrap().authority];
     let (clock, entropy) = (Rc::new(SystemClock::new()), Entropy::from_system());
     Secured::for_worker(
@@ -177,26 +177,26 @@ fn pass(token: &str, own: Option<Pair>) -> Secured {
 }
 
 #[tokio::test]
-async fn members_learn_who_speaks_and_workers_hear_members_only() {
-    let heard = async |from: &Secured| {
+async fn members_learn_the_peers_role_and_workers_accept_only_members() {
+    let role_seen_by_member = async |from: &Secured| {
         let listener = member(&["one"]).listen("127.0.0.1:0").await.unwrap();
-        talk(from, listener).await.unwrap().speaker
+        exchange_bytes(from, listener).await.unwrap().speaker
     };
-    assert_eq!(heard(&member(&["one"])).await, Speaker::Member);
-    let Speaker::Worker(own) = heard(&worker(0)).await else {
-        panic!("it has a certificate");
+    assert_eq!(role_seen_by_member(&member(&["one"])).await, Speaker::Member);
+    let Speaker::Worker(own) = role_seen_by_member(&worker(0)).await else {
+        panic!("a worker with a valid certificate was not recognised");
     };
     assert_eq!((&*own.node, &*own.token), ("spot-1", "spot"));
     assert_eq!(
-        heard(&worker(2 * 86_400)).await,
+        role_seen_by_member(&worker(2 * 86_400)).await,
         Speaker::Stranger,
-        "it has ended"
+        "the certificate has expired"
     );
     let token = JoinTokens::new(&secret(&["one"])).sign(&Allowed::from(&*own));
-    assert_eq!(heard(&pass(&token, None)).await, Speaker::Stranger);
+    assert_eq!(role_seen_by_member(&worker_with_token(&token, None)).await, Speaker::Stranger);
 
     let listener = worker(0).listen("127.0.0.1:0").await.unwrap();
-    talk(&member(&["one"]), listener)
+    exchange_bytes(&member(&["one"]), listener)
         .await
         .map(drop)
         .unwrap_err();
@@ -206,9 +206,9 @@ async fn members_learn_who_speaks_and_workers_hear_members_only() {
     let (dialled, accepted) = tokio::join!(leader.connect_to_any(&address), listener.accept());
     assert!(matches!(dialled.unwrap().1, Speaker::Worker(found) if found.node == own.node));
     assert_eq!(accepted.unwrap().1.speaker, Speaker::Member);
-    for other in [worker(0), pass(&token, None), member(&["two"])] {
+    for other in [worker(0), worker_with_token(&token, None), member(&["two"])] {
         let listener = worker(0).listen("127.0.0.1:0").await.unwrap();
-        talk(&other, listener).await.map(drop).unwrap_err();
+        exchange_bytes(&other, listener).await.map(drop).unwrap_err();
     }
     let other = JoinTokens::new(&secret(&["two"])).sign(&Allowed {
         token: "spot".to_owned(),
@@ -217,7 +217,7 @@ async fn members_learn_who_speaks_and_workers_hear_members_only() {
         ends: None,
     });
     let listener = member(&["one"]).listen("127.0.0.1:0").await.unwrap();
-    let refused = talk(&pass(&other, None), listener)
+    let refused = exchange_bytes(&worker_with_token(&other, None), listener)
         .await
         .unwrap_err()
         .to_string();
@@ -225,7 +225,7 @@ async fn members_learn_who_speaks_and_workers_hear_members_only() {
 }
 
 #[test]
-fn a_workers_certificate_is_none_of_a_user() {
+fn a_workers_certificate_is_not_valid_for_the_api() {
     let chain = JoinTokens::new(&secret(&["one"]))
         .certify(
             (
@@ -250,7 +250,7 @@ fn a_workers_certificate_is_none_of_a_user() {
 }
 
 #[tokio::test]
-async fn plain_http_is_told_to_use_https_and_silence_keeps_nobody_waiting() {
+async fn plain_http_is_told_to_use_https_and_a_silent_client_blocks_nobody() {
     let mut listener = api("one").await;
     let address = listener.local_addr().unwrap().to_string();
     let _silent = Tcp.connect(&address).await.unwrap();
@@ -261,18 +261,18 @@ async fn plain_http_is_told_to_use_https_and_silence_keeps_nobody_waiting() {
         .unwrap();
     let mut answer = String::new();
     tokio::select! {
-        _ = listener.accept() => panic!("nobody has shaken hands"),
+        _ = listener.accept() => panic!("no client has finished a handshake"),
         read = plain.read_to_string(&mut answer) => drop(read.unwrap()),
     }
     assert!(answer.starts_with("HTTP/1.1 400 "), "{answer}");
     assert!(answer.contains("speaks https"), "{answer}");
     LocalSet::new()
-        .run_until(talk(&user("one", true), listener))
+        .run_until(exchange_bytes(&user("one", true), listener))
         .await
         .unwrap();
 }
 
-async fn carries(from: &mut BoxStream, to: &mut BoxStream) -> bool {
+async fn can_transfer(from: &mut BoxStream, to: &mut BoxStream) -> bool {
     from.write_u8(1).await.is_ok() && from.flush().await.is_ok() && to.read_u8().await.is_ok()
 }
 
@@ -285,17 +285,17 @@ async fn a_users_open_connection_ends_with_the_secret_of_its_certificate() {
         let address = listener.local_addr().unwrap().to_string();
         let (client, server) = tokio::join!(user.connect(&address), listener.accept());
         let (mut client, mut server) = (client.unwrap(), server.unwrap().0);
-        for (secrets, stays) in [(&["two", "one"][..], true), (&["two"], !has_certificate)] {
+        for (secrets, stays_open) in [(&["two", "one"][..], true), (&["two"], !has_certificate)] {
             node.refresh(&secret(secrets)).unwrap();
-            assert_eq!(carries(&mut client, &mut server).await, stays);
-            assert_eq!(carries(&mut server, &mut client).await, stays);
+            assert_eq!(can_transfer(&mut client, &mut server).await, stays_open);
+            assert_eq!(can_transfer(&mut server, &mut client).await, stays_open);
         }
     }
 }
 
 #[tokio::test]
 async fn a_nodes_open_connection_ends_with_the_secret_of_its_certificate() {
-    for (secrets, stays) in [(&["one"][..], false), (&["two", "one"][..], true)] {
+    for (secrets, stays_open) in [(&["one"][..], false), (&["two", "one"][..], true)] {
         for is_dialled in [true, false] {
             let (node, other) = (member(&["one"]), member(secrets));
             let (from, to) = if is_dialled {
@@ -308,9 +308,9 @@ async fn a_nodes_open_connection_ends_with_the_secret_of_its_certificate() {
             let (client, server) = tokio::join!(from.connect(&address), listener.accept());
             let (mut client, mut server) = (client.unwrap(), server.unwrap().0);
             node.refresh(&secret(&["two", "one"])).unwrap();
-            assert!(carries(&mut client, &mut server).await);
+            assert!(can_transfer(&mut client, &mut server).await);
             node.refresh(&secret(&["two"])).unwrap();
-            assert_eq!(carries(&mut client, &mut server).await, stays);
+            assert_eq!(can_transfer(&mut client, &mut server).await, stays_open);
         }
     }
 }

@@ -12,11 +12,11 @@ use rustls::{ClientConfig, RootCertStore};
 use tokio_rustls::TlsConnector;
 
 use super::provider;
-use super::verifiers::OneMoment;
+use super::verifiers::FixedTime;
 use crate::env::network::{BoxStream, Listener, Network};
 
 /// The authorities that the machine trusts. They are read once, because that takes some milliseconds.
-static MACHINES: LazyLock<RootCertStore> = LazyLock::new(|| {
+static SYSTEM_ROOTS: LazyLock<RootCertStore> = LazyLock::new(|| {
     let mut roots = RootCertStore::empty();
     let found = rustls_native_certs::load_native_certs();
     roots.add_parsable_certificates(found.certs);
@@ -39,21 +39,21 @@ impl User {
         user: Option<(&[u8], &[u8])>,
         name: &str,
     ) -> io::Result<Self> {
-        let wrong = |what: &str, error: &dyn std::fmt::Display| {
+        let invalid = |what: &str, error: &dyn std::fmt::Display| {
             io::Error::other(format!("{what}: {error}"))
         };
         let certificates = |pem: &[u8], what: &str| {
             let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
-            certificates.map_err(|error| wrong(what, &error))
+            certificates.map_err(|error| invalid(what, &error))
         };
         let mut roots = if authorities.is_empty() {
-            RootCertStore::clone(&MACHINES)
+            RootCertStore::clone(&SYSTEM_ROOTS)
         } else {
             RootCertStore::empty()
         };
         for root in certificates(authorities, "the certificate authority")? {
             let added = roots.add(root);
-            added.map_err(|error| wrong("the certificate authority", &error))?;
+            added.map_err(|error| invalid("the certificate authority", &error))?;
         }
         let config = ClientConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()
@@ -64,23 +64,23 @@ impl User {
             Some((certificate, key)) => {
                 let chain = certificates(certificate, "the client certificate")?;
                 let key = PrivateKeyDer::from_pem_slice(key);
-                let key = key.map_err(|error| wrong("the client key", &error))?;
+                let key = key.map_err(|error| invalid("the client key", &error))?;
                 let config = config.with_client_auth_cert(chain, key);
-                config.map_err(|error| wrong("the client certificate", &error))?
+                config.map_err(|error| invalid("the client certificate", &error))?
             }
         };
         let name = ServerName::try_from(name.to_owned());
         Ok(Self {
             network,
             config: Arc::new(config),
-            name: name.map_err(|error| wrong("the server's name", &error))?,
+            name: name.map_err(|error| invalid("the server's name", &error))?,
         })
     }
 
     /// Checks the server's certificate as if it were 1 January 2026. For simulations, which begin on that day.
     #[must_use]
     pub fn in_simulated_time(mut self) -> Self {
-        Arc::make_mut(&mut self.config).time_provider = Arc::new(OneMoment);
+        Arc::make_mut(&mut self.config).time_provider = Arc::new(FixedTime);
         self
     }
 

@@ -24,20 +24,20 @@ const INTERMEDIATES_MAX: usize = 2;
 /// peer is authenticated, and stay in memory while the connection is open.
 const CHAIN_BYTES_MAX: usize = 16 << 10;
 
-fn check_size(own: &CertificateDer<'_>, others: &[CertificateDer<'_>]) -> Result<(), Error> {
-    let bytes = own.len() + others.iter().map(|other| other.len()).sum::<usize>();
+fn check_size(end_entity: &CertificateDer<'_>, intermediates: &[CertificateDer<'_>]) -> Result<(), Error> {
+    let bytes = end_entity.len() + intermediates.iter().map(|other| other.len()).sum::<usize>();
     if bytes > CHAIN_BYTES_MAX {
-        let why = format!("its certificates have more than {CHAIN_BYTES_MAX} bytes");
-        return Err(Error::General(why));
+        let reason = format!("its certificates have more than {CHAIN_BYTES_MAX} bytes");
+        return Err(Error::General(reason));
     }
     Ok(())
 }
 
 /// A fixed time at which all members' certificates are valid, independent of this machine's clock.
 #[derive(Debug)]
-pub(super) struct OneMoment;
+pub(super) struct FixedTime;
 
-impl TimeProvider for OneMoment {
+impl TimeProvider for FixedTime {
     fn current_time(&self) -> Option<UnixTime> {
         /// 1 January 2026.
         const MOMENT: Duration = Duration::from_secs(1_767_225_600);
@@ -48,21 +48,21 @@ impl TimeProvider for OneMoment {
 /// Verifies the certificates of members and, on a member, also of workers. For other certificates, the error explains
 /// that the secrets differ.
 #[derive(Debug)]
-pub(super) struct Nodes {
+pub(super) struct NodeVerifier {
     members: Arc<dyn ClientCertVerifier>,
     /// `None` on a worker, which only accepts members.
     workers: Option<Arc<dyn ClientCertVerifier>>,
     /// The fingerprint of this node's secret.
-    own: String,
+    fingerprint: String,
     /// What the operator should do if the secrets differ.
-    cure: &'static str,
+    remedy: &'static str,
 }
 
-impl Nodes {
+impl NodeVerifier {
     pub(super) fn new(
         members: &Arc<RootCertStore>,
         workers: Option<&Arc<RootCertStore>>,
-        (own, cure): (String, &'static str),
+        (fingerprint, remedy): (String, &'static str),
     ) -> io::Result<Arc<Self>> {
         let provider = provider();
         let verifier = |roots: &Arc<RootCertStore>| {
@@ -73,60 +73,60 @@ impl Nodes {
         Ok(Arc::new(Self {
             members: verifier(members)?,
             workers: workers.map(verifier).transpose()?,
-            own,
-            cure,
+            fingerprint,
+            remedy,
         }))
     }
 
     /// Verifies a member's or a worker's certificate. An expired worker certificate is accepted here.
-    pub(super) fn recognise(
+    pub(super) fn verify_chain(
         &self,
-        own: &CertificateDer<'_>,
-        others: &[CertificateDer<'_>],
+        end_entity: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
     ) -> Result<(), Error> {
-        check_size(own, others)?;
-        if others.len() > INTERMEDIATES_MAX {
-            let why = "it shows more certificates than any node has";
-            return Err(Error::General(why.to_owned()));
+        check_size(end_entity, intermediates)?;
+        if intermediates.len() > INTERMEDIATES_MAX {
+            let reason = "it shows more certificates than any node has";
+            return Err(Error::General(reason.to_owned()));
         }
-        let moment = OneMoment.current_time().expect("it is always the same");
-        let member = self.members.verify_client_cert(own, others, moment);
+        let moment = FixedTime.current_time().expect("the fixed time is always known");
+        let member = self.members.verify_client_cert(end_entity, intermediates, moment);
         let Err(error) = member else { return Ok(()) };
         if let Some(workers) = &self.workers
-            && let Some(worker) = WorkerCertificate::read(own)
+            && let Some(worker) = WorkerCertificate::read(end_entity)
             && let Ok(from) = worker.from.duration_since(SystemTime::UNIX_EPOCH)
             && workers
-                .verify_client_cert(own, others, UnixTime::since_unix_epoch(from))
+                .verify_client_cert(end_entity, intermediates, UnixTime::since_unix_epoch(from))
                 .is_ok()
         {
             return Ok(());
         }
-        Err(match issuers_fingerprint(own) {
-            Some(theirs) if theirs != self.own => Error::General(format!(
-                "it has another cluster secret ({theirs}, ours is {}): {}",
-                self.own, self.cure
+        Err(match issuers_fingerprint(end_entity) {
+            Some(peer_fingerprint) if peer_fingerprint != self.fingerprint => Error::General(format!(
+                "it has another cluster secret ({peer_fingerprint}, ours is {}): {}",
+                self.fingerprint, self.remedy
             )),
             _ => error,
         })
     }
 }
 
-/// The role of the peer that presented these certificates. [`Nodes`] must have verified them, so the issuer's name can
-/// be trusted to distinguish members from workers. A worker with an expired certificate counts as unauthenticated, and
-/// may request a new certificate.
-pub(super) fn speaker(shown: Option<&[CertificateDer<'_>]>, now: SystemTime) -> Speaker {
-    let own = shown.and_then(<[_]>::first);
-    match own.and_then(|own| Some((issuers_realm(own)?, own))) {
+/// The role of the peer that presented these certificates. [`NodeVerifier`] must have verified them, so the issuer's
+/// name can be trusted to distinguish members from workers. A worker with an expired certificate counts as
+/// unauthenticated, and may request a new certificate.
+pub(super) fn speaker(chain: Option<&[CertificateDer<'_>]>, now: SystemTime) -> Speaker {
+    let end_entity = chain.and_then(<[_]>::first);
+    match end_entity.and_then(|end_entity| Some((issuers_realm(end_entity)?, end_entity))) {
         Some((Realm::Members, _)) => Speaker::Member,
-        Some((Realm::Workers, own)) => {
-            let worker = WorkerCertificate::read(own).filter(|worker| worker.is_valid(now));
+        Some((Realm::Workers, end_entity)) => {
+            let worker = WorkerCertificate::read(end_entity).filter(|worker| worker.is_valid(now));
             worker.map_or(Speaker::Stranger, |worker| Speaker::Worker(Rc::new(worker)))
         }
         Some((Realm::Api, _)) | None => Speaker::Stranger,
     }
 }
 
-impl ServerCertVerifier for Nodes {
+impl ServerCertVerifier for NodeVerifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -135,7 +135,7 @@ impl ServerCertVerifier for Nodes {
         _ocsp_response: &[u8],
         _now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        self.recognise(end_entity, intermediates)?;
+        self.verify_chain(end_entity, intermediates)?;
         Ok(ServerCertVerified::assertion())
     }
 
@@ -162,7 +162,7 @@ impl ServerCertVerifier for Nodes {
     }
 }
 
-impl ClientCertVerifier for Nodes {
+impl ClientCertVerifier for NodeVerifier {
     /// Members accept a node without a certificate, so that it can exchange its token for one. Workers do not.
     fn client_auth_mandatory(&self) -> bool {
         self.workers.is_none()
@@ -178,7 +178,7 @@ impl ClientCertVerifier for Nodes {
         intermediates: &[CertificateDer<'_>],
         _now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        self.recognise(end_entity, intermediates)?;
+        self.verify_chain(end_entity, intermediates)?;
         Ok(ClientCertVerified::assertion())
     }
 
@@ -207,9 +207,9 @@ impl ClientCertVerifier for Nodes {
 
 /// Accepts every client that has the key of its certificate, if that is not too large, and clients without one.
 #[derive(Debug)]
-pub(super) struct Anybody(pub(super) Arc<CryptoProvider>);
+pub(super) struct AnyClientVerifier(pub(super) Arc<CryptoProvider>);
 
-impl ClientCertVerifier for Anybody {
+impl ClientCertVerifier for AnyClientVerifier {
     fn client_auth_mandatory(&self) -> bool {
         false
     }
@@ -281,19 +281,19 @@ mod tests {
             uses: Uses::Both,
             valid: None,
         };
-        let own = CertificateDer::from(members.issue(&leaf, [1; 32]).unwrap().chain.remove(0));
+        let end_entity = CertificateDer::from(members.issue(&leaf, [1; 32]).unwrap().chain.remove(0));
         let root = CertificateDer::from(members.roots().next().unwrap().to_vec());
         let mut roots = RootCertStore::empty();
         roots.add(root.clone()).unwrap();
-        let nodes = Nodes::new(&Arc::new(roots), None, (secret.fingerprint(), "")).unwrap();
-        let others = vec![root; INTERMEDIATES_MAX + 1];
-        assert!(nodes.recognise(&own, &others[1..]).is_ok());
-        assert!(nodes.recognise(&own, &others).is_err());
+        let nodes = NodeVerifier::new(&Arc::new(roots), None, (secret.fingerprint(), "")).unwrap();
+        let intermediates = vec![root; INTERMEDIATES_MAX + 1];
+        assert!(nodes.verify_chain(&end_entity, &intermediates[1..]).is_ok());
+        assert!(nodes.verify_chain(&end_entity, &intermediates).is_err());
 
         let large = [CertificateDer::from(vec![0; CHAIN_BYTES_MAX])];
-        assert!(nodes.recognise(&own, &large).is_err());
-        let (api, now) = (Anybody(provider()), OneMoment.current_time().unwrap());
-        assert!(api.verify_client_cert(&own, &others, now).is_ok());
-        assert!(api.verify_client_cert(&own, &large, now).is_err());
+        assert!(nodes.verify_chain(&end_entity, &large).is_err());
+        let (api, now) = (AnyClientVerifier(provider()), FixedTime.current_time().unwrap());
+        assert!(api.verify_client_cert(&end_entity, &intermediates, now).is_ok());
+        assert!(api.verify_client_cert(&end_entity, &large, now).is_err());
     }
 }

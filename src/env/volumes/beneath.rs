@@ -13,38 +13,38 @@ use rustix::io::Errno;
 /// How often a lookup is tried if changes in the volume interrupt it, as openat2(2) advises.
 const TRIES_MAX: usize = 16;
 
-/// The real path, without symbolic links, of `inside` in the volume at `root`. Missing directories are created with
-/// `mode`.
-pub(super) fn resolve(root: &Path, inside: &str, mode: u32) -> io::Result<PathBuf> {
+/// The real path, without symbolic links, of `relative_path` in the volume at `root`. Missing directories are created
+/// with `mode`.
+pub(super) fn resolve(root: &Path, relative_path: &str, mode: u32) -> io::Result<PathBuf> {
     let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
     let root = rustix::fs::open(root, flags, Mode::empty())?;
-    let found = match open_beneath(&root, Path::new(inside)) {
-        Err(Errno::NOENT) => make(&root, inside, mode),
+    let found = match open_beneath(&root, Path::new(relative_path)) {
+        Err(Errno::NOENT) => make_dirs_beneath(&root, relative_path, mode),
         found => found.map_err(io::Error::from),
     };
-    let found = found.map_err(|error| explain(error, inside))?;
+    let found = found.map_err(|error| explain(error, relative_path))?;
     std::fs::read_link(format!("/proc/self/fd/{}", found.as_raw_fd()))
 }
 
-/// Opens the file `inside` for reading, if it is below `root`. Never blocks, not even for a FIFO.
-pub(in crate::env) fn open_file(root: &Path, inside: &Path) -> io::Result<File> {
+/// Opens the file `relative_path` for reading, if it is below `root`. Never blocks, not even for a FIFO.
+pub(in crate::env) fn open_file(root: &Path, relative_path: &Path) -> io::Result<File> {
     let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
     let root = rustix::fs::open(root, flags, Mode::empty())?;
     let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
-    let file = rustix::fs::openat2(&root, inside, flags, Mode::empty(), ResolveFlags::BENEATH)?;
+    let file = rustix::fs::openat2(&root, relative_path, flags, Mode::empty(), ResolveFlags::BENEATH)?;
     Ok(file.into())
 }
 
-/// Creates an empty file at `inside` below `root`, unless something exists there. Missing directories get the mode of
-/// `root`.
-pub(in crate::env) fn make_file(root: &Path, inside: &Path, mode: u32) -> io::Result<()> {
+/// Creates an empty file at `relative_path` below `root`, unless something exists there. Missing directories get the
+/// mode of `root`.
+pub(in crate::env) fn make_file(root: &Path, relative_path: &Path, mode: u32) -> io::Result<()> {
     let dirs_mode = std::fs::metadata(root)?.permissions().mode() & 0o7777;
     let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
     let root = rustix::fs::open(root, flags, Mode::empty())?;
-    let (dir, name) = (inside.parent(), inside.file_name());
+    let (dir, name) = (relative_path.parent(), relative_path.file_name());
     let name = name.ok_or(io::ErrorKind::InvalidFilename)?;
     let dir = dir.map(Path::to_string_lossy).unwrap_or_default();
-    let dir = make(&root, &dir, dirs_mode)?;
+    let dir = make_dirs_beneath(&root, &dir, dirs_mode)?;
     // `EXCL` also refuses an existing link.
     let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
     match rustix::fs::openat(dir, name, flags, Mode::RUSR | Mode::WUSR) {
@@ -66,23 +66,23 @@ fn open_beneath(root: &OwnedFd, path: &Path) -> Result<OwnedFd, Errno> {
 }
 
 /// Walks down the path and creates missing directories, each one in the directory that was opened before.
-fn make(root: &OwnedFd, inside: &str, mode: u32) -> io::Result<OwnedFd> {
+fn make_dirs_beneath(root: &OwnedFd, relative_path: &str, mode: u32) -> io::Result<OwnedFd> {
     let mut path = PathBuf::new();
     let mut dir = root.try_clone()?;
-    for part in Path::new(inside).components() {
+    for part in Path::new(relative_path).components() {
         let Component::Normal(name) = part else {
             continue;
         };
         path.push(name);
         dir = match open_beneath(root, &path) {
-            Err(Errno::NOENT) => make_in(&dir, Path::new(name), mode)?,
+            Err(Errno::NOENT) => make_dir_in(&dir, Path::new(name), mode)?,
             found => found?,
         };
     }
     Ok(dir)
 }
 
-fn make_in(dir: &OwnedFd, name: &Path, mode: u32) -> io::Result<OwnedFd> {
+fn make_dir_in(dir: &OwnedFd, name: &Path, mode: u32) -> io::Result<OwnedFd> {
     rustix::fs::mkdirat(dir, name, Mode::RWXU)?;
     // Something may have replaced it since, but a link is refused.
     let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
@@ -92,13 +92,13 @@ fn make_in(dir: &OwnedFd, name: &Path, mode: u32) -> io::Result<OwnedFd> {
     Ok(folder)
 }
 
-fn explain(error: io::Error, inside: &str) -> io::Error {
+fn explain(error: io::Error, relative_path: &str) -> io::Error {
     let reason = match Errno::from_io_error(&error) {
         Some(Errno::XDEV) => "a symbolic link leads out of its volume".to_owned(),
         Some(Errno::NOSYS) => "a safe lookup needs Linux 5.6 or newer".to_owned(),
         _ => error.to_string(),
     };
-    io::Error::new(error.kind(), format!("subPath {inside:?}: {reason}"))
+    io::Error::new(error.kind(), format!("subPath {relative_path:?}: {reason}"))
 }
 
 #[cfg(test)]
@@ -125,7 +125,7 @@ mod tests {
         ] {
             symlink(target, root.join(link)).unwrap();
         }
-        let found = |inside: &str| resolve(&root, inside, 0o750);
+        let found = |relative_path: &str| resolve(&root, relative_path, 0o750);
         assert_eq!(found("within").unwrap(), root.join("a/real"));
         assert_eq!(found("file").unwrap(), root.join("file"));
         assert_eq!(found("within/./new//b").unwrap(), root.join("a/real/new/b"));
@@ -147,7 +147,7 @@ mod tests {
         assert_eq!(
             fs::read_dir(&other).unwrap().count(),
             0,
-            "nothing was made there"
+            "nothing was created outside the volume"
         );
         assert!(!root.join("nowhere").exists());
     }

@@ -14,7 +14,7 @@ use super::{EMPTY_MODE, GROUP_WRITES, make_dir, make_dirs, sized};
 use crate::env::trees;
 
 /// The folder below the node's data directory that holds all of them.
-pub(super) const ALL: &str = "storage";
+pub(super) const STORAGE_DIR: &str = "storage";
 
 /// Creates the folder `name` in `dir` and returns its path. As in k3s, it is open to every user, because only its pods
 /// can reach it. An existing folder is left unchanged, so that a retry does not undo stricter permissions that a
@@ -25,7 +25,7 @@ pub(super) fn make(
     parents_mode: u32,
     size: Option<u64>,
 ) -> io::Result<String> {
-    let path = dir.join(plain(name)?);
+    let path = dir.join(validate_name(name)?);
     make_dirs(dir, parents_mode)?;
     if !path.is_dir() {
         make_dir(&path, EMPTY_MODE)?;
@@ -38,16 +38,16 @@ pub(super) fn make(
 
 /// Removes the folder `name` in `dir`. A link in its place, or in it, is removed and never followed.
 pub(super) fn remove(dir: &Path, name: &str) -> io::Result<()> {
-    let path = dir.join(plain(name)?);
+    let path = dir.join(validate_name(name)?);
     sized::remove(&path)?;
     match fs::symlink_metadata(&path) {
-        Ok(found) if !found.is_dir() => fs::remove_file(&path),
+        Ok(metadata) if !metadata.is_dir() => fs::remove_file(&path),
         _ => trees::remove(&path),
     }
 }
 
 /// Checks that `name` is a single path component. It comes from an object that a client may have written.
-pub(super) fn plain(name: &str) -> io::Result<&str> {
+pub(super) fn validate_name(name: &str) -> io::Result<&str> {
     let is_plain = !matches!(name, "" | "." | "..") && !name.contains('/');
     is_plain
         .then_some(name)
@@ -55,19 +55,19 @@ pub(super) fn plain(name: &str) -> io::Result<&str> {
 }
 
 /// Mounts the file system of a folder in `dir`, if it has one. Paths outside `dir` are ignored.
-pub(super) fn use_own(dir: &Path, path: &Path) -> io::Result<()> {
+pub(super) fn mount_if_managed(dir: &Path, path: &Path) -> io::Result<()> {
     match dir.canonicalize() {
-        Ok(own) if path.parent() == Some(&own) => sized::mount(path),
+        Ok(storage_dir) if path.parent() == Some(&storage_dir) => sized::mount(path),
         _ => Ok(()),
     }
 }
 
 /// Checks that a volume's folder exists, and assigns it to the pod's `fsGroup`. It is never created here, because an
-/// empty folder would hide the loss of data. If this process does not see the `whole` host, the container engine checks
+/// empty folder would hide the loss of data. Without `sees_host`, the container engine checks
 /// that it exists.
-pub(super) fn ready(path: &Path, group: Option<u32>, whole: bool) -> io::Result<()> {
-    let found = match fs::metadata(path) {
-        Err(_) if !whole => return Ok(()),
+pub(super) fn prepare(path: &Path, group: Option<u32>, sees_host: bool) -> io::Result<()> {
+    let metadata = match fs::metadata(path) {
+        Err(_) if !sees_host => return Ok(()),
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             let message = format!(
                 "the folder {} of its PersistentVolume is gone",
@@ -75,17 +75,17 @@ pub(super) fn ready(path: &Path, group: Option<u32>, whole: bool) -> io::Result<
             );
             return Err(io::Error::new(error.kind(), message));
         }
-        found => found?,
+        metadata => metadata?,
     };
     match group {
         // As with `fsGroupChangePolicy: OnRootMismatch`: a large volume is walked through once, not at each start.
-        Some(group) if found.gid() != group && found.is_dir() => {
-            give_all(
+        Some(group) if metadata.gid() != group && metadata.is_dir() => {
+            set_group_recursively(
                 &rustix::fs::open(path, DIRECTORY, Mode::empty())?,
                 Gid::from_raw(group),
                 0,
             )?;
-            super::make_dir_for(path, found.mode() & 0o7777, GROUP_WRITES, Some(group))
+            super::make_dir_with_group(path, metadata.mode() & 0o7777, GROUP_WRITES, Some(group))
         }
         _ => Ok(()),
     }
@@ -98,7 +98,7 @@ const DIRECTORY: OFlags = OFlags::DIRECTORY
 const DEPTH_MAX: usize = 200;
 
 /// Gives everything in a directory to a group. Never follows a symbolic link: pods may write to the volume meanwhile.
-fn give_all(dir: &OwnedFd, group: Gid, depth: usize) -> Result<(), Errno> {
+fn set_group_recursively(dir: &OwnedFd, group: Gid, depth: usize) -> Result<(), Errno> {
     for entry in Dir::read_from(dir)? {
         let entry = entry?;
         let name = entry.file_name();
@@ -111,17 +111,17 @@ fn give_all(dir: &OwnedFd, group: Gid, depth: usize) -> Result<(), Errno> {
         }
         if entry.file_type() == FileType::Directory && depth < DEPTH_MAX {
             match openat(dir, name, DIRECTORY, Mode::empty()) {
-                Ok(below) => {
-                    let mode = rustix::fs::fstat(&below)?.st_mode | GROUP_WRITES;
-                    rustix::fs::fchmod(&below, Mode::from_raw_mode(mode & 0o7777))?;
-                    give_all(&below, group, depth + 1)?;
+                Ok(subdir) => {
+                    let mode = rustix::fs::fstat(&subdir)?.st_mode | GROUP_WRITES;
+                    rustix::fs::fchmod(&subdir, Mode::from_raw_mode(mode & 0o7777))?;
+                    set_group_recursively(&subdir, group, depth + 1)?;
                 }
                 // The entry was removed, or replaced with a link.
                 Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP) => {}
                 Err(error) => return Err(error),
             }
         } else if entry.file_type() == FileType::RegularFile {
-            open_to_group(dir, name)?;
+            grant_group_access(dir, name)?;
         }
     }
     Ok(())
@@ -129,7 +129,7 @@ fn give_all(dir: &OwnedFd, group: Gid, depth: usize) -> Result<(), Errno> {
 
 /// Lets the owner and the group read and write a file. The file is not opened, because a pod may have replaced it with
 /// a device, and opening a watchdog device restarts the machine.
-fn open_to_group(dir: &OwnedFd, name: &CStr) -> Result<(), Errno> {
+fn grant_group_access(dir: &OwnedFd, name: &CStr) -> Result<(), Errno> {
     let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     let Ok(file) = openat(dir, name, flags, Mode::empty()) else {
         return Ok(());
@@ -138,8 +138,8 @@ fn open_to_group(dir: &OwnedFd, name: &CStr) -> Result<(), Errno> {
     if FileType::from_raw_mode(mode) != FileType::RegularFile {
         return Ok(());
     }
-    let held = format!("/proc/self/fd/{}", file.as_raw_fd());
-    rustix::fs::chmod(held, Mode::from_raw_mode((mode | 0o660) & 0o7777))
+    let fd_path = format!("/proc/self/fd/{}", file.as_raw_fd());
+    rustix::fs::chmod(fd_path, Mode::from_raw_mode((mode | 0o660) & 0o7777))
 }
 
 #[cfg(test)]
@@ -151,19 +151,19 @@ mod tests {
     #[test]
     fn a_folder_stays_as_its_pods_left_it_until_it_is_removed() {
         let dir = tempfile::tempdir().unwrap();
-        let all = dir.path().join("storage");
-        let path = make(&all, "pvc-1_default_data", 0o700, None).unwrap();
+        let storage_dir = dir.path().join("storage");
+        let path = make(&storage_dir, "pvc-1_default_data", 0o700, None).unwrap();
         let mode = || fs::metadata(&path).unwrap().permissions().mode() & 0o7777;
         assert_eq!(mode(), EMPTY_MODE);
         fs::set_permissions(&path, fs::Permissions::from_mode(0o700)).unwrap();
         fs::write(Path::new(&path).join("table"), "rows").unwrap();
-        assert_eq!(make(&all, "pvc-1_default_data", 0o700, None).unwrap(), path);
-        assert_eq!(mode(), 0o700, "a database closed it");
-        ready(Path::new(&path), None, true).unwrap();
-        remove(&all, "pvc-1_default_data").unwrap();
-        let missing = ready(Path::new(&path), None, true).unwrap_err().to_string();
+        assert_eq!(make(&storage_dir, "pvc-1_default_data", 0o700, None).unwrap(), path);
+        assert_eq!(mode(), 0o700, "the stricter mode is kept");
+        prepare(Path::new(&path), None, true).unwrap();
+        remove(&storage_dir, "pvc-1_default_data").unwrap();
+        let missing = prepare(Path::new(&path), None, true).unwrap_err().to_string();
         assert!(missing.contains(&path), "{missing}");
-        remove(&all, "pvc-1_default_data").unwrap();
+        remove(&storage_dir, "pvc-1_default_data").unwrap();
     }
 
     #[test]
@@ -172,9 +172,9 @@ mod tests {
         let open = rustix::fs::open(dir.path(), DIRECTORY, Mode::empty()).unwrap();
         let mode_after = |name: &CStr, kind: FileType| {
             rustix::fs::mknodat(&open, name, kind, Mode::RUSR, 0).unwrap();
-            open_to_group(&open, name).unwrap();
-            let found = rustix::fs::statat(&open, name, AtFlags::empty()).unwrap();
-            found.st_mode & 0o777
+            grant_group_access(&open, name).unwrap();
+            let metadata = rustix::fs::statat(&open, name, AtFlags::empty()).unwrap();
+            metadata.st_mode & 0o777
         };
         assert_eq!(mode_after(c"file", FileType::RegularFile), 0o660);
         assert_eq!(mode_after(c"other", FileType::Fifo), 0o400);
@@ -183,18 +183,18 @@ mod tests {
     #[test]
     fn removing_a_folder_reaches_nothing_else() {
         let dir = tempfile::tempdir().unwrap();
-        let (all, host) = (dir.path().join("storage"), dir.path().join("host"));
+        let (storage_dir, host) = (dir.path().join("storage"), dir.path().join("host"));
         fs::create_dir_all(&host).unwrap();
         fs::write(host.join("kept"), "").unwrap();
-        let path = make(&all, "v", 0o700, None).unwrap();
+        let path = make(&storage_dir, "v", 0o700, None).unwrap();
         symlink(&host, Path::new(&path).join("link")).unwrap();
-        symlink(&host, all.join("w")).unwrap();
+        symlink(&host, storage_dir.join("w")).unwrap();
         for name in ["v", "w"] {
-            remove(&all, name).unwrap();
-            assert!(fs::symlink_metadata(all.join(name)).is_err());
+            remove(&storage_dir, name).unwrap();
+            assert!(fs::symlink_metadata(storage_dir.join(name)).is_err());
         }
         for name in ["", "..", "../host", "/"] {
-            assert!(remove(&all, name).is_err(), "{name}");
+            assert!(remove(&storage_dir, name).is_err(), "{name}");
         }
         assert!(host.join("kept").exists());
     }
@@ -211,7 +211,7 @@ mod tests {
         fs::write(path.join("a/b"), "").unwrap();
         fs::write(dir.path().join("host"), "").unwrap();
         symlink(dir.path().join("host"), path.join("link")).unwrap();
-        ready(path, Some(1_234), true).unwrap();
+        prepare(path, Some(1_234), true).unwrap();
         for name in ["", "a", "a/b"] {
             assert_eq!(
                 fs::metadata(path.join(name)).unwrap().gid(),

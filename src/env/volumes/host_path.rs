@@ -11,24 +11,24 @@ use crate::agent::HostPathType;
 /// Mode of a file that is created, as in Kubernetes.
 const FILE_MODE: u32 = 0o644;
 
-/// Makes sure that `path` exists and has the type `wanted`. If this process does not see the `whole` host, missing
+/// Makes sure that `path` exists and has the type `expected`. Without `sees_host`, missing
 /// paths are left to the container engine, which creates directories and returns an error for other types.
-pub(super) fn ensure(path: &Path, wanted: HostPathType, whole: bool) -> io::Result<()> {
+pub(super) fn ensure(path: &Path, expected: HostPathType, sees_host: bool) -> io::Result<()> {
     use HostPathType as Type;
     let found = match fs::metadata(path) {
         Ok(found) => found.file_type(),
-        Err(error) if error.kind() != io::ErrorKind::NotFound && !whole => return Ok(()),
+        Err(error) if error.kind() != io::ErrorKind::NotFound && !sees_host => return Ok(()),
         Err(_) => {
-            return match wanted {
-                Type::Any | Type::DirectoryOrCreate if !whole => Ok(()),
+            return match expected {
+                Type::Any | Type::DirectoryOrCreate if !sees_host => Ok(()),
                 Type::Any | Type::DirectoryOrCreate => make_dirs(path, VOLUME_MODE),
                 Type::FileOrCreate => make_file(path),
-                _ if !whole => Ok(()),
-                _ => Err(refusal(path, wanted)),
+                _ if !sees_host => Ok(()),
+                _ => Err(type_error(path, expected)),
             };
         }
     };
-    let fits = match wanted {
+    let has_expected_type = match expected {
         Type::Any => true,
         Type::Directory | Type::DirectoryOrCreate => found.is_dir(),
         Type::File | Type::FileOrCreate => found.is_file(),
@@ -36,7 +36,7 @@ pub(super) fn ensure(path: &Path, wanted: HostPathType, whole: bool) -> io::Resu
         Type::CharDevice => found.is_char_device(),
         Type::BlockDevice => found.is_block_device(),
     };
-    fits.then_some(()).ok_or_else(|| refusal(path, wanted))
+    has_expected_type.then_some(()).ok_or_else(|| type_error(path, expected))
 }
 
 fn make_file(path: &Path) -> io::Result<()> {
@@ -50,9 +50,9 @@ fn make_file(path: &Path) -> io::Result<()> {
 }
 
 /// The error, worded as in the kubelet.
-fn refusal(path: &Path, wanted: HostPathType) -> io::Error {
+fn type_error(path: &Path, expected: HostPathType) -> io::Error {
     use HostPathType as Type;
-    let sort = match wanted {
+    let type_name = match expected {
         Type::Any | Type::Directory | Type::DirectoryOrCreate => "directory",
         Type::File | Type::FileOrCreate => "file",
         Type::Socket => "socket file",
@@ -61,7 +61,7 @@ fn refusal(path: &Path, wanted: HostPathType) -> io::Error {
     };
     let path = path.display();
     io::Error::other(format!(
-        "hostPath type check failed: {path} is not a {sort}"
+        "hostPath type check failed: {path} is not a {type_name}"
     ))
 }
 
@@ -70,17 +70,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn missing_host_path_is_created_or_named() {
+    fn a_missing_host_path_is_created_or_named_in_the_error() {
         let dir = tempfile::tempdir().unwrap();
         let path = |name: &str| dir.path().join(name);
-        let ensure = |name: &str, wanted| ensure(&path(name), wanted, true);
+        let ensure = |name: &str, expected| ensure(&path(name), expected, true);
         ensure("made/deep", HostPathType::DirectoryOrCreate).unwrap();
         assert!(path("made/deep").is_dir());
         ensure("new.conf", HostPathType::FileOrCreate).unwrap();
         fs::write(path("new.conf"), "kept").unwrap();
         ensure("new.conf", HostPathType::FileOrCreate).unwrap();
         assert_eq!(fs::read(path("new.conf")).unwrap(), b"kept");
-        for (name, wanted) in [
+        for (name, expected) in [
             ("later", HostPathType::Directory),
             ("new.conf", HostPathType::Directory),
             ("new.conf", HostPathType::DirectoryOrCreate),
@@ -89,7 +89,7 @@ mod tests {
             ("later/new.conf", HostPathType::FileOrCreate),
             ("new.conf", HostPathType::Socket),
         ] {
-            let refused = ensure(name, wanted).unwrap_err().to_string();
+            let refused = ensure(name, expected).unwrap_err().to_string();
             assert!(refused.contains(path(name).to_str().unwrap()), "{refused}");
         }
         assert!(!path("later").exists());
@@ -99,8 +99,8 @@ mod tests {
     fn path_that_only_the_engine_sees_is_left_to_it() {
         let dir = tempfile::tempdir().unwrap();
         let hidden = dir.path().join("hidden");
-        for wanted in [HostPathType::Any, HostPathType::Directory] {
-            ensure(&hidden, wanted, false).unwrap();
+        for expected in [HostPathType::Any, HostPathType::Directory] {
+            ensure(&hidden, expected, false).unwrap();
         }
         assert!(!hidden.exists());
         assert!(ensure(dir.path(), HostPathType::File, false).is_err());

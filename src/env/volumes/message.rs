@@ -25,7 +25,7 @@ impl VolumeStore {
     }
 
     /// Creates the empty file for one attempt of a container, and removes the file of an old attempt.
-    pub fn make_message(&self, uid: &str, container: &str, attempt: u32) -> io::Result<PathBuf> {
+    pub fn create_message_file(&self, uid: &str, container: &str, attempt: u32) -> io::Result<PathBuf> {
         if let Some(old) = attempt.checked_sub(ATTEMPTS_KEPT) {
             // If this fails, the file is removed with the pod.
             let _ = fs::remove_file(self.message_path(uid, container, old));
@@ -42,27 +42,27 @@ impl VolumeStore {
     /// The last [`MESSAGE_BYTES_MAX`] bytes that a container wrote; "" if there are none.
     pub fn message(&self, uid: &str, container: &str, attempt: u32) -> String {
         // A file that is missing or not readable counts as empty.
-        end_of(&self.message_path(uid, container, attempt)).unwrap_or_default()
+        read_tail(&self.message_path(uid, container, attempt)).unwrap_or_default()
     }
 }
 
 /// The end of a file as text.
-pub(in crate::env) fn end_of(path: &Path) -> io::Result<String> {
+pub(in crate::env) fn read_tail(path: &Path) -> io::Result<String> {
     // The container may have replaced the file by a link to a file of the host, or by a FIFO, which would block the
     // node.
     let flags = OFlags::NOFOLLOW | OFlags::NONBLOCK;
     let mut options = fs::OpenOptions::new();
     let options = options.read(true).custom_flags(flags.bits().cast_signed());
-    end_of_file(options.open(path)?)
+    read_file_tail(options.open(path)?)
 }
 
 /// The end of an open file as text. Fails if it is not a regular file.
-pub(in crate::env) fn end_of_file(mut file: fs::File) -> io::Result<String> {
-    let about = file.metadata()?;
-    if !about.is_file() {
+pub(in crate::env) fn read_file_tail(mut file: fs::File) -> io::Result<String> {
+    let metadata = file.metadata()?;
+    if !metadata.is_file() {
         return Err(io::Error::other("not a regular file"));
     }
-    let length = about.len();
+    let length = metadata.len();
     file.seek(SeekFrom::Start(
         length.saturating_sub(MESSAGE_BYTES_MAX as u64),
     ))?;
@@ -79,16 +79,16 @@ mod tests {
     fn the_end_of_what_a_container_wrote_is_its_message() {
         let dir = tempfile::tempdir().unwrap();
         let store = VolumeStore::new(dir.path().join("run"), dir.path().join("data"));
-        let first = store.make_message("u", "c", 0).unwrap();
+        let first = store.create_message_file("u", "c", 0).unwrap();
         assert_eq!(store.message("u", "c", 0), "");
         let text = format!("{}no database", "x".repeat(1 << 20));
         fs::write(&first, text).unwrap();
         let message = store.message("u", "c", 0);
         assert_eq!(message.len(), MESSAGE_BYTES_MAX);
         assert!(message.ends_with("no database"));
-        store.make_message("u", "c", 1).unwrap();
+        store.create_message_file("u", "c", 1).unwrap();
         assert!(first.exists());
-        store.make_message("u", "c", 2).unwrap();
+        store.create_message_file("u", "c", 2).unwrap();
         assert!(!first.exists());
         assert_eq!(store.message("u", "c", 0), "");
     }
@@ -101,8 +101,8 @@ mod tests {
         std::os::unix::fs::symlink(&secret, &link).unwrap();
         let mode = rustix::fs::Mode::RWXU;
         rustix::fs::mknodat(rustix::fs::CWD, &fifo, rustix::fs::FileType::Fifo, mode, 0).unwrap();
-        assert!(end_of(&link).is_err());
-        assert!(end_of(&fifo).is_err());
-        assert_eq!(end_of(&secret).unwrap(), "of the host");
+        assert!(read_tail(&link).is_err());
+        assert!(read_tail(&fifo).is_err());
+        assert_eq!(read_tail(&secret).unwrap(), "of the host");
     }
 }

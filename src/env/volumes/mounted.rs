@@ -56,7 +56,7 @@ pub(super) fn smb(
     if let Some(login) = login {
         write_login(&file, login)?;
         options.push(format!("credentials={}", file.display()));
-    } else if !names_user(&options) {
+    } else if !has_login_option(&options) {
         options.push("guest".to_owned());
     }
     let mut command = Command::new("mount");
@@ -72,9 +72,9 @@ pub(super) fn smb(
 }
 
 /// Whether the options name a user or a way to log in. Otherwise mount.cifs(8) prompts for a password.
-fn names_user(options: &[String]) -> bool {
-    let mut options = options.iter().flat_map(|some| some.split(','));
-    options.any(|one| one == "guest" || one.starts_with("sec=") || one.starts_with("user"))
+fn has_login_option(options: &[String]) -> bool {
+    let mut options = options.iter().flat_map(|list| list.split(','));
+    options.any(|option| option == "guest" || option.starts_with("sec=") || option.starts_with("user"))
 }
 
 /// Writes a credentials file for mount.cifs(8).
@@ -91,7 +91,7 @@ fn write_login(file: &Path, login: &Login) -> io::Result<()> {
             let message = format!("the {name} of its Secret has more than one line");
             return Err(io::Error::new(io::ErrorKind::InvalidInput, message));
         }
-        writeln!(text, "{name}={value}").expect("a string takes everything");
+        writeln!(text, "{name}={value}").expect("a String write cannot fail");
     }
     // A file left by an earlier process may be readable by other users.
     match fs::remove_file(file) {
@@ -110,21 +110,21 @@ fn write_login(file: &Path, login: &Login) -> io::Result<()> {
 /// Runs a program to its end. The error contains the program's message, or names the Debian `package` if it is missing.
 pub(super) fn run(command: &mut Command, package: &str) -> io::Result<()> {
     let name = command.get_program().to_string_lossy().into_owned();
-    let ran = command.output().map_err(|error| {
+    let output = command.output().map_err(|error| {
         let advice = match error.kind() {
             io::ErrorKind::NotFound => format!("; install the package {package} on this node"),
             _ => String::new(),
         };
         io::Error::new(error.kind(), format!("cannot run {name}: {error}{advice}"))
     })?;
-    if ran.status.success() {
+    if output.status.success() {
         return Ok(());
     }
-    let stderr_text = String::from_utf8_lossy(&ran.stderr);
-    let words = command.get_args().map(|word| word.to_string_lossy());
-    let words = words.collect::<Vec<_>>().join(" ");
+    let stderr_text = String::from_utf8_lossy(&output.stderr);
+    let args = command.get_args().map(|word| word.to_string_lossy());
+    let args = args.collect::<Vec<_>>().join(" ");
     Err(io::Error::other(format!(
-        "{name} {words}: {}",
+        "{name} {args}: {}",
         stderr_text.trim()
     )))
 }
@@ -137,13 +137,13 @@ pub(super) fn unmount_all(volumes: &Path) -> io::Result<()> {
         entries => entries?,
     };
     for entry in entries {
-        unmount_all_of(&entry?.path())?;
+        unmount_stacked(&entry?.path())?;
     }
     Ok(())
 }
 
 /// Unmounts everything that is mounted on a path. There may be several stacked mounts.
-pub(super) fn unmount_all_of(path: &Path) -> io::Result<()> {
+pub(super) fn unmount_stacked(path: &Path) -> io::Result<()> {
     while is_mounted(path)? {
         unmount(path, UnmountFlags::DETACH | UnmountFlags::NOFOLLOW)?;
     }
@@ -204,7 +204,7 @@ mod tests {
         assert_eq!(
             fs::read_dir(dir.path()).unwrap().count(),
             1,
-            "no file stays"
+            "the credentials file is removed"
         );
         let file = dir.path().join("login");
         write_login(&file, &login).unwrap();

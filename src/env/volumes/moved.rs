@@ -10,7 +10,7 @@ use futures::stream::{self, StreamExt};
 use kagero_images::{pack_folder, unpack_folder};
 use tokio::sync::mpsc;
 
-use super::{VolumeError, VolumeStore, aside, folder, sized};
+use super::{VolumeError, VolumeStore, run_blocking, folder, sized};
 use crate::env::objects::Pieces;
 
 /// Size of the pieces between the disk and the network.
@@ -18,16 +18,16 @@ const PIECE_BYTES: usize = 1 << 20;
 /// The most pieces that are buffered between the disk and the network.
 const PIECES_MAX: usize = 8;
 /// The suffix of a folder that is still being unpacked.
-const UNFINISHED: &str = "~unfinished";
+const UNFINISHED_SUFFIX: &str = "~unfinished";
 
 impl VolumeStore {
     /// Packs the folder of a PersistentVolume. The folder must not be in use meanwhile.
     pub fn pack_folder(&self, name: &str) -> Pieces {
-        let (dir, name) = (self.data_dir.join(folder::ALL), name.to_owned());
+        let (dir, name) = (self.data_dir.join(folder::STORAGE_DIR), name.to_owned());
         let (sender, receiver) = mpsc::channel(PIECES_MAX);
-        tokio::task::spawn_local(aside(move || {
-            let to = BufWriter::with_capacity(PIECE_BYTES, Sending(sender.clone()));
-            let packed = folder::plain(&name).and_then(|name| {
+        tokio::task::spawn_local(run_blocking(move || {
+            let to = BufWriter::with_capacity(PIECE_BYTES, ChannelWriter(sender.clone()));
+            let packed = folder::validate_name(&name).and_then(|name| {
                 let path = dir.join(name);
                 // After a reboot, the folder's file system may not be mounted yet.
                 sized::mount(&path)?;
@@ -56,7 +56,7 @@ impl VolumeStore {
         size: Option<u64>,
         mut pieces: Pieces,
     ) -> Result<String, VolumeError> {
-        let (dir, parents_mode) = (self.data_dir.join(folder::ALL), self.parents_mode);
+        let (dir, parents_mode) = (self.data_dir.join(folder::STORAGE_DIR), self.parents_mode);
         let (sender, receiver) = mpsc::channel(PIECES_MAX);
         let fetching = async move {
             while let Some(piece) = pieces.next().await {
@@ -66,14 +66,14 @@ impl VolumeStore {
             }
         };
         let folder = name.to_owned();
-        let unpacking = aside(move || {
-            let unfinished = format!("{folder}{UNFINISHED}");
+        let unpacking = run_blocking(move || {
+            let unfinished = format!("{folder}{UNFINISHED_SUFFIX}");
             // The content of a full file system may need slightly more space when it is written again.
             let size = size.map(|size| size + size / 50);
             // Remove what an interrupted attempt has left.
             folder::remove(&dir, &unfinished)?;
             let path = folder::make(&dir, &unfinished, parents_mode, size)?;
-            let from = Arriving {
+            let from = ChannelReader {
                 receiver,
                 piece: Bytes::new(),
             };
@@ -82,7 +82,7 @@ impl VolumeStore {
                 let _ = folder::remove(&dir, &unfinished);
                 return Err(error);
             }
-            let finished = dir.join(folder::plain(&folder)?);
+            let finished = dir.join(folder::validate_name(&folder)?);
             // The folder is renamed last, because its final name shows that everything is complete.
             sized::rename(path.as_ref(), &finished)?;
             fs::rename(path, finished)?;
@@ -99,22 +99,22 @@ impl VolumeStore {
 
     /// The names of the folders on this node that belong to a PersistentVolume, finished or not.
     pub async fn folders_of(&self, volume: &str) -> Vec<String> {
-        let (dir, begin) = (self.data_dir.join(folder::ALL), format!("{volume}_"));
-        aside(move || {
+        let (dir, prefix) = (self.data_dir.join(folder::STORAGE_DIR), format!("{volume}_"));
+        run_blocking(move || {
             let entries = fs::read_dir(dir).into_iter().flatten().flatten();
             // A volume with a size also has an image file, which is not listed separately.
             let folders = entries.filter(|entry| entry.path().is_dir());
             let names = folders.filter_map(|entry| entry.file_name().into_string().ok());
-            names.filter(|name| name.starts_with(&begin)).collect()
+            names.filter(|name| name.starts_with(&prefix)).collect()
         })
         .await
     }
 }
 
 /// A writer that sends its bytes to a channel.
-struct Sending(mpsc::Sender<io::Result<Bytes>>);
+struct ChannelWriter(mpsc::Sender<io::Result<Bytes>>);
 
-impl Write for Sending {
+impl Write for ChannelWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if !bytes.is_empty() {
             let sent = self.0.blocking_send(Ok(Bytes::copy_from_slice(bytes)));
@@ -129,12 +129,12 @@ impl Write for Sending {
 }
 
 /// A reader that takes its bytes from a channel.
-struct Arriving {
+struct ChannelReader {
     receiver: mpsc::Receiver<io::Result<Bytes>>,
     piece: Bytes,
 }
 
-impl BufRead for Arriving {
+impl BufRead for ChannelReader {
     fn fill_buf(&mut self) -> io::Result<&[u8]> {
         while self.piece.is_empty() {
             match self.receiver.blocking_recv() {
@@ -150,7 +150,7 @@ impl BufRead for Arriving {
     }
 }
 
-impl Read for Arriving {
+impl Read for ChannelReader {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         let read = self.fill_buf()?.read(into)?;
         self.consume(read);
@@ -170,8 +170,8 @@ mod tests {
     async fn a_folder_arrives_whole_or_not_at_all() {
         let dir = tempfile::tempdir().unwrap();
         let [here, there] = ["here", "there"].map(|node| {
-            let place = dir.path().join(node);
-            VolumeStore::new(place.join("run"), place.join("data"))
+            let node_dir = dir.path().join(node);
+            VolumeStore::new(node_dir.join("run"), node_dir.join("data"))
         });
         let from = here.make_folder("v_default_data", None).await.unwrap();
         // The content is incompressible, so that it takes several pieces.

@@ -18,23 +18,23 @@ const SMALL_BYTES_MAX: u64 = 256 << 10;
 const RESERVE_BYTES_MAX: u64 = 32 << 20;
 
 /// What files take in memory, in whole pages.
-fn bytes(files: &[File]) -> u64 {
+fn memory_bytes(files: &[File]) -> u64 {
     let pages = |file: &File| file.content.len().next_multiple_of(FILE_BYTES_MIN) as u64;
     files.iter().map(pages).sum()
 }
 
 /// Whether a pod with these volumes must stay out of the reserve.
 pub(super) fn is_large(volumes: &[Volume]) -> bool {
-    let each = volumes.iter().map(|volume| match &volume.content {
-        VolumeContent::Files(files) => bytes(files),
+    let sizes = volumes.iter().map(|volume| match &volume.content {
+        VolumeContent::Files(files) => memory_bytes(files),
         _ => 0,
     });
-    each.sum::<u64>() > SMALL_BYTES_MAX
+    sizes.sum::<u64>() > SMALL_BYTES_MAX
 }
 
 /// Fails if the volume at `path` would grow into the reserve with these files.
 pub(super) fn check(run_dir: &Path, path: &Path, files: &[File]) -> io::Result<()> {
-    let growth = bytes(files).saturating_sub(trees::size(path));
+    let growth = memory_bytes(files).saturating_sub(trees::size(path));
     let space = statvfs(run_dir)?;
     let reserve = (space.f_blocks * space.f_frsize / 4).min(RESERVE_BYTES_MAX);
     let free = (space.f_bavail * space.f_frsize).saturating_sub(reserve);

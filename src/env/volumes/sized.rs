@@ -14,50 +14,50 @@ use std::process::Command;
 use rustix::fs::{FlockOperation, flock};
 
 use super::EMPTY_MODE;
-use super::mounted::{is_mounted, run, unmount_all_of};
+use super::mounted::{is_mounted, run, unmount_stacked};
 
 /// The suffix of the file that holds a folder's file system.
-const IMAGE: &str = ".ext4";
+const IMAGE_SUFFIX: &str = ".ext4";
 /// The suffix of that file until the file system is complete.
-const UNFINISHED: &str = ".ext4.new";
+const UNFINISHED_SUFFIX: &str = ".ext4.new";
 
-fn beside(folder: &Path, ending: &str) -> PathBuf {
+fn with_suffix(folder: &Path, suffix: &str) -> PathBuf {
     let mut name = OsString::from(folder);
-    name.push(ending);
+    name.push(suffix);
     name.into()
 }
 
 /// Gives an empty folder a file system with this size, unless it has one.
 pub(super) fn make(folder: &Path, bytes: u64) -> io::Result<()> {
-    let image = beside(folder, IMAGE);
+    let image = with_suffix(folder, IMAGE_SUFFIX);
     if image.exists() {
         return mount(folder);
     }
-    let new = beside(folder, UNFINISHED);
+    let new_image = with_suffix(folder, UNFINISHED_SUFFIX);
     // An earlier attempt may have ended half-way.
-    unmount_all_of(folder)?;
-    File::create(&new)?.set_len(bytes)?;
-    let fill = || -> io::Result<()> {
+    unmount_stacked(folder)?;
+    File::create(&new_image)?.set_len(bytes)?;
+    let format_and_mount = || -> io::Result<()> {
         let mut make = Command::new("mkfs.ext4");
         // No blocks are reserved for root, so a pod can fill its whole volume.
-        run(make.args(["-q", "-F", "-m", "0"]).arg(&new), "e2fsprogs")?;
-        mount_file(&new, folder)?;
+        run(make.args(["-q", "-F", "-m", "0"]).arg(&new_image), "e2fsprogs")?;
+        mount_file(&new_image, folder)?;
         fs::set_permissions(folder, Permissions::from_mode(EMPTY_MODE))?;
         // Databases refuse to start in a folder that is not empty.
         fs::remove_dir(folder.join("lost+found"))?;
-        fs::rename(&new, &image)
+        fs::rename(&new_image, &image)
     };
-    let filled = fill();
-    if filled.is_err() {
-        unmount_all_of(folder)?;
-        fs::remove_file(&new)?;
+    let result = format_and_mount();
+    if result.is_err() {
+        unmount_stacked(folder)?;
+        fs::remove_file(&new_image)?;
     }
-    filled
+    result
 }
 
 /// Mounts the file system of a folder, if it has one that is not mounted.
 pub(super) fn mount(folder: &Path) -> io::Result<()> {
-    let image = beside(folder, IMAGE);
+    let image = with_suffix(folder, IMAGE_SUFFIX);
     let file = match File::open(&image) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         file => file?,
@@ -79,23 +79,23 @@ fn mount_file(image: &Path, folder: &Path) -> io::Result<()> {
 
 /// Unmounts the file system of a folder, if it has one, and assigns it to another folder.
 pub(super) fn rename(folder: &Path, other: &Path) -> io::Result<()> {
-    let image = beside(folder, IMAGE);
+    let image = with_suffix(folder, IMAGE_SUFFIX);
     if !image.exists() {
         return Ok(());
     }
-    unmount_all_of(folder)?;
+    unmount_stacked(folder)?;
     File::open(&image)?.sync_all()?;
-    fs::rename(image, beside(other, IMAGE))
+    fs::rename(image, with_suffix(other, IMAGE_SUFFIX))
 }
 
 /// Unmounts and removes the file system of a folder, if it has one.
 pub(super) fn remove(folder: &Path) -> io::Result<()> {
-    for ending in [IMAGE, UNFINISHED] {
-        let image = beside(folder, ending);
+    for suffix in [IMAGE_SUFFIX, UNFINISHED_SUFFIX] {
+        let image = with_suffix(folder, suffix);
         if image.exists() {
             // The folder may have been removed without its file.
             if folder.exists() {
-                unmount_all_of(folder)?;
+                unmount_stacked(folder)?;
             }
             fs::remove_file(image)?;
         }
@@ -104,15 +104,15 @@ pub(super) fn remove(folder: &Path) -> io::Result<()> {
 }
 
 /// Unmounts all such folders in a directory.
-pub(super) fn unmount_all(all: &Path) -> io::Result<()> {
-    let entries = match fs::read_dir(all) {
+pub(super) fn unmount_all(storage_dir: &Path) -> io::Result<()> {
+    let entries = match fs::read_dir(storage_dir) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         entries => entries?,
     };
     for entry in entries {
         let path = entry?.path();
-        if path.is_dir() && beside(&path, IMAGE).exists() {
-            unmount_all_of(&path)?;
+        if path.is_dir() && with_suffix(&path, IMAGE_SUFFIX).exists() {
+            unmount_stacked(&path)?;
         }
     }
     Ok(())
@@ -129,8 +129,8 @@ mod tests {
             return;
         }
         let dir = tempfile::tempdir().unwrap();
-        let all = dir.path().canonicalize().unwrap().join("storage");
-        let make = || folder::make(&all, "v", 0o700, Some(16 << 20)).unwrap();
+        let storage_dir = dir.path().canonicalize().unwrap().join("storage");
+        let make = || folder::make(&storage_dir, "v", 0o700, Some(16 << 20)).unwrap();
         let path = PathBuf::from(make());
         assert_eq!(fs::read_dir(&path).unwrap().count(), 0);
         assert_eq!(
@@ -142,19 +142,19 @@ mod tests {
         assert_eq!(full.kind(), io::ErrorKind::StorageFull);
 
         // As after a restart of the machine.
-        unmount_all(&all).unwrap();
+        unmount_all(&storage_dir).unwrap();
         assert!(!path.join("fits").exists());
         for _ in 0..2 {
-            folder::use_own(&all, &path).unwrap();
+            folder::mount_if_managed(&storage_dir, &path).unwrap();
         }
         assert!(path.join("fits").exists());
-        unmount_all(&all).unwrap();
+        unmount_all(&storage_dir).unwrap();
         assert!(!is_mounted(&path).unwrap(), "it was mounted only once");
         assert_eq!(PathBuf::from(make()), path);
         assert!(path.join("fits").exists());
 
-        folder::remove(&all, "v").unwrap();
-        assert_eq!(fs::read_dir(&all).unwrap().count(), 0);
+        folder::remove(&storage_dir, "v").unwrap();
+        assert_eq!(fs::read_dir(&storage_dir).unwrap().count(), 0);
     }
 
     #[test]

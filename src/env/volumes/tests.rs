@@ -27,19 +27,19 @@ fn files_are_replaced_and_removed() {
     let dir = tempfile::tempdir().unwrap();
     let store = VolumeStore::new(dir.path().join("run"), dir.path().join("data"));
     store
-        .write_now("u", &volume(vec![file("a", "1"), file("d/b", "2")]))
+        .write_blocking("u", &volume(vec![file("a", "1"), file("d/b", "2")]))
         .unwrap();
     store
-        .write_now("u", &volume(vec![file("d/b", "3")]))
+        .write_blocking("u", &volume(vec![file("d/b", "3")]))
         .unwrap();
     let root = store.pod_dir("u").join("volumes/v");
     assert_eq!(fs::read_to_string(root.join("d/b")).unwrap(), "3");
     assert!(!root.join("a").exists());
     let mode = fs::metadata(root.join("d/b")).unwrap().permissions().mode();
     assert_eq!(mode & 0o777, 0o640);
-    store.remove_now("u").unwrap();
+    store.remove_blocking("u").unwrap();
     assert!(!store.pod_dir("u").exists());
-    store.remove_now("u").unwrap();
+    store.remove_blocking("u").unwrap();
 }
 
 #[test]
@@ -48,20 +48,20 @@ fn only_containers_may_enter_a_volume_and_not_other_users_of_the_node() {
     let store = VolumeStore::new(dir.path().join("run"), dir.path().join("data"));
     let mode = |path: &Path| fs::metadata(path).unwrap().permissions().mode() & 0o777;
     store
-        .write_now("u", &volume(vec![file("d/b", "")]))
+        .write_blocking("u", &volume(vec![file("d/b", "")]))
         .unwrap();
     let root = store.pod_dir("u").join("volumes/v");
     // The next write restores the mode, regardless of how the directory was created.
     fs::set_permissions(&root, fs::Permissions::from_mode(0o700)).unwrap();
     store
-        .write_now("u", &volume(vec![file("d/b", "")]))
+        .write_blocking("u", &volume(vec![file("d/b", "")]))
         .unwrap();
     let empty = Volume {
         name: "e".to_owned(),
         group: None,
         content: VolumeContent::Empty { memory: false },
     };
-    store.write_now("u", &[empty]).unwrap();
+    store.write_blocking("u", &[empty]).unwrap();
     assert_eq!((mode(&root), mode(&root.join("d"))), (0o755, 0o755));
     let empty = store.disk_dir("u").join("volumes/e");
     assert_eq!(mode(&empty), 0o777);
@@ -82,7 +82,7 @@ fn no_file_leaves_its_volume() {
     let dir = tempfile::tempdir().unwrap();
     let store = VolumeStore::new(dir.path(), dir.path());
     for path in ["../x", "/etc/x", "a/../../x"] {
-        let refused = store.write_now("u", &volume(vec![file(path, "")]));
+        let refused = store.write_blocking("u", &volume(vec![file(path, "")]));
         assert_eq!(refused, Err(VolumeError::Path(path.to_owned())));
     }
 }
@@ -105,15 +105,15 @@ fn a_group_reads_files_and_writes_to_an_empty_directory() {
     for volume in &mut volumes {
         volume.group = Some(group);
     }
-    store.write_now("u", &volumes).unwrap();
+    store.write_blocking("u", &volumes).unwrap();
     let root = store.pod_dir("u").join("volumes");
-    let found = |path: &str| {
+    let gid_and_mode = |path: &str| {
         let meta = fs::metadata(root.join(path)).unwrap();
         (meta.gid(), meta.mode() & 0o7777)
     };
-    assert_eq!(found("v/d/key"), (group, 0o440));
-    assert_eq!(found("v/d"), (group, 0o2755));
-    assert_eq!(found("e"), (group, 0o2777));
+    assert_eq!(gid_and_mode("v/d/key"), (group, 0o440));
+    assert_eq!(gid_and_mode("v/d"), (group, 0o2755));
+    assert_eq!(gid_and_mode("e"), (group, 0o2777));
 }
 
 #[test]
@@ -122,8 +122,8 @@ fn directories_are_created_up_to_the_path_limit() {
     let deep = dir.path().join("a/".repeat(1_900));
     make_dirs(&deep, 0o700).unwrap();
     assert!(deep.is_dir());
-    let endless = dir.path().join("a/".repeat(1 << 19));
-    assert!(make_dirs(&endless, 0o700).is_err());
+    let too_long = dir.path().join("a/".repeat(1 << 19));
+    assert!(make_dirs(&too_long, 0o700).is_err());
     trees::remove(&dir.path().join("a")).unwrap();
 }
 
@@ -141,8 +141,8 @@ fn large_files_leave_room_for_other_pods() {
         content: vec![0_u8; 1 << 20].into(),
         ..file("a", "")
     }]);
-    let written = ["a", "b", "c", "d", "a"].map(|uid| store.write_now(uid, &large).is_ok());
-    let small = store.write_now("e", &volume(vec![file("token", "t")]));
+    let written = ["a", "b", "c", "d", "a"].map(|uid| store.write_blocking(uid, &large).is_ok());
+    let small = store.write_blocking("e", &volume(vec![file("token", "t")]));
     mounted::unmount_all(dir.path()).unwrap();
     assert_eq!(written, [true, true, true, false, true]);
     small.unwrap();

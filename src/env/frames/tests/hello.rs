@@ -27,18 +27,18 @@ async fn a_handshake_reads_no_extra_byte() {
 
 #[tokio::test(start_paused = true)]
 async fn other_protocols_are_recognised() {
-    for stranger in [
+    for foreign_bytes in [
         "GET / HTTP/1.1\r\nHost: kagero\r\n\r\n",
         "\x16\x03\x01\x02\x00\x01\x00\x01",
     ] {
         let (mut one, mut other) = streams();
-        other.write_all(stranger.as_bytes()).await.unwrap();
+        other.write_all(foreign_bytes.as_bytes()).await.unwrap();
         assert_eq!(receive(&mut one).await, Err(ConnectionError::Foreign));
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn greetings_are_bounded_in_size_and_time() {
+async fn handshakes_are_bounded_in_size_and_time() {
     let (mut one, mut other) = streams();
     let refused = write_hello(&mut one, &"x".repeat(HELLO_BYTES_MAX)).await;
     assert!(matches!(refused, Err(ConnectionError::TooLarge { .. })));
