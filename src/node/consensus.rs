@@ -208,7 +208,7 @@ fn informer(
     .with_metrics(usage, outside_metrics)
     .with_admission(admission, known.clone());
     // Separate threads, so that these actors do not wait behind clients' requests.
-    let own_workers = workers.apart();
+    let own_workers = workers.separate_pool();
     let controllers = controllers.with_workers(own_workers.clone()).start();
     let scheduler = Scheduler::new(submit, clock, entropy);
     let scheduler = scheduler.with_workers(own_workers).start();

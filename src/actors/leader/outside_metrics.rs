@@ -71,7 +71,7 @@ impl MetricServers {
             let mut user = User::service_account("kube-system", "horizontal-pod-autoscaler");
             user.groups.push(MASTERS.to_owned());
             set_request_headers(request.headers_mut(), &server, &user)?;
-            let client_certificate = self.signer.proof(self.clock.wall().into(), &self.entropy)?;
+            let client_certificate = self.signer.front_proxy_certificate(self.clock.wall().into(), &self.entropy)?;
             let stream = connect(&self.servers, view, &server, client_certificate.as_deref()).await?;
             self.servers.request_json(stream, request).await
         };
