@@ -35,7 +35,7 @@ struct SiteStatus {
 async fn reconcile(site: Arc<Site>, client: Arc<Client>) -> Result<Action, Error> {
     let (name, namespace) = (site.name_any(), site.namespace().unwrap_or_default());
     let container = json!({"name": "web", "image": "kagero.dev/web:built-in", "env": [{"name": "PORT", "value": "0"}]});
-    let wanted = Patch::Apply(json!({
+    let desired = Patch::Apply(json!({
         "apiVersion": "apps/v1", "kind": "Deployment",
         "metadata": {"name": name, "ownerReferences": [site.controller_owner_ref(&())]},
         "spec": {"replicas": site.spec.copies, "selector": {"matchLabels": {"site": name}},
@@ -43,8 +43,8 @@ async fn reconcile(site: Arc<Site>, client: Arc<Client>) -> Result<Action, Error
     }));
     let deployments: Api<Deployment> = Api::namespaced(client.as_ref().clone(), &namespace);
     let apply = PatchParams::apply(OPERATOR).force();
-    let found = deployments.patch(&name, &apply, &wanted).await?.status;
-    let ready = found.unwrap_or_default().ready_replicas.unwrap_or(0);
+    let deployment_status = deployments.patch(&name, &apply, &desired).await?.status;
+    let ready = deployment_status.unwrap_or_default().ready_replicas.unwrap_or(0);
     let sites: Api<Site> = Api::namespaced(client.as_ref().clone(), &namespace);
     let (merge, status) = (PatchParams::default(), json!({"status": {"ready": ready}}));
     let status = Patch::Merge(status);

@@ -92,7 +92,7 @@ impl RotateArgs {
     pub(super) async fn execute(self) -> anyhow::Result<()> {
         let store = self.secret.open()?;
         let (secret, text) = store.read_with_text().await?;
-        let (fresh, secrets) = match (&secret.each()[..], self.finish) {
+        let (fresh, secrets) = match (&secret.split()[..], self.finish) {
             ([new, old], _) => (None, Secrets::new(old, new)?),
             ([_], true) => bail!("{store} has only one secret, so there is none to remove"),
             ([old], false) => {

@@ -92,7 +92,7 @@ impl Objects for SealedObjects {
         };
         let mut object = match SealedObject::open(&secret, name, bytes) {
             Ok(object) => object,
-            Err(OpenError::Open) if self.accepts_open => return Ok(read),
+            Err(OpenError::NotEncrypted) if self.accepts_open => return Ok(read),
             Err(error) => return Err(self.refused(name, &error)),
         };
         let mut rest = bytes.slice(HEAD_BYTES..);

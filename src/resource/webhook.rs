@@ -20,26 +20,26 @@ use super::schema::json::filled_text;
 use crate::store::View;
 use conditions::Condition;
 use matching::Matching;
-pub(crate) use remembered::OBJECTS_MAX as REMEMBERED_MAX;
-use remembered::Remembered;
+pub(crate) use remembered::OBJECTS_MAX as CACHED_OBJECTS_MAX;
+use remembered::ParseCache;
 pub(crate) use verdict::Verdict;
 
 /// The API group of webhook configurations and admission policies. Webhooks are never called for its objects, so that
 /// a broken configuration can always be fixed.
 pub const GROUP: &str = "admissionregistration.k8s.io";
 /// Time limit for a webhook that does not set one.
-const SECONDS_DEFAULT: u32 = 10;
+const TIMEOUT_SECONDS_DEFAULT: u32 = 10;
 
 /// The two kinds of webhooks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Task {
+pub(crate) enum HookKind {
     /// Mutating webhooks change objects, one after the other.
     Mutating,
     /// Validating webhooks only accept or reject.
     Validating,
 }
 
-impl Task {
+impl HookKind {
     fn prefix(self) -> &'static str {
         match self {
             Self::Mutating => "mutatingwebhookconfigurations.admissionregistration.k8s.io/",
@@ -60,9 +60,9 @@ pub(crate) struct Hook {
     /// Whether the write continues if the webhook fails (`failurePolicy: Ignore`).
     pub fails_open: bool,
     /// Whether the webhook may be called for a dry run.
-    pub takes_dry_runs: bool,
+    pub supports_dry_run: bool,
     /// Whether it is called again if the object was changed after its call (`reinvocationPolicy: IfNeeded`).
-    pub sees_again: bool,
+    pub is_reinvocable: bool,
     /// The version of `AdmissionReview` that it understands.
     pub version: &'static str,
     pub matching: Matching,
@@ -74,29 +74,29 @@ impl Hook {
         let name = hook["name"].as_str().unwrap_or_default().to_owned();
         let seconds = hook["timeoutSeconds"].as_u64();
         let versions = hook["admissionReviewVersions"].as_array();
-        let first = versions.into_iter().flatten().find_map(|version| {
+        let review_version = versions.into_iter().flatten().find_map(|version| {
             let known = ["v1", "v1beta1"].into_iter();
             known.into_iter().find(|known| version == known)
         });
-        let effects = filled_text(&hook["sideEffects"]);
+        let side_effects = filled_text(&hook["sideEffects"]);
         Self {
             id: format!("{configuration}/{name}"),
             name,
             server: Server::read(&hook["clientConfig"]),
-            seconds_max: seconds.map_or(SECONDS_DEFAULT, |seconds| seconds as u32),
+            seconds_max: seconds.map_or(TIMEOUT_SECONDS_DEFAULT, |seconds| seconds as u32),
             fails_open: hook["failurePolicy"] == "Ignore",
-            takes_dry_runs: matches!(effects, Some("None" | "NoneOnDryRun")),
-            sees_again: hook["reinvocationPolicy"] == "IfNeeded",
-            version: first.unwrap_or("v1"),
+            supports_dry_run: matches!(side_effects, Some("None" | "NoneOnDryRun")),
+            is_reinvocable: hook["reinvocationPolicy"] == "IfNeeded",
+            version: review_version.unwrap_or("v1"),
             matching: Matching::read(hook, "rules"),
             conditions: Condition::read_all(&hook["matchConditions"]),
         }
     }
 }
 
-static CONFIGURATIONS: Remembered<Vec<Arc<Hook>>> = Remembered::new();
+static CONFIGURATIONS: ParseCache<Vec<Arc<Hook>>> = ParseCache::new();
 
-fn read(configuration: &Value) -> Vec<Arc<Hook>> {
+fn read_hooks(configuration: &Value) -> Vec<Arc<Hook>> {
     let name = configuration["metadata"]["name"].as_str();
     let hooks = configuration["webhooks"].as_array().into_iter().flatten();
     let hooks = hooks.map(|hook| Arc::new(Hook::read(name.unwrap_or_default(), hook)));
@@ -104,8 +104,8 @@ fn read(configuration: &Value) -> Vec<Arc<Hook>> {
 }
 
 /// All webhooks of a kind, in the order in which they are called: by the names of their configurations.
-pub(crate) fn all(view: &View, task: Task) -> Vec<Arc<Hook>> {
-    let configurations = CONFIGURATIONS.all(view, task.prefix(), read);
+pub(crate) fn all(view: &View, kind: HookKind) -> Vec<Arc<Hook>> {
+    let configurations = CONFIGURATIONS.all(view, kind.prefix(), read_hooks);
     let mut all = Vec::new();
     for hooks in configurations {
         all.extend(hooks.iter().cloned());

@@ -16,8 +16,8 @@ pub(crate) fn of(spec: &PodSpec) -> Option<&NodeAffinity> {
 }
 
 /// The number of requirements and values in a pod's node affinity. Each is checked for every node.
-pub(crate) fn size(spec: &PodSpec) -> usize {
-    let preferred = preferred(spec).iter().map(|term| &term.preference);
+pub(crate) fn requirement_count(spec: &PodSpec) -> usize {
+    let preferred = preferred_terms(spec).iter().map(|term| &term.preference);
     let requirements = |term: &NodeSelectorTerm| {
         let lists = [&term.match_expressions, &term.match_fields];
         let all = lists.into_iter().flatten().flatten();
@@ -30,16 +30,16 @@ pub(crate) fn size(spec: &PodSpec) -> usize {
 }
 
 /// The names of the only nodes that the pod accepts, if its affinity selects nodes by name, as for a DaemonSet's pod.
-pub(super) fn named(pod: &Pod) -> Option<BTreeSet<&str>> {
+pub(super) fn required_node_names(pod: &Pod) -> Option<BTreeSet<&str>> {
     let terms = required_terms(pod.spec.as_ref()?)?;
-    let named = terms.iter().map(|term| {
+    let names = terms.iter().map(|term| {
         let fields = term.match_fields.iter().flatten();
         let mut fields =
             fields.filter(|field| field.key == "metadata.name" && field.operator == "In");
         fields.next()?.values.as_ref()
     });
-    let named: Option<Vec<_>> = named.collect();
-    Some(named?.into_iter().flatten().map(String::as_str).collect())
+    let names: Option<Vec<_>> = names.collect();
+    Some(names?.into_iter().flatten().map(String::as_str).collect())
 }
 
 fn required_terms(spec: &PodSpec) -> Option<&Vec<NodeSelectorTerm>> {
@@ -50,7 +50,7 @@ fn required_terms(spec: &PodSpec) -> Option<&Vec<NodeSelectorTerm>> {
 }
 
 /// Whether the node has every label of `nodeSelector` and meets one term of the required affinity.
-pub(crate) fn required(pod: &Pod, node: &Node) -> bool {
+pub(crate) fn matches_node(pod: &Pod, node: &Node) -> bool {
     let Some(spec) = &pod.spec else { return true };
     let labels = node.metadata.labels.as_ref();
     let mut selector = spec.node_selector.iter().flatten();
@@ -61,13 +61,13 @@ pub(crate) fn required(pod: &Pod, node: &Node) -> bool {
 }
 
 /// The total weight of the preferred terms that the node does not meet; 0 for the best node.
-pub(crate) fn preference_missed(pod: &Pod, node: &Node) -> i64 {
-    let terms = pod.spec.as_ref().map(preferred).unwrap_or_default();
+pub(crate) fn missed_preference_weight(pod: &Pod, node: &Node) -> i64 {
+    let terms = pod.spec.as_ref().map(preferred_terms).unwrap_or_default();
     let missed = terms.iter().filter(|term| !meets(&term.preference, node));
     missed.map(|term| i64::from(term.weight)).sum()
 }
 
-fn preferred(spec: &PodSpec) -> &[PreferredSchedulingTerm] {
+fn preferred_terms(spec: &PodSpec) -> &[PreferredSchedulingTerm] {
     of(spec)
         .and_then(|a| {
             a.preferred_during_scheduling_ignored_during_execution

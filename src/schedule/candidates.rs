@@ -11,30 +11,30 @@ use rand::RngCore;
 
 use super::affinity;
 use super::cluster::Cluster;
-use super::filters::{Wanted, may_fit};
-use super::neighbours::{Neighbours, Part};
+use super::filters::{PodInfo, may_fit};
+use super::neighbours::{Neighbours, RuleScope};
 use super::reason::Reason;
-use super::scores::{Cost, add_place, cost};
-use super::work::weight;
+use super::scores::{Cost, add_neighbour_cost, cost};
+use super::work::check_cost;
 
 /// A node that passes the filters for the class's next pod. Rules that depend on earlier placements are checked later.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Candidate {
     /// The node's own cost, without the cost of its group.
     cost: Cost,
-    tie: u32,
+    tiebreak: u32,
     node: usize,
     /// A sequence number. Only the latest candidate of a node is valid.
-    number: u32,
+    sequence: u32,
 }
 
 /// The inputs of a search, and the counter of its work.
 pub(super) struct Search<'a, 'b> {
-    pub(super) wanted: Wanted<'a>,
+    pub(super) pod_info: PodInfo<'a>,
     pub(super) cluster: &'a Cluster,
     pub(super) entropy: &'b mut dyn RngCore,
     /// How many nodes were checked in this plan. A check for a complex pod counts as several.
-    pub(super) looks: &'b mut usize,
+    pub(super) checks: &'b mut usize,
 }
 
 /// The nodes of one group.
@@ -42,7 +42,7 @@ pub(super) struct Search<'a, 'b> {
 struct Group {
     best: BinaryHeap<Reverse<Candidate>>,
     /// The number of nodes in this group that were checked.
-    seen: usize,
+    checked: usize,
 }
 
 /// The feasible nodes for the pods of one class.
@@ -53,77 +53,77 @@ pub(super) struct Candidates {
     parked: BTreeMap<(usize, i64), Vec<Candidate>>,
     /// The sequence number of each node's latest candidate.
     latest: Vec<u32>,
-    count: u32,
+    last_sequence: u32,
     /// The position in each group at which the search starts.
-    first: usize,
+    offset: usize,
     /// How many feasible nodes to find in a group before pausing the search there.
-    at_a_time: usize,
+    batch_size: usize,
     /// The cost of one check.
-    weight: usize,
+    check_cost: usize,
 }
 
 impl Candidates {
-    /// Starts a search that compares `enough` nodes, or all nodes if there are not many more. In each group it starts
-    /// at the position `first`.
-    pub(super) fn new(search: &mut Search<'_, '_>, enough: usize, first: usize) -> Self {
-        let topology_map = search.wanted.neighbours.topology_map().clone();
+    /// Starts a search that compares `nodes_min` nodes, or all nodes if there are not many more. In each group it starts
+    /// at the position `offset`.
+    pub(super) fn new(search: &mut Search<'_, '_>, nodes_min: usize, offset: usize) -> Self {
+        let topology_map = search.pod_info.neighbours.topology_map().clone();
         let groups = topology_map.groups().len();
-        let is_small = topology_map.len() <= enough;
+        let is_small = topology_map.len() <= nodes_min;
         let mut candidates = Self {
             groups: Vec::new(),
             parked: BTreeMap::new(),
             latest: vec![0; topology_map.len()],
-            count: 0,
-            first,
-            weight: weight(search.wanted.pod),
-            at_a_time: if is_small {
+            last_sequence: 0,
+            offset,
+            check_cost: check_cost(search.pod_info.pod),
+            batch_size: if is_small {
                 usize::MAX
             } else {
-                enough.div_ceil(groups)
+                nodes_min.div_ceil(groups)
             },
         };
-        let named = affinity::named(search.wanted.pod);
+        let required_names = affinity::required_node_names(search.pod_info.pod);
         candidates
             .groups
             .extend(topology_map.groups().iter().map(|nodes| Group {
-                seen: if named.is_some() { nodes.len() } else { 0 },
+                checked: if required_names.is_some() { nodes.len() } else { 0 },
                 ..Group::default()
             }));
-        if let Some(named) = named {
-            for node in named.into_iter().filter_map(|name| topology_map.find(name)) {
-                candidates.check(node, search);
+        if let Some(required_names) = required_names {
+            for node in required_names.into_iter().filter_map(|name| topology_map.find(name)) {
+                candidates.check_node(node, search);
             }
         } else if !is_small {
-            let drawn =
-                (0..topology_map.len()).filter(|node| search.wanted.neighbours.attracts(*node));
-            for node in drawn.take(enough) {
-                candidates.check(node, search);
+            let preferred =
+                (0..topology_map.len()).filter(|node| search.pod_info.neighbours.attracts(*node));
+            for node in preferred.take(nodes_min) {
+                candidates.check_node(node, search);
             }
         }
         candidates
     }
 
     /// The position at which the next search should start, so that all nodes are considered equally often.
-    pub(super) fn next_first(&self) -> usize {
-        let seen = self.groups.iter().map(|group| group.seen).max();
-        self.first + seen.unwrap_or(0)
+    pub(super) fn next_offset(&self) -> usize {
+        let checked = self.groups.iter().map(|group| group.checked).max();
+        self.offset + checked.unwrap_or(0)
     }
 
     /// Removes and returns the best node for the next pod.
     pub(super) fn pop(&mut self, search: &mut Search<'_, '_>) -> Option<Arc<str>> {
-        let neighbours = search.wanted.neighbours;
-        self.release(neighbours);
+        let neighbours = search.pod_info.neighbours;
+        self.unpark(neighbours);
         let mut best: Option<(Cost, u32, usize)> = None;
         for (group, nodes) in neighbours.topology_map().groups().iter().enumerate() {
-            if neighbours.refuse_for(Part::OfGroup, nodes[0]).is_some() {
+            if neighbours.rejection_by_rules(RuleScope::Group, nodes[0]).is_some() {
                 continue;
             }
-            let Some(first) = self.best_of_group(group, search) else {
+            let Some(top) = self.best_of_group(group, search) else {
                 continue;
             };
-            let place = neighbours.cost(Part::OfGroup, nodes[0]);
-            let found = (add_place(first.cost, place), first.tie, group);
-            best = best.into_iter().chain([found]).min();
+            let group_cost = neighbours.cost(RuleScope::Group, nodes[0]);
+            let ranking = (add_neighbour_cost(top.cost, group_cost), top.tiebreak, group);
+            best = best.into_iter().chain([ranking]).min();
         }
         let Reverse(best) = self.groups[best?.2].best.pop()?;
         Some(neighbours.topology_map().name(best.node).clone())
@@ -131,39 +131,39 @@ impl Candidates {
 
     /// Checks this node again after a pod was placed on it, and also the other nodes whose cost has changed.
     pub(super) fn on_placed(&mut self, node: &str, search: &mut Search<'_, '_>) {
-        let topology_map = search.wanted.neighbours.topology_map().clone();
+        let topology_map = search.pod_info.neighbours.topology_map().clone();
         for node in topology_map
             .find(node)
             .into_iter()
             .flat_map(|node| topology_map.affected_nodes(node))
         {
-            self.check(node, search);
+            self.check_node(node, search);
         }
     }
 
     /// The best feasible node of a group.
     fn best_of_group(&mut self, group: usize, search: &mut Search<'_, '_>) -> Option<&Candidate> {
-        let neighbours = search.wanted.neighbours;
-        if self.groups[group].seen == 0 {
+        let neighbours = search.pod_info.neighbours;
+        if self.groups[group].checked == 0 {
             // The group may have a candidate already, because a pod was placed near that node.
             self.check_more(group, search);
         }
         loop {
-            while let Some(Reverse(first)) = self.groups[group].best.peek() {
-                let is_old = first.number != self.latest[first.node];
-                let refused = neighbours.refuse_for(Part::OfNode, first.node);
-                if !is_old && refused.is_none() {
+            while let Some(Reverse(top)) = self.groups[group].best.peek() {
+                let is_stale = top.sequence != self.latest[top.node];
+                let rejection = neighbours.rejection_by_rules(RuleScope::Node, top.node);
+                if !is_stale && rejection.is_none() {
                     break;
                 }
-                let Some(Reverse(first)) = self.groups[group].best.pop() else {
+                let Some(Reverse(top)) = self.groups[group].best.pop() else {
                     break;
                 };
-                if let Some(wait) = neighbours.waits_for(first.node).filter(|_| !is_old) {
-                    self.parked.entry(wait).or_default().push(first);
+                if let Some(condition) = neighbours.unpark_condition(top.node).filter(|_| !is_stale) {
+                    self.parked.entry(condition).or_default().push(top);
                 }
             }
             if !self.groups[group].best.is_empty() {
-                return self.groups[group].best.peek().map(|Reverse(first)| first);
+                return self.groups[group].best.peek().map(|Reverse(top)| top);
             }
             if !self.check_more(group, search) {
                 return None;
@@ -173,39 +173,39 @@ impl Candidates {
 
     /// Checks more nodes of a group. Returns whether any of them is feasible.
     fn check_more(&mut self, group: usize, search: &mut Search<'_, '_>) -> bool {
-        let topology_map = search.wanted.neighbours.topology_map().clone();
+        let topology_map = search.pod_info.neighbours.topology_map().clone();
         let nodes = &topology_map.groups()[group];
         let mut found = 0;
-        while found < self.at_a_time && self.groups[group].seen < nodes.len() {
-            let at = (self.first + self.groups[group].seen) % nodes.len();
-            self.groups[group].seen += 1;
-            found += usize::from(self.check(nodes[at], search));
+        while found < self.batch_size && self.groups[group].checked < nodes.len() {
+            let at = (self.offset + self.groups[group].checked) % nodes.len();
+            self.groups[group].checked += 1;
+            found += usize::from(self.check_node(nodes[at], search));
         }
         found > 0
     }
 
     /// Adds a node if it can run the next pod now or after other placements. Returns whether it was added.
-    fn check(&mut self, node: usize, search: &mut Search<'_, '_>) -> bool {
-        let neighbours = search.wanted.neighbours;
-        *search.looks += self.weight;
-        self.count += 1;
-        self.latest[node] = self.count;
+    fn check_node(&mut self, node: usize, search: &mut Search<'_, '_>) -> bool {
+        let neighbours = search.pod_info.neighbours;
+        *search.checks += self.check_cost;
+        self.last_sequence += 1;
+        self.latest[node] = self.last_sequence;
         // Only a refusal by topology spread can end after later placements.
-        let refused = neighbours.refuse_for(Part::OfNode, node);
-        if refused.is_some_and(|reason| reason != Reason::Spread) {
+        let rejection = neighbours.rejection_by_rules(RuleScope::Node, node);
+        if rejection.is_some_and(|reason| reason != Reason::Spread) {
             return false;
         }
         let state = search.cluster.state(node);
-        let fits = may_fit(search.wanted, state);
+        let fits = may_fit(search.pod_info, state);
         if fits {
             let candidate = Candidate {
-                cost: add_place(
-                    cost(search.wanted, state),
-                    neighbours.cost(Part::OfNode, node),
+                cost: add_neighbour_cost(
+                    cost(search.pod_info, state),
+                    neighbours.cost(RuleScope::Node, node),
                 ),
-                tie: search.entropy.next_u32(),
+                tiebreak: search.entropy.next_u32(),
                 node,
-                number: self.count,
+                sequence: self.last_sequence,
             };
             let group = neighbours.topology_map().group_of(node);
             self.groups[group].best.push(Reverse(candidate));
@@ -214,14 +214,14 @@ impl Candidates {
     }
 
     /// Returns parked nodes to their heaps if they are feasible now, because the emptiest domains have more pods.
-    fn release(&mut self, neighbours: &Neighbours<'_>) {
+    fn unpark(&mut self, neighbours: &Neighbours<'_>) {
         if self.parked.is_empty() {
             return;
         }
-        for (rule, least) in neighbours.least() {
-            while let Some((&wait, _)) = self.parked.range((rule, i64::MIN)..=(rule, least)).next()
+        for (rule, min_count) in neighbours.min_counts() {
+            while let Some((&condition, _)) = self.parked.range((rule, i64::MIN)..=(rule, min_count)).next()
             {
-                for candidate in self.parked.remove(&wait).into_iter().flatten() {
+                for candidate in self.parked.remove(&condition).into_iter().flatten() {
                     let group = neighbours.topology_map().group_of(candidate.node);
                     self.groups[group].best.push(Reverse(candidate));
                 }

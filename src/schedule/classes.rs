@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::Pod;
 
 use super::demand::{Demand, controller_uid};
 use super::pods_by_traits::PodTraits;
-use super::work::{asked, pod_rule_count};
+use super::work::{requirement_count, pod_rule_count};
 use crate::resource::ObjectKey;
 use crate::resource::schema::quantity::QuantityError;
 
@@ -31,47 +31,47 @@ pub(super) struct Class<'a> {
 impl Class<'_> {
     /// Whether this pod, which has the same controller, belongs to the class. It compares only what filters and scores
     /// read, because the rest of a spec may have hundreds of kilobytes.
-    fn has(
+    fn accepts(
         &self,
         pod: &Pod,
         demand: &Result<Arc<Demand>, QuantityError>,
         traits: &PodTraits,
-        by_name: bool,
+        has_single_pod_rules: bool,
     ) -> bool {
-        let (Some(one), Some(other)) = (&self.pods[0].1.spec, &pod.spec) else {
+        let (Some(first_spec), Some(spec)) = (&self.pods[0].1.spec, &pod.spec) else {
             return false;
         };
         let same_labels = || {
-            let exactly = by_name || pod_rule_count(one) > 0;
-            if exactly {
+            let needs_exact_match = has_single_pod_rules || pod_rule_count(first_spec) > 0;
+            if needs_exact_match {
                 *self.traits[0] == *traits
             } else {
-                self.traits[0].is_like(traits)
+                self.traits[0].is_equivalent(traits)
             }
         };
         demand.is_ok()
             && *demand == self.demand
-            && one.preemption_policy == other.preemption_policy
-            && one.tolerations == other.tolerations
-            && one.node_selector == other.node_selector
-            && one.affinity == other.affinity
-            && one.topology_spread_constraints == other.topology_spread_constraints
+            && first_spec.preemption_policy == spec.preemption_policy
+            && first_spec.tolerations == spec.tolerations
+            && first_spec.node_selector == spec.node_selector
+            && first_spec.affinity == spec.affinity
+            && first_spec.topology_spread_constraints == spec.topology_spread_constraints
             && same_labels()
     }
 }
 
 /// Groups pods into classes, in order of priority. Pods beyond the work limit of one plan are postponed.
 ///
-/// `by_name` is true if a bound pod has a rule that selects one single pod of a controller.
+/// `has_single_pod_rules` is true if a bound pod has a rule that selects one single pod of a controller.
 pub(super) fn classes<'a>(
     pending: &'a [(ObjectKey, Arc<Pod>)],
-    by_name: bool,
+    has_single_pod_rules: bool,
     postponed: &mut Vec<ObjectKey>,
 ) -> Vec<Class<'a>> {
     let mut ordered: Vec<_> = pending.iter().collect();
     ordered.sort_by_key(|(_, pod)| Reverse(priority(pod)));
     let mut classes: Vec<Class<'_>> = Vec::new();
-    let mut of_controller = BTreeMap::<(&str, &str), Vec<usize>>::new();
+    let mut by_controller = BTreeMap::<(&str, &str), Vec<usize>>::new();
     let mut requirements_read = 0;
     for item in ordered {
         let (key, pod) = item;
@@ -80,20 +80,20 @@ pub(super) fn classes<'a>(
             postponed.push(key.clone());
             continue;
         }
-        requirements_read += asked(pod);
+        requirements_read += requirement_count(pod);
         let demand = Demand::of(pod).map(Arc::new);
         let traits = Arc::new(PodTraits::of(key, pod));
-        let mut known =
-            controller_uid(pod).map(|uid| of_controller.entry((&key.namespace, uid)).or_default());
-        let latest = known.iter().flat_map(|known| known.iter().rev());
+        let mut class_indexes =
+            controller_uid(pod).map(|uid| by_controller.entry((&key.namespace, uid)).or_default());
+        let latest = class_indexes.iter().flat_map(|indexes| indexes.iter().rev());
         let mut latest = latest.take(CLASSES_COMPARED_MAX);
-        if let Some(&at) = latest.find(|at| classes[**at].has(pod, &demand, &traits, by_name)) {
-            classes[at].pods.push(item);
-            classes[at].traits.push(traits);
+        if let Some(&index) = latest.find(|index| classes[**index].accepts(pod, &demand, &traits, has_single_pod_rules)) {
+            classes[index].pods.push(item);
+            classes[index].traits.push(traits);
             continue;
         }
-        if let Some(known) = &mut known {
-            known.push(classes.len());
+        if let Some(class_indexes) = &mut class_indexes {
+            class_indexes.push(classes.len());
         }
         let (pods, traits) = (vec![item], vec![traits]);
         classes.push(Class {

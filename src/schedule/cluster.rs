@@ -100,46 +100,46 @@ impl Cluster {
 
     /// The state of the node with this index.
     pub(super) fn state(&self, node: usize) -> &NodeState {
-        let known = self.numbered_nodes.state(node);
-        known.unwrap_or_else(|| &self.nodes[&self.numbered_nodes.names()[node]])
+        let existing = self.numbered_nodes.state(node);
+        existing.unwrap_or_else(|| &self.nodes[&self.numbered_nodes.names()[node]])
     }
 
     /// Whether a pod other than this one has a node and uses the claim.
-    pub(super) fn uses(&self, claim: &ObjectKey, pod: &ObjectKey) -> bool {
+    pub(super) fn is_claim_used(&self, claim: &ObjectKey, pod: &ObjectKey) -> bool {
         let others = self.placed.range(ObjectKey::new(&claim.namespace, "")..);
         let mut others = others.take_while(|(key, _)| key.namespace == claim.namespace);
         others.any(|(key, placed)| key != pod && placed.demand.claims.contains(&claim.name))
     }
 
     /// Applies one change. Returns which pods may run now that did not fit before.
-    pub fn take(&mut self, change: &Change, cache: &Cache) -> Retry {
-        let room = |is_room: bool| if is_room { Retry::All } else { Retry::None };
+    pub fn apply_change(&mut self, change: &Change, cache: &Cache) -> Retry {
+        let retry_all_if = |should_retry: bool| if should_retry { Retry::All } else { Retry::None };
         if change.prefix == Node::PREFIX {
             // Heartbeats are not stored.
             self.refresh_node(cache, &change.key.name);
-            room(cache.get::<Node>(&change.key).is_some())
+            retry_all_if(cache.get::<Node>(&change.key).is_some())
         } else if change.prefix == Pod::PREFIX {
-            let before = self.placed.get(&change.key);
-            let (before, assumed) = (
-                before.is_some(),
-                before.is_some_and(|placed| placed.assumed),
+            let placement = self.placed.get(&change.key);
+            let (was_placed, was_assumed) = (
+                placement.is_some(),
+                placement.is_some_and(|placed| placed.assumed),
             );
             self.refresh_pod(cache, &change.key);
-            match (before, self.placed.contains_key(&change.key)) {
+            match (was_placed, self.placed.contains_key(&change.key)) {
                 (true, false) => Retry::All,
-                (before, true) if !before || assumed || change.labels_before.is_some() => {
+                (was_placed, true) if !was_placed || was_assumed || change.labels_before.is_some() => {
                     Retry::WithPodRules
                 }
                 _ => Retry::None,
             }
         } else if change.prefix == Namespace::PREFIX {
-            room(change.labels_before.is_some())
+            retry_all_if(change.labels_before.is_some())
         } else {
             // An unclaimed volume may be the one that a pod waits for.
             let volume = (change.prefix == PersistentVolume::PREFIX)
                 .then(|| cache.get::<PersistentVolume>(&change.key));
             let spec = volume.flatten().and_then(|volume| volume.spec.as_ref());
-            room(spec.is_some_and(|spec| spec.claim_ref.is_none()))
+            retry_all_if(spec.is_some_and(|spec| spec.claim_ref.is_none()))
         }
     }
 
@@ -147,7 +147,7 @@ impl Cluster {
     /// cache shows that the pod is bound, ended or gone, or with [`withdraw`](Self::withdraw).
     pub fn assume(&mut self, key: ObjectKey, pod: &Pod, node: &str) {
         let traits = Arc::new(PodTraits::of(&key, pod));
-        self.put(key, node, Arc::new(demand_of(pod)), traits, true);
+        self.insert_pod(key, node, Arc::new(demand_of(pod)), traits, true);
     }
 
     /// Sets the nominated node of a pod, or clears it with `None`.
@@ -163,7 +163,7 @@ impl Cluster {
     }
 
     /// Whether a pod is counted on some node.
-    pub(super) fn counts(&self, key: &ObjectKey) -> bool {
+    pub(super) fn is_counted(&self, key: &ObjectKey) -> bool {
         self.placed.contains_key(key)
     }
 
@@ -171,7 +171,7 @@ impl Cluster {
     pub(super) fn nominated(&self) -> impl Iterator<Item = (&ObjectKey, &str)> {
         self.nominated
             .iter()
-            .map(|(key, of)| (key, of.node.as_str()))
+            .map(|(key, nomination)| (key, nomination.node.as_str()))
     }
 
     /// The demand and traits of a pod, if the cache shows the pod on this node.
@@ -198,31 +198,31 @@ impl Cluster {
         demand: Arc<Demand>,
         traits: Arc<PodTraits>,
     ) {
-        self.put(key, node, demand, traits, false);
+        self.insert_pod(key, node, demand, traits, false);
     }
 
     fn refresh_pod(&mut self, cache: &Cache, key: &ObjectKey) {
         let pod = cache.get::<Pod>(key);
-        let ended = pod.filter(|pod| is_terminated(pod));
-        if let Some((pod, node)) = ended.and_then(|pod| Some((pod, node_name(pod)?))) {
+        let terminated = pod.filter(|pod| is_terminated(pod));
+        if let Some((pod, node)) = terminated.and_then(|pod| Some((pod, node_name(pod)?))) {
             // The pods of a CronJob never run at the same time, but have the same image.
-            self.change(&node.into(), |state| state.remember(&images(pod)));
+            self.update_node(&node.into(), |state| state.remember_images(&images(pod)));
         }
         let pod = pod.filter(|pod| !is_terminated(pod));
         let node = pod.and_then(|pod| node_name(pod));
-        let waits = pod.filter(|pod| node.is_none() && !is_terminating(pod));
-        self.refresh_nomination(key, waits.map(|pod| &**pod));
+        let pending = pod.filter(|pod| node.is_none() && !is_terminating(pod));
+        self.refresh_nomination(key, pending.map(|pod| &**pod));
         match (pod, node) {
             (Some(pod), Some(node)) => {
                 let traits = Arc::new(PodTraits::of(key, pod));
-                self.put(key.clone(), node, Arc::new(demand_of(pod)), traits, false);
+                self.insert_pod(key.clone(), node, Arc::new(demand_of(pod)), traits, false);
             }
             (Some(_), None) if self.placed.get(key).is_some_and(|p| p.assumed) => {}
             _ => self.forget(key),
         }
     }
 
-    fn put(
+    fn insert_pod(
         &mut self,
         key: ObjectKey,
         node: &str,
@@ -231,9 +231,9 @@ impl Cluster {
         assumed: bool,
     ) {
         self.forget(&key);
-        let known = self.nodes.get_key_value(node);
-        let node: Arc<str> = known.map_or_else(|| node.into(), |(known, _)| known.clone());
-        self.change(&node, |state| state.add(&demand));
+        let existing = self.nodes.get_key_value(node);
+        let node: Arc<str> = existing.map_or_else(|| node.into(), |(existing, _)| existing.clone());
+        self.update_node(&node, |state| state.add(&demand));
         let placed = Placed {
             traits: self.pods_by_traits.add(traits, &node),
             node,
@@ -244,8 +244,8 @@ impl Cluster {
     }
 
     fn refresh_nomination(&mut self, key: &ObjectKey, pod: Option<&Pod>) {
-        let shown = pod.and_then(|pod| pod.status.as_ref()?.nominated_node_name.as_deref());
-        match shown.filter(|node| !node.is_empty()) {
+        let stored = pod.and_then(|pod| pod.status.as_ref()?.nominated_node_name.as_deref());
+        match stored.filter(|node| !node.is_empty()) {
             Some(node) => {
                 let (node, assumed) = (node.to_owned(), false);
                 self.nominated
@@ -265,16 +265,16 @@ impl Cluster {
         }) = self.placed.remove(key)
         {
             self.pods_by_traits.remove(&traits, &node);
-            self.change(&node, |state| state.subtract(&demand));
+            self.update_node(&node, |state| state.subtract(&demand));
         }
     }
 
     fn refresh_node(&mut self, cache: &Cache, name: &str) {
         let node = cache.get::<Node>(&ObjectKey::new("", name)).cloned();
-        self.change(&name.into(), |state| state.describe(node));
+        self.update_node(&name.into(), |state| state.set_node(node));
     }
 
-    fn change(&mut self, name: &Arc<str>, change: impl FnOnce(&mut NodeState)) {
+    fn update_node(&mut self, name: &Arc<str>, change: impl FnOnce(&mut NodeState)) {
         self.numbered_nodes.forget(name);
         let mut state = self.nodes.remove(name).unwrap_or_default();
         change(Arc::make_mut(&mut state));

@@ -13,9 +13,9 @@ use crate::resource::cache::storage::claims_of;
 use crate::resource::schema::quantity::QuantityError;
 
 /// CPU that a pod without a request is assumed to use when nodes are compared (Kubernetes' `DefaultMilliCPURequest`).
-const CPU_MILLIS_ASSUMED: u64 = 100;
+const CPU_MILLIS_DEFAULT: u64 = 100;
 /// The same for memory (Kubernetes' `DefaultMemoryRequest`).
-const MEMORY_BYTES_ASSUMED: u64 = 200 << 20;
+const MEMORY_BYTES_DEFAULT: u64 = 200 << 20;
 
 /// A port on the host: number, protocol, address ("" for all). Sorting puts all addresses of a port together.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -35,11 +35,11 @@ pub(crate) struct Demand {
     /// Requested memory, used by the filter.
     pub(crate) memory_bytes: u64,
     /// Requested CPU, or the default if there is no request. Used by the score.
-    pub(crate) likely_cpu_millis: u64,
+    pub(crate) scored_cpu_millis: u64,
     /// Requested memory, or the default if there is no request. Used by the score.
-    pub(crate) likely_memory_bytes: u64,
+    pub(crate) scored_memory_bytes: u64,
     /// Requested ephemeral storage, huge pages and devices, by resource name.
-    pub(crate) others: BTreeMap<String, u64>,
+    pub(crate) other_resources: BTreeMap<String, u64>,
     /// Ports on the host.
     pub(crate) ports: Vec<HostPort>,
     /// The hashes of its images' names, in order.
@@ -53,15 +53,15 @@ pub(crate) struct Demand {
 impl Demand {
     /// Sums up a pod's requests.
     pub(crate) fn of(pod: &Pod) -> Result<Self, QuantityError> {
-        let wanted = requests(pod)?;
-        let or = |amount: u64, assumed: u64| if amount == 0 { assumed } else { amount };
+        let requested = requests(pod)?;
+        let or_default = |amount: u64, default: u64| if amount == 0 { default } else { amount };
         Ok(Self {
             priority: pod.spec.as_ref().and_then(|s| s.priority).unwrap_or(0),
-            cpu_millis: wanted.cpu_millis,
-            memory_bytes: wanted.memory_bytes,
-            likely_cpu_millis: or(wanted.cpu_millis, CPU_MILLIS_ASSUMED),
-            likely_memory_bytes: or(wanted.memory_bytes, MEMORY_BYTES_ASSUMED),
-            others: other_requests(pod)?,
+            cpu_millis: requested.cpu_millis,
+            memory_bytes: requested.memory_bytes,
+            scored_cpu_millis: or_default(requested.cpu_millis, CPU_MILLIS_DEFAULT),
+            scored_memory_bytes: or_default(requested.memory_bytes, MEMORY_BYTES_DEFAULT),
+            other_resources: other_requests(pod)?,
             ports: ports(pod),
             images: images(pod),
             claims: claims_of(pod).map(|used| used.claim).collect(),
@@ -84,8 +84,8 @@ pub(super) fn images(pod: &Pod) -> Vec<u64> {
     };
     let containers = spec.containers.iter();
     let containers = containers.chain(spec.init_containers.iter().flatten());
-    let named = containers.filter_map(|container| container.image.as_deref());
-    let hashes = named.filter(|name| !name.is_empty()).map(|name| {
+    let image_names = containers.filter_map(|container| container.image.as_deref());
+    let hashes = image_names.filter(|name| !name.is_empty()).map(|name| {
         let mut hasher = DefaultHasher::new();
         name.hash(&mut hasher);
         hasher.finish()
@@ -99,15 +99,15 @@ pub(super) fn images(pod: &Pod) -> Vec<u64> {
 fn ports(pod: &Pod) -> Vec<HostPort> {
     let containers = pod.spec.iter().flat_map(|spec| &spec.containers);
     let ports = containers.flat_map(|c| c.ports.iter().flatten());
-    let on_host = ports.filter_map(|port| {
+    let host_ports = ports.filter_map(|port| {
         let number = port.host_port.filter(|&number| number > 0)?;
         let address = port.host_ip.clone().unwrap_or_default();
-        let wild = matches!(address.as_str(), "0.0.0.0" | "::");
+        let is_wildcard = matches!(address.as_str(), "0.0.0.0" | "::");
         Some(HostPort {
-            address: if wild { String::new() } else { address },
+            address: if is_wildcard { String::new() } else { address },
             protocol: port.protocol.clone().unwrap_or_else(|| "TCP".into()),
             port: number,
         })
     });
-    on_host.collect()
+    host_ports.collect()
 }

@@ -10,26 +10,26 @@ use super::demand::Demand;
 use super::neighbours::Neighbours;
 use super::node_state::{NodeState, allocatable};
 use super::reason::Reason;
-use super::storage::Needs;
+use super::storage::VolumeNeeds;
 use crate::resource::cache::pods::EPHEMERAL_STORAGE;
 use crate::resource::cache::taints::{NOT_READY, UNSCHEDULABLE, taints, tolerates};
 use crate::resource::schema::quantity::Quantity;
 
 /// A pod to place, with what it uses.
 #[derive(Clone, Copy)]
-pub(crate) struct Wanted<'a> {
+pub(crate) struct PodInfo<'a> {
     pub(crate) pod: &'a Pod,
     pub(crate) demand: &'a Demand,
     /// What the pod's PersistentVolumeClaims require of the node.
-    pub(super) needs: &'a Needs<'a>,
+    pub(super) needs: &'a VolumeNeeds<'a>,
     pub(super) neighbours: &'a Neighbours<'a>,
 }
 
-impl<'a> Wanted<'a> {
+impl<'a> PodInfo<'a> {
     pub(super) fn of(
         pod: &'a Pod,
         demand: &'a Demand,
-        needs: &'a Needs<'a>,
+        needs: &'a VolumeNeeds<'a>,
         neighbours: &'a Neighbours<'a>,
     ) -> Self {
         Self {
@@ -41,7 +41,7 @@ impl<'a> Wanted<'a> {
     }
 }
 
-type Filter = fn(Wanted<'_>, &Node, &NodeState) -> Vec<Reason>;
+type Filter = fn(PodInfo<'_>, &Node, &NodeState) -> Vec<Reason>;
 
 /// The filters, in Kubernetes' order. The filter `eviction` is Kagero's own.
 const FILTERS: [Filter; 8] = [
@@ -49,80 +49,80 @@ const FILTERS: [Filter; 8] = [
 ];
 
 /// Why the node cannot run the pod now; empty if it can. `None` if there is no Node object.
-pub(crate) fn refusals(wanted: Wanted<'_>, state: &NodeState) -> Option<Vec<Reason>> {
+pub(crate) fn rejections(pod_info: PodInfo<'_>, state: &NodeState) -> Option<Vec<Reason>> {
     let node = state.node.as_deref()?;
-    let mut refused = filter(wanted, node, state);
-    if refused.is_empty() {
-        let neighbours = wanted.neighbours;
-        let own = neighbours.refuse(node);
-        refused.extend(own.or_else(|| neighbours.refused_by_others(node)));
+    let mut reasons = run_filters(pod_info, node, state);
+    if reasons.is_empty() {
+        let neighbours = pod_info.neighbours;
+        let own_reason = neighbours.rejection(node);
+        reasons.extend(own_reason.or_else(|| neighbours.rejection_by_others(node)));
     }
-    Some(refused)
+    Some(reasons)
 }
 
 /// Whether the node can run the pod, ignoring the pod's own rules about other pods. The result of those rules can
 /// change for all nodes with each placement.
-pub(super) fn may_fit(wanted: Wanted<'_>, state: &NodeState) -> bool {
+pub(super) fn may_fit(pod_info: PodInfo<'_>, state: &NodeState) -> bool {
     let node = state.node.as_deref();
     node.is_some_and(|node| {
-        filter(wanted, node, state).is_empty()
-            && wanted.neighbours.refused_by_others(node).is_none()
+        run_filters(pod_info, node, state).is_empty()
+            && pod_info.neighbours.rejection_by_others(node).is_none()
     })
 }
 
 /// The reasons of the first filter that refuses the node.
-fn filter(wanted: Wanted<'_>, node: &Node, state: &NodeState) -> Vec<Reason> {
-    let refused = FILTERS.iter().map(|filter| filter(wanted, node, state));
-    refused
+fn run_filters(pod_info: PodInfo<'_>, node: &Node, state: &NodeState) -> Vec<Reason> {
+    let reasons = FILTERS.iter().map(|filter| filter(pod_info, node, state));
+    reasons
         .into_iter()
         .find(|r| !r.is_empty())
         .unwrap_or_default()
 }
 
-fn cordon(wanted: Wanted<'_>, node: &Node, _: &NodeState) -> Vec<Reason> {
+fn cordon(pod_info: PodInfo<'_>, node: &Node, _: &NodeState) -> Vec<Reason> {
     let cordoned = node.spec.as_ref().and_then(|s| s.unschedulable) == Some(true);
-    if cordoned && !tolerates(wanted.pod, &no_schedule(UNSCHEDULABLE)) {
+    if cordoned && !tolerates(pod_info.pod, &no_schedule(UNSCHEDULABLE)) {
         return vec![Reason::Unschedulable];
     }
     Vec::new()
 }
 
 /// A node that is not ready counts as tainted, because its life-cycle controller is about to taint it.
-fn readiness(wanted: Wanted<'_>, _: &Node, state: &NodeState) -> Vec<Reason> {
+fn readiness(pod_info: PodInfo<'_>, _: &Node, state: &NodeState) -> Vec<Reason> {
     if state.ready {
         return Vec::new();
     }
     let taint = no_schedule(NOT_READY);
-    untolerated(wanted.pod, &taint).into_iter().collect()
+    untolerated(pod_info.pod, &taint).into_iter().collect()
 }
 
-fn taint(wanted: Wanted<'_>, node: &Node, _: &NodeState) -> Vec<Reason> {
-    let hard = taints(node)
+fn taint(pod_info: PodInfo<'_>, node: &Node, _: &NodeState) -> Vec<Reason> {
+    let blocking = taints(node)
         .iter()
         .filter(|t| matches!(t.effect.as_str(), "NoSchedule" | "NoExecute"));
-    let mut refused = hard.filter_map(|t| untolerated(wanted.pod, t));
-    refused.next().into_iter().collect()
+    let mut reasons = blocking.filter_map(|t| untolerated(pod_info.pod, t));
+    reasons.next().into_iter().collect()
 }
 
 /// A pod with a controller is replaced as soon as its node's machine has a termination notice. On such a node it would
 /// be replaced again and again, whatever it tolerates.
-fn eviction(wanted: Wanted<'_>, _: &Node, state: &NodeState) -> Vec<Reason> {
-    if state.evicting && wanted.demand.owner.is_some() {
+fn eviction(pod_info: PodInfo<'_>, _: &Node, state: &NodeState) -> Vec<Reason> {
+    if state.evicting && pod_info.demand.owner.is_some() {
         return vec![Reason::Evicting];
     }
     Vec::new()
 }
 
-fn selection(wanted: Wanted<'_>, node: &Node, _: &NodeState) -> Vec<Reason> {
-    if affinity::required(wanted.pod, node) {
+fn selection(pod_info: PodInfo<'_>, node: &Node, _: &NodeState) -> Vec<Reason> {
+    if affinity::matches_node(pod_info.pod, node) {
         return Vec::new();
     }
     vec![Reason::Affinity]
 }
 
-fn ports(wanted: Wanted<'_>, _: &Node, state: &NodeState) -> Vec<Reason> {
-    let mut wanted = wanted.demand.ports.iter();
-    if wanted.any(|port| state.has_taken(port)) {
+fn ports(pod_info: PodInfo<'_>, _: &Node, state: &NodeState) -> Vec<Reason> {
+    let mut host_ports = pod_info.demand.ports.iter();
+    if host_ports.any(|port| state.is_port_taken(port)) {
         return vec![Reason::Ports];
     }
     Vec::new()
@@ -130,44 +130,44 @@ fn ports(wanted: Wanted<'_>, _: &Node, state: &NodeState) -> Vec<Reason> {
 
 /// Lists every insufficient resource, so that users see all at once. Resources that the pod does not request are
 /// ignored.
-fn resources(wanted: Wanted<'_>, node: &Node, state: &NodeState) -> Vec<Reason> {
+fn resources(pod_info: PodInfo<'_>, node: &Node, state: &NodeState) -> Vec<Reason> {
     let Demand {
         cpu_millis,
         memory_bytes,
-        ref others,
+        ref other_resources,
         ..
-    } = *wanted.demand;
-    let lacks = |asked: u64, taken: u128, max: u64| {
-        asked > 0 && taken + u128::from(asked) > u128::from(max)
+    } = *pod_info.demand;
+    let exceeds = |requested: u64, used: u128, max: u64| {
+        requested > 0 && used + u128::from(requested) > u128::from(max)
     };
     let mut reasons = Vec::new();
     if state.pods + 1 > state.pods_max {
         reasons.push(Reason::TooManyPods);
     }
-    if lacks(cpu_millis, state.cpu_millis, state.cpu_millis_max) {
+    if exceeds(cpu_millis, state.cpu_millis, state.cpu_millis_max) {
         reasons.push(Reason::Insufficient("cpu".into()));
     }
-    if lacks(memory_bytes, state.memory_bytes, state.memory_bytes_max) {
+    if exceeds(memory_bytes, state.memory_bytes, state.memory_bytes_max) {
         reasons.push(Reason::Insufficient("memory".into()));
     }
-    for (name, &asked) in others {
-        let taken = state.others.get(name).copied().unwrap_or_default();
+    for (name, &requested) in other_resources {
+        let used = state.other_resources.get(name).copied().unwrap_or_default();
         // A node that has just started does not know yet how large its disk is.
-        let unknown = if name == EPHEMERAL_STORAGE {
+        let default_max = if name == EPHEMERAL_STORAGE {
             u64::MAX
         } else {
             0
         };
-        let max = allocatable(Some(node), name).map_or(unknown, Quantity::value);
-        if lacks(asked, taken, max) {
+        let max = allocatable(Some(node), name).map_or(default_max, Quantity::value);
+        if exceeds(requested, used, max) {
             reasons.push(Reason::Insufficient(name.clone()));
         }
     }
     reasons
 }
 
-fn volumes(wanted: Wanted<'_>, node: &Node, _: &NodeState) -> Vec<Reason> {
-    wanted.needs.refuse(node).into_iter().collect()
+fn volumes(pod_info: PodInfo<'_>, node: &Node, _: &NodeState) -> Vec<Reason> {
+    pod_info.needs.rejection(node).into_iter().collect()
 }
 
 fn no_schedule(key: &str) -> Taint {

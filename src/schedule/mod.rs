@@ -34,4 +34,4 @@ pub use preemption::Preemption;
 pub use queue::{PODS_PER_PLAN_MAX, PendingPods, wants_node};
 pub use requests::{bind, evict, mark_unschedulable};
 pub use storage::{AwaitedClaims, select_node};
-pub use work::{looks, minds_others};
+pub use work::{estimate_checks, has_pod_rules};

@@ -11,18 +11,18 @@ use k8s_openapi::api::core::v1::{Node, Pod, TopologySpreadConstraint};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 
 use super::cluster::Cluster;
-use super::pods_by_traits::{PodTraits, Term, TermKind, with_own_values};
+use super::pods_by_traits::{PodTraits, Term, TermKind, with_label_keys};
 use super::reason::Reason;
 use super::tally::Tally;
-use super::topology_map::{Counted, TopologyMap, TopologyMaps, label};
+use super::topology_map::{NodeInclusion, TopologyMap, TopologyMaps, label};
 use crate::resource::Cache;
 use crate::resource::selector::selects;
 
 /// The score weight of a bound pod that has a required affinity to the pending pod (Kubernetes'
 /// `hardPodAffinityWeight`).
-const NEAR_WEIGHT: i64 = 1;
+const HARD_AFFINITY_WEIGHT: i64 = 1;
 /// The cost of a node that lacks the topology label of a `ScheduleAnyway` spread constraint.
-const NOWHERE: i64 = i64::MAX / 1_000;
+const MISSING_LABEL_COST: i64 = i64::MAX / 1_000;
 
 /// Matching a selector against this many [`PodTraits`] takes as long as checking one node.
 pub(super) const TRAITS_PER_CHECK: usize = 8;
@@ -34,21 +34,21 @@ pub(super) struct Neighbours<'a> {
     topology_map: Arc<TopologyMap>,
     rules: Vec<Rule<'a>>,
     /// The number of pods whose required anti-affinity selects this pod, by topology key and domain.
-    anti_affinity_counts: Sums,
+    anti_affinity_counts: DomainSums,
     /// The summed weights of the other affinity terms of bound pods that select this pod, by topology key and domain.
-    affinity_weights: Sums,
+    affinity_weights: DomainSums,
 }
 
-type Sums = BTreeMap<String, BTreeMap<String, i64>>;
+type DomainSums = BTreeMap<String, BTreeMap<String, i64>>;
 
 /// A subset of a pod's rules.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Part {
+pub(super) enum RuleScope {
     All,
     /// The rules about topologies in which all nodes of a group are in the same domain.
-    OfGroup,
+    Group,
     /// All other rules.
-    OfNode,
+    Node,
 }
 
 /// One affinity term, anti-affinity term or topology spread constraint of the pod.
@@ -57,7 +57,7 @@ struct Rule<'a> {
     /// The index of the rule's topology in the [`TopologyMap`].
     topology: usize,
     is_wide: bool,
-    asks: RuleKind<'a>,
+    kind: RuleKind<'a>,
     /// Whether the rule selects the pod itself.
     selects_itself: bool,
     /// Whether a placed pod of this class counts for the next pod of the class.
@@ -82,10 +82,10 @@ struct Spread<'a> {
 }
 
 impl RuleKind<'_> {
-    fn counted(&self) -> Option<Counted> {
+    fn node_inclusion(&self) -> Option<NodeInclusion> {
         match self {
             Self::Term(_) => None,
-            Self::Spread(spread) => Some(Counted::of(spread.constraint)),
+            Self::Spread(spread) => Some(NodeInclusion::of(spread.constraint)),
         }
     }
 
@@ -115,25 +115,25 @@ impl<'a> Neighbours<'a> {
         topology_maps: &mut TopologyMaps<'a>,
     ) -> (Self, usize) {
         let mut rules = rules(pod, traits, cache);
-        let asks = rules.iter().map(|rule| (rule.key, rule.asks.counted()));
-        let (topology_map, mut work) = topology_maps.find(cluster, pod, asks.collect());
+        let queries = rules.iter().map(|rule| (rule.key, rule.kind.node_inclusion()));
+        let (topology_map, mut work) = topology_maps.find(cluster, pod, queries.collect());
         for rule in &mut rules {
             rule.topology = topology_map.topology(rule.key);
             rule.is_wide = topology_map.is_wide(rule.topology);
-            rule.tally = Tally::new(topology_map.zero_counts(rule.topology, rule.asks.counted()));
+            rule.tally = Tally::new(topology_map.zero_counts(rule.topology, rule.kind.node_inclusion()));
         }
         let mut neighbours = Self {
             cache,
             traits,
             topology_map,
             rules,
-            anti_affinity_counts: Sums::new(),
-            affinity_weights: Sums::new(),
+            anti_affinity_counts: DomainSums::new(),
+            affinity_weights: DomainSums::new(),
         };
-        for at in neighbours.matching_rules(traits) {
-            neighbours.rules[at].counts_itself = true;
+        for index in neighbours.matching_rules(traits) {
+            neighbours.rules[index].counts_itself = true;
         }
-        for (term, pods_per_node) in cluster.pods_by_traits.terms_about(traits) {
+        for (term, pods_per_node) in cluster.pods_by_traits.terms_selecting(traits) {
             work += 1;
             if term.selects_pod(traits, cache) {
                 for (node, pods) in pods_per_node {
@@ -146,14 +146,14 @@ impl<'a> Neighbours<'a> {
         let selectors: Vec<_> = neighbours
             .rules
             .iter()
-            .filter_map(|rule| rule.asks.selector().cloned())
+            .filter_map(|rule| rule.kind.selector().cloned())
             .collect();
         for (other, pods_per_node) in cluster.pods_by_traits.with_labels(selectors.iter()) {
             work += 1;
             let matching_rules = neighbours.matching_rules(other);
             if !matching_rules.is_empty() {
                 for (node, pods) in pods_per_node {
-                    neighbours.count(&matching_rules, node, i64::from(*pods));
+                    neighbours.count_pods(&matching_rules, node, i64::from(*pods));
                 }
             }
         }
@@ -169,14 +169,14 @@ impl<'a> Neighbours<'a> {
             return;
         };
         let (sums, weight) = match term.term_kind {
-            TermKind::Apart => (&mut self.anti_affinity_counts, 1),
-            TermKind::Near => (&mut self.affinity_weights, NEAR_WEIGHT),
+            TermKind::AntiAffinity => (&mut self.anti_affinity_counts, 1),
+            TermKind::Affinity => (&mut self.affinity_weights, HARD_AFFINITY_WEIGHT),
             TermKind::Prefer(weight) => (&mut self.affinity_weights, weight),
         };
         if !sums.contains_key(&term.topology_key) {
             sums.insert(term.topology_key.clone(), BTreeMap::new());
         }
-        let sums = sums.get_mut(&term.topology_key).expect("it was just added");
+        let sums = sums.get_mut(&term.topology_key).expect("the key was just inserted");
         match sums.get_mut(value) {
             Some(sum) => *sum += weight * pods,
             None => drop(sums.insert(value.to_owned(), weight * pods)),
@@ -185,37 +185,37 @@ impl<'a> Neighbours<'a> {
 
     /// The indexes of the rules that select another pod. Required affinity terms count only if all of them select it.
     fn matching_rules(&self, other: &PodTraits) -> Vec<usize> {
-        let near = |rule: &Rule<'_>| rule.asks.term_kind() == Some(TermKind::Near);
-        let selects_pod = |rule: &Rule<'_>| match &rule.asks {
+        let is_affinity = |rule: &Rule<'_>| rule.kind.term_kind() == Some(TermKind::Affinity);
+        let selects_pod = |rule: &Rule<'_>| match &rule.kind {
             RuleKind::Term(term) => term.selects_pod(other, self.cache),
             RuleKind::Spread(_) => {
-                !other.leaving
+                !other.is_terminating
                     && other.namespace == self.traits.namespace
                     && rule
-                        .asks
+                        .kind
                         .selector()
                         .is_some_and(|selector| selects(selector, Some(&other.labels)))
             }
         };
         let rules = || self.rules.iter().enumerate();
-        let mut found: Vec<usize> = rules()
+        let mut indexes: Vec<usize> = rules()
             .filter(|(_, rule)| selects_pod(rule))
-            .map(|(at, _)| at)
+            .map(|(index, _)| index)
             .collect();
-        if rules().any(|(at, rule)| near(rule) && !found.contains(&at)) {
-            found.retain(|at| !near(&self.rules[*at]));
+        if rules().any(|(index, rule)| is_affinity(rule) && !indexes.contains(&index)) {
+            indexes.retain(|index| !is_affinity(&self.rules[*index]));
         }
-        found
+        indexes
     }
 
-    fn count(&mut self, matching_rules: &[usize], node: &str, pods: i64) {
+    fn count_pods(&mut self, matching_rules: &[usize], node: &str, pods: i64) {
         let Some(node) = self.topology_map.find(node) else {
             return;
         };
-        for &at in matching_rules {
-            let rule = &mut self.rules[at];
+        for &index in matching_rules {
+            let rule = &mut self.rules[index];
             if let Some(domain) = self.topology_map.domain(rule.topology, node)
-                && self.topology_map.counts(rule.asks.counted(), node)
+                && self.topology_map.is_included(rule.kind.node_inclusion(), node)
             {
                 rule.tally.add(domain, pods);
             }
@@ -230,9 +230,9 @@ impl<'a> Neighbours<'a> {
         let rules = self.rules.iter().enumerate();
         let matching_rules: Vec<usize> = rules
             .filter(|(_, rule)| rule.counts_itself)
-            .map(|(at, _)| at)
+            .map(|(index, _)| index)
             .collect();
-        self.count(&matching_rules, node, 1);
+        self.count_pods(&matching_rules, node, 1);
         let Some(node) = self.topology_map.find(node) else {
             return;
         };
@@ -257,24 +257,24 @@ impl<'a> Neighbours<'a> {
             .as_deref()
             .filter(|_| !matching_rules.is_empty())
         {
-            self.count(&matching_rules, name, pods);
+            self.count_pods(&matching_rules, name, pods);
         }
     }
 
     /// Rejects the node if the anti-affinity of a bound pod forbids it. Placing more pods cannot change that.
-    pub(super) fn refused_by_others(&self, node: &Node) -> Option<Reason> {
+    pub(super) fn rejection_by_others(&self, node: &Node) -> Option<Reason> {
         let mut anti_affinity_counts = self.anti_affinity_counts.iter();
-        let refuses = |(key, values): (&String, &BTreeMap<String, i64>)| {
+        let forbids = |(key, values): (&String, &BTreeMap<String, i64>)| {
             let pods = label(node, key).and_then(|value| values.get(value));
             pods.is_some_and(|pods| *pods > 0)
         };
         anti_affinity_counts
-            .any(refuses)
-            .then_some(Reason::ApartFromOthers)
+            .any(forbids)
+            .then_some(Reason::ExistingAntiAffinity)
     }
 
     /// Why the pod's own rules reject this node now, if they do.
-    pub(super) fn refuse(&self, node: &Node) -> Option<Reason> {
+    pub(super) fn rejection(&self, node: &Node) -> Option<Reason> {
         if self.rules.is_empty() {
             return None;
         }
@@ -283,82 +283,82 @@ impl<'a> Neighbours<'a> {
             .name
             .as_deref()
             .and_then(|name| self.topology_map.find(name));
-        self.refuse_for(Part::All, node?)
+        self.rejection_by_rules(RuleScope::All, node?)
     }
 
     /// Why a subset of the pod's own rules rejects this node now, if it does.
-    pub(super) fn refuse_for(&self, part: Part, node: usize) -> Option<Reason> {
-        let (mut lacks_neighbour, mut apart) = (false, false);
-        for rule in self.part(part) {
+    pub(super) fn rejection_by_rules(&self, scope: RuleScope, node: usize) -> Option<Reason> {
+        let (mut lacks_neighbour, mut has_conflict) = (false, false);
+        for rule in self.rules_in(scope) {
             let domain = self.topology_map.domain(rule.topology, node);
             let count = domain.and_then(|domain| rule.tally.get(domain));
-            match &rule.asks {
+            match &rule.kind {
                 RuleKind::Spread(spread) if spread.required => {
                     let Some(count) = count else {
                         return Some(Reason::SpreadWithoutLabel);
                     };
-                    if rule.least_needed_for(spread, count) > rule.least(spread) {
+                    if rule.min_needed_for(spread, count) > rule.min_count(spread) {
                         return Some(Reason::Spread);
                     }
                 }
-                RuleKind::Term(term) if term.term_kind == TermKind::Near => {
+                RuleKind::Term(term) if term.term_kind == TermKind::Affinity => {
                     if domain.is_none() {
-                        return Some(Reason::NotNear);
+                        return Some(Reason::PodAffinity);
                     }
                     lacks_neighbour |= count.is_none_or(|count| count <= 0);
                 }
-                RuleKind::Term(term) if term.term_kind == TermKind::Apart => {
-                    apart |= count.is_some_and(|count| count > 0);
+                RuleKind::Term(term) if term.term_kind == TermKind::AntiAffinity => {
+                    has_conflict |= count.is_some_and(|count| count > 0);
                 }
                 _ => {}
             }
         }
-        if lacks_neighbour && !self.is_first() {
-            return Some(Reason::NotNear);
+        if lacks_neighbour && !self.is_first_of_group() {
+            return Some(Reason::PodAffinity);
         }
-        apart.then_some(Reason::NotApart)
+        has_conflict.then_some(Reason::PodAntiAffinity)
     }
 
-    fn part(&self, part: Part) -> impl Iterator<Item = &Rule<'a>> {
+    fn rules_in(&self, scope: RuleScope) -> impl Iterator<Item = &Rule<'a>> {
         let rules = self.rules.iter();
-        rules.filter(move |rule| match part {
-            Part::All => true,
-            Part::OfGroup => rule.is_wide,
-            Part::OfNode => !rule.is_wide,
+        rules.filter(move |rule| match scope {
+            RuleScope::All => true,
+            RuleScope::Group => rule.is_wide,
+            RuleScope::Node => !rule.is_wide,
         })
     }
 
     /// For a node that a topology spread constraint rejects: the index of that rule, and the number of pods that its
     /// emptiest domain must reach before the node is feasible.
-    pub(super) fn waits_for(&self, node: usize) -> Option<(usize, i64)> {
+    pub(super) fn unpark_condition(&self, node: usize) -> Option<(usize, i64)> {
         let rules = self.rules.iter().enumerate();
-        let mut waits = rules.filter_map(|(at, rule)| {
-            let RuleKind::Spread(spread) = &rule.asks else {
+        let mut conditions = rules.filter_map(|(index, rule)| {
+            let RuleKind::Spread(spread) = &rule.kind else {
                 return None;
             };
             let domain = self.topology_map.domain(rule.topology, node)?;
-            let least = rule.least_needed_for(spread, rule.tally.get(domain)?);
-            (!rule.is_wide && spread.required && least > rule.least(spread)).then_some((at, least))
+            let needed = rule.min_needed_for(spread, rule.tally.get(domain)?);
+            (!rule.is_wide && spread.required && needed > rule.min_count(spread)).then_some((index, needed))
         });
-        waits.next()
+        conditions.next()
     }
 
     /// How many pods the emptiest domain has now, for each required topology spread constraint.
-    pub(super) fn least(&self) -> impl Iterator<Item = (usize, i64)> {
+    pub(super) fn min_counts(&self) -> impl Iterator<Item = (usize, i64)> {
         let rules = self.rules.iter().enumerate();
-        rules.filter_map(|(at, rule)| match &rule.asks {
-            RuleKind::Spread(spread) if spread.required => Some((at, rule.least(spread))),
+        rules.filter_map(|(index, rule)| match &rule.kind {
+            RuleKind::Spread(spread) if spread.required => Some((index, rule.min_count(spread))),
             _ => None,
         })
     }
 
     /// Whether the pod has a required affinity to pods like itself, and is the first of them.
-    fn is_first(&self) -> bool {
-        let mut near = self
+    fn is_first_of_group(&self) -> bool {
+        let mut affinity_rules = self
             .rules
             .iter()
-            .filter(|rule| rule.asks.term_kind() == Some(TermKind::Near));
-        near.all(|rule| rule.selects_itself && rule.tally.is_empty())
+            .filter(|rule| rule.kind.term_kind() == Some(TermKind::Affinity));
+        affinity_rules.all(|rule| rule.selects_itself && rule.tally.is_empty())
     }
 
     /// The cost that the affinity terms of bound pods give to this node. Negative if they attract the pod.
@@ -369,22 +369,22 @@ impl<'a> Neighbours<'a> {
     }
 
     /// The costs that the pod's own preferences give to a node: first for affinity, then for topology spread.
-    pub(super) fn cost(&self, part: Part, node: usize) -> [i64; 2] {
+    pub(super) fn cost(&self, scope: RuleScope, node: usize) -> [i64; 2] {
         let mut cost = [0, 0];
-        for rule in self.part(part) {
+        for rule in self.rules_in(scope) {
             let domain = self.topology_map.domain(rule.topology, node);
             let count = domain.and_then(|domain| rule.tally.get(domain));
             let placed = domain
                 .and_then(|domain| rule.placed.get(&domain))
                 .copied()
                 .unwrap_or(0);
-            match &rule.asks {
-                RuleKind::Spread(spread) if !spread.required => cost[1] += count.unwrap_or(NOWHERE),
-                asks => match asks.term_kind() {
+            match &rule.kind {
+                RuleKind::Spread(spread) if !spread.required => cost[1] += count.unwrap_or(MISSING_LABEL_COST),
+                kind => match kind.term_kind() {
                     Some(TermKind::Prefer(weight)) => {
                         cost[0] -= weight * (count.unwrap_or(0) + placed)
                     }
-                    Some(TermKind::Near) => cost[0] -= NEAR_WEIGHT * placed,
+                    Some(TermKind::Affinity) => cost[0] -= HARD_AFFINITY_WEIGHT * placed,
                     _ => {}
                 },
             }
@@ -394,10 +394,10 @@ impl<'a> Neighbours<'a> {
 
     /// Whether a preferred affinity makes this node better than other nodes of its group.
     pub(super) fn attracts(&self, node: usize) -> bool {
-        let mut rules = self.part(Part::OfNode);
+        let mut rules = self.rules_in(RuleScope::Node);
         rules.any(|rule| {
             let attracts =
-                matches!(rule.asks.term_kind(), Some(TermKind::Prefer(weight)) if weight > 0);
+                matches!(rule.kind.term_kind(), Some(TermKind::Prefer(weight)) if weight > 0);
             let domain = self
                 .topology_map
                 .domain(rule.topology, node)
@@ -411,25 +411,25 @@ impl<'a> Neighbours<'a> {
 
 impl Rule<'_> {
     /// How many pods the emptiest domain has.
-    fn least(&self, spread: &Spread<'_>) -> i64 {
-        let wanted = spread.constraint.min_domains.unwrap_or(1);
-        let enough = i64::try_from(self.tally.domains()).is_ok_and(|n| n >= wanted.into());
-        if enough { self.tally.least() } else { 0 }
+    fn min_count(&self, spread: &Spread<'_>) -> i64 {
+        let min_domains = spread.constraint.min_domains.unwrap_or(1);
+        let has_enough_domains = i64::try_from(self.tally.domains()).is_ok_and(|n| n >= min_domains.into());
+        if has_enough_domains { self.tally.min_count() } else { 0 }
     }
 
     /// The number of pods that the emptiest domain must have before a domain with `count` pods may get another.
-    fn least_needed_for(&self, spread: &Spread<'_>, count: i64) -> i64 {
+    fn min_needed_for(&self, spread: &Spread<'_>, count: i64) -> i64 {
         count + i64::from(self.selects_itself) - i64::from(spread.constraint.max_skew)
     }
 }
 
 /// The pod's rules about other pods, with all counts still empty.
 fn rules<'a>(pod: &'a Pod, traits: &'a PodTraits, cache: &Cache) -> Vec<Rule<'a>> {
-    let rule = |key, asks, selects_itself| Rule {
+    let rule = |key, kind, selects_itself| Rule {
         key,
         topology: 0,
         is_wide: false,
-        asks,
+        kind,
         selects_itself,
         counts_itself: false,
         tally: Tally::default(),
@@ -452,7 +452,7 @@ fn rules<'a>(pod: &'a Pod, traits: &'a PodTraits, cache: &Cache) -> Vec<Rule<'a>
         let labels = &traits.labels;
         let keys = constraint.match_label_keys.as_deref();
         let selector = constraint.label_selector.clone();
-        let selector = selector.map(|selector| with_own_values(selector, "In", keys, labels));
+        let selector = selector.map(|selector| with_label_keys(selector, "In", keys, labels));
         let selects_itself = selector.as_ref().is_some_and(|s| selects(s, Some(labels)));
         let spread = Spread {
             selector,

@@ -30,11 +30,11 @@ pub(crate) struct NodeState {
     /// pods itself.
     pub(crate) cpu_millis: u128,
     pub(crate) memory_bytes: u128,
-    pub(crate) likely_cpu_millis: u128,
-    pub(crate) likely_memory_bytes: u128,
+    pub(crate) scored_cpu_millis: u128,
+    pub(crate) scored_memory_bytes: u128,
     pub(crate) pods: u64,
     /// Ephemeral storage, huge pages and devices in use, by resource name.
-    pub(crate) others: OrdMap<String, u128>,
+    pub(crate) other_resources: OrdMap<String, u128>,
     /// Host ports in use, with the number of pods that use each.
     ports: OrdMap<HostPort, u32>,
     /// The number of pods on this node per controller, by the controller's UID.
@@ -47,7 +47,7 @@ pub(crate) struct NodeState {
 }
 
 impl NodeState {
-    pub(super) fn describe(&mut self, node: Option<Arc<Node>>) {
+    pub(super) fn set_node(&mut self, node: Option<Arc<Node>>) {
         let amount = |name: &str| allocatable(node.as_deref(), name);
         self.cpu_millis_max = amount("cpu").map_or(0, Quantity::millis);
         self.memory_bytes_max = amount("memory").map_or(0, Quantity::value);
@@ -58,15 +58,15 @@ impl NodeState {
     }
 
     pub(super) fn add(&mut self, demand: &Demand) {
-        self.remember(&demand.images);
+        self.remember_images(&demand.images);
         *self.priorities.entry(demand.priority).or_default() += 1;
         self.cpu_millis += u128::from(demand.cpu_millis);
         self.memory_bytes += u128::from(demand.memory_bytes);
-        self.likely_cpu_millis += u128::from(demand.likely_cpu_millis);
-        self.likely_memory_bytes += u128::from(demand.likely_memory_bytes);
+        self.scored_cpu_millis += u128::from(demand.scored_cpu_millis);
+        self.scored_memory_bytes += u128::from(demand.scored_memory_bytes);
         self.pods += 1;
-        for (name, amount) in &demand.others {
-            *self.others.entry(name.clone()).or_default() += u128::from(*amount);
+        for (name, amount) in &demand.other_resources {
+            *self.other_resources.entry(name.clone()).or_default() += u128::from(*amount);
         }
         for port in &demand.ports {
             *self.ports.entry(port.clone()).or_default() += 1;
@@ -77,62 +77,62 @@ impl NodeState {
     }
 
     /// Records that pods with these images ran here.
-    pub(super) fn remember(&mut self, images: &[u64]) {
+    pub(super) fn remember_images(&mut self, images: &[u64]) {
         let added = images.iter().filter(|image| !self.images.contains(image));
         let added: Vec<u64> = added.copied().collect();
         if !added.is_empty() {
             let excess = (self.images.len() + added.len()).saturating_sub(IMAGES_MAX);
-            let known = self.images.iter().copied().chain(added);
-            self.images = known.skip(excess).collect();
+            let all_images = self.images.iter().copied().chain(added);
+            self.images = all_images.skip(excess).collect();
         }
     }
 
     /// Whether a host port is in use. A port on all addresses conflicts with the same port on any address.
-    pub(crate) fn has_taken(&self, wanted: &HostPort) -> bool {
-        let everywhere = HostPort {
+    pub(crate) fn is_port_taken(&self, host_port: &HostPort) -> bool {
+        let wildcard = HostPort {
             address: String::new(),
-            ..wanted.clone()
+            ..host_port.clone()
         };
-        if *wanted != everywhere {
-            return self.ports.contains_key(wanted) || self.ports.contains_key(&everywhere);
+        if *host_port != wildcard {
+            return self.ports.contains_key(host_port) || self.ports.contains_key(&wildcard);
         }
-        let first = self.ports.range(everywhere..).next();
+        let first = self.ports.range(wildcard..).next();
         first
-            .is_some_and(|(port, _)| (port.port, &port.protocol) == (wanted.port, &wanted.protocol))
+            .is_some_and(|(port, _)| (port.port, &port.protocol) == (host_port.port, &host_port.protocol))
     }
 
     pub(super) fn subtract(&mut self, demand: &Demand) {
         assert!(self.pods > 0, "only what was added is subtracted");
-        let left = self.priorities.remove(&demand.priority).unwrap_or_default();
-        if left > 1 {
-            self.priorities.insert(demand.priority, left - 1);
+        let remaining = self.priorities.remove(&demand.priority).unwrap_or_default();
+        if remaining > 1 {
+            self.priorities.insert(demand.priority, remaining - 1);
         }
         self.cpu_millis -= u128::from(demand.cpu_millis);
         self.memory_bytes -= u128::from(demand.memory_bytes);
-        self.likely_cpu_millis -= u128::from(demand.likely_cpu_millis);
-        self.likely_memory_bytes -= u128::from(demand.likely_memory_bytes);
+        self.scored_cpu_millis -= u128::from(demand.scored_cpu_millis);
+        self.scored_memory_bytes -= u128::from(demand.scored_memory_bytes);
         self.pods -= 1;
-        for (name, amount) in &demand.others {
-            let taken = self.others.remove(name).unwrap_or_default();
-            let left = taken - u128::from(*amount);
-            if left > 0 {
-                self.others.insert(name.clone(), left);
+        for (name, amount) in &demand.other_resources {
+            let used = self.other_resources.remove(name).unwrap_or_default();
+            let remaining = used - u128::from(*amount);
+            if remaining > 0 {
+                self.other_resources.insert(name.clone(), remaining);
             }
         }
         for port in &demand.ports {
-            let left = self.ports.remove(port).unwrap_or_default();
-            if left > 1 {
-                self.ports.insert(port.clone(), left - 1);
+            let remaining = self.ports.remove(port).unwrap_or_default();
+            if remaining > 1 {
+                self.ports.insert(port.clone(), remaining - 1);
             }
         }
         if let Some(owner) = &demand.owner {
-            let left = self
+            let remaining = self
                 .owners
                 .remove(owner)
                 .unwrap_or_default()
                 .saturating_sub(1);
-            if left > 0 {
-                self.owners.insert(owner.clone(), left);
+            if remaining > 0 {
+                self.owners.insert(owner.clone(), remaining);
             }
         }
     }

@@ -14,12 +14,12 @@ use super::candidates::{Candidates, Search};
 use super::classes::Class;
 use super::cluster::Cluster;
 use super::demand::Demand;
-use super::filters::{Wanted, refusals};
+use super::filters::{PodInfo, rejections};
 use super::neighbours::Neighbours;
 use super::outcome::{Binding, Plan};
 use super::preemption::{Budgets, Preemptor};
 use super::reason::Reason;
-use super::storage::Needs;
+use super::storage::VolumeNeeds;
 use super::topology_map::TopologyMaps;
 use crate::resource::{Cache, ObjectKey};
 
@@ -32,31 +32,31 @@ pub(super) const NODES_COMPARED_MIN: usize = 300;
 const PREEMPTIONS_MAX: usize = 10;
 
 /// The search state that all classes of one plan share.
-pub(super) struct Effort<'a> {
+pub(super) struct SearchState<'a> {
     pub(super) budgets: Budgets,
     /// How many times a node was checked so far. A check for a complex pod counts as several.
-    pub(super) looks: usize,
+    pub(super) checks: usize,
     pub(super) topology_maps: TopologyMaps<'a>,
     /// The minimum number of feasible nodes to compare.
     compared_min: usize,
     /// The position at which the next class starts its search, so that all nodes are considered equally often.
-    first: usize,
+    offset: usize,
 }
 
-impl Effort<'_> {
+impl SearchState<'_> {
     pub(super) fn new(compared_min: usize, entropy: &mut dyn RngCore) -> Self {
         Self {
             budgets: Budgets::default(),
-            looks: 0,
+            checks: 0,
             topology_maps: TopologyMaps::default(),
             compared_min,
-            first: entropy.next_u32() as usize,
+            offset: entropy.next_u32() as usize,
         }
     }
 
     /// The number of feasible nodes to compare for this many pods. As in Kubernetes, a large cluster is not searched
     /// fully, because the best of a few hundred nodes is almost as good. If these nodes run out, the search continues.
-    pub(super) fn enough_nodes(&self, pods: usize) -> usize {
+    pub(super) fn nodes_to_compare(&self, pods: usize) -> usize {
         self.compared_min.saturating_add(2 * pods)
     }
 }
@@ -66,7 +66,7 @@ pub(super) fn place<'a>(
     cluster: &mut Cluster,
     storage: &'a Cache,
     class: &'a Class<'a>,
-    effort: &mut Effort<'a>,
+    search_state: &mut SearchState<'a>,
     entropy: &mut dyn RngCore,
     plan: &mut Plan,
 ) {
@@ -74,31 +74,31 @@ pub(super) fn place<'a>(
     let demand = match &class.demand {
         Ok(demand) => demand,
         Err(error) => {
-            let refused = keys().map(|key| (key, error.to_string()));
-            return plan.unschedulable.extend(refused);
+            let failures = keys().map(|key| (key, error.to_string()));
+            return plan.unschedulable.extend(failures);
         }
     };
     let (key, pod) = class.pods[0];
-    let is_used = |claim: &ObjectKey| cluster.uses(claim, key);
-    let needs = match Needs::of(storage, is_used, key, pod) {
+    let is_used = |claim: &ObjectKey| cluster.is_claim_used(claim, key);
+    let needs = match VolumeNeeds::of(storage, is_used, key, pod) {
         Ok(needs) => needs,
         Err(why) => {
             let nodes = cluster.nodes.len();
             let why = format!("0/{nodes} nodes are available: {why}.");
-            let refused = keys().map(|key| (key, why.clone()));
-            return plan.unschedulable.extend(refused);
+            let failures = keys().map(|key| (key, why.clone()));
+            return plan.unschedulable.extend(failures);
         }
     };
     if needs
-        .open()
+        .unbound_claims()
         .any(|claim| plan.selections.contains_key(claim))
     {
         return plan.awaiting_volumes.extend(keys());
     }
     let traits = &class.traits[0];
     let (neighbours, work) =
-        Neighbours::of(cluster, storage, pod, traits, &mut effort.topology_maps);
-    effort.looks += work;
+        Neighbours::of(cluster, storage, pod, traits, &mut search_state.topology_maps);
+    search_state.checks += work;
     let placing = Placing {
         class,
         demand,
@@ -106,14 +106,14 @@ pub(super) fn place<'a>(
         neighbours,
         storage,
     };
-    placing.place(cluster, effort, entropy, plan);
+    placing.place(cluster, search_state, entropy, plan);
 }
 
 /// A class that is being placed.
 struct Placing<'a> {
     class: &'a Class<'a>,
     demand: &'a Arc<Demand>,
-    needs: &'a Needs<'a>,
+    needs: &'a VolumeNeeds<'a>,
     neighbours: Neighbours<'a>,
     storage: &'a Cache,
 }
@@ -123,37 +123,37 @@ impl Placing<'_> {
     fn place(
         mut self,
         cluster: &mut Cluster,
-        effort: &mut Effort<'_>,
+        search_state: &mut SearchState<'_>,
         entropy: &mut dyn RngCore,
         plan: &mut Plan,
     ) {
         let count = self.class.pods.len();
         let mut candidates = None;
-        for at in 0..count {
-            let enough = effort.enough_nodes(count - at);
+        for index in 0..count {
+            let nodes_min = search_state.nodes_to_compare(count - index);
             let mut search = Search {
-                wanted: self.wanted(),
+                pod_info: self.pod_info(),
                 cluster,
                 entropy,
-                looks: &mut effort.looks,
+                checks: &mut search_state.checks,
             };
-            let known = candidates
-                .get_or_insert_with(|| Candidates::new(&mut search, enough, effort.first));
-            let best = known.pop(&mut search);
-            effort.first = known.next_first();
+            let feasible = candidates
+                .get_or_insert_with(|| Candidates::new(&mut search, nodes_min, search_state.offset));
+            let best = feasible.pop(&mut search);
+            search_state.offset = feasible.next_offset();
             if let Some(best) = best {
-                if !self.put(at, &best, cluster, plan) {
+                if !self.assign_node(index, &best, cluster, plan) {
                     return;
                 }
                 let mut search = Search {
-                    wanted: self.wanted(),
+                    pod_info: self.pod_info(),
                     cluster,
                     entropy,
-                    looks: &mut effort.looks,
+                    checks: &mut search_state.checks,
                 };
-                known.on_placed(&best, &mut search);
+                feasible.on_placed(&best, &mut search);
             } else {
-                if !self.try_preemption(at, cluster, &mut effort.budgets, entropy, plan) {
+                if !self.try_preemption(index, cluster, &mut search_state.budgets, entropy, plan) {
                     return;
                 }
                 // All nodes have to be checked again.
@@ -162,43 +162,43 @@ impl Placing<'_> {
         }
     }
 
-    fn wanted(&self) -> Wanted<'_> {
+    fn pod_info(&self) -> PodInfo<'_> {
         let pod = &self.class.pods[0].1;
-        Wanted::of(pod, self.demand, self.needs, &self.neighbours)
+        PodInfo::of(pod, self.demand, self.needs, &self.neighbours)
     }
 
     /// The keys of the class's pods after this one.
-    fn after(&self, at: usize) -> impl Iterator<Item = ObjectKey> {
-        self.class.pods[at + 1..].iter().map(|(key, _)| key.clone())
+    fn keys_after(&self, index: usize) -> impl Iterator<Item = ObjectKey> {
+        self.class.pods[index + 1..].iter().map(|(key, _)| key.clone())
     }
 
     /// Counts a pod on a node, so that the following placements take it into account.
-    fn count(&mut self, at: usize, node: &str, cluster: &mut Cluster) {
-        let (key, traits) = (self.class.pods[at].0.clone(), self.class.traits[at].clone());
+    fn count_on_node(&mut self, index: usize, node: &str, cluster: &mut Cluster) {
+        let (key, traits) = (self.class.pods[index].0.clone(), self.class.traits[index].clone());
         cluster.place(key, node, self.demand.clone(), traits);
         self.neighbours.on_placed(node);
     }
 
     /// Gives a pod its node. Returns whether the next pod can be placed at once.
-    fn put(&mut self, at: usize, best: &str, cluster: &mut Cluster, plan: &mut Plan) -> bool {
-        let key = &self.class.pods[at].0;
-        self.count(at, best, cluster);
-        if self.needs.open().next().is_some() {
-            let open = self.needs.without_node().cloned();
+    fn assign_node(&mut self, index: usize, best: &str, cluster: &mut Cluster, plan: &mut Plan) -> bool {
+        let key = &self.class.pods[index].0;
+        self.count_on_node(index, best, cluster);
+        if self.needs.unbound_claims().next().is_some() {
+            let claims = self.needs.claims_without_node().cloned();
             plan.selections
-                .extend(open.map(|claim| (claim, best.to_owned())));
+                .extend(claims.map(|claim| (claim, best.to_owned())));
             plan.awaiting_volumes.push(key.clone());
-            // They use the same claims.
-            plan.awaiting_volumes.extend(self.after(at));
+            // The remaining pods of the class use the same claims.
+            plan.awaiting_volumes.extend(self.keys_after(index));
             return false;
         }
         plan.bindings.push(Binding {
             pod: key.clone(),
             node: best.to_owned(),
         });
-        if self.needs.alone {
+        if self.needs.is_exclusive {
             // The next plan sees that the claim is in use.
-            plan.postponed.extend(self.after(at));
+            plan.postponed.extend(self.keys_after(index));
             return false;
         }
         true
@@ -208,14 +208,14 @@ impl Placing<'_> {
     /// whether the following pods can be placed.
     fn try_preemption(
         &mut self,
-        at: usize,
+        index: usize,
         cluster: &mut Cluster,
         budgets: &mut Budgets,
         entropy: &mut dyn RngCore,
         plan: &mut Plan,
     ) -> bool {
-        let (key, pod) = self.class.pods[at];
-        let why = explain(self.wanted(), cluster);
+        let (key, pod) = self.class.pods[index];
+        let why = explain(self.pod_info(), cluster);
         let preemptor = Preemptor {
             key,
             pod,
@@ -225,7 +225,7 @@ impl Placing<'_> {
         };
         let found = preemptor.search(cluster, self.storage, budgets, entropy);
         let Some(preemption) = found else {
-            let keys = self.class.pods[at..].iter().map(|(key, _)| key.clone());
+            let keys = self.class.pods[index..].iter().map(|(key, _)| key.clone());
             plan.unschedulable
                 .extend(keys.map(|key| (key, why.clone())));
             return false;
@@ -236,31 +236,31 @@ impl Placing<'_> {
         for victim in &preemption.victims {
             let node = cluster.nodes.get(preemption.node.as_str());
             let node = node.and_then(|state| state.node.clone());
-            let left = cluster.placed_on(victim, &preemption.node);
-            if let Some((node, (_, traits))) = node.zip(left) {
+            let placement = cluster.placed_on(victim, &preemption.node);
+            if let Some((node, (_, traits))) = node.zip(placement) {
                 self.neighbours.on_change(&traits, &node, -1);
             }
             cluster.forget(victim);
         }
-        self.count(at, &preemption.node, cluster);
+        self.count_on_node(index, &preemption.node, cluster);
         plan.preemptions.push(preemption);
-        let is_enough = plan.preemptions.len() >= PREEMPTIONS_MAX;
-        if is_enough {
-            plan.postponed.extend(self.after(at));
+        let is_at_limit = plan.preemptions.len() >= PREEMPTIONS_MAX;
+        if is_at_limit {
+            plan.postponed.extend(self.keys_after(index));
         }
-        !is_enough
+        !is_at_limit
     }
 }
 
 /// `0/3 nodes are available: 1 Insufficient cpu, 2 node(s) had untolerated taint {a: b}.`
-fn explain(wanted: Wanted<'_>, cluster: &Cluster) -> String {
-    let refused = cluster.nodes.values();
-    let refused: Vec<_> = refused.filter_map(|s| refusals(wanted, s)).collect();
-    if refused.is_empty() {
+fn explain(pod_info: PodInfo<'_>, cluster: &Cluster) -> String {
+    let node_reasons = cluster.nodes.values();
+    let node_reasons: Vec<_> = node_reasons.filter_map(|s| rejections(pod_info, s)).collect();
+    if node_reasons.is_empty() {
         return "no nodes available to schedule pods".into();
     }
     let mut counts = BTreeMap::<&Reason, usize>::new();
-    for reason in refused.iter().flatten() {
+    for reason in node_reasons.iter().flatten() {
         *counts.entry(reason).or_default() += 1;
     }
     let mut counts: Vec<_> = counts.into_iter().collect();
@@ -271,7 +271,7 @@ fn explain(wanted: Wanted<'_>, cluster: &Cluster) -> String {
     if !others.is_empty() {
         reasons.push(format!("and {} other reasons", others.len()));
     }
-    let mut text = format!("0/{} nodes are available:", refused.len());
+    let mut text = format!("0/{} nodes are available:", node_reasons.len());
     for (position, reason) in reasons.iter().enumerate() {
         let separator = if position == 0 { "" } else { "," };
         write!(text, "{separator} {reason}").expect("writing into a String cannot fail");

@@ -11,8 +11,8 @@ use rand::RngCore;
 use super::classes::{Class, classes, priority};
 use super::cluster::Cluster;
 use super::outcome::Plan;
-use super::placing::{Effort, NODES_COMPARED_MIN, place};
-use super::work::weight;
+use super::placing::{SearchState, NODES_COMPARED_MIN, place};
+use super::work::check_cost;
 use crate::resource::ObjectKey;
 
 /// The maximum number of node checks in one plan. That many take a few milliseconds. With thousands of nodes and pods
@@ -40,27 +40,27 @@ pub(super) fn plan_comparing(
     // Not a clone of the cluster: its nodes would be copied when the first pods are placed.
     let storage = cluster.storage.clone();
     let mut plan = Plan::default();
-    let mut reserved = Reserved::of(&cluster);
-    let by_name = cluster.pods_by_traits.name_one_pod();
-    let classes = classes(pending, by_name, &mut plan.postponed);
-    let mut effort = Effort::new(nodes_min, entropy);
+    let mut reservations = Reservations::of(&cluster);
+    let has_single_pod_rules = cluster.pods_by_traits.has_single_pod_rules();
+    let classes = classes(pending, has_single_pod_rules, &mut plan.postponed);
+    let mut search_state = SearchState::new(nodes_min, entropy);
     for class in &classes {
-        let nodes = effort
-            .enough_nodes(class.pods.len())
+        let nodes = search_state
+            .nodes_to_compare(class.pods.len())
             .min(cluster.nodes.len());
-        let more = nodes * weight(&class.pods[0].1);
+        let class_checks = nodes * check_cost(&class.pods[0].1);
         // The first class is always considered.
-        if effort.looks == 0 || effort.looks + more <= CHECKS_MAX {
-            reserved.begin(&mut cluster, class);
+        if search_state.checks == 0 || search_state.checks + class_checks <= CHECKS_MAX {
+            reservations.begin_class(&mut cluster, class);
             place(
                 &mut cluster,
                 &storage,
                 class,
-                &mut effort,
+                &mut search_state,
                 entropy,
                 &mut plan,
             );
-            reserved.end(&mut cluster, class);
+            reservations.end_class(&mut cluster, class);
         } else {
             let keys = class.pods.iter().map(|(key, _)| key.clone());
             plan.postponed.extend(keys);
@@ -70,47 +70,47 @@ pub(super) fn plan_comparing(
 }
 
 /// The pods that have a nominated node. Their capacity there is reserved against all pods of lower priority.
-struct Reserved {
+struct Reservations {
     /// Pods that are not counted yet, with their nodes, lowest priority first.
-    later: Vec<(i32, ObjectKey, String)>,
+    deferred: Vec<(i32, ObjectKey, String)>,
     /// Pods that are already counted on their nominated nodes.
-    now: BTreeMap<ObjectKey, String>,
+    active: BTreeMap<ObjectKey, String>,
 }
 
-impl Reserved {
+impl Reservations {
     fn of(cluster: &Cluster) -> Self {
         let nominated = cluster.nominated().filter_map(|(key, node)| {
             let pod = cluster.storage.get::<Pod>(key)?;
             Some((priority(pod), key.clone(), node.to_owned()))
         });
-        let mut later: Vec<_> = nominated.collect();
-        later.sort();
+        let mut deferred: Vec<_> = nominated.collect();
+        deferred.sort();
         Self {
-            later,
-            now: BTreeMap::new(),
+            deferred,
+            active: BTreeMap::new(),
         }
     }
 
     /// Reserves capacity for the pods whose priority is at least that of this class, except for the class's own pods.
-    fn begin(&mut self, cluster: &mut Cluster, class: &Class<'_>) {
-        let least = priority(&class.pods[0].1);
-        while let Some((_, key, node)) = self.later.pop_if(|(priority, ..)| *priority >= least) {
+    fn begin_class(&mut self, cluster: &mut Cluster, class: &Class<'_>) {
+        let priority_min = priority(&class.pods[0].1);
+        while let Some((_, key, node)) = self.deferred.pop_if(|(priority, ..)| *priority >= priority_min) {
             reserve(cluster, &key, &node);
-            self.now.insert(key, node);
+            self.active.insert(key, node);
         }
         for (key, _) in class
             .pods
             .iter()
-            .filter(|(key, _)| self.now.contains_key(key))
+            .filter(|(key, _)| self.active.contains_key(key))
         {
             cluster.forget(key);
         }
     }
 
     /// Reserves capacity again for the class's own pods that still have no node.
-    fn end(&self, cluster: &mut Cluster, class: &Class<'_>) {
+    fn end_class(&self, cluster: &mut Cluster, class: &Class<'_>) {
         for (key, _) in &class.pods {
-            if let Some(node) = self.now.get(key).filter(|_| !cluster.counts(key)) {
+            if let Some(node) = self.active.get(key).filter(|_| !cluster.is_counted(key)) {
                 reserve(cluster, key, node);
             }
         }

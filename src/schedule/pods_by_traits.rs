@@ -29,7 +29,7 @@ pub(super) struct PodTraits {
     pub(super) namespace: String,
     pub(super) labels: BTreeMap<String, String>,
     /// Whether the pod is being deleted.
-    pub(super) leaving: bool,
+    pub(super) is_terminating: bool,
     /// Its affinity and anti-affinity to other pods.
     pub(super) terms: Vec<Term>,
     /// The terms as text, for comparison.
@@ -40,17 +40,17 @@ impl PodTraits {
     pub(super) fn of(key: &ObjectKey, pod: &Pod) -> Self {
         let labels = pod.metadata.labels.clone().unwrap_or_default();
         let affinity = pod.spec.as_ref().and_then(|spec| spec.affinity.as_ref());
-        let others = affinity.map(|affinity| (&affinity.pod_affinity, &affinity.pod_anti_affinity));
-        let others = others.filter(|(near, apart)| near.is_some() || apart.is_some());
+        let pod_rules = affinity.map(|affinity| (&affinity.pod_affinity, &affinity.pod_anti_affinity));
+        let pod_rules = pod_rules.filter(|(near, apart)| near.is_some() || apart.is_some());
         let terms_text =
-            others.map(|rules| serde_json::to_string(&rules).expect("it came as JSON"));
+            pod_rules.map(|rules| serde_json::to_string(&rules).expect("an affinity can be serialized"));
         let terms = match (&terms_text, &pod.spec) {
             (Some(_), Some(spec)) => terms(spec, &key.namespace, &labels),
             _ => Vec::new(),
         };
         Self {
             namespace: key.namespace.clone(),
-            leaving: is_terminating(pod),
+            is_terminating: is_terminating(pod),
             terms_text: terms_text.unwrap_or_default(),
             labels,
             terms,
@@ -58,8 +58,8 @@ impl PodTraits {
     }
 
     /// Whether the two are equal except for the per-pod labels in [`PER_POD_LABELS`].
-    pub(super) fn is_like(&self, other: &Self) -> bool {
-        let common = |traits: &Self| {
+    pub(super) fn is_equivalent(&self, other: &Self) -> bool {
+        let shared_labels = |traits: &Self| {
             let labels = traits.labels.clone().into_iter();
             labels
                 .filter(|(key, _)| !PER_POD_LABELS.contains(&key.as_str()))
@@ -67,19 +67,19 @@ impl PodTraits {
         };
         self.namespace == other.namespace
             && self.terms_text == other.terms_text
-            && (self.labels == other.labels || common(self) == common(other))
+            && (self.labels == other.labels || shared_labels(self) == shared_labels(other))
     }
 
     /// Whether one of the terms selects on a per-pod label.
-    fn names_one_pod(&self) -> bool {
-        self.terms.iter().any(Term::names_one_pod)
+    fn selects_single_pod(&self) -> bool {
+        self.terms.iter().any(Term::selects_single_pod)
     }
 
-    fn rank(&self) -> (&str, &BTreeMap<String, String>, bool, &str) {
+    fn sort_key(&self) -> (&str, &BTreeMap<String, String>, bool, &str) {
         (
             &self.namespace,
             &self.labels,
-            self.leaving,
+            self.is_terminating,
             &self.terms_text,
         )
     }
@@ -87,7 +87,7 @@ impl PodTraits {
 
 impl PartialEq for PodTraits {
     fn eq(&self, other: &Self) -> bool {
-        self.rank() == other.rank()
+        self.sort_key() == other.sort_key()
     }
 }
 
@@ -101,7 +101,7 @@ impl PartialOrd for PodTraits {
 
 impl Ord for PodTraits {
     fn cmp(&self, other: &Self) -> Ordering {
-        self.rank().cmp(&other.rank())
+        self.sort_key().cmp(&other.sort_key())
     }
 }
 
@@ -109,9 +109,9 @@ impl Ord for PodTraits {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum TermKind {
     /// Required affinity: the pod runs only near the selected pods.
-    Near,
+    Affinity,
     /// Required anti-affinity: the pod does not run near the selected pods.
-    Apart,
+    AntiAffinity,
     /// Preferred affinity with this weight, or preferred anti-affinity if the weight is negative.
     Prefer(i64),
 }
@@ -146,7 +146,7 @@ impl Term {
         let selector = selector.map(|selector| {
             keys.into_iter()
                 .fold(selector.clone(), |selector, (operator, keys)| {
-                    with_own_values(selector, operator, keys.as_deref(), labels)
+                    with_label_keys(selector, operator, keys.as_deref(), labels)
                 })
         });
         Self {
@@ -170,13 +170,13 @@ impl Term {
                 }))
     }
 
-    fn names_one_pod(&self) -> bool {
-        self.selector.as_ref().is_some_and(names_one_pod)
+    fn selects_single_pod(&self) -> bool {
+        self.selector.as_ref().is_some_and(selects_single_pod)
     }
 }
 
 /// Whether the selector uses a label that differs between the pods of one controller.
-fn names_one_pod(selector: &LabelSelector) -> bool {
+fn selects_single_pod(selector: &LabelSelector) -> bool {
     let labels = selector.match_labels.iter().flatten().map(|(key, _)| key);
     let expressions = selector.match_expressions.iter().flatten();
     let mut keys = labels.chain(expressions.map(|expression| &expression.key));
@@ -185,7 +185,7 @@ fn names_one_pod(selector: &LabelSelector) -> bool {
 
 /// Adds a requirement to the selector for each of these keys that the pod has as a label. With `In` the value must
 /// equal the pod's own; with `NotIn` it must differ.
-pub(super) fn with_own_values(
+pub(super) fn with_label_keys(
     mut selector: LabelSelector,
     operator: &str,
     keys: Option<&[String]>,
@@ -215,28 +215,28 @@ fn terms(spec: &PodSpec, namespace: &str, labels: &BTreeMap<String, String>) -> 
         let required = near
             .required_during_scheduling_ignored_during_execution
             .iter();
-        terms.extend(required.flatten().map(|one| term(TermKind::Near, one)));
+        terms.extend(required.flatten().map(|entry| term(TermKind::Affinity, entry)));
         let preferred = near
             .preferred_during_scheduling_ignored_during_execution
             .iter();
         let preferred = preferred.flatten();
         terms.extend(
-            preferred.map(|one| term(TermKind::Prefer(one.weight.into()), &one.pod_affinity_term)),
+            preferred.map(|entry| term(TermKind::Prefer(entry.weight.into()), &entry.pod_affinity_term)),
         );
     }
     if let Some(apart) = &affinity.pod_anti_affinity {
         let required = apart
             .required_during_scheduling_ignored_during_execution
             .iter();
-        terms.extend(required.flatten().map(|one| term(TermKind::Apart, one)));
+        terms.extend(required.flatten().map(|entry| term(TermKind::AntiAffinity, entry)));
         let preferred = apart
             .preferred_during_scheduling_ignored_during_execution
             .iter();
         let preferred = preferred.flatten();
-        terms.extend(preferred.map(|one| {
+        terms.extend(preferred.map(|entry| {
             term(
-                TermKind::Prefer(-i64::from(one.weight)),
-                &one.pod_affinity_term,
+                TermKind::Prefer(-i64::from(entry.weight)),
+                &entry.pod_affinity_term,
             )
         }));
     }
@@ -247,10 +247,10 @@ fn terms(spec: &PodSpec, namespace: &str, labels: &BTreeMap<String, String>) -> 
 pub(super) type PodsPerNode = OrdMap<Arc<str>, u32>;
 
 /// The hash of a label and its value.
-type Label = u64;
+type LabelHash = u64;
 
 /// The index key for terms that require no specific label.
-const NO_LABEL: Label = 0;
+const NO_LABEL: LabelHash = 0;
 
 /// A search uses the selector's rarest label. To find that label, at most this many traits are counted per label.
 const COUNTED_MAX: usize = 1_000;
@@ -268,78 +268,78 @@ struct PodCount {
 /// selector may match; the other finds the terms that may match a pod. Hashes may collide, so the caller must check
 /// each result.
 ///
-/// Invariant: `numbers` and `counts` hold the same traits. `labels` holds all their labels, and `terms` all their
+/// Invariant: `ids` and `counts` hold the same traits. `labels` holds all their labels, and `terms` all their
 /// terms.
 #[derive(Clone, Debug, Default)]
 pub(super) struct PodsByTraits {
-    numbers: OrdMap<Arc<PodTraits>, u64>,
+    ids: OrdMap<Arc<PodTraits>, u64>,
     counts: OrdMap<u64, PodCount>,
-    labels: OrdSet<(Label, u64)>,
-    /// The terms, indexed by one label that each requires: (label, number of the traits, index of the term).
-    terms: OrdSet<(Label, u64, usize)>,
+    labels: OrdSet<(LabelHash, u64)>,
+    /// The terms, indexed by one label that each requires: (label, id of the traits, index of the term).
+    terms: OrdSet<(LabelHash, u64, usize)>,
     /// The number of traits that have a term which selects on a per-pod label.
-    name_one_pod: usize,
-    next: u64,
+    single_pod_traits: usize,
+    next_id: u64,
 }
 
 impl PodsByTraits {
     /// Counts one more pod on a node. Returns the shared instance of its traits.
     pub(super) fn add(&mut self, traits: Arc<PodTraits>, node: &Arc<str>) -> Arc<PodTraits> {
-        let known = self.numbers.get(&traits).copied();
-        let number = known.unwrap_or_else(|| self.register(traits));
-        let count = self.counts.get_mut(&number);
-        let count = count.expect("each number has its traits");
+        let known_id = self.ids.get(&traits).copied();
+        let id = known_id.unwrap_or_else(|| self.register(traits));
+        let count = self.counts.get_mut(&id);
+        let count = count.expect("every id is in `counts`");
         *count.pods_per_node.entry(node.clone()).or_default() += 1;
         count.traits.clone()
     }
 
     /// Counts one pod less on a node.
     pub(super) fn remove(&mut self, traits: &Arc<PodTraits>, node: &Arc<str>) {
-        let Some(&number) = self.numbers.get(traits) else {
+        let Some(&id) = self.ids.get(traits) else {
             return;
         };
-        let count = self.counts.get_mut(&number);
-        let pods_per_node = &mut count.expect("each number has its traits").pods_per_node;
-        let left = pods_per_node
+        let count = self.counts.get_mut(&id);
+        let pods_per_node = &mut count.expect("every id is in `counts`").pods_per_node;
+        let remaining = pods_per_node
             .remove(node)
             .unwrap_or_default()
             .saturating_sub(1);
-        if left > 0 {
-            pods_per_node.insert(node.clone(), left);
+        if remaining > 0 {
+            pods_per_node.insert(node.clone(), remaining);
         } else if pods_per_node.is_empty() {
-            self.unregister(traits, number);
+            self.unregister(traits, id);
         }
     }
 
     fn register(&mut self, traits: Arc<PodTraits>) -> u64 {
-        let number = self.next;
-        self.next += 1;
+        let id = self.next_id;
+        self.next_id += 1;
         self.labels
-            .extend(labels_of(&traits).map(|label| (label, number)));
-        self.terms.extend(terms_of(&traits, number));
-        self.name_one_pod += usize::from(traits.names_one_pod());
-        self.numbers.insert(traits.clone(), number);
+            .extend(labels_of(&traits).map(|label| (label, id)));
+        self.terms.extend(terms_of(&traits, id));
+        self.single_pod_traits += usize::from(traits.selects_single_pod());
+        self.ids.insert(traits.clone(), id);
         let pods_per_node = PodsPerNode::new();
         self.counts.insert(
-            number,
+            id,
             PodCount {
                 traits,
                 pods_per_node,
             },
         );
-        number
+        id
     }
 
-    fn unregister(&mut self, traits: &Arc<PodTraits>, number: u64) {
+    fn unregister(&mut self, traits: &Arc<PodTraits>, id: u64) {
         for label in labels_of(traits) {
-            self.labels.remove(&(label, number));
+            self.labels.remove(&(label, id));
         }
-        for entry in terms_of(traits, number) {
+        for entry in terms_of(traits, id) {
             self.terms.remove(&entry);
         }
-        self.name_one_pod -= usize::from(traits.names_one_pod());
-        self.numbers.remove(traits);
-        self.counts.remove(&number);
+        self.single_pod_traits -= usize::from(traits.selects_single_pod());
+        self.ids.remove(traits);
+        self.counts.remove(&id);
     }
 
     /// The traits that one of the selectors may match, with their nodes. There are no duplicates.
@@ -347,26 +347,26 @@ impl PodsByTraits {
         &self,
         selectors: impl Iterator<Item = &'a LabelSelector>,
     ) -> impl Iterator<Item = (&Arc<PodTraits>, &PodsPerNode)> {
-        let mut numbers = BTreeSet::new();
+        let mut ids = BTreeSet::new();
         for selector in selectors {
-            let with = |label| self.labels.range((label, 0)..=(label, u64::MAX));
-            let rarest = equalities(selector)
-                .min_by_key(|label| with(*label).take(COUNTED_MAX).count())
-                .map(with);
+            let having_label = |label| self.labels.range((label, 0)..=(label, u64::MAX));
+            let rarest = required_labels(selector)
+                .min_by_key(|label| having_label(*label).take(COUNTED_MAX).count())
+                .map(having_label);
             match rarest {
-                Some(found) => numbers.extend(found.map(|(_, number)| *number)),
-                None => numbers.extend(self.counts.keys().copied()),
+                Some(found) => ids.extend(found.map(|(_, id)| *id)),
+                None => ids.extend(self.counts.keys().copied()),
             }
         }
-        let counts = numbers
+        let counts = ids
             .into_iter()
-            .filter_map(|number| self.counts.get(&number));
+            .filter_map(|id| self.counts.get(&id));
         counts.map(|count| (&count.traits, &count.pods_per_node))
     }
 
     /// The terms that may select a pod with these traits, each with the nodes of the pods that have the term. There are
     /// no duplicates.
-    pub(super) fn terms_about(
+    pub(super) fn terms_selecting(
         &self,
         traits: &PodTraits,
     ) -> impl Iterator<Item = (&Term, &PodsPerNode)> {
@@ -375,10 +375,10 @@ impl PodsByTraits {
             let terms = self
                 .terms
                 .range((label, 0, 0)..=(label, u64::MAX, usize::MAX));
-            found.extend(terms.map(|(_, number, term)| (*number, *term)));
+            found.extend(terms.map(|(_, id, term)| (*id, *term)));
         }
-        found.into_iter().filter_map(|(number, term)| {
-            let count = self.counts.get(&number)?;
+        found.into_iter().filter_map(|(id, term)| {
+            let count = self.counts.get(&id)?;
             Some((count.traits.terms.get(term)?, &count.pods_per_node))
         })
     }
@@ -389,37 +389,37 @@ impl PodsByTraits {
     }
 
     /// Whether any bound pod has a term that selects on a per-pod label.
-    pub(super) fn name_one_pod(&self) -> bool {
-        self.name_one_pod > 0
+    pub(super) fn has_single_pod_rules(&self) -> bool {
+        self.single_pod_traits > 0
     }
 }
 
-fn hash(key: &str, value: &str) -> Label {
+fn hash(key: &str, value: &str) -> LabelHash {
     let mut hasher = DefaultHasher::new();
     (key, value).hash(&mut hasher);
     hasher.finish()
 }
 
-fn labels_of(traits: &PodTraits) -> impl Iterator<Item = Label> {
+fn labels_of(traits: &PodTraits) -> impl Iterator<Item = LabelHash> {
     let labels = traits.labels.iter();
     labels.map(|(key, value)| hash(key, value))
 }
 
-fn terms_of(traits: &PodTraits, number: u64) -> impl Iterator<Item = (Label, u64, usize)> {
-    traits.terms.iter().enumerate().map(move |(at, term)| {
-        let asked = term.selector.as_ref();
-        let label = asked.and_then(|selector| equalities(selector).next());
-        (label.unwrap_or(NO_LABEL), number, at)
+fn terms_of(traits: &PodTraits, id: u64) -> impl Iterator<Item = (LabelHash, u64, usize)> {
+    traits.terms.iter().enumerate().map(move |(index, term)| {
+        let term_selector = term.selector.as_ref();
+        let label = term_selector.and_then(|selector| required_labels(selector).next());
+        (label.unwrap_or(NO_LABEL), id, index)
     })
 }
 
 /// The labels, with their values, that a pod must have to match the selector.
-fn equalities(selector: &LabelSelector) -> impl Iterator<Item = Label> {
+fn required_labels(selector: &LabelSelector) -> impl Iterator<Item = LabelHash> {
     let labels = selector.match_labels.iter().flatten();
     let expressions = selector.match_expressions.iter().flatten();
-    let single = expressions.filter_map(|expression| match expression.values.as_deref() {
+    let single_valued = expressions.filter_map(|expression| match expression.values.as_deref() {
         Some([value]) if expression.operator == "In" => Some(hash(&expression.key, value)),
         _ => None,
     });
-    labels.map(|(key, value)| hash(key, value)).chain(single)
+    labels.map(|(key, value)| hash(key, value)).chain(single_valued)
 }

@@ -18,12 +18,12 @@ use rand::{Rng, RngCore};
 
 use super::cluster::Cluster;
 use super::demand::Demand;
-use super::filters::{Wanted, refusals};
+use super::filters::{PodInfo, rejections};
 use super::neighbours::Neighbours;
 use super::node_state::NodeState;
 use super::pods_by_traits::PodTraits;
 use super::reason::Reason;
-use super::storage::Needs;
+use super::storage::VolumeNeeds;
 use crate::resource::cache::pods::is_terminating;
 use crate::resource::selector::selects;
 use crate::resource::{Cache, ObjectKey};
@@ -50,7 +50,7 @@ impl Budgets {
     /// Takes one disruption from each budget that selects the pod. Returns whether all of them allowed one.
     fn spend(&mut self, cache: &Cache, key: &ObjectKey, pod: &Pod) -> bool {
         let mut allowed = true;
-        for (of, budget) in cache.in_namespace::<PodDisruptionBudget>(&key.namespace) {
+        for (budget_key, budget) in cache.in_namespace::<PodDisruptionBudget>(&key.namespace) {
             let selector = budget.spec.as_ref().and_then(|spec| spec.selector.as_ref());
             let labels = pod.metadata.labels.as_ref();
             let status = budget.status.as_ref();
@@ -59,10 +59,10 @@ impl Budgets {
             if is_counted || !selector.is_some_and(|selector| selects(selector, labels)) {
                 continue;
             }
-            let left = || status.map_or(0, |status| status.disruptions_allowed);
-            let left = self.0.entry(of.clone()).or_insert_with(left);
-            *left -= 1;
-            allowed &= *left >= 0;
+            let remaining = || status.map_or(0, |status| status.disruptions_allowed);
+            let remaining = self.0.entry(budget_key.clone()).or_insert_with(remaining);
+            *remaining -= 1;
+            allowed &= *remaining >= 0;
         }
         allowed
     }
@@ -91,14 +91,14 @@ impl PossibleVictim<'_> {
 }
 
 /// The cost of a node's victims; lower is better. The last element prefers the node that was nominated before.
-type Price = (usize, i32, i64, usize, Reverse<Timestamp>, bool);
+type VictimCost = (usize, i32, i64, usize, Reverse<Timestamp>, bool);
 
 /// The pod for which victims are searched.
 pub(super) struct Preemptor<'a, 'b> {
     pub(super) key: &'a ObjectKey,
     pub(super) pod: &'a Pod,
     pub(super) demand: &'a Demand,
-    pub(super) needs: &'a Needs<'a>,
+    pub(super) needs: &'a VolumeNeeds<'a>,
     pub(super) neighbours: &'b mut Neighbours<'a>,
 }
 
@@ -125,13 +125,13 @@ impl Preemptor<'_, '_> {
             .skip(start)
             .chain(cluster.nodes.iter().take(start));
         let others = others.filter(|(name, _)| nominated != Some(&***name));
-        let found = first.into_iter().chain(others).filter_map(|(name, state)| {
-            let (victims, violations) = self.victims(name, state, cluster, cache, budgets)?;
-            let is_other = nominated != Some(&**name);
-            Some((price(&victims, violations, is_other), name, victims))
+        let options = first.into_iter().chain(others).filter_map(|(name, state)| {
+            let (victims, violations) = self.select_victims(name, state, cluster, cache, budgets)?;
+            let is_not_nominated = nominated != Some(&**name);
+            Some((victim_cost(&victims, violations, is_not_nominated), name, victims))
         });
-        let found = found.take(NODES_COMPARED_MAX);
-        let (_, node, victims) = found.min_by(|(one, ..), (other, ..)| one.cmp(other))?;
+        let options = options.take(NODES_COMPARED_MAX);
+        let (_, node, victims) = options.min_by(|(one, ..), (other, ..)| one.cmp(other))?;
         for victim in &victims {
             budgets.spend(cache, victim.key, victim.pod);
         }
@@ -147,7 +147,7 @@ impl Preemptor<'_, '_> {
 
     /// The pods to evict from a node, and how many of them violate a disruption budget. `None` if evicting does not
     /// help.
-    fn victims<'c>(
+    fn select_victims<'c>(
         &mut self,
         name: &str,
         state: &NodeState,
@@ -159,12 +159,12 @@ impl Preemptor<'_, '_> {
         if state
             .priorities
             .get_min()
-            .is_none_or(|(least, _)| *least >= priority)
+            .is_none_or(|(lowest, _)| *lowest >= priority)
         {
             return None;
         }
-        let reasons = refusals(self.wanted(), state)?;
-        if !reasons.iter().all(Reason::ends_with_pods) {
+        let reasons = rejections(self.pod_info(), state)?;
+        if !reasons.iter().all(Reason::is_resolvable_by_preemption) {
             return None;
         }
         let others = cache.pods_on(name).filter_map(|(key, pod)| {
@@ -180,13 +180,13 @@ impl Preemptor<'_, '_> {
             others.partition(|other| is_terminating(other.pod));
         let mut state = state.clone();
         for other in leaving.iter().chain(&others) {
-            self.change(&mut state, other, false);
+            self.set_present(&mut state, other, false);
         }
         let found = self.fits(&state).then(|| {
             others.sort_by_key(|other| Reverse(other.importance()));
             let mut budgets = budgets.copy();
             // Pods that a budget protects get the first chance to stay.
-            let (free, protected): (Vec<_>, Vec<_>) = others
+            let (unprotected, protected): (Vec<_>, Vec<_>) = others
                 .drain(..)
                 .partition(|other| budgets.spend(cache, other.key, other.pod));
             let mut victims = Vec::new();
@@ -194,11 +194,11 @@ impl Preemptor<'_, '_> {
             for (other, is_protected) in protected
                 .into_iter()
                 .map(|other| (other, true))
-                .chain(free.into_iter().map(|other| (other, false)))
+                .chain(unprotected.into_iter().map(|other| (other, false)))
             {
-                self.change(&mut state, &other, true);
+                self.set_present(&mut state, &other, true);
                 if !self.fits(&state) {
-                    self.change(&mut state, &other, false);
+                    self.set_present(&mut state, &other, false);
                     violations += usize::from(is_protected);
                     victims.push(other);
                 }
@@ -206,40 +206,40 @@ impl Preemptor<'_, '_> {
             (victims, violations)
         });
         // Add the removed pods to `neighbours` again, because its counts are shared by all nodes.
-        let gone = match &found {
+        let removed = match &found {
             Some((victims, _)) => leaving.iter().chain(victims),
             None => leaving.iter().chain(&others),
         };
         let node = state.node.clone()?;
-        for other in gone {
+        for other in removed {
             self.neighbours.on_change(&other.traits, &node, 1);
         }
         found
     }
 
-    fn wanted(&self) -> Wanted<'_> {
-        Wanted::of(self.pod, self.demand, self.needs, self.neighbours)
+    fn pod_info(&self) -> PodInfo<'_> {
+        PodInfo::of(self.pod, self.demand, self.needs, self.neighbours)
     }
 
     fn fits(&self, state: &NodeState) -> bool {
-        refusals(self.wanted(), state).is_some_and(|reasons| reasons.is_empty())
+        rejections(self.pod_info(), state).is_some_and(|reasons| reasons.is_empty())
     }
 
-    /// Adds a possible victim to the node's state again if `stays` is true, and removes it otherwise.
-    fn change(&mut self, state: &mut NodeState, other: &PossibleVictim<'_>, stays: bool) {
-        if stays {
+    /// Adds a possible victim to the node's state again if `is_present` is true, and removes it otherwise.
+    fn set_present(&mut self, state: &mut NodeState, other: &PossibleVictim<'_>, is_present: bool) {
+        if is_present {
             state.add(&other.demand);
         } else {
             state.subtract(&other.demand);
         }
         if let Some(node) = &state.node {
-            let pods = if stays { 1 } else { -1 };
+            let pods = if is_present { 1 } else { -1 };
             self.neighbours.on_change(&other.traits, node, pods);
         }
     }
 }
 
-fn price(victims: &[PossibleVictim<'_>], violations: usize, is_other: bool) -> Price {
+fn victim_cost(victims: &[PossibleVictim<'_>], violations: usize, is_not_nominated: bool) -> VictimCost {
     let highest = victims.iter().map(|victim| victim.demand.priority).max();
     // Priorities may be negative, but each victim must cost something.
     let cost =
@@ -254,7 +254,7 @@ fn price(victims: &[PossibleVictim<'_>], violations: usize, is_other: bool) -> P
         victims.iter().map(cost).sum(),
         victims.len(),
         Reverse(started.unwrap_or(Timestamp::MAX)),
-        is_other,
+        is_not_nominated,
     )
 }
 

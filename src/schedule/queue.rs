@@ -13,12 +13,12 @@ use crate::resource::ObjectKey;
 use crate::resource::cache::pods::{is_bound, is_terminated, is_terminating};
 
 /// First back-off of a pod that did not fit (Kubernetes' `podInitialBackoffSeconds`).
-const BACKOFF_FIRST: Duration = Duration::from_secs(1);
+const BACKOFF_INITIAL: Duration = Duration::from_secs(1);
 /// Longest back-off after a relevant change (Kubernetes' `podMaxBackoffSeconds`).
 const BACKOFF_MAX: Duration = Duration::from_secs(10);
 /// A pod that does not fit is tried again after this time even without a relevant change, in case such a change was
 /// overlooked (Kubernetes waits five times as long).
-const UNSCHEDULABLE_RETRY: Duration = Duration::from_secs(60);
+const UNSCHEDULABLE_RETRY_DELAY: Duration = Duration::from_secs(60);
 /// After this many attempts the back-off is no longer doubled: 2^4 times the first one is more than `BACKOFF_MAX`.
 const ATTEMPTS_COUNTED_MAX: u32 = 4;
 /// The maximum number of pods in one plan. This limits how long one message blocks the node's thread.
@@ -33,8 +33,8 @@ pub fn wants_node(pod: &Pod) -> bool {
     let spec = pod.spec.as_ref();
     let scheduler = spec.and_then(|s| s.scheduler_name.as_deref());
     let gates = spec.and_then(|s| s.scheduling_gates.as_ref());
-    let ours = scheduler.is_none_or(|name| matches!(name, "" | "default-scheduler"));
-    ours && gates.is_none_or(Vec::is_empty)
+    let is_ours = scheduler.is_none_or(|name| matches!(name, "" | "default-scheduler"));
+    is_ours && gates.is_none_or(Vec::is_empty)
         && !is_bound(pod)
         && !is_terminated(pod)
         && !is_terminating(pod)
@@ -87,7 +87,7 @@ impl PendingPods {
 
     /// Takes the pods that are due, at most [`PODS_PER_PLAN_MAX`]. Each must be bound and removed, or given back.
     pub fn take(&mut self, now: Duration) -> Vec<ObjectKey> {
-        self.free(now);
+        self.unpark_freed(now);
         let ready = self.due.iter().take_while(|(at, _)| *at <= now);
         let ready: Vec<_> = ready.take(PODS_PER_PLAN_MAX).cloned().collect();
         for entry in &ready {
@@ -108,16 +108,16 @@ impl PendingPods {
         entropy: &mut dyn RngCore,
     ) -> bool {
         self.back_off(key, now, entropy);
-        self.set_due(key, now + UNSCHEDULABLE_RETRY);
+        self.set_due(key, now + UNSCHEDULABLE_RETRY_DELAY);
         self.unpark(key);
         let Some(waiting) = self.waiting.get_mut(key) else {
             return false;
         };
         waiting.parked = Some(self.capacity_changes);
         self.parked.insert((self.capacity_changes, key.clone()));
-        let news = waiting.message != message;
+        let is_new_reason = waiting.message != message;
         message.clone_into(&mut waiting.message);
-        news
+        is_new_reason
     }
 
     /// Marks a pod that was just given back as having rules about other pods. It may fit as soon as another pod gets a
@@ -155,25 +155,25 @@ impl PendingPods {
 
     /// Gives back a pod whose volumes are being created. It is due when its claims change, or after a minute.
     pub fn await_volumes(&mut self, key: &ObjectKey, now: Duration) {
-        self.set_due(key, now + UNSCHEDULABLE_RETRY);
+        self.set_due(key, now + UNSCHEDULABLE_RETRY_DELAY);
     }
 
     /// Makes a pod due because its claims have changed. Returns false if the pod is unknown, or is being planned and
     /// may still be given back.
     pub fn wake(&mut self, key: &ObjectKey, now: Duration) -> bool {
-        let is_idle = self
+        let is_queued = self
             .waiting
             .get(key)
             .is_some_and(|waiting| waiting.due.is_some());
-        if is_idle {
+        if is_queued {
             self.unpark(key);
             self.set_due(key, now);
         }
-        is_idle
+        is_queued
     }
 
     /// Called after a change that may have freed capacity. All pods are retried as soon as their back-off allows.
-    pub fn on_room(&mut self) {
+    pub fn on_capacity_freed(&mut self) {
         self.capacity_changes += 1;
     }
 
@@ -195,7 +195,7 @@ impl PendingPods {
     }
 
     /// Makes a limited number of parked pods due, because they may fit now.
-    fn free(&mut self, now: Duration) {
+    fn unpark_freed(&mut self, now: Duration) {
         for _ in 0..FREED_PER_CALL_MAX {
             let Some(key) = self.next_freed().cloned() else {
                 return;
@@ -231,10 +231,10 @@ impl PendingPods {
         entropy: &mut dyn RngCore,
     ) -> Option<Duration> {
         let waiting = self.waiting.get_mut(key)?;
-        let whole = (BACKOFF_FIRST * 2_u32.pow(waiting.attempts)).min(BACKOFF_MAX);
+        let backoff = (BACKOFF_INITIAL * 2_u32.pow(waiting.attempts)).min(BACKOFF_MAX);
         waiting.attempts = (waiting.attempts + 1).min(ATTEMPTS_COUNTED_MAX);
         // Half of it is jitter, so that pods that failed together are not tried again together.
-        waiting.not_before = now + whole / 2 + whole.mul_f64(entropy.random_range(0.0..0.5));
+        waiting.not_before = now + backoff / 2 + backoff.mul_f64(entropy.random_range(0.0..0.5));
         Some(waiting.not_before)
     }
 
@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_pod_is_due_at_once_and_once() {
+    fn a_new_pod_is_due_immediately_and_only_once() {
         let mut pods = PendingPods::default();
         pods.add(key("a"), seconds(1));
         pods.add(key("a"), seconds(1));
@@ -284,18 +284,18 @@ mod tests {
         pods.take(seconds(0));
         assert!(pods.unschedulable(&key("a"), "full", seconds(0), &mut entropy));
         assert_eq!(pods.next_due(), Some(seconds(60)));
-        pods.on_room();
+        pods.on_capacity_freed();
         assert_eq!(
             pods.next_due(),
             Some(seconds(0)),
-            "it is looked at whether it may be tried"
+            "the parked pod must be checked at once"
         );
         assert!(pods.take(seconds(0)).is_empty());
         let due = pods.next_due().unwrap();
         assert!(due >= seconds(1) / 2 && due <= seconds(1), "{due:?}");
         pods.take(due);
         assert!(!pods.unschedulable(&key("a"), "full", due, &mut entropy));
-        pods.on_room();
+        pods.on_capacity_freed();
         assert_eq!(pods.take(seconds(30)), [key("a")]);
     }
 
@@ -315,7 +315,7 @@ mod tests {
             }
         }
         assert_eq!(pods.next_due(), Some(seconds(60)));
-        pods.on_room();
+        pods.on_capacity_freed();
         for left in [2, 1, 0] {
             pods.take(seconds(0));
             assert_eq!(pods.parked.len(), left * FREED_PER_CALL_MAX);

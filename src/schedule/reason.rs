@@ -16,18 +16,18 @@ pub(crate) enum Reason {
     NoVolume,
     Spread,
     SpreadWithoutLabel,
-    NotNear,
-    NotApart,
-    ApartFromOthers,
+    PodAffinity,
+    PodAntiAffinity,
+    ExistingAntiAffinity,
 }
 
 impl Reason {
     /// Whether evicting pods from the node may remove this reason.
-    pub(super) fn ends_with_pods(&self) -> bool {
-        use Reason::{ApartFromOthers, Insufficient, NotApart, Ports, Spread, TooManyPods};
+    pub(super) fn is_resolvable_by_preemption(&self) -> bool {
+        use Reason::{ExistingAntiAffinity, Insufficient, PodAntiAffinity, Ports, Spread, TooManyPods};
         matches!(
             self,
-            Ports | TooManyPods | Insufficient(_) | Spread | NotApart | ApartFromOthers
+            Ports | TooManyPods | Insufficient(_) | Spread | PodAntiAffinity | ExistingAntiAffinity
         )
     }
 }
@@ -54,9 +54,9 @@ impl fmt::Display for Reason {
             Self::SpreadWithoutLabel => f.write_str(
                 "node(s) didn't match pod topology spread constraints (missing required label)",
             ),
-            Self::NotNear => f.write_str("node(s) didn't match pod affinity rules"),
-            Self::NotApart => f.write_str("node(s) didn't match pod anti-affinity rules"),
-            Self::ApartFromOthers => {
+            Self::PodAffinity => f.write_str("node(s) didn't match pod affinity rules"),
+            Self::PodAntiAffinity => f.write_str("node(s) didn't match pod anti-affinity rules"),
+            Self::ExistingAntiAffinity => {
                 f.write_str("node(s) didn't satisfy existing pods anti-affinity rules")
             }
         }

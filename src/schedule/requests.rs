@@ -40,16 +40,16 @@ pub fn mark_unschedulable(
 ) -> Option<Request> {
     let conditions = pod.status.as_ref().and_then(|s| s.conditions.as_deref());
     let mut conditions = conditions.unwrap_or_default().iter();
-    let before = conditions.find(|c| c.type_ == "PodScheduled" && c.status == "False");
+    let previous = conditions.find(|c| c.type_ == "PodScheduled" && c.status == "False");
     let node = pod
         .status
         .as_ref()
         .and_then(|s| s.nominated_node_name.as_deref());
-    let told = before.is_some_and(|c| c.message.as_deref() == Some(message));
-    if told && node.filter(|node| !node.is_empty()) == nominated {
+    let has_same_message = previous.is_some_and(|c| c.message.as_deref() == Some(message));
+    if has_same_message && node.filter(|node| !node.is_empty()) == nominated {
         return None;
     }
-    let since = before.and_then(|c| c.last_transition_time.as_ref());
+    let since = previous.and_then(|c| c.last_transition_time.as_ref());
     let condition = json!({
         "type": "PodScheduled",
         "status": "False",
@@ -82,9 +82,9 @@ pub fn evict(key: &ObjectKey, pod: &Pod, now: Timestamp) -> [Request; 2] {
         "metadata": { "uid": pod.metadata.uid },
         "status": { "conditions": [condition] },
     });
-    let mark = Verb::Patch(PatchType::StrategicMerge, patch);
+    let add_condition = Verb::Patch(PatchType::StrategicMerge, patch);
     [
-        request(key, "status", mark),
+        request(key, "status", add_condition),
         WRITER.delete::<Pod>(key, &pod.metadata),
     ]
 }

@@ -25,17 +25,17 @@ const BOUND: &str = "kagero.dev/Bound";
 
 /// What a pod's claims require of a node.
 #[derive(Debug, Default)]
-pub(super) struct Needs<'a> {
+pub(super) struct VolumeNeeds<'a> {
     /// The volumes of those claims that have one.
     volumes: Vec<&'a PersistentVolume>,
     /// Unbound claims. Their volumes will be created or found on the node that is chosen for the pod.
-    open: Vec<(ObjectKey, &'a PersistentVolumeClaim)>,
+    unbound_claims: Vec<(ObjectKey, &'a PersistentVolumeClaim)>,
     /// Only one pod at a time may use one of the claims.
-    pub(super) alone: bool,
+    pub(super) is_exclusive: bool,
     cache: Option<&'a Cache>,
 }
 
-impl<'a> Needs<'a> {
+impl<'a> VolumeNeeds<'a> {
     /// Reads a pod's claims. The error explains why no node can run the pod now. `is_used` returns whether another pod
     /// uses a claim.
     pub(super) fn of(
@@ -73,69 +73,69 @@ impl<'a> Needs<'a> {
                         "persistentvolumeclaim {name:?} is ReadWriteOncePod and another pod uses it"
                     ));
                 }
-                needs.alone = true;
+                needs.is_exclusive = true;
             }
             if let Some(volume) = bound_volume(cache, &claim_key) {
                 // If the volume's node is gone, the claim's controller explains that better than "no node matches"
                 // does.
-                let anywhere = cache.list::<Node>().any(|(_, node)| reaches(volume, node));
-                if let Some(why) = why(claim).filter(|_| !anywhere) {
+                let is_reachable = cache.list::<Node>().any(|(_, node)| reaches(volume, node));
+                if let Some(why) = unbound_message(claim).filter(|_| !is_reachable) {
                     return Err(format!("persistentvolumeclaim {name:?}: {why}"));
                 }
                 needs.volumes.push(volume);
                 continue;
             }
-            let made_later = class_of(cache, claim).is_some_and(|class| waits_for_pod(class));
-            if made_later && phase(claim) == "Pending" {
-                needs.open.push((claim_key, claim));
+            let is_provisioned_later = class_of(cache, claim).is_some_and(|class| waits_for_pod(class));
+            if is_provisioned_later && phase(claim) == "Pending" {
+                needs.unbound_claims.push((claim_key, claim));
                 continue;
             }
-            let mut text = format!("persistentvolumeclaim {name:?} has no volume");
-            if let Some(why) = why(claim) {
-                text = format!("{text}: {why}");
+            let mut message = format!("persistentvolumeclaim {name:?} has no volume");
+            if let Some(why) = unbound_message(claim) {
+                message = format!("{message}: {why}");
             }
-            return Err(text);
+            return Err(message);
         }
         Ok(needs)
     }
 
     /// Why the pod's claims cannot be used on this node.
-    pub(super) fn refuse(&self, node: &Node) -> Option<Reason> {
+    pub(super) fn rejection(&self, node: &Node) -> Option<Reason> {
         if self.volumes.iter().any(|volume| !reaches(volume, node)) {
             return Some(Reason::VolumeElsewhere);
         }
         let cache = self.cache?;
         let name = node.metadata.name.as_deref();
-        self.open.iter().find_map(|(_, claim)| {
+        self.unbound_claims.iter().find_map(|(_, claim)| {
             if let Some(selected) = annotation(&claim.metadata, SELECTED_NODE) {
                 return (Some(selected) != name).then_some(Reason::VolumeElsewhere);
             }
             let class = class_of(cache, claim)?;
-            let made = class.provisioner != "kubernetes.io/no-provisioner";
-            let has = |claim| {
+            let has_provisioner = class.provisioner != "kubernetes.io/no-provisioner";
+            let has_free_volume = |claim| {
                 volume_name(claim).is_none() && free_volume(cache, claim, Some(node)).is_some()
             };
-            let cannot_make = class.provisioner == LOCAL_PATH && join_token(node).is_some();
-            ((!made || cannot_make) && !has(claim)).then_some(Reason::NoVolume)
+            let cannot_provision = class.provisioner == LOCAL_PATH && join_token(node).is_some();
+            ((!has_provisioner || cannot_provision) && !has_free_volume(claim)).then_some(Reason::NoVolume)
         })
     }
 
     /// The claims whose volumes must exist before the pod can be bound.
-    pub(super) fn open(&self) -> impl Iterator<Item = &ObjectKey> {
-        self.open.iter().map(|(key, _)| key)
+    pub(super) fn unbound_claims(&self) -> impl Iterator<Item = &ObjectKey> {
+        self.unbound_claims.iter().map(|(key, _)| key)
     }
 
-    /// The claims in [`Self::open`] for which no node was chosen yet.
-    pub(super) fn without_node(&self) -> impl Iterator<Item = &ObjectKey> {
-        let open = self.open.iter();
-        let chosen =
+    /// The claims in [`Self::unbound_claims`] for which no node was chosen yet.
+    pub(super) fn claims_without_node(&self) -> impl Iterator<Item = &ObjectKey> {
+        let unbound_claims = self.unbound_claims.iter();
+        let has_node =
             |claim: &PersistentVolumeClaim| annotation(&claim.metadata, SELECTED_NODE).is_some();
-        open.filter(move |(_, claim)| !chosen(claim))
+        unbound_claims.filter(move |(_, claim)| !has_node(claim))
             .map(|(key, _)| key)
     }
 }
 
-fn why(claim: &PersistentVolumeClaim) -> Option<&str> {
+fn unbound_message(claim: &PersistentVolumeClaim) -> Option<&str> {
     let conditions = claim.status.as_ref()?.conditions.as_ref()?;
     let condition = conditions
         .iter()

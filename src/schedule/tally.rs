@@ -2,14 +2,14 @@
 
 /// The number of pods in each domain.
 ///
-/// Invariant: `least` is the smallest count, and `emptiest` the number of domains that have it.
+/// Invariant: `min_count` is the smallest count, and `domains_at_min` the number of domains that have it.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Tally {
     /// `None` for a domain that is not eligible.
     counts: Vec<Option<i64>>,
     domains: usize,
-    least: i64,
-    emptiest: usize,
+    min_count: i64,
+    domains_at_min: usize,
     pods: i64,
 }
 
@@ -22,7 +22,7 @@ impl Tally {
             counts,
             ..Self::default()
         };
-        tally.find_least();
+        tally.recompute_min();
         tally
     }
 
@@ -33,23 +33,23 @@ impl Tally {
         };
         let before = *count;
         *count += pods;
-        let now = *count;
+        let after = *count;
         self.pods += pods;
-        self.emptiest -= usize::from(before == self.least);
-        if now < self.least {
-            (self.least, self.emptiest) = (now, 1);
-        } else if now == self.least {
-            self.emptiest += 1;
-        } else if self.emptiest == 0 {
-            self.find_least();
+        self.domains_at_min -= usize::from(before == self.min_count);
+        if after < self.min_count {
+            (self.min_count, self.domains_at_min) = (after, 1);
+        } else if after == self.min_count {
+            self.domains_at_min += 1;
+        } else if self.domains_at_min == 0 {
+            self.recompute_min();
         }
     }
 
-    fn find_least(&mut self) {
+    fn recompute_min(&mut self) {
         let counts = || self.counts.iter().flatten();
-        let least = counts().min().copied().unwrap_or(0);
-        self.emptiest = counts().filter(|count| **count == least).count();
-        self.least = least;
+        let min_count = counts().min().copied().unwrap_or(0);
+        self.domains_at_min = counts().filter(|count| **count == min_count).count();
+        self.min_count = min_count;
     }
 
     /// The number of pods in a domain; `None` if the domain is not eligible.
@@ -58,8 +58,8 @@ impl Tally {
     }
 
     /// The smallest count.
-    pub(super) fn least(&self) -> i64 {
-        self.least
+    pub(super) fn min_count(&self) -> i64 {
+        self.min_count
     }
 
     /// The number of eligible domains.
@@ -81,12 +81,12 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_least_is_always_known(changes in prop::collection::vec((0..5_usize, -2..3_i64), 0..50)) {
+        fn the_minimum_is_correct_after_every_change(changes in prop::collection::vec((0..5_usize, -2..3_i64), 0..50)) {
             let mut tally = Tally::new(vec![Some(0), Some(0), None, Some(0), Some(0)]);
             for (domain, pods) in changes {
                 tally.add(domain, pods);
                 let counts: Vec<i64> = tally.counts.iter().flatten().copied().collect();
-                prop_assert_eq!(Some(&tally.least()), counts.iter().min());
+                prop_assert_eq!(Some(&tally.min_count()), counts.iter().min());
                 prop_assert_eq!(tally.is_empty(), counts.iter().sum::<i64>() <= 0);
             }
         }

@@ -83,7 +83,7 @@ pub(super) fn replicas(owner: &str, count: usize, spec: &Value) -> Vec<(ObjectKe
     (0..count).map(one).collect()
 }
 
-fn asking(cpu: &str, memory: &str) -> Value {
+fn requesting(cpu: &str, memory: &str) -> Value {
     json!({"containers": [{"name": "c", "resources": {"requests": {"cpu": cpu, "memory": memory}}}]})
 }
 
@@ -101,7 +101,7 @@ fn counts(plan: &Plan) -> Vec<usize> {
     counts
 }
 
-fn why(cache: &Cache, spec: Value) -> String {
+fn failure_message(cache: &Cache, spec: Value) -> String {
     let plan = run(cache, &[pod("p", spec)]);
     assert!(plan.bindings.is_empty(), "{plan:?}");
     plan.unschedulable[0].1.clone()
@@ -143,7 +143,7 @@ fn pods_spread_over_unequal_nodes_and_batches() {
 
 #[test]
 fn pods_without_a_controller_go_where_least_is_allocated() {
-    let busy = json!({"metadata": {"name": "b", "namespace": "default"}, "spec": {"nodeName": "n1", "containers": asking("2", "1Gi")["containers"]}});
+    let busy = json!({"metadata": {"name": "b", "namespace": "default"}, "spec": {"nodeName": "n1", "containers": requesting("2", "1Gi")["containers"]}});
     let cache = cache(&[
         node("n1", "4", "8Gi"),
         node("n2", "4", "8Gi"),
@@ -184,39 +184,39 @@ fn unschedulable_pod_is_explained_in_kubernetes_words() {
         with(node("n3", "8", "8Gi"), taint),
     ]);
     assert_eq!(
-        why(&nodes, asking("2", "1Gi")),
+        failure_message(&nodes, requesting("2", "1Gi")),
         "0/3 nodes are available: 1 Insufficient cpu, 2 node(s) had untolerated taint {gpu: yes}."
     );
     assert_eq!(
-        why(
+        failure_message(
             &nodes,
             json!({"nodeSelector": {"disk": "ssd"}, "tolerations": [{"operator": "Exists"}]})
         ),
         "0/3 nodes are available: 3 node(s) didn't match Pod's node affinity/selector."
     );
     assert_eq!(
-        why(&cache(&[]), json!({})),
+        failure_message(&cache(&[]), json!({})),
         "no nodes available to schedule pods"
     );
     let taint = |n| json!({"key": format!("k{n}"), "value": "v", "effect": "NoSchedule"});
-    let each_its_own = |n| {
-        let own = json!({"spec": {"taints": [taint(n)]}});
-        with(node(&format!("n{n}"), "8", "8Gi"), own)
+    let tainted_node = |n| {
+        let taints = json!({"spec": {"taints": [taint(n)]}});
+        with(node(&format!("n{n}"), "8", "8Gi"), taints)
     };
-    let nodes: Vec<_> = (0..30).map(each_its_own).collect();
-    let many = why(&cache(&nodes), json!({}));
+    let nodes: Vec<_> = (0..30).map(tainted_node).collect();
+    let many = failure_message(&cache(&nodes), json!({}));
     assert!(many.ends_with("and 20 other reasons."), "{many}");
     let cordoned = with(
         node("n1", "1", "1Gi"),
         json!({"spec": {"unschedulable": true}}),
     );
     assert_eq!(
-        why(&cache(&[cordoned]), json!({})),
+        failure_message(&cache(&[cordoned]), json!({})),
         "0/1 nodes are available: 1 node(s) were unschedulable."
     );
-    let silent = json!({"status": {"conditions": [{"type": "Ready", "status": "Unknown"}]}});
+    let unknown_status = json!({"status": {"conditions": [{"type": "Ready", "status": "Unknown"}]}});
     assert_eq!(
-        why(&cache(&[with(node("n1", "1", "1Gi"), silent)]), json!({})),
+        failure_message(&cache(&[with(node("n1", "1", "1Gi"), unknown_status)]), json!({})),
         "0/1 nodes are available: 1 node(s) had untolerated taint {node.kubernetes.io/not-ready: }."
     );
     let full = with(
@@ -224,7 +224,7 @@ fn unschedulable_pod_is_explained_in_kubernetes_words() {
         json!({"status": {"allocatable": {"pods": "0"}}}),
     );
     assert_eq!(
-        why(&cache(&[full]), asking("2", "2Gi")),
+        failure_message(&cache(&[full]), requesting("2", "2Gi")),
         "0/1 nodes are available: 1 Insufficient cpu, 1 Insufficient memory, 1 Too many pods."
     );
 }
@@ -232,35 +232,35 @@ fn unschedulable_pod_is_explained_in_kubernetes_words() {
 /// The pod is a replacement, because its node has a termination notice, and it tolerates that taint as well.
 #[test]
 fn replaced_pod_is_not_placed_on_a_node_that_goes_away() {
-    let announced = json!({"incarnation": "0a", "since": "2026-01-01T00:00:00Z", "deadline": "2026-01-01T00:00:30Z"});
-    let announced = announced.to_string();
+    let notice = json!({"incarnation": "0a", "since": "2026-01-01T00:00:00Z", "deadline": "2026-01-01T00:00:30Z"});
+    let notice = notice.to_string();
     let annotations =
-        json!({"kagero.dev/incarnation": "0a", "kagero.dev/eviction": announced.as_str()});
+        json!({"kagero.dev/incarnation": "0a", "kagero.dev/eviction": notice.as_str()});
     let taint = json!({"key": "kagero.dev/evicting", "effect": "NoSchedule"});
-    let going = json!({
+    let evicting = json!({
         "metadata": {"annotations": annotations},
         "spec": {"unschedulable": true, "taints": [taint]},
     });
-    let all = json!({"tolerations": [{"operator": "Exists"}]});
-    let going = || with(node("n1", "64", "64Gi"), going.clone());
-    let alone = cache(&[going()]);
-    let plan = run(&alone, &replicas("web", 1, &all));
+    let tolerate_all = json!({"tolerations": [{"operator": "Exists"}]});
+    let evicting = || with(node("n1", "64", "64Gi"), evicting.clone());
+    let single_node = cache(&[evicting()]);
+    let plan = run(&single_node, &replicas("web", 1, &tolerate_all));
     assert_eq!(
         plan.unschedulable[0].1,
         "0/1 nodes are available: 1 node(s) had a termination notice."
     );
-    let both = cache(&[going(), node("n2", "1", "1Gi")]);
-    let plan = run(&both, &replicas("web", 3, &all));
+    let both = cache(&[evicting(), node("n2", "1", "1Gi")]);
+    let plan = run(&both, &replicas("web", 3, &tolerate_all));
     assert!(plan.bindings.iter().all(|b| b.node == "n2"), "{plan:?}");
     assert_eq!(plan.bindings.len(), 3);
     // This pod has no controller that replaces it.
-    assert_eq!(run(&alone, &[pod("p", all)]).bindings[0].node, "n1");
+    assert_eq!(run(&single_node, &[pod("p", tolerate_all)]).bindings[0].node, "n1");
 }
 
 #[test]
-fn a_batch_never_takes_more_than_there_is() {
+fn a_batch_never_exceeds_the_capacity_of_nodes() {
     let cache = cache(&[node("n1", "2", "8Gi"), node("n2", "1500m", "8Gi")]);
-    let plan = run(&cache, &replicas("web", 10, &asking("500m", "1Mi")));
+    let plan = run(&cache, &replicas("web", 10, &requesting("500m", "1Mi")));
     assert_eq!(counts(&plan), [3, 4]);
     assert_eq!(plan.unschedulable.len(), 3);
     assert_eq!(
@@ -272,7 +272,7 @@ fn a_batch_never_takes_more_than_there_is() {
 #[test]
 fn schedule_by_cpu() {
     let cache = cache(&[node("n1", "2", "8Gi"), node("n2", "2", "8Gi")]);
-    let plan = run(&cache, &replicas("filler", 5, &asking("1", "1Mi")));
+    let plan = run(&cache, &replicas("filler", 5, &requesting("1", "1Mi")));
     assert_eq!(counts(&plan), [2, 2]);
     let why = "0/2 nodes are available: 2 Insufficient cpu.";
     assert_eq!(plan.unschedulable[0].1, why);
@@ -290,8 +290,8 @@ fn schedule_selector_match_and_schedule_selector_no_match() {
         run(&cache, &[pod("p", spec)])
     };
     assert_eq!(select("42").bindings[0].node, "n2");
-    let refused = &select("nonempty").unschedulable[0].1;
-    assert!(refused.ends_with("2 node(s) didn't match Pod's node affinity/selector."));
+    let message = &select("nonempty").unschedulable[0].1;
+    assert!(message.ends_with("2 node(s) didn't match Pod's node affinity/selector."));
 }
 
 #[test]
@@ -355,22 +355,22 @@ fn soft_taints_and_preferences_decide_among_feasible_nodes() {
 #[test]
 fn the_more_important_pod_goes_first() {
     let cache = cache(&[node("n1", "1", "1Gi")]);
-    let mut important = asking("1", "1Mi");
+    let mut important = requesting("1", "1Mi");
     important["priority"] = json!(10);
-    let plan = run(&cache, &[pod("a", asking("1", "1Mi")), pod("b", important)]);
+    let plan = run(&cache, &[pod("a", requesting("1", "1Mi")), pod("b", important)]);
     assert_eq!(plan.bindings[0].pod.name, "b");
     assert_eq!(plan.unschedulable[0].0.name, "a");
 }
 
 #[test]
 fn the_cluster_view_follows_changes_and_assumed_pods() {
-    let bound = json!({"metadata": {"name": "b", "namespace": "default"}, "spec": {"nodeName": "n1", "containers": asking("1", "1Mi")["containers"]}});
+    let bound = json!({"metadata": {"name": "b", "namespace": "default"}, "spec": {"nodeName": "n1", "containers": requesting("1", "1Mi")["containers"]}});
     let cache_with = cache(&[node("n1", "1", "1Gi"), ("pods", bound)]);
     let cache_without = cache(&[node("n1", "1", "1Gi")]);
     let mut cluster = Cluster::of(&cache_with);
-    let wanted = [pod("p", asking("1", "1Mi"))];
+    let pending = [pod("p", requesting("1", "1Mi"))];
     let mut entropy = StdRng::seed_from_u64(1);
-    assert!(plan(&cluster, &wanted, &mut entropy).bindings.is_empty());
+    assert!(plan(&cluster, &pending, &mut entropy).bindings.is_empty());
     let change = crate::resource::cache::Change {
         prefix: "pods".into(),
         key: ObjectKey::new("default", "b"),
@@ -381,33 +381,33 @@ fn the_cluster_view_follows_changes_and_assumed_pods() {
         labels_before: None,
     };
     assert_eq!(
-        cluster.take(&change, &cache_without),
+        cluster.apply_change(&change, &cache_without),
         Retry::All,
         "a pod that left makes room"
     );
-    assert_eq!(plan(&cluster, &wanted, &mut entropy).bindings.len(), 1);
-    cluster.assume(wanted[0].0.clone(), &wanted[0].1, "n1");
+    assert_eq!(plan(&cluster, &pending, &mut entropy).bindings.len(), 1);
+    cluster.assume(pending[0].0.clone(), &pending[0].1, "n1");
     assert!(
-        plan(&cluster, &[pod("q", asking("1", "1Mi"))], &mut entropy)
+        plan(&cluster, &[pod("q", requesting("1", "1Mi"))], &mut entropy)
             .bindings
             .is_empty()
     );
-    cluster.withdraw(&cache_without, &wanted[0].0);
-    assert_eq!(plan(&cluster, &wanted, &mut entropy).bindings.len(), 1);
+    cluster.withdraw(&cache_without, &pending[0].0);
+    assert_eq!(plan(&cluster, &pending, &mut entropy).bindings.len(), 1);
 }
 
 #[test]
 fn devices_are_limited_to_what_a_node_reports() {
     let bare = node("n1", "8", "32Gi");
-    let wants =
+    let spec =
         json!({"containers": [{"name": "c", "resources": {"requests": {"nvidia.com/gpu": "1"}}}]});
     assert_eq!(
-        why(&cache(std::slice::from_ref(&bare)), wants.clone()),
+        failure_message(&cache(std::slice::from_ref(&bare)), spec.clone()),
         "0/1 nodes are available: 1 Insufficient nvidia.com/gpu."
     );
     let allocatable = json!({"status": {"allocatable": {"nvidia.com/gpu": "2"}}});
     let cache = cache(&[bare, with(node("n2", "8", "32Gi"), allocatable)]);
-    let plan = run(&cache, &replicas("web", 3, &wants));
+    let plan = run(&cache, &replicas("web", 3, &spec));
     let nodes: Vec<&str> = plan.bindings.iter().map(|b| b.node.as_str()).collect();
     assert_eq!(nodes, ["n2", "n2"]);
     assert_eq!(
@@ -421,10 +421,10 @@ fn devices_are_limited_to_what_a_node_reports() {
 fn the_disk_of_a_node_is_not_overcommitted() {
     let disk = json!({"status": {"allocatable": {"ephemeral-storage": "10Gi"}}});
     let one = with(node("n1", "8", "32Gi"), disk);
-    let wants = json!({"containers": [{"name": "c", "resources": {"requests": {"ephemeral-storage": "4Gi"}}}]});
+    let spec = json!({"containers": [{"name": "c", "resources": {"requests": {"ephemeral-storage": "4Gi"}}}]});
     let plan = run(
         &cache(std::slice::from_ref(&one)),
-        &replicas("web", 3, &wants),
+        &replicas("web", 3, &spec),
     );
     assert_eq!(plan.bindings.len(), 2);
     assert_eq!(
@@ -432,32 +432,32 @@ fn the_disk_of_a_node_is_not_overcommitted() {
         "0/1 nodes are available: 1 Insufficient ephemeral-storage."
     );
     let both = cache(&[one, node("n2", "8", "32Gi")]);
-    assert_eq!(run(&both, &replicas("web", 5, &wants)).bindings.len(), 5);
+    assert_eq!(run(&both, &replicas("web", 5, &spec)).bindings.len(), 5);
 }
 
 #[test]
-fn with_thousands_of_nodes_few_unlike_pods_are_placed_at_once() {
+fn with_thousands_of_nodes_one_plan_places_only_some_distinct_pods() {
     let nodes: Vec<_> = (0..7_000)
         .map(|n| node(&format!("n{n}"), "4", "8Gi"))
         .collect();
     let cache = cache(&nodes);
     let constraint = json!({"maxSkew": 1, "topologyKey": "kubernetes.io/hostname", "whenUnsatisfiable": "DoNotSchedule"});
     let spread = json!({"topologySpreadConstraints": [constraint]});
-    let unlike: Vec<_> = (0..100)
+    let distinct: Vec<_> = (0..100)
         .map(|n| pod(&format!("p{n}"), spread.clone()))
         .collect();
-    let plan = run(&cache, &unlike);
-    let (placed, later) = (plan.bindings.len(), plan.postponed.len());
+    let plan = run(&cache, &distinct);
+    let (placed, postponed) = (plan.bindings.len(), plan.postponed.len());
     assert!(
-        placed > 20 && later > 20 && placed + later == 100,
+        placed > 20 && postponed > 20 && placed + postponed == 100,
         "{placed}"
     );
-    let alike = replicas("web", 100, &json!({}));
-    assert_eq!(run(&cache, &alike).bindings.len(), 100);
+    let identical = replicas("web", 100, &json!({}));
+    assert_eq!(run(&cache, &identical).bindings.len(), 100);
 }
 
 #[test]
-fn pods_of_one_controller_are_alike_whatever_their_containers_do() {
+fn pods_of_one_controller_form_one_class_even_if_their_env_differs() {
     let cache = cache(&["n1", "n2", "n3"].map(|n| node(n, "64", "256Gi")));
     let one = |n: usize| {
         let env = json!([{"name": "N", "value": n.to_string()}]);

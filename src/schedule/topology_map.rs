@@ -15,41 +15,41 @@ use crate::resource::cache::taints::{taints, tolerates};
 
 /// The maximum number of maps that a plan caches. A cluster needs few different maps, and each takes a few hundred
 /// kilobytes if there are thousands of nodes.
-const KEPT_MAX: usize = 8;
+const CACHED_MAX: usize = 8;
 /// Mapping this many nodes takes as long as checking one node for a pod.
 const NODES_PER_CHECK: usize = 8;
 
 /// Defines the nodes whose pods count for a topology spread constraint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Counted {
+pub(super) struct NodeInclusion {
     /// Whether the constraint is `DoNotSchedule`. A node must have the topology keys of all constraints of the same
     /// type.
     required: bool,
     /// Only on nodes that the pod's node affinity accepts.
-    by_affinity: bool,
+    honors_affinity: bool,
     /// Only on nodes whose taints the pod tolerates.
-    by_taints: bool,
+    honors_taints: bool,
 }
 
-impl Counted {
+impl NodeInclusion {
     pub(super) fn of(constraint: &TopologySpreadConstraint) -> Self {
         Self {
             required: constraint.when_unsatisfiable != "ScheduleAnyway",
-            by_affinity: constraint.node_affinity_policy.as_deref() != Some("Ignore"),
-            by_taints: constraint.node_taints_policy.as_deref() == Some("Honor"),
+            honors_affinity: constraint.node_affinity_policy.as_deref() != Some("Ignore"),
+            honors_taints: constraint.node_taints_policy.as_deref() == Some("Honor"),
         }
     }
 
-    fn counts(self, pod: &Pod, node: &Node) -> bool {
-        let hard = |effect: &str| matches!(effect, "NoSchedule" | "NoExecute");
+    fn includes(self, pod: &Pod, node: &Node) -> bool {
+        let is_blocking = |effect: &str| matches!(effect, "NoSchedule" | "NoExecute");
         let mut taints = taints(node).iter();
-        (!self.by_affinity || affinity::required(pod, node))
-            && !(self.by_taints && taints.any(|t| hard(&t.effect) && !tolerates(pod, t)))
+        (!self.honors_affinity || affinity::matches_node(pod, node))
+            && !(self.honors_taints && taints.any(|t| is_blocking(&t.effect) && !tolerates(pod, t)))
     }
 }
 
 /// What a rule about other pods needs from the map: a topology key and, for topology spread, which nodes count.
-pub(super) type Ask<'a> = (&'a str, Option<Counted>);
+pub(super) type TopologyQuery<'a> = (&'a str, Option<NodeInclusion>);
 
 /// One topology: the values of a label are its domains.
 #[derive(Debug)]
@@ -71,25 +71,25 @@ pub(super) struct TopologyMap {
     names: Arc<[Arc<str>]>,
     topologies: Vec<Topology>,
     /// For each type of constraint and each node: whether the node's pods count.
-    counted: BTreeMap<Counted, Vec<bool>>,
+    included: BTreeMap<NodeInclusion, Vec<bool>>,
     /// Nodes with the same domain in all wide topologies.
     groups: Vec<Vec<usize>>,
     group_of: Vec<usize>,
 }
 
 impl TopologyMap {
-    fn of(cluster: &Cluster, pod: &Pod, asks: &[Ask<'_>]) -> Self {
+    fn of(cluster: &Cluster, pod: &Pod, queries: &[TopologyQuery<'_>]) -> Self {
         let names = cluster.names().clone();
         // Most pods have no rules about other pods.
-        let asked = if asks.is_empty() { 0 } else { names.len() };
-        let nodes = (0..asked).filter_map(|at| cluster.state(at).node.as_deref());
+        let node_count = if queries.is_empty() { 0 } else { names.len() };
+        let nodes = (0..node_count).filter_map(|at| cluster.state(at).node.as_deref());
         let nodes: Vec<&Node> = nodes.collect();
         let mut topology_map = Self {
             group_of: vec![0; names.len()],
             names,
             ..Self::default()
         };
-        for (key, counted) in asks {
+        for (key, inclusion) in queries {
             if !topology_map
                 .topologies
                 .iter()
@@ -97,18 +97,18 @@ impl TopologyMap {
             {
                 topology_map.topologies.push(Topology::of(key, &nodes));
             }
-            let Some(counted) = counted else { continue };
-            let same = asks
+            let Some(inclusion) = inclusion else { continue };
+            let same = queries
                 .iter()
-                .filter(|(_, other)| other.is_some_and(|o| o.required == counted.required));
+                .filter(|(_, other)| other.is_some_and(|o| o.required == inclusion.required));
             let keys: Vec<&str> = same.map(|(key, _)| *key).collect();
-            let counts = |node: &&Node| {
-                keys.iter().all(|key| label(node, key).is_some()) && counted.counts(pod, node)
+            let is_included = |node: &&Node| {
+                keys.iter().all(|key| label(node, key).is_some()) && inclusion.includes(pod, node)
             };
             topology_map
-                .counted
-                .entry(*counted)
-                .or_insert_with(|| nodes.iter().map(counts).collect());
+                .included
+                .entry(*inclusion)
+                .or_insert_with(|| nodes.iter().map(is_included).collect());
         }
         topology_map.build_groups();
         topology_map
@@ -129,12 +129,12 @@ impl TopologyMap {
             let domains = topology.domains;
             topology.is_wide = groups * domains * domains <= nodes;
             if topology.is_wide && domains > 0 {
-                let mut known = BTreeMap::new();
-                for (group, home) in self.group_of.iter_mut().zip(&topology.domain_of) {
-                    let next = known.len();
-                    *group = *known.entry((*group, *home)).or_insert(next);
+                let mut group_ids = BTreeMap::new();
+                for (group, node_domain) in self.group_of.iter_mut().zip(&topology.domain_of) {
+                    let next = group_ids.len();
+                    *group = *group_ids.entry((*group, *node_domain)).or_insert(next);
                 }
-                groups = known.len();
+                groups = group_ids.len();
             }
         }
         self.groups = vec![Vec::new(); groups.min(nodes)];
@@ -186,23 +186,23 @@ impl TopologyMap {
     }
 
     /// Whether the pods of a node count.
-    pub(super) fn counts(&self, counted: Option<Counted>, node: usize) -> bool {
-        counted.is_none_or(|counted| self.counted[&counted][node])
+    pub(super) fn is_included(&self, inclusion: Option<NodeInclusion>, node: usize) -> bool {
+        inclusion.is_none_or(|inclusion| self.included[&inclusion][node])
     }
 
     /// The initial counts of a topology: zero for each domain that has an eligible node, and `None` for the others.
     pub(super) fn zero_counts(
         &self,
         topology: usize,
-        counted: Option<Counted>,
+        inclusion: Option<NodeInclusion>,
     ) -> Vec<Option<i64>> {
         let topology = &self.topologies[topology];
-        let Some(counted) = counted else {
+        let Some(inclusion) = inclusion else {
             return vec![Some(0); topology.domains];
         };
         let mut counts = vec![None; topology.domains];
-        for (home, counted) in topology.domain_of.iter().zip(&self.counted[&counted]) {
-            if let Some(domain) = home.filter(|_| *counted) {
+        for (node_domain, is_included) in topology.domain_of.iter().zip(&self.included[&inclusion]) {
+            if let Some(domain) = node_domain.filter(|_| *is_included) {
                 counts[domain] = Some(0);
             }
         }
@@ -225,19 +225,19 @@ impl TopologyMap {
 
 impl Topology {
     fn of(key: &str, nodes: &[&Node]) -> Self {
-        let mut known = BTreeMap::new();
+        let mut domain_ids = BTreeMap::new();
         let domain_of = nodes.iter().map(|node| {
             let value = label(node, key)?;
-            let next = known.len();
-            Some(*known.entry(value).or_insert(next))
+            let next = domain_ids.len();
+            Some(*domain_ids.entry(value).or_insert(next))
         });
         let domain_of: Vec<_> = domain_of.collect();
-        let domains = known.len();
+        let domains = domain_ids.len();
         let mut members = Vec::new();
         if domains < domain_of.iter().flatten().count() {
             members.resize(domains, Vec::new());
-            for (node, home) in domain_of.iter().enumerate() {
-                if let Some(domain) = home {
+            for (node, node_domain) in domain_of.iter().enumerate() {
+                if let Some(domain) = node_domain {
                     members[*domain].push(node);
                 }
             }
@@ -258,7 +258,7 @@ pub(super) fn label<'a>(node: &'a Node, key: &str) -> Option<&'a str> {
 
 /// The cached maps of one plan, newest last.
 #[derive(Default)]
-pub(super) struct TopologyMaps<'a>(Vec<(&'a Pod, Vec<Ask<'a>>, Arc<TopologyMap>)>);
+pub(super) struct TopologyMaps<'a>(Vec<(&'a Pod, Vec<TopologyQuery<'a>>, Arc<TopologyMap>)>);
 
 impl<'a> TopologyMaps<'a> {
     /// Returns the map for a pod and its rules, and the work that this took.
@@ -266,22 +266,22 @@ impl<'a> TopologyMaps<'a> {
         &mut self,
         cluster: &Cluster,
         pod: &'a Pod,
-        asks: Vec<Ask<'a>>,
+        queries: Vec<TopologyQuery<'a>>,
     ) -> (Arc<TopologyMap>, usize) {
-        let counts = asks.iter().any(|(_, counted)| counted.is_some());
-        let mut known = self.0.iter();
-        let same = |(other, its, _): &&(&Pod, Vec<Ask<'_>>, _)| {
-            *its == asks && (!counts || have_same_eligible_nodes(pod, other))
+        let has_spread = queries.iter().any(|(_, inclusion)| inclusion.is_some());
+        let mut cached = self.0.iter();
+        let is_reusable = |(other, other_queries, _): &&(&Pod, Vec<TopologyQuery<'_>>, _)| {
+            *other_queries == queries && (!has_spread || have_same_eligible_nodes(pod, other))
         };
-        if let Some((_, _, topology_map)) = known.find(same) {
+        if let Some((_, _, topology_map)) = cached.find(is_reusable) {
             return (topology_map.clone(), 0);
         }
-        let topology_map = Arc::new(TopologyMap::of(cluster, pod, &asks));
-        let work = topology_map.len() * (1 + asks.len()) / NODES_PER_CHECK;
-        if self.0.len() == KEPT_MAX {
+        let topology_map = Arc::new(TopologyMap::of(cluster, pod, &queries));
+        let work = topology_map.len() * (1 + queries.len()) / NODES_PER_CHECK;
+        if self.0.len() == CACHED_MAX {
             self.0.remove(0);
         }
-        self.0.push((pod, asks, topology_map.clone()));
+        self.0.push((pod, queries, topology_map.clone()));
         (topology_map, work)
     }
 }
@@ -291,7 +291,7 @@ fn have_same_eligible_nodes(one: &Pod, other: &Pod) -> bool {
     let (Some(one_spec), Some(other_spec)) = (&one.spec, &other.spec) else {
         return false;
     };
-    let class = |pod: &Pod| {
+    let qos_class = |pod: &Pod| {
         pod.status
             .as_ref()
             .and_then(|status| status.qos_class.clone())
@@ -299,5 +299,5 @@ fn have_same_eligible_nodes(one: &Pod, other: &Pod) -> bool {
     one_spec.node_selector == other_spec.node_selector
         && affinity::of(one_spec) == affinity::of(other_spec)
         && one_spec.tolerations == other_spec.tolerations
-        && class(one) == class(other)
+        && qos_class(one) == qos_class(other)
 }

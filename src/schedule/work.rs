@@ -14,29 +14,29 @@ use crate::resource::ObjectKey;
 const REQUIREMENTS_PER_CHECK: usize = 4;
 
 /// An upper bound for the work of planning these pods. The unit is one node check for a simple pod.
-pub fn looks(cluster: &Cluster, pending: &[(ObjectKey, Arc<Pod>)]) -> usize {
+pub fn estimate_checks(cluster: &Cluster, pending: &[(ObjectKey, Arc<Pod>)]) -> usize {
     let nodes = cluster.nodes.len();
     let work = pending.iter();
-    work.map(|(_, pod)| nodes * weight(pod) + comparisons(cluster, pod))
+    work.map(|(_, pod)| nodes * check_cost(pod) + selector_cost(cluster, pod))
         .sum()
 }
 
 /// The cost of checking a node for this pod, in checks for a simple pod.
-pub(super) fn weight(pod: &Pod) -> usize {
-    let asked = pod.spec.as_ref().map_or(0, |spec| {
+pub(super) fn check_cost(pod: &Pod) -> usize {
+    let requirements = pod.spec.as_ref().map_or(0, |spec| {
         node_requirement_count(spec) + pod_rule_count(spec)
     });
-    1 + asked / REQUIREMENTS_PER_CHECK
+    1 + requirements / REQUIREMENTS_PER_CHECK
 }
 
 /// An upper bound for the work of finding the pods that this pod's rules select, in the same unit.
-fn comparisons(cluster: &Cluster, pod: &Pod) -> usize {
+fn selector_cost(cluster: &Cluster, pod: &Pod) -> usize {
     let rules = pod.spec.as_ref().map_or(0, pod_rule_count);
     cluster.pods_by_traits.len() * rules / TRAITS_PER_CHECK
 }
 
 /// Whether the pod's node depends on other pods, by affinity or topology spread.
-pub fn minds_others(pod: &Pod) -> bool {
+pub fn has_pod_rules(pod: &Pod) -> bool {
     pod.spec
         .as_ref()
         .is_some_and(|spec| pod_rule_count(spec) > 0)
@@ -45,43 +45,43 @@ pub fn minds_others(pod: &Pod) -> bool {
 /// The number of a pod's rules about other pods: affinity terms and topology spread constraints.
 pub(super) fn pod_rule_count(spec: &PodSpec) -> usize {
     let affinity = spec.affinity.as_ref();
-    let near = affinity.and_then(|affinity| affinity.pod_affinity.as_ref());
-    let apart = affinity.and_then(|affinity| affinity.pod_anti_affinity.as_ref());
-    let near = near.map(|near| {
-        let required = near
+    let pod_affinity = affinity.and_then(|affinity| affinity.pod_affinity.as_ref());
+    let anti_affinity = affinity.and_then(|affinity| affinity.pod_anti_affinity.as_ref());
+    let pod_affinity = pod_affinity.map(|pod_affinity| {
+        let required = pod_affinity
             .required_during_scheduling_ignored_during_execution
             .as_ref();
-        let preferred = near
+        let preferred = pod_affinity
             .preferred_during_scheduling_ignored_during_execution
             .as_ref();
         required.map_or(0, Vec::len) + preferred.map_or(0, Vec::len)
     });
-    let apart = apart.map(|apart| {
-        let required = apart
+    let anti_affinity = anti_affinity.map(|anti_affinity| {
+        let required = anti_affinity
             .required_during_scheduling_ignored_during_execution
             .as_ref();
-        let preferred = apart
+        let preferred = anti_affinity
             .preferred_during_scheduling_ignored_during_execution
             .as_ref();
         required.map_or(0, Vec::len) + preferred.map_or(0, Vec::len)
     });
     let spread = spec.topology_spread_constraints.as_ref();
-    near.unwrap_or(0) + apart.unwrap_or(0) + spread.map_or(0, Vec::len)
+    pod_affinity.unwrap_or(0) + anti_affinity.unwrap_or(0) + spread.map_or(0, Vec::len)
 }
 
 /// The number of a pod's requirements on a node's taints and labels.
 fn node_requirement_count(spec: &PodSpec) -> usize {
     let tolerations = spec.tolerations.as_ref().map_or(0, Vec::len);
     let labels = spec.node_selector.as_ref().map_or(0, BTreeMap::len);
-    tolerations + labels + affinity::size(spec)
+    tolerations + labels + affinity::requirement_count(spec)
 }
 
 /// The number of all requirements of a pod. One with tens of thousands must not delay the others.
-pub(super) fn asked(pod: &Pod) -> usize {
+pub(super) fn requirement_count(pod: &Pod) -> usize {
     let Some(spec) = &pod.spec else { return 0 };
     let containers = spec.containers.iter();
     let containers = containers.chain(spec.init_containers.iter().flatten());
-    let of_each = containers.map(|container| {
+    let per_container = containers.map(|container| {
         let requests = container
             .resources
             .as_ref()
@@ -89,5 +89,5 @@ pub(super) fn asked(pod: &Pod) -> usize {
         let ports = container.ports.as_ref();
         1 + requests.map_or(0, BTreeMap::len) + ports.map_or(0, Vec::len)
     });
-    node_requirement_count(spec) + pod_rule_count(spec) + of_each.sum::<usize>()
+    node_requirement_count(spec) + pod_rule_count(spec) + per_container.sum::<usize>()
 }

@@ -120,9 +120,9 @@ impl Store {
     /// Writes that were acknowledged in the last epoch may be lost, so no watch may continue from one of its revisions.
     /// Like a restore, this happens outside the log, to the state from which every replica of the epoch starts.
     pub fn begin_epoch(&mut self, epoch: u64, operations: &[Operation]) -> Revision {
-        let first = epoch << EPOCH_REVISION_BITS;
-        let revision = first.max(self.view.revision() + 1);
-        self.change(revision, operations);
+        let first_revision = epoch << EPOCH_REVISION_BITS;
+        let revision = first_revision.max(self.view.revision() + 1);
+        self.apply_operations(revision, operations);
         if self.view.revision() < revision {
             self.view.advance(revision);
         }
@@ -131,13 +131,13 @@ impl Store {
     }
 
     fn execute(&mut self, transaction: &Transaction) -> Applied {
-        if let Some(outcome) = self.conflict(transaction) {
+        if let Some(outcome) = self.find_conflict(transaction) {
             return Applied {
                 outcome,
                 events: Vec::new(),
             };
         }
-        let events = self.change(self.view.revision() + 1, &transaction.operations);
+        let events = self.apply_operations(self.view.revision() + 1, &transaction.operations);
         let outcome = Outcome::Committed {
             revision: self.view.revision(),
         };
@@ -145,7 +145,7 @@ impl Store {
     }
 
     /// Applies operations at `revision`. The store moves to that revision only if something changed.
-    fn change(&mut self, revision: Revision, operations: &[Operation]) -> Vec<Event> {
+    fn apply_operations(&mut self, revision: Revision, operations: &[Operation]) -> Vec<Event> {
         let mut events = Vec::with_capacity(operations.len());
         for operation in operations {
             match operation {
@@ -162,7 +162,7 @@ impl Store {
     }
 
     /// The first comparison that fails, if any.
-    fn conflict(&self, transaction: &Transaction) -> Option<Outcome> {
+    fn find_conflict(&self, transaction: &Transaction) -> Option<Outcome> {
         transaction.compare.iter().find_map(|compare| {
             let actual = self.view.get(&compare.key).map_or(0, |r| r.mod_revision);
             (actual != compare.mod_revision).then(|| Outcome::Conflict {

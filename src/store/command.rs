@@ -54,8 +54,8 @@ impl Command {
             Operation::Put { key, value } => key.len() + value.len(),
             Operation::Delete { key } => key.len(),
         });
-        let part = |bytes| bytes + PART_OVERHEAD_BYTES;
-        COMMAND_OVERHEAD_BYTES + compare.chain(operations).map(part).sum::<usize>()
+        let with_overhead = |bytes| bytes + PART_OVERHEAD_BYTES;
+        COMMAND_OVERHEAD_BYTES + compare.chain(operations).map(with_overhead).sum::<usize>()
     }
 
     /// Reads the output of [`Self::encode`]. Values are copied, so that they do not keep the whole log entry in memory.
@@ -109,27 +109,27 @@ mod tests {
         let unknown_operation = command(json!({"Lease": {"key": "a"}}));
         let unknown_field = command(json!({"Delete": {"key": "a", "lease": 1}}));
         for body in [unknown_operation, unknown_field] {
-            let refused = Command::decode(&encoded(&body)).unwrap_err();
-            assert!(matches!(refused, CommandError::Unreadable(_)), "{refused}");
+            let error = Command::decode(&encoded(&body)).unwrap_err();
+            assert!(matches!(error, CommandError::Unreadable(_)), "{error}");
         }
-        let mut later = encoded(&command(json!({"Delete": {"key": "a"}})));
-        later.push(0);
-        let refused = Command::decode(&later).unwrap_err();
-        assert!(matches!(refused, CommandError::Trailing), "{refused}");
-        later[0] = COMMAND_VERSION + 1;
-        let refused = Command::decode(&later).unwrap_err();
+        let mut bytes = encoded(&command(json!({"Delete": {"key": "a"}})));
+        bytes.push(0);
+        let error = Command::decode(&bytes).unwrap_err();
+        assert!(matches!(error, CommandError::Trailing), "{error}");
+        bytes[0] = COMMAND_VERSION + 1;
+        let error = Command::decode(&bytes).unwrap_err();
         assert!(
-            matches!(refused, CommandError::UnknownVersion(2)),
-            "{refused}"
+            matches!(error, CommandError::UnknownVersion(2)),
+            "{error}"
         );
-        let refused = Command::decode(&[]).unwrap_err();
-        assert!(matches!(refused, CommandError::Empty), "{refused}");
+        let error = Command::decode(&[]).unwrap_err();
+        assert!(matches!(error, CommandError::Empty), "{error}");
         // The start of an array, the start of a map, and nil.
         for trailing in [0x91, 0x81, 0xc0] {
             let mut longer = encoded(&command(json!({"Delete": {"key": "a"}})));
             longer.push(trailing);
-            let refused = Command::decode(&longer).unwrap_err();
-            assert!(matches!(refused, CommandError::Trailing), "{refused}");
+            let error = Command::decode(&longer).unwrap_err();
+            assert!(matches!(error, CommandError::Trailing), "{error}");
         }
     }
 }

@@ -15,20 +15,20 @@ impl StableHash {
         Self(MULTIPLIER)
     }
 
-    pub(super) fn number(&mut self, word: u64) {
+    pub(super) fn write_u64(&mut self, word: u64) {
         self.0 = (self.0.rotate_left(29) ^ word).wrapping_mul(MULTIPLIER);
     }
 
     /// Also hashes the length, so that `ab`, `c` and `a`, `bc` differ.
-    pub(super) fn bytes(&mut self, bytes: &[u8]) {
-        self.number(bytes.len() as u64);
+    pub(super) fn write_bytes(&mut self, bytes: &[u8]) {
+        self.write_u64(bytes.len() as u64);
         let (words, rest) = bytes.as_chunks::<8>();
         for word in words {
-            self.number(u64::from_le_bytes(*word));
+            self.write_u64(u64::from_le_bytes(*word));
         }
         let mut last = [0; 8];
         last[..rest.len()].copy_from_slice(rest);
-        self.number(u64::from_le_bytes(last));
+        self.write_u64(u64::from_le_bytes(last));
     }
 
     pub(super) fn finish(self) -> u64 {
@@ -46,7 +46,7 @@ mod tests {
     fn hash(parts: &[&[u8]]) -> u64 {
         let mut hash = StableHash::new();
         for part in parts {
-            hash.bytes(part);
+            hash.write_bytes(part);
         }
         hash.finish()
     }

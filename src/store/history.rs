@@ -90,7 +90,7 @@ impl History {
 
     /// Appends the events of one transaction, and drops the oldest transactions if a limit is exceeded.
     pub(super) fn extend(&mut self, events: &[Event]) {
-        self.bytes += events.iter().map(cost).sum::<usize>();
+        self.bytes += events.iter().map(retained_bytes).sum::<usize>();
         self.events.extend(events.iter().cloned());
         self.trim();
     }
@@ -101,8 +101,8 @@ impl History {
             return Err(Compacted { oldest: self.floor });
         }
         let first = self.events.partition_point(|event| event.revision <= after);
-        let wanted = self.events.range(first..);
-        Ok(wanted
+        let newer = self.events.range(first..);
+        Ok(newer
             .filter(|event| event.key.starts_with(prefix))
             .cloned()
             .collect())
@@ -114,17 +114,17 @@ impl History {
         while self.events.len() > self.bounds.events_max || self.bytes > self.bounds.bytes_max {
             let oldest = self.events.front().expect("an empty history costs nothing");
             self.floor = oldest.revision;
-            let later = |event: &Event| event.revision > self.floor;
-            let first = self.events.iter().position(later);
+            let is_later = |event: &Event| event.revision > self.floor;
+            let first = self.events.iter().position(is_later);
             let dropped = self.events.drain(..first.unwrap_or(self.events.len()));
-            self.bytes -= dropped.map(|event| cost(&event)).sum::<usize>();
+            self.bytes -= dropped.map(|event| retained_bytes(&event)).sum::<usize>();
         }
     }
 }
 
 /// Bytes that only the history keeps in memory for this event. The new value is not counted: either it is still in the
 /// map, or a later event counts it as its previous value.
-fn cost(event: &Event) -> usize {
+fn retained_bytes(event: &Event) -> usize {
     let value = event.previous.as_ref().map_or(0, |p| p.value.len());
     EVENT_OVERHEAD_BYTES + event.key.len() + value
 }

@@ -35,14 +35,14 @@ impl Outcomes {
     /// Whether the table may have dropped a proposal that committed after `since`. Dropped entries are older than all
     /// stored entries, so none of them committed after the oldest stored commit.
     pub(super) fn may_lack_commits_after(&self, since: Revision) -> bool {
-        let committed = |(_, outcome): (ProposalId, &Outcome)| match outcome {
+        let commit_revision = |(_, outcome): (ProposalId, &Outcome)| match outcome {
             Outcome::Committed { revision } => Some(*revision),
             Outcome::Conflict { .. } => None,
         };
-        let full = self.len() == OUTCOMES_REMEMBERED_MAX;
-        full && self
+        let is_full = self.len() == OUTCOMES_REMEMBERED_MAX;
+        is_full && self
             .iter()
-            .find_map(committed)
+            .find_map(commit_revision)
             .is_none_or(|first| first > since)
     }
 
@@ -52,7 +52,7 @@ impl Outcomes {
         assert!(known.is_none(), "a known proposal is not executed again");
         self.order.push_back(id);
         if self.order.len() > OUTCOMES_REMEMBERED_MAX {
-            let oldest = self.order.pop_front().expect("just found longer than 0");
+            let oldest = self.order.pop_front().expect("the table is not empty");
             self.outcomes.remove(&oldest);
         }
         assert_eq!(self.order.len(), self.outcomes.len());

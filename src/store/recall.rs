@@ -75,16 +75,16 @@ mod tests {
     #[test]
     fn a_proposal_that_the_table_may_have_dropped_is_forgotten() {
         let mut store = Store::new();
-        let most = OUTCOMES_REMEMBERED_MAX as u64;
-        for revision in 1..=most {
+        let capacity = OUTCOMES_REMEMBERED_MAX as u64;
+        for revision in 1..=capacity {
             put(&mut store, id(revision), "a", revision - 1);
         }
-        let recall = |store: &Store, since| store.recall(id(most + 10), since);
+        let recall = |store: &Store, since| store.recall(id(capacity + 10), since);
         // The table is full and still has the very first proposal. Nothing was dropped yet, but the table cannot know
         // that.
         assert_eq!(recall(&store, 0), Recalled::Forgotten);
         assert_eq!(recall(&store, 1), Recalled::NotApplied);
-        put(&mut store, id(most + 1), "a", most);
+        put(&mut store, id(capacity + 1), "a", capacity);
         assert_eq!(recall(&store, 1), Recalled::Forgotten);
         assert_eq!(recall(&store, 2), Recalled::NotApplied);
         assert_eq!(store.recall(id(1), 0), Recalled::Forgotten);

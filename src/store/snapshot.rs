@@ -92,11 +92,11 @@ impl Snapshot {
         out.push(SNAPSHOT_VERSION);
         let mut encoder = Encoder {
             snapshot: self,
-            last: None,
-            done: false,
+            last_key: None,
+            is_done: false,
             out,
             hash: StableHash::new(),
-            hashed: 0,
+            hashed_bytes: 0,
         };
         encoder.write(&header);
         encoder
@@ -107,23 +107,23 @@ impl Snapshot {
 #[derive(Debug)]
 pub struct Encoder {
     snapshot: Snapshot,
-    last: Option<Arc<str>>,
-    done: bool,
+    last_key: Option<Arc<str>>,
+    is_done: bool,
     out: Vec<u8>,
     hash: StableHash,
-    hashed: usize,
+    hashed_bytes: usize,
 }
 
 impl Encoder {
     /// Writes records until at least `bytes` more are written, and after the last record all outcomes at once. Returns
     /// false when everything is written.
     pub fn advance(&mut self, bytes: usize) -> bool {
-        if self.done {
+        if self.is_done {
             return false;
         }
         let target = self.out.len().saturating_add(bytes);
         let view = self.snapshot.view.clone();
-        let start = self.last.clone();
+        let start = self.last_key.clone();
         let start = start.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
         for (key, record) in view.records_from(start) {
             let Record {
@@ -134,7 +134,7 @@ impl Encoder {
             } = record;
             self.write(&(key, create_revision, mod_revision, version, value));
             if self.out.len() >= target {
-                self.last = Some(key.clone());
+                self.last_key = Some(key.clone());
                 return true;
             }
         }
@@ -142,14 +142,14 @@ impl Encoder {
         for (id, outcome) in outcomes.iter() {
             self.write(&(id, outcome));
         }
-        self.done = true;
+        self.is_done = true;
         false
     }
 
     /// Writes the rest and returns the complete encoding.
     pub fn finish(mut self) -> Bytes {
         while self.advance(usize::MAX) {}
-        self.hash.bytes(&self.out[self.hashed..]);
+        self.hash.write_bytes(&self.out[self.hashed_bytes..]);
         self.out.extend(self.hash.finish().to_le_bytes());
         self.out.into()
     }
@@ -157,10 +157,10 @@ impl Encoder {
     fn write<T: Serialize>(&mut self, value: &T) {
         rmp_serde::encode::write(&mut self.out, value)
             .expect("a Vec takes every byte and the types have no custom serializer");
-        while self.out.len() - self.hashed > CHECKSUM_PIECE_BYTES {
-            let end = self.hashed + CHECKSUM_PIECE_BYTES;
-            self.hash.bytes(&self.out[self.hashed..end]);
-            self.hashed = end;
+        while self.out.len() - self.hashed_bytes > CHECKSUM_PIECE_BYTES {
+            let end = self.hashed_bytes + CHECKSUM_PIECE_BYTES;
+            self.hash.write_bytes(&self.out[self.hashed_bytes..end]);
+            self.hashed_bytes = end;
         }
     }
 }
@@ -170,13 +170,13 @@ impl Encoder {
 pub fn checksum(body: &[u8]) -> u64 {
     let mut hash = StableHash::new();
     body.chunks(CHECKSUM_PIECE_BYTES)
-        .for_each(|piece| hash.bytes(piece));
+        .for_each(|piece| hash.write_bytes(piece));
     hash.finish()
 }
 
 /// Adds the matching checksum to a forged body.
 #[cfg(test)]
-pub(super) fn seal(mut body: Vec<u8>) -> Vec<u8> {
+pub(super) fn with_checksum(mut body: Vec<u8>) -> Vec<u8> {
     body.extend(checksum(&body).to_le_bytes());
     body
 }
@@ -213,11 +213,11 @@ fn read<T: DeserializeOwned>(rest: &mut &[u8]) -> Result<T, RestoreError> {
 /// Copies keys and values one by one, because a slice would keep the whole snapshot in memory.
 fn decode_view(rest: &mut &[u8], header: &Header) -> Result<View, RestoreError> {
     let mut view = View::default();
-    let mut last: Option<Arc<str>> = None;
+    let mut last_key: Option<Arc<str>> = None;
     for _ in 0..header.records {
         let (key, create_revision, mod_revision, version, value): (Arc<str>, _, _, _, Bytes) =
             read(rest)?;
-        ensure(last.is_none_or(|last| last < key), "keys out of order")?;
+        ensure(last_key.is_none_or(|last| last < key), "keys out of order")?;
         ensure(create_revision >= 1, "a record has revision 0")?;
         ensure(create_revision <= mod_revision, "changed before creation")?;
         ensure(
@@ -226,7 +226,7 @@ fn decode_view(rest: &mut &[u8], header: &Header) -> Result<View, RestoreError> 
         )?;
         ensure(version >= 1, "a record has version 0")?;
         ensure(version <= REVISION_MAX, "a version is too high")?;
-        last = Some(key.clone());
+        last_key = Some(key.clone());
         let record = Record {
             create_revision,
             mod_revision,
@@ -242,8 +242,8 @@ fn decode_view(rest: &mut &[u8], header: &Header) -> Result<View, RestoreError> 
 }
 
 fn decode_outcomes(rest: &mut &[u8], header: &Header) -> Result<Outcomes, RestoreError> {
-    let bounded = header.outcomes <= OUTCOMES_REMEMBERED_MAX as u64;
-    ensure(bounded, "too many outcomes")?;
+    let is_bounded = header.outcomes <= OUTCOMES_REMEMBERED_MAX as u64;
+    ensure(is_bounded, "too many outcomes")?;
     let mut outcomes = Outcomes::default();
     for _ in 0..header.outcomes {
         let (id, outcome): (ProposalId, Outcome) = read(rest)?;
@@ -253,10 +253,10 @@ fn decode_outcomes(rest: &mut &[u8], header: &Header) -> Result<Outcomes, Restor
     Ok(outcomes)
 }
 
-fn ensure(condition: bool, otherwise: &'static str) -> Result<(), RestoreError> {
+fn ensure(condition: bool, problem: &'static str) -> Result<(), RestoreError> {
     condition
         .then_some(())
-        .ok_or(RestoreError::Impossible(otherwise))
+        .ok_or(RestoreError::Impossible(problem))
 }
 
 #[cfg(test)]
@@ -264,8 +264,8 @@ mod tests {
     use super::*;
     use crate::store::Store;
 
-    fn refused(body: Vec<u8>) -> String {
-        Store::restore(&seal(body)).unwrap_err().to_string()
+    fn restore_error(body: Vec<u8>) -> String {
+        Store::restore(&with_checksum(body)).unwrap_err().to_string()
     }
 
     fn body(header: &Header, records: &[(&str, u64, u64, u64)]) -> Vec<u8> {
@@ -287,19 +287,19 @@ mod tests {
 
     #[test]
     fn an_encoder_pauses_after_the_bytes_it_was_granted() {
-        let three = [("a", 1, 1, 1), ("b", 2, 2, 1), ("c", 3, 3, 1)];
+        let records = [("a", 1, 1, 1), ("b", 2, 2, 1), ("c", 3, 3, 1)];
         let header = Header {
             revision: 3,
             records: 3,
             outcomes: 0,
         };
-        let body = seal(body(&header, &three));
+        let body = with_checksum(body(&header, &records));
         let mut encoder = Store::restore(&body).unwrap().snapshot().encoder();
         let mut pauses = 0;
         while encoder.advance(1) {
             pauses += 1;
         }
-        assert_eq!(pauses, 3, "one a record");
+        assert_eq!(pauses, 3, "the encoder pauses after each record");
         assert_eq!(encoder.finish(), body);
     }
 
@@ -316,7 +316,7 @@ mod tests {
         flipped[1] ^= 1;
         assert!(matches!(error(&flipped), RestoreError::Checksum));
         flipped.truncate(1);
-        assert!(matches!(error(&seal(flipped)), RestoreError::Unreadable(_)));
+        assert!(matches!(error(&with_checksum(flipped)), RestoreError::Unreadable(_)));
     }
 
     #[test]
@@ -328,40 +328,40 @@ mod tests {
         };
         let one = header(1);
         let two = header(2);
-        assert!(Store::restore(&seal(body(&one, &[("a", 1, 5, 2)]))).is_ok());
-        let twice = body(&two, &[("a", 1, 1, 1), ("a", 2, 2, 1)]);
-        assert_eq!(refused(twice), "impossible snapshot: keys out of order");
+        assert!(Store::restore(&with_checksum(body(&one, &[("a", 1, 5, 2)]))).is_ok());
+        let duplicate_key = body(&two, &[("a", 1, 1, 1), ("a", 2, 2, 1)]);
+        assert_eq!(restore_error(duplicate_key), "impossible snapshot: keys out of order");
         let future = body(&one, &[("a", 1, 6, 1)]);
         assert_eq!(
-            refused(future),
+            restore_error(future),
             "impossible snapshot: a record is newer than the snapshot"
         );
-        let unborn = body(&one, &[("a", 3, 2, 1)]);
+        let backwards = body(&one, &[("a", 3, 2, 1)]);
         assert_eq!(
-            refused(unborn),
+            restore_error(backwards),
             "impossible snapshot: changed before creation"
         );
-        let endless = Header {
+        let too_high = Header {
             revision: u64::MAX,
             ..header(0)
         };
-        let endless = refused(body(&endless, &[]));
-        assert_eq!(endless, "impossible snapshot: the revision is too high");
-        let endless = body(&one, &[("a", 1, 5, u64::MAX)]);
+        let too_high = restore_error(body(&too_high, &[]));
+        assert_eq!(too_high, "impossible snapshot: the revision is too high");
+        let too_high = body(&one, &[("a", 1, 5, u64::MAX)]);
         assert_eq!(
-            refused(endless),
+            restore_error(too_high),
             "impossible snapshot: a version is too high"
         );
         let longer = body(&header(0), &[("a", 1, 1, 1)]);
         assert_eq!(
-            refused(longer),
+            restore_error(longer),
             "impossible snapshot: unexpected bytes after the end"
         );
         let outcomes = Header {
             outcomes: u64::MAX,
             ..header(0)
         };
-        let flood = body(&outcomes, &[]);
-        assert_eq!(refused(flood), "impossible snapshot: too many outcomes");
+        let too_many = body(&outcomes, &[]);
+        assert_eq!(restore_error(too_many), "impossible snapshot: too many outcomes");
     }
 }

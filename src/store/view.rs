@@ -83,8 +83,8 @@ impl View {
     /// in use. The result is never too low. If another state was restored between the two, it is the size of all
     /// earlier values.
     pub fn bytes_gone_since(&self, earlier: &Self) -> u64 {
-        let gone = self.replaced_bytes.checked_sub(earlier.replaced_bytes);
-        gone.unwrap_or(earlier.value_bytes)
+        let freed = self.replaced_bytes.checked_sub(earlier.replaced_bytes);
+        freed.unwrap_or(earlier.value_bytes)
     }
 
     /// Estimated memory for all records, in bytes. The same on every replica.
@@ -94,25 +94,25 @@ impl View {
 
     /// How much an operation would change [`Self::memory_bytes`].
     pub fn growth(&self, operation: &Operation) -> i64 {
-        let record = |value: &Bytes| (value.len() as u64 + RECORD_BYTES) as i64;
+        let size = |value: &Bytes| (value.len() as u64 + RECORD_BYTES) as i64;
         let (key, after) = match operation {
-            Operation::Put { key, value } => (key, record(value)),
+            Operation::Put { key, value } => (key, size(value)),
             Operation::Delete { key } => (key, 0),
         };
-        after - self.get(key).map_or(0, |before| record(&before.value))
+        after - self.get(key).map_or(0, |before| size(&before.value))
     }
 
     /// A hash of the revision and of all keys and records, to compare replicas. Reads the whole map, so it is for
     /// checks and not for serving requests.
     pub fn digest(&self) -> u64 {
         let mut hash = StableHash::new();
-        hash.number(self.revision);
+        hash.write_u64(self.revision);
         for (key, record) in &self.records {
-            hash.bytes(key.as_bytes());
-            hash.number(record.create_revision);
-            hash.number(record.mod_revision);
-            hash.number(record.version);
-            hash.bytes(&record.value);
+            hash.write_bytes(key.as_bytes());
+            hash.write_u64(record.create_revision);
+            hash.write_u64(record.mod_revision);
+            hash.write_u64(record.version);
+            hash.write_bytes(&record.value);
         }
         hash.finish()
     }
@@ -152,8 +152,8 @@ impl View {
             version: 1,
             value,
         };
-        let known = self.records.get_key_value_mut(key);
-        let (key, previous) = if let Some((key, record)) = known {
+        let existing = self.records.get_key_value_mut(key);
+        let (key, previous) = if let Some((key, record)) = existing {
             current.create_revision = record.create_revision;
             current.version = record.version + 1;
             let previous = mem::replace(record, current.clone());

@@ -33,7 +33,7 @@ const SERVER_AUTH: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.3.6.1.5.5.
 pub(crate) const CLIENT_AUTH: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.3.6.1.5.5.7.3.2");
 
 /// 2020 and 2120: the validity of authorities, and of certificates whose time is not checked.
-const ALWAYS: [Duration; 2] = [
+const UNLIMITED_VALIDITY: [Duration; 2] = [
     Duration::from_secs(1_577_836_800),
     Duration::from_secs(4_733_510_400),
 ];
@@ -51,7 +51,7 @@ pub enum Realm {
 
 impl Realm {
     /// The purpose string from which the key is derived, and the prefix of the authority's name.
-    pub(crate) fn words(self) -> (&'static str, &'static str) {
+    pub(crate) fn purpose_and_prefix(self) -> (&'static str, &'static str) {
         match self {
             Self::Api => ("certificate authority", "kagero"),
             Self::Members => ("members' certificate authority", "kagero-members"),
@@ -110,7 +110,7 @@ pub struct Authorities {
     /// The authorities, the newest first. The newest one signs.
     pub(crate) all: Vec<Authority>,
     /// The newest authority's key, signed by the older one, for clients that trust only the older one.
-    bridge: Option<Vec<u8>>,
+    cross_certificate: Option<Vec<u8>>,
 }
 
 impl Authorities {
@@ -120,11 +120,11 @@ impl Authorities {
             .all()
             .map(|secret| Authority::new(secret, realm))
             .collect();
-        let bridge = match &all[..] {
+        let cross_certificate = match &all[..] {
             [newest, older, ..] => Some(older.cross_sign(newest)),
             _ => None,
         };
-        Self { all, bridge }
+        Self { all, cross_certificate }
     }
 
     /// The certificates to trust, in DER, the newest first.
@@ -140,7 +140,7 @@ impl Authorities {
     /// Issues a certificate with a new key. `entropy` must be fresh, secret random bytes.
     pub fn issue(&self, leaf: &Leaf<'_>, entropy: [u8; 32]) -> Result<Pair, der::Error> {
         let key = secret_key(&entropy, "key");
-        let public = public(SigningKey::from(&key).verifying_key());
+        let public = public_key_info(SigningKey::from(&key).verifying_key());
         Ok(Pair {
             chain: self.certify(leaf, public, entropy)?,
             key: pkcs8(&key),
@@ -164,13 +164,13 @@ impl Authorities {
         };
         let [from, until] = match leaf.valid {
             Some((from, until)) => [Time::try_from(from)?, Time::try_from(until)?],
-            None => always(),
+            None => unlimited_validity(),
         };
         let validity = Validity::new(from, until);
         let serial = SerialNumber::new(&derive(&entropy, "serial number")[..16])?;
         let signer = &self.all[0].key;
         let certificate = sign(profile, serial, validity, key, signer);
-        let chain = std::iter::once(certificate).chain(self.bridge.clone());
+        let chain = std::iter::once(certificate).chain(self.cross_certificate.clone());
         Ok(chain.collect())
     }
 
@@ -195,12 +195,12 @@ impl Authorities {
 
 impl Authority {
     fn new(secret: &[u8], realm: Realm) -> Self {
-        let (purpose, prefix) = realm.words();
+        let (purpose, prefix) = realm.purpose_and_prefix();
         let key = SigningKey::from(&secret_key(secret, purpose));
         let fingerprint = fingerprint(secret);
         // The authorities of two secrets need different names, because Go and OpenSSL look up issuers by name first.
-        let name = subject(&format!("{prefix}-{fingerprint}"), &[]).expect("a short name");
-        let certificate = authority(&name, &name, 1, &key, &key);
+        let name = subject(&format!("{prefix}-{fingerprint}"), &[]).expect("the authority's name is valid");
+        let certificate = authority_certificate(&name, &name, 1, &key, &key);
         Self {
             name,
             fingerprint,
@@ -210,12 +210,12 @@ impl Authority {
     }
 
     fn cross_sign(&self, newer: &Self) -> Vec<u8> {
-        authority(&self.name, &newer.name, 2, &newer.key, &self.key)
+        authority_certificate(&self.name, &newer.name, 2, &newer.key, &self.key)
     }
 }
 
 /// An authority's certificate.
-fn authority(
+fn authority_certificate(
     issuer: &Name,
     subject: &Name,
     serial: u32,
@@ -227,20 +227,20 @@ fn authority(
         subject: subject.clone(),
         kind: Kind::Authority,
     };
-    let [from, until] = always();
+    let [from, until] = unlimited_validity();
     sign(
         profile,
         serial.into(),
         Validity::new(from, until),
-        public(key.verifying_key()),
+        public_key_info(key.verifying_key()),
         signer,
     )
 }
 
-fn always() -> [Time; 2] {
-    ALWAYS.map(|since| {
+fn unlimited_validity() -> [Time; 2] {
+    UNLIMITED_VALIDITY.map(|since| {
         let time = Time::try_from(SystemTime::UNIX_EPOCH + since);
-        time.expect("a date within this scheme's years")
+        time.expect("X.509 can represent 2020 and 2120")
     })
 }
 
@@ -259,7 +259,7 @@ fn sign(
 }
 
 /// A public key in the form that certificates have.
-pub(crate) fn public(key: &VerifyingKey) -> SubjectPublicKeyInfo {
+pub(crate) fn public_key_info(key: &VerifyingKey) -> SubjectPublicKeyInfo {
     let public = SubjectPublicKeyInfo::from_key(key);
     public.expect("a P-256 key has this form")
 }
@@ -275,7 +275,7 @@ pub(crate) fn secret_key(bytes: &[u8], purpose: &str) -> SecretKey {
     // One in 2^32 results is not a key of this curve; the next one is taken then.
     let mut keys = (0..u8::MAX).map(|number| derive(bytes, &format!("{purpose} {number}")));
     let key = keys.find_map(|key| SecretKey::from_slice(&key).ok());
-    key.expect("255 results in a row do not fail")
+    key.expect("one of 255 candidates is a valid key")
 }
 
 /// Builds a subject. Each group is a separate component, in the same order as in kubectl's certificates.
@@ -325,9 +325,9 @@ impl BuilderProfile for Profile {
         issuers_key: SubjectPublicKeyInfoRef<'_>,
         _tbs: &TbsCertificate,
     ) -> builder::Result<Vec<Extension>> {
-        let mut all = Vec::new();
+        let mut extensions = Vec::new();
         let subject = &self.subject;
-        let mut add = |extension: Result<Extension, der::Error>| extension.map(|one| all.push(one));
+        let mut add = |extension: Result<Extension, der::Error>| extension.map(|built| extensions.push(built));
         add((&SubjectKeyIdentifier::try_from(own_key)?).to_extension(subject, &[]))?;
         add((&AuthorityKeyIdentifier::try_from(issuers_key)?).to_extension(subject, &[]))?;
         match &self.kind {
@@ -354,6 +354,6 @@ impl BuilderProfile for Profile {
                 }
             }
         }
-        Ok(all)
+        Ok(extensions)
     }
 }

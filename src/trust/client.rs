@@ -43,7 +43,7 @@ pub struct ClientCertificate {
 
 impl Authorities {
     /// Checks a client's certificate. TLS has already proved that the client has the key.
-    pub fn judge(&self, der: &[u8], now: SystemTime) -> ClientCertificate {
+    pub fn verify_client(&self, der: &[u8], now: SystemTime) -> ClientCertificate {
         let Ok(certificate) = Certificate::from_der(der) else {
             return ClientCertificate {
                 user: String::new(),
@@ -52,7 +52,7 @@ impl Authorities {
             };
         };
         let texts = |oid| texts(certificate.tbs_certificate().subject(), oid);
-        let problem = self.problem(&certificate, now);
+        let problem = self.find_problem(&certificate, now);
         ClientCertificate {
             user: texts(COMMON_NAME).pop().unwrap_or_default(),
             // An untrusted certificate may list a thousand groups, which would stay in memory with its connection.
@@ -64,8 +64,8 @@ impl Authorities {
         }
     }
 
-    fn problem(&self, certificate: &Certificate, now: SystemTime) -> Option<String> {
-        if !self.all.iter().any(|one| one.has_signed(certificate)) {
+    fn find_problem(&self, certificate: &Certificate, now: SystemTime) -> Option<String> {
+        if !self.all.iter().any(|authority| authority.has_signed(certificate)) {
             // Only the common name is shown, because formatting a thousand attributes takes 5 ms.
             let issuer = texts(certificate.tbs_certificate().issuer(), COMMON_NAME).pop();
             let issuer: String = issuer
@@ -88,13 +88,13 @@ impl Authorities {
         if now > validity.not_after.to_system_time() {
             return Some(format!(
                 "this certificate expired on {}: make a new one with `kagero kubeconfig`",
-                day(&validity.not_after)
+                format_date(&validity.not_after)
             ));
         }
         (now < validity.not_before.to_system_time()).then(|| {
             format!(
                 "this certificate is valid from {} on: the clock of this node or of the machine that made it is wrong",
-                day(&validity.not_before)
+                format_date(&validity.not_before)
             )
         })
     }
@@ -102,41 +102,41 @@ impl Authorities {
 
 impl Authority {
     fn has_signed(&self, certificate: &Certificate) -> bool {
-        let signed = certificate.tbs_certificate();
-        if *signed.issuer() != self.name {
+        let tbs = certificate.tbs_certificate();
+        if *tbs.issuer() != self.name {
             return false;
         }
-        let (Some(signature), Ok(signed)) = (certificate.signature().as_bytes(), signed.to_der())
+        let (Some(signature), Ok(tbs)) = (certificate.signature().as_bytes(), tbs.to_der())
         else {
             return false;
         };
         // ring takes a tenth of the time of `p256`, and an attacker may make us do this often.
         let key = self.key.verifying_key().to_sec1_point(false);
         let key = UnparsedPublicKey::new(&ECDSA_P256_SHA256_ASN1, key.as_bytes());
-        key.verify(&signed, signature).is_ok()
+        key.verify(&tbs, signature).is_ok()
     }
 }
 
 /// The fingerprint of the cluster secret that signed a certificate, read from the issuer's name; `None` if the issuer
 /// is not a Kagero cluster.
 pub fn issuers_fingerprint(der: &[u8]) -> Option<String> {
-    let (cluster, fingerprint) = issuer(der)?;
+    let (prefix, fingerprint) = split_issuer_name(der)?;
     // The value is logged and may come from an attacker, so its form is checked.
     let is_valid =
         fingerprint.len() == 8 && fingerprint.bytes().all(|byte| byte.is_ascii_hexdigit());
-    (is_valid && cluster.starts_with("kagero")).then_some(fingerprint)
+    (is_valid && prefix.starts_with("kagero")).then_some(fingerprint)
 }
 
 /// The realm of the authority that a certificate names as its issuer. The signature is not verified here; TLS does
 /// that.
 pub fn issuers_realm(der: &[u8]) -> Option<Realm> {
-    let (cluster, _) = issuer(der)?;
-    let mut all = [Realm::Api, Realm::Members, Realm::Workers].into_iter();
-    all.find(|realm| realm.words().1 == cluster)
+    let (prefix, _) = split_issuer_name(der)?;
+    let mut realms = [Realm::Api, Realm::Members, Realm::Workers].into_iter();
+    realms.find(|realm| realm.purpose_and_prefix().1 == prefix)
 }
 
 /// The two parts of an issuer's name.
-fn issuer(der: &[u8]) -> Option<(String, String)> {
+fn split_issuer_name(der: &[u8]) -> Option<(String, String)> {
     let certificate = Certificate::from_der(der).ok()?;
     let issuer = certificate.tbs_certificate().issuer().common_name();
     let issuer = String::from(issuer.ok()??);
@@ -144,7 +144,7 @@ fn issuer(der: &[u8]) -> Option<(String, String)> {
     Some((cluster.to_owned(), fingerprint.to_owned()))
 }
 
-fn day(time: &Time) -> String {
+fn format_date(time: &Time) -> String {
     let date = time.to_date_time();
     let month = MONTHS[usize::from(date.month() - 1)];
     format!("{} {month} {}", date.day(), date.year())
@@ -192,24 +192,24 @@ mod tests {
     #[test]
     fn a_user_is_known_by_name_and_all_groups() {
         let authorities = api(&["one"]);
-        let judged = authorities.judge(&issue(&authorities, Uses::Client), now());
+        let verified = authorities.verify_client(&issue(&authorities, Uses::Client), now());
         let groups = ["dev, O=admins", "ops"].map(str::to_owned).to_vec();
         let alice = ClientCertificate {
             user: "alice".to_owned(),
             groups,
             problem: None,
         };
-        assert_eq!(judged, alice);
+        assert_eq!(verified, alice);
     }
 
     #[test]
     fn rejected_certificate_says_why() {
         let (ours, theirs) = (api(&["one"]), api(&["two"]));
-        let problem = |certificate: &[u8], now| ours.judge(certificate, now).problem.unwrap();
+        let problem = |certificate: &[u8], now| ours.verify_client(certificate, now).problem.unwrap();
         let foreign = problem(&issue(&theirs, Uses::Client), now());
         assert!(foreign.contains("another cluster"), "{foreign}");
-        let ended = problem(&issue(&ours, Uses::Client), now() + DAY);
-        assert!(ended.contains("expired on 3 May 2027"), "{ended}");
+        let expired = problem(&issue(&ours, Uses::Client), now() + DAY);
+        assert!(expired.contains("expired on 3 May 2027"), "{expired}");
         let early = problem(&issue(&ours, Uses::Client), now() - 2 * DAY);
         assert!(early.contains("valid from 2 May 2027"), "{early}");
         let server = problem(&issue(&ours, Uses::Server), now());
@@ -232,12 +232,12 @@ mod tests {
         let (old, new, both) = (api(&["old"]), api(&["new"]), api(&["new", "old"]));
         assert_eq!(roots(&old), roots(&api(&["old"])));
         assert_eq!(roots(&both), [roots(&new), roots(&old)].concat());
-        let judge =
-            |by: &Authorities, signer| by.judge(&issue(signer, Uses::Client), now()).problem;
-        assert_eq!(judge(&both, &old), None);
-        assert_eq!(judge(&both, &new), None);
-        assert_eq!(judge(&new, &both), None);
-        assert!(judge(&new, &old).is_some());
+        let problem_of =
+            |verifier: &Authorities, signer| verifier.verify_client(&issue(signer, Uses::Client), now()).problem;
+        assert_eq!(problem_of(&both, &old), None);
+        assert_eq!(problem_of(&both, &new), None);
+        assert_eq!(problem_of(&new, &both), None);
+        assert!(problem_of(&new, &old).is_some());
     }
 
     #[test]

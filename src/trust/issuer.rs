@@ -71,8 +71,8 @@ impl IssuerKeys {
         let set: Set = serde_json::from_slice(text)?;
         let keys = set.keys.into_iter();
         let keys = keys.filter_map(|key| serde_json::from_value::<Key>(key).ok());
-        let signs = |key: &Key| key.r#use.as_deref().is_none_or(|key_use| key_use == "sig");
-        Ok(Self(keys.filter(signs).collect()))
+        let is_signing_key = |key: &Key| key.r#use.as_deref().is_none_or(|key_use| key_use == "sig");
+        Ok(Self(keys.filter(is_signing_key).collect()))
     }
 
     /// Returns a token's claims, if one of these keys has signed it. The caller must check that the token has not
@@ -81,63 +81,63 @@ impl IssuerKeys {
         if token.len() > TOKEN_BYTES_MAX {
             return Err(VerifyError::Malformed);
         }
-        let (text, proof) = token.rsplit_once('.').ok_or(VerifyError::Malformed)?;
+        let (text, signature_bytes) = token.rsplit_once('.').ok_or(VerifyError::Malformed)?;
         let (header, claims) = text.split_once('.').ok_or(VerifyError::Malformed)?;
         let decode = |part: &str| BASE64.decode(part).map_err(|_| VerifyError::Malformed);
         let header: Header =
             serde_json::from_slice(&decode(header)?).map_err(|_| VerifyError::Malformed)?;
         let keys = self.0.iter();
-        let named = keys.filter(|key| header.kid.is_empty() || key.kid == header.kid);
-        let named: Vec<_> = named.collect();
-        if named.is_empty() {
+        let keys_with_id = keys.filter(|key| header.kid.is_empty() || key.kid == header.kid);
+        let keys_with_id: Vec<_> = keys_with_id.collect();
+        if keys_with_id.is_empty() {
             return Err(VerifyError::UnknownKey(header.kid));
         }
-        let fits = named.iter().filter(|key| key.is_for(&header.alg));
-        let fits: Vec<_> = fits.collect();
-        if fits.is_empty() {
+        let usable_keys = keys_with_id.iter().filter(|key| key.supports(&header.alg));
+        let usable_keys: Vec<_> = usable_keys.collect();
+        if usable_keys.is_empty() {
             return Err(VerifyError::Algorithm(header.alg));
         }
-        let (claims, proof) = (decode(claims)?, decode(proof)?);
-        let is_signed = fits
+        let (claims, signature_bytes) = (decode(claims)?, decode(signature_bytes)?);
+        let is_signed = usable_keys
             .iter()
-            .any(|key| key.has_signed(&header.alg, text.as_bytes(), &proof));
+            .any(|key| key.has_signed(&header.alg, text.as_bytes(), &signature_bytes));
         is_signed.then_some(claims).ok_or(VerifyError::Forged)
     }
 }
 
 impl Key {
-    fn is_for(&self, algorithm: &str) -> bool {
-        let of_kind = match (&*self.kty, &*self.crv) {
-            ("RSA", _) => rsa(algorithm).is_some(),
+    fn supports(&self, algorithm: &str) -> bool {
+        let fits_key_type = match (&*self.kty, &*self.crv) {
+            ("RSA", _) => rsa_parameters(algorithm).is_some(),
             ("EC", "P-256") => algorithm == "ES256",
             ("EC", "P-384") => algorithm == "ES384",
             ("OKP", "Ed25519") => algorithm == "EdDSA",
             _ => false,
         };
-        of_kind && self.alg.as_deref().is_none_or(|own| own == algorithm)
+        fits_key_type && self.alg.as_deref().is_none_or(|own| own == algorithm)
     }
 
-    fn has_signed(&self, algorithm: &str, text: &[u8], proof: &[u8]) -> bool {
+    fn has_signed(&self, algorithm: &str, text: &[u8], signature_bytes: &[u8]) -> bool {
         let [n, e, x, y] = [&self.n, &self.e, &self.x, &self.y]
             .map(|part| BASE64.decode(part).unwrap_or_default());
-        if let Some(parameters) = rsa(algorithm) {
+        if let Some(parameters) = rsa_parameters(algorithm) {
             let key = RsaPublicKeyComponents { n, e };
-            return key.verify(parameters, text, proof).is_ok();
+            return key.verify(parameters, text, signature_bytes).is_ok();
         }
         // An uncompressed point: the byte 4, followed by both coordinates (SEC 1, 2.3.3).
         let point = [vec![4], x.clone(), y].concat();
         let checked = match algorithm {
             "ES256" => UnparsedPublicKey::new(&signature::ECDSA_P256_SHA256_FIXED, point)
-                .verify(text, proof),
+                .verify(text, signature_bytes),
             "ES384" => UnparsedPublicKey::new(&signature::ECDSA_P384_SHA384_FIXED, point)
-                .verify(text, proof),
-            _ => UnparsedPublicKey::new(&signature::ED25519, x).verify(text, proof),
+                .verify(text, signature_bytes),
+            _ => UnparsedPublicKey::new(&signature::ED25519, x).verify(text, signature_bytes),
         };
         checked.is_ok()
     }
 }
 
-fn rsa(algorithm: &str) -> Option<&'static RsaParameters> {
+fn rsa_parameters(algorithm: &str) -> Option<&'static RsaParameters> {
     Some(match algorithm {
         "RS256" => &signature::RSA_PKCS1_2048_8192_SHA256,
         "RS384" => &signature::RSA_PKCS1_2048_8192_SHA384,
@@ -177,20 +177,20 @@ mod tests {
     #[test]
     fn a_token_chooses_neither_its_key_nor_a_weaker_algorithm() {
         let token = TOKENS.lines().next().unwrap();
-        let [_, claims, proof] = token.split('.').collect::<Vec<_>>()[..] else {
+        let [_, claims, signature_bytes] = token.split('.').collect::<Vec<_>>()[..] else {
             panic!("three parts");
         };
-        let with = |header: &str| {
-            let token = [&BASE64.encode(header), claims, proof].join(".");
+        let error_with = |header: &str| {
+            let token = [&BASE64.encode(header), claims, signature_bytes].join(".");
             keys().claims(&token).unwrap_err()
         };
         let algorithm = |name: &str| VerifyError::Algorithm(name.to_owned());
-        assert_eq!(with(r#"{"alg":"none","kid":"rsa"}"#), algorithm("none"));
-        assert_eq!(with(r#"{"alg":"HS256","kid":"rsa"}"#), algorithm("HS256"));
-        assert_eq!(with(r#"{"alg":"RS256","kid":"p256"}"#), algorithm("RS256"));
-        assert_eq!(with(r#"{"alg":"PS256","kid":"rsa"}"#), VerifyError::Forged);
+        assert_eq!(error_with(r#"{"alg":"none","kid":"rsa"}"#), algorithm("none"));
+        assert_eq!(error_with(r#"{"alg":"HS256","kid":"rsa"}"#), algorithm("HS256"));
+        assert_eq!(error_with(r#"{"alg":"RS256","kid":"p256"}"#), algorithm("RS256"));
+        assert_eq!(error_with(r#"{"alg":"PS256","kid":"rsa"}"#), VerifyError::Forged);
         assert_eq!(
-            with(r#"{"alg":"RS256","kid":"later"}"#),
+            error_with(r#"{"alg":"RS256","kid":"later"}"#),
             VerifyError::UnknownKey("later".to_owned())
         );
         for wrong in ["", "a.b", "a.b.c"] {

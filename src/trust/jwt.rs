@@ -82,8 +82,8 @@ impl TokenKeys {
             let key = UnparsedPublicKey::new(&ECDSA_P256_SHA256_FIXED, &key.point);
             key.verify(text.as_bytes(), &signature).is_ok()
         };
-        let known = self.public.iter().any(is_signed);
-        known.then(|| BASE64.decode(claims).ok()).flatten()
+        let is_verified = self.public.iter().any(is_signed);
+        is_verified.then(|| BASE64.decode(claims).ok()).flatten()
     }
 
     /// The keys with which others can check tokens, the newest first.
@@ -95,7 +95,7 @@ impl TokenKeys {
 impl PublicKey {
     fn new(key: &SigningKey, id: &str) -> Self {
         let point = key.verifying_key().to_sec1_point(false).as_bytes().to_vec();
-        assert_eq!(point[0], UNCOMPRESSED, "the whole point was asked for");
+        assert_eq!(point[0], UNCOMPRESSED, "an uncompressed point was requested");
         let (x, y) = point[1..].split_at(32);
         Self {
             id: id.to_owned(),
@@ -122,9 +122,9 @@ mod tests {
         assert_eq!(claims(&old).as_deref(), Some(&b"{\"sub\":\"a\"}"[..]));
         assert!(
             claims(&format!("{new}\n{old}")).is_some(),
-            "during a rotation"
+            "the old token is valid during a rotation"
         );
-        assert!(claims(&new).is_none(), "and not after it");
+        assert!(claims(&new).is_none(), "the old token is invalid after the rotation");
         let signer = signers_fingerprint(&token);
         assert_eq!(signer, Some(secret(&old).fingerprint()));
     }

@@ -26,7 +26,7 @@ pub use request::{CertificateRequest, RequestError};
 pub use seal::Seals;
 pub use secret::{ClusterSecret, SecretError};
 pub use worker::{
-    Allowed, JoinToken, JoinTokens, OwnKey, TokenError, WorkerCertificate, WorkersWish,
+    Allowed, JoinToken, JoinTokens, WorkerKey, TokenError, WorkerCertificate, JoinRequest,
 };
 
 use x509_cert::der::pem::{LineEnding, encode_string};
@@ -48,5 +48,5 @@ pub fn key_pem(der: &[u8]) -> String {
 }
 
 fn pem(label: &str, der: &[u8]) -> String {
-    encode_string(label, LineEnding::LF, der).expect("memory for a text")
+    encode_string(label, LineEnding::LF, der).expect("encoding PEM into a String cannot fail")
 }

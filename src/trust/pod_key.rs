@@ -8,7 +8,7 @@ use ring::signature::{ECDSA_P384_SHA384_ASN1_SIGNING, EcdsaKeyPair, Ed25519KeyPa
 use crate::authority::{pkcs8, secret_key};
 
 const SEQUENCE: u8 = 0x30;
-const BITS: u8 = 0x03;
+const BIT_STRING: u8 = 0x03;
 /// What the `AlgorithmIdentifier`s of keys and signatures contain (RFC 5480, 5758 and 8410).
 const P256: &[u8] = b"\x06\x07\x2a\x86\x48\xce\x3d\x02\x01\x06\x08\x2a\x86\x48\xce\x3d\x03\x01\x07";
 const P384: &[u8] = b"\x06\x07\x2a\x86\x48\xce\x3d\x02\x01\x06\x05\x2b\x81\x04\x00\x22";
@@ -34,11 +34,11 @@ impl PodKey {
         let key = secret_key(&entropy, "pod's key");
         let pair = SigningKey::from(&key);
         let public = pair.verifying_key().to_sec1_point(false);
-        let signed = request_info(P256, public.as_bytes());
-        let proof: DerSignature = pair.sign(&signed);
+        let info = request_info(P256, public.as_bytes());
+        let signature: DerSignature = pair.sign(&info);
         Self {
             key: pkcs8(&key),
-            stub: request(&signed, ECDSA_SHA256, proof.as_bytes()),
+            stub: signed_request(&info, ECDSA_SHA256, signature.as_bytes()),
             public: public.as_bytes().to_vec(),
         }
     }
@@ -47,10 +47,10 @@ impl PodKey {
     pub fn ed25519(entropy: [u8; 32]) -> Self {
         let pair = Ed25519KeyPair::from_seed_unchecked(&entropy).expect("any 32 bytes are a key");
         let public = pair.public_key().as_ref().to_vec();
-        let signed = request_info(ED25519, &public);
+        let info = request_info(ED25519, &public);
         Self {
             key: [ED25519_PKCS8, &entropy].concat(),
-            stub: request(&signed, ED25519, pair.sign(&signed).as_ref()),
+            stub: signed_request(&info, ED25519, pair.sign(&info).as_ref()),
             public,
         }
     }
@@ -61,11 +61,11 @@ impl PodKey {
         let key = EcdsaKeyPair::generate_pkcs8(signing, random).ok()?;
         let pair = EcdsaKeyPair::from_pkcs8(signing, key.as_ref(), random).ok()?;
         let public = pair.public_key().as_ref().to_vec();
-        let signed = request_info(P384, &public);
-        let proof = pair.sign(random, &signed).ok()?;
+        let info = request_info(P384, &public);
+        let signature = pair.sign(random, &info).ok()?;
         Some(Self {
             key: key.as_ref().to_vec(),
-            stub: request(&signed, ECDSA_SHA384, proof.as_ref()),
+            stub: signed_request(&info, ECDSA_SHA384, signature.as_ref()),
             public,
         })
     }
@@ -80,21 +80,21 @@ impl PodKey {
 
 /// The signed part of a request (RFC 2986, 4.1): version 0, an empty subject, the key, and no attributes.
 fn request_info(algorithm: &[u8], public: &[u8]) -> Vec<u8> {
-    let algorithm = element(SEQUENCE, &[algorithm]);
-    let key = element(SEQUENCE, &[&algorithm, &element(BITS, &[&[0], public])]);
-    element(SEQUENCE, &[b"\x02\x01\x00\x30\x00", &key, b"\xa0\x00"])
+    let algorithm = der_element(SEQUENCE, &[algorithm]);
+    let key = der_element(SEQUENCE, &[&algorithm, &der_element(BIT_STRING, &[&[0], public])]);
+    der_element(SEQUENCE, &[b"\x02\x01\x00\x30\x00", &key, b"\xa0\x00"])
 }
 
-fn request(signed: &[u8], algorithm: &[u8], proof: &[u8]) -> Vec<u8> {
-    let algorithm = element(SEQUENCE, &[algorithm]);
-    element(
+fn signed_request(info: &[u8], algorithm: &[u8], signature: &[u8]) -> Vec<u8> {
+    let algorithm = der_element(SEQUENCE, &[algorithm]);
+    der_element(
         SEQUENCE,
-        &[signed, &algorithm, &element(BITS, &[&[0], proof])],
+        &[info, &algorithm, &der_element(BIT_STRING, &[&[0], signature])],
     )
 }
 
 /// An element of DER.
-fn element(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
+fn der_element(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
     let content = parts.concat();
     let length = u16::try_from(content.len()).expect("a request has some hundred bytes");
     let head = match length.to_be_bytes() {

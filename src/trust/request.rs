@@ -38,33 +38,33 @@ impl CertificateRequest {
     /// Reads a request in PEM and checks its signature.
     pub fn parse(pem: &[u8]) -> Result<Self, RequestError> {
         let request = CertReq::from_pem(pem).map_err(|_| RequestError::Unreadable)?;
-        Self::proven(request)
+        Self::verify(request)
     }
 
     /// Whether this is a request in DER that was signed with its key, and has no subject and no attributes.
     pub fn is_stub(der: &[u8]) -> bool {
         CertReq::from_der(der).is_ok_and(|request| {
             let info = &request.info;
-            info.subject.is_empty() && info.attributes.is_empty() && Self::proven(request).is_ok()
+            info.subject.is_empty() && info.attributes.is_empty() && Self::verify(request).is_ok()
         })
     }
 
-    fn proven(request: CertReq) -> Result<Self, RequestError> {
+    fn verify(request: CertReq) -> Result<Self, RequestError> {
         let signed = request
             .info
             .to_der()
             .map_err(|_| RequestError::Unreadable)?;
-        let (key, proof) = (&request.info.public_key, &request.signature);
-        let (Some(bits), Some(proof)) = (key.subject_public_key.as_bytes(), proof.as_bytes())
+        let (key, signature_bytes) = (&request.info.public_key, &request.signature);
+        let (Some(key_bytes), Some(signature_bytes)) = (key.subject_public_key.as_bytes(), signature_bytes.as_bytes())
         else {
             return Err(RequestError::Unreadable);
         };
         let curve = key.algorithm.parameters.as_ref();
         let curve = curve.and_then(|curve| curve.decode_as::<ObjectIdentifier>().ok());
         let curve = curve.as_ref().map(ToString::to_string);
-        let verifier = algorithm(&request.algorithm.oid.to_string(), curve.as_deref());
+        let verifier = find_verifier(&request.algorithm.oid.to_string(), curve.as_deref());
         let verifier = verifier.ok_or(RequestError::Key)?;
-        let verified = UnparsedPublicKey::new(verifier, bits).verify(&signed, proof);
+        let verified = UnparsedPublicKey::new(verifier, key_bytes).verify(&signed, signature_bytes);
         verified.map_err(|_| RequestError::Signature)?;
         let subject = &request.info.subject;
         Ok(Self {
@@ -76,7 +76,7 @@ impl CertificateRequest {
 }
 
 /// How a signature is checked, by its algorithm and the curve of the key.
-fn algorithm(oid: &str, curve: Option<&str>) -> Option<&'static dyn VerificationAlgorithm> {
+fn find_verifier(oid: &str, curve: Option<&str>) -> Option<&'static dyn VerificationAlgorithm> {
     const P256: &str = "1.2.840.10045.3.1.7";
     const P384: &str = "1.3.132.0.34";
     Some(match (oid, curve) {
@@ -100,7 +100,7 @@ mod tests {
     use crate::{Authorities, ClusterSecret, Realm};
 
     /// `openssl req -new -newkey KIND -nodes -keyout /dev/null -subj "/O=dev/O=ops/CN=alice"`
-    const EACH: [&str; 4] = [
+    const SAMPLE_REQUESTS: [&str; 4] = [
         include_str!("testdata/p256.csr"),
         include_str!("testdata/p384.csr"),
         include_str!("testdata/rsa.csr"),
@@ -112,13 +112,13 @@ mod tests {
         let secret = ClusterSecret::parse("one 0123456789abcdefghijklmnopqrstuv").unwrap();
         let authorities = Authorities::new(&secret, Realm::Api);
         let from = SystemTime::UNIX_EPOCH + Duration::from_secs(1_809_302_400);
-        for pem in EACH {
+        for pem in SAMPLE_REQUESTS {
             let request = CertificateRequest::parse(pem.as_bytes()).unwrap();
             let valid = (from, from + Duration::from_secs(60));
             let chain = authorities.grant(&request, valid, [1; 32]).unwrap();
-            let judged = authorities.judge(&chain[0], from);
-            assert_eq!((judged.user.as_str(), judged.problem), ("alice", None));
-            assert_eq!(judged.groups, ["dev", "ops"]);
+            let verified = authorities.verify_client(&chain[0], from);
+            assert_eq!((verified.user.as_str(), verified.problem), ("alice", None));
+            assert_eq!(verified.groups, ["dev", "ops"]);
         }
     }
 
@@ -127,7 +127,7 @@ mod tests {
         let parse = |pem: &str| CertificateRequest::parse(pem.as_bytes()).unwrap_err();
         assert_eq!(parse("no request"), RequestError::Unreadable);
         // One letter of the signature, which comes last.
-        let mut lines: Vec<String> = EACH[2].lines().map(str::to_owned).collect();
+        let mut lines: Vec<String> = SAMPLE_REQUESTS[2].lines().map(str::to_owned).collect();
         let last = lines.len() - 3;
         let other = if lines[last].starts_with('A') {
             "B"

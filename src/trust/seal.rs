@@ -18,24 +18,24 @@ impl Seals {
         )
     }
 
-    /// Computes the seal of `thing` for a node.
-    pub fn seal(&self, node: &str, thing: &[u8]) -> Vec<u8> {
-        hmac::sign(&self.0[0], &sealed(node, thing))
+    /// Computes the seal of `data` for a node.
+    pub fn seal(&self, node: &str, data: &[u8]) -> Vec<u8> {
+        hmac::sign(&self.0[0], &signed_bytes(node, data))
             .as_ref()
             .to_vec()
     }
 
-    /// Whether `seal` is valid for `thing` and this node.
-    pub fn fits(&self, seal: &[u8], node: &str, thing: &[u8]) -> bool {
-        let sealed = sealed(node, thing);
+    /// Whether `seal` is valid for `data` and this node.
+    pub fn verify(&self, seal: &[u8], node: &str, data: &[u8]) -> bool {
+        let message = signed_bytes(node, data);
         let mut keys = self.0.iter();
-        keys.any(|key| hmac::verify(key, &sealed, seal).is_ok())
+        keys.any(|key| hmac::verify(key, &message, seal).is_ok())
     }
 }
 
 /// The bytes that are signed. They are unambiguous, because a node name cannot contain a zero byte.
-fn sealed(node: &str, thing: &[u8]) -> Vec<u8> {
-    [node.as_bytes(), b"\0", thing].concat()
+fn signed_bytes(node: &str, data: &[u8]) -> Vec<u8> {
+    [node.as_bytes(), b"\0", data].concat()
 }
 
 #[cfg(test)]
@@ -43,14 +43,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_seal_is_for_one_node_and_one_thing() {
+    fn a_seal_is_valid_only_for_its_node_and_data() {
         let [old, new] = ["0123456789abcdef", "fedcba9876543210"].map(|half| half.repeat(2));
         let seals = |text: &str| Seals::new(&ClusterSecret::parse(text).unwrap());
         let seal = seals(&old).seal("a", b"pod");
-        assert!(seals(&format!("{new}\n{old}")).fits(&seal, "a", b"pod"));
-        assert!(!seals(&new).fits(&seal, "a", b"pod"));
-        assert!(!seals(&old).fits(&seal, "b", b"pod"));
-        assert!(!seals(&old).fits(&seal, "a", b"pot"));
-        assert!(!seals(&old).fits(b"", "a", b"pod"));
+        assert!(seals(&format!("{new}\n{old}")).verify(&seal, "a", b"pod"));
+        assert!(!seals(&new).verify(&seal, "a", b"pod"));
+        assert!(!seals(&old).verify(&seal, "b", b"pod"));
+        assert!(!seals(&old).verify(&seal, "a", b"pot"));
+        assert!(!seals(&old).verify(b"", "a", b"pod"));
     }
 }

@@ -8,7 +8,7 @@ use ring::hkdf;
 /// The fewest characters of a secret. The authority's certificate is public, so an attacker can test guesses offline.
 const CHARACTERS_MIN: usize = 32;
 /// The fewest different characters. `kagero secret` uses up to 16.
-const DIFFERENT_MIN: usize = 8;
+const DISTINCT_CHARACTERS_MIN: usize = 8;
 /// The most characters of a secret. A longer text is probably a wrong file, such as a certificate or a binary.
 const CHARACTERS_MAX: usize = 1_024;
 /// Separates Kagero's keys from keys that other programs may derive from the same text. The number is the scheme's
@@ -46,9 +46,9 @@ pub enum SecretError {
     },
     /// A text like `xxxx…` can be guessed, too.
     #[error(
-        "line {0} has fewer than {DIFFERENT_MIN} different characters; `kagero secret` makes a good one"
+        "line {0} has fewer than {DISTINCT_CHARACTERS_MIN} different characters; `kagero secret` makes a good one"
     )]
-    Monotonous(usize),
+    TooFewDistinct(usize),
 }
 
 impl ClusterSecret {
@@ -64,8 +64,8 @@ impl ClusterSecret {
                     characters,
                 });
             }
-            if line.chars().collect::<BTreeSet<_>>().len() < DIFFERENT_MIN {
-                return Err(SecretError::Monotonous(line_number));
+            if line.chars().collect::<BTreeSet<_>>().len() < DISTINCT_CHARACTERS_MIN {
+                return Err(SecretError::TooFewDistinct(line_number));
             }
         }
         match lines[..] {
@@ -105,8 +105,8 @@ impl ClusterSecret {
         fingerprint(self.current.as_bytes())
     }
 
-    /// Each of the secrets by itself, the newest first.
-    pub fn each(&self) -> Vec<Self> {
+    /// One `ClusterSecret` for each of the secrets, the newest first.
+    pub fn split(&self) -> Vec<Self> {
         let texts = std::iter::once(&self.current).chain(&self.previous);
         texts.map(|text| Self::of(text, None)).collect()
     }
@@ -145,7 +145,7 @@ pub(crate) fn derive(secret: &[u8], purpose: &str) -> [u8; 32] {
 fn hex(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(2 * bytes.len());
     for byte in bytes {
-        let _ = write!(text, "{byte:02x}"); // a String takes all
+        let _ = write!(text, "{byte:02x}"); // writing to a String cannot fail
     }
     text
 }
@@ -157,19 +157,19 @@ mod tests {
     #[test]
     fn a_generated_secret_is_accepted_and_a_weak_one_refused() {
         let secret = ClusterSecret::generate([7; 32]);
-        // A secret is only refused as monotonous if all its random bytes are the same.
+        // A secret is only refused for too few distinct characters if all its random bytes are the same.
         assert_eq!(
             ClusterSecret::parse(&secret),
-            Err(SecretError::Monotonous(1))
+            Err(SecretError::TooFewDistinct(1))
         );
         let bytes = std::array::from_fn(|index| (index as u8).wrapping_mul(37));
         let secret = ClusterSecret::generate(bytes);
         assert!(ClusterSecret::parse(&format!("{secret}\n")).is_ok());
-        let refused = |text: &str| ClusterSecret::parse(text).unwrap_err().to_string();
-        assert!(refused("\n").contains("kagero secret"));
-        assert!(refused("password123").contains("11 characters"));
-        assert!(refused(&[&*secret; 3].join("\n")).contains("3 lines"));
-        assert!(refused(&format!("{secret}\nold")).contains("line 2"));
+        let error_of = |text: &str| ClusterSecret::parse(text).unwrap_err().to_string();
+        assert!(error_of("\n").contains("kagero secret"));
+        assert!(error_of("password123").contains("11 characters"));
+        assert!(error_of(&[&*secret; 3].join("\n")).contains("3 lines"));
+        assert!(error_of(&format!("{secret}\nold")).contains("line 2"));
     }
 
     #[test]
@@ -182,7 +182,7 @@ mod tests {
         assert_eq!(both.derive("a"), one.derive("a"));
         assert_eq!(both.derive_all("a"), [one.derive("a"), other.derive("a")]);
         assert_eq!(both.fingerprint(), one.fingerprint());
-        assert!(both.each() == [one.clone(), other]);
+        assert!(both.split() == [one.clone(), other]);
         assert!(!format!("{one:?}").contains("0123456789"));
         // Existing clusters depend on this value: it must never change.
         assert_eq!(one.fingerprint(), "bcb73d9b");

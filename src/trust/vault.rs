@@ -36,7 +36,7 @@ pub struct SealedObject {
 pub enum OpenError {
     /// The object is not encrypted, so its origin cannot be verified.
     #[error("it is not encrypted, so anybody may have written it")]
-    Open,
+    NotEncrypted,
     /// It was sealed with a secret that this node does not have.
     #[error("it was encrypted with another cluster secret ({0})")]
     Secret(String),
@@ -48,28 +48,28 @@ pub enum OpenError {
 impl SealedObject {
     /// Starts a new object, and also returns its head. `salt` must be fresh random bytes.
     pub fn create(secret: &ClusterSecret, path: &str, salt: [u8; SALT_BYTES]) -> (Vec<u8>, Self) {
-        let newest = secret.all().next().expect("there is one");
+        let newest = secret.all().next().expect("there is always a current secret");
         let head = [&MAGIC[..], fingerprint(newest).as_bytes(), &salt].concat();
         (head, Self::new(newest, path, &salt))
     }
 
     /// Opens an object that begins with these bytes.
-    pub fn open(secret: &ClusterSecret, path: &str, begin: &[u8]) -> Result<Self, OpenError> {
-        let rest = begin.strip_prefix(MAGIC).ok_or(OpenError::Open)?;
-        let (name, rest) = rest
+    pub fn open(secret: &ClusterSecret, path: &str, head: &[u8]) -> Result<Self, OpenError> {
+        let rest = head.strip_prefix(MAGIC).ok_or(OpenError::NotEncrypted)?;
+        let (stored_fingerprint, rest) = rest
             .split_at_checked(FINGERPRINT_BYTES)
             .ok_or(OpenError::Changed)?;
         let salt = rest.get(..SALT_BYTES).ok_or(OpenError::Changed)?;
-        let mut all = secret.all();
-        let secret = all.find(|secret| fingerprint(secret).as_bytes() == name);
-        let other = || OpenError::Secret(String::from_utf8_lossy(name).into_owned());
-        Ok(Self::new(secret.ok_or_else(other)?, path, salt))
+        let mut secrets = secret.all();
+        let secret = secrets.find(|secret| fingerprint(secret).as_bytes() == stored_fingerprint);
+        let unknown_secret = || OpenError::Secret(String::from_utf8_lossy(stored_fingerprint).into_owned());
+        Ok(Self::new(secret.ok_or_else(unknown_secret)?, path, salt))
     }
 
     fn new(secret: &[u8], path: &str, salt: &[u8]) -> Self {
-        let objects = derive(secret, "objects");
-        let key = derive(&[&objects[..], salt].concat(), "object");
-        let key = UnboundKey::new(&AES_256_GCM, &key).expect("it has 32 bytes");
+        let objects_key = derive(secret, "objects");
+        let key = derive(&[&objects_key[..], salt].concat(), "object");
+        let key = UnboundKey::new(&AES_256_GCM, &key).expect("the derived key has 32 bytes");
         Self {
             key: LessSafeKey::new(key),
             path: path.as_bytes().to_vec(),
@@ -152,13 +152,13 @@ mod tests {
         assert!(other.contains(&secret(&old).fingerprint()), "{other}");
         let (head, pieces) = sealed.clone();
         let [one, two] = <[Vec<u8>; 2]>::try_from(pieces).unwrap();
-        let mut touched = one.clone();
-        touched[0] ^= 1;
+        let mut tampered = one.clone();
+        tampered[0] ^= 1;
         for changed in [
             vec![one.clone()],
             vec![two.clone()],
             vec![two.clone(), one.clone()],
-            vec![touched, two],
+            vec![tampered, two],
             vec![one, Vec::new()],
         ] {
             let opened = open(&both, "a", &(head.clone(), changed));
@@ -166,7 +166,7 @@ mod tests {
         }
         assert_eq!(open(&both, "b", &sealed), Err(OpenError::Changed));
         let plain = (b"{}".to_vec(), Vec::new());
-        assert_eq!(open(&both, "a", &plain), Err(OpenError::Open));
+        assert_eq!(open(&both, "a", &plain), Err(OpenError::NotEncrypted));
         assert_eq!(
             open(&both, "a", &(head[..20].to_vec(), Vec::new())),
             Err(OpenError::Changed)

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use x509_cert::Certificate;
 use x509_cert::der::Decode;
 
-use crate::authority::{Authorities, Leaf, Realm, Uses, pkcs8, public, secret_key};
+use crate::authority::{Authorities, Leaf, Realm, Uses, pkcs8, public_key_info, secret_key};
 use crate::secret::ClusterSecret;
 use crate::subject::{COMMON_NAME, ORGANISATION, texts};
 
@@ -25,17 +25,17 @@ const PREFIX: &str = "kagero-join";
 /// The longest token that is read, in bytes. A usual one has 700.
 const TOKEN_BYTES_MAX: usize = 16 << 10;
 /// How long a worker's certificate is valid.
-const CERTIFICATE_VALID: Duration = Duration::from_secs(24 * 3_600);
+const CERTIFICATE_LIFETIME: Duration = Duration::from_secs(24 * 3_600);
 /// How far a certificate's beginning lies in the past, for members whose clocks differ.
-const LEEWAY: Duration = Duration::from_secs(3_600);
+const CLOCK_SKEW: Duration = Duration::from_secs(3_600);
 /// The prefix of the subject component that names the token.
-const TOKEN: &str = "token/";
+const TOKEN_PART_PREFIX: &str = "token/";
 /// The prefix of the subject component that distinguishes processes with the same node name.
-const PROCESS: &str = "process/";
+const PROCESS_PART_PREFIX: &str = "process/";
 /// The prefix of a subject component that names a label.
-const LABEL: &str = "label/";
+const LABEL_PART_PREFIX: &str = "label/";
 /// The value of a label that each node may choose.
-const ANY: &str = "*";
+const ANY_VALUE: &str = "*";
 
 /// What a token allows.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -53,7 +53,7 @@ pub struct Allowed {
 
 /// The name and labels that a joining node requests.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct WorkersWish {
+pub struct JoinRequest {
     /// Its name.
     pub node: String,
     /// Labels that its operator gave it.
@@ -99,14 +99,14 @@ pub struct WorkerCertificate {
 }
 
 /// A worker's key pair. The private key never leaves the worker.
-pub struct OwnKey {
+pub struct WorkerKey {
     /// As PKCS #8.
     pub key: Vec<u8>,
     /// Its public half (SEC 1).
     pub public: Vec<u8>,
 }
 
-impl OwnKey {
+impl WorkerKey {
     /// Generates a key. `entropy` must be fresh, secret random bytes.
     pub fn new(entropy: [u8; 32]) -> Self {
         let key = secret_key(&entropy, "worker's key");
@@ -124,8 +124,8 @@ impl JoinToken {
         let text = text.trim();
         let mut parts = text.rsplitn(4, '.');
         let authority = parts.next().and_then(|part| BASE64.decode(part).ok());
-        let is_whole = parts.nth(1).is_some() && parts.next() == Some(PREFIX);
-        let authority = authority.filter(|_| is_whole && text.len() <= TOKEN_BYTES_MAX);
+        let is_complete = parts.nth(1).is_some() && parts.next() == Some(PREFIX);
+        let authority = authority.filter(|_| is_complete && text.len() <= TOKEN_BYTES_MAX);
         Ok(Self {
             authority: authority
                 .filter(|der| Certificate::from_der(der).is_ok())
@@ -149,11 +149,11 @@ impl JoinTokens {
 
     /// Makes a token.
     pub fn sign(&self, allowed: &Allowed) -> String {
-        let claims = serde_json::to_vec(allowed).expect("it has only string keys");
+        let claims = serde_json::to_vec(allowed).expect("`Allowed` has only string keys");
         let claims = BASE64.encode(claims);
         let seal = BASE64.encode(hmac::sign(&self.keys[0], claims.as_bytes()));
         let members = Authorities::new(&self.secret, Realm::Members);
-        let authority = members.roots().next().expect("there is one");
+        let authority = members.roots().next().expect("there is always an authority");
         format!("{PREFIX}.{claims}.{seal}.{}", BASE64.encode(authority))
     }
 
@@ -166,8 +166,8 @@ impl JoinTokens {
         let mut parts = token.trim().split('.').skip(1);
         let (claims, seal) = (parts.next()?, BASE64.decode(parts.next()?).ok()?);
         let is_ours = |key| hmac::verify(key, claims.as_bytes(), &seal).is_ok();
-        let known = self.keys.iter().any(is_ours);
-        let claims = known.then(|| BASE64.decode(claims).ok()).flatten()?;
+        let is_verified = self.keys.iter().any(is_ours);
+        let claims = is_verified.then(|| BASE64.decode(claims).ok()).flatten()?;
         serde_json::from_slice(&claims).ok()
     }
 
@@ -179,20 +179,20 @@ impl JoinTokens {
     /// Returns the reason for the refusal, as a sentence without a full stop.
     pub fn certify(
         &self,
-        (allowed, wish): (&Allowed, &WorkersWish),
+        (allowed, wish): (&Allowed, &JoinRequest),
         (key, process): (&[u8], Option<&str>),
         now: SystemTime,
         entropy: [u8; 32],
     ) -> Result<Vec<Vec<u8>>, String> {
         let labels = allowed.labels_for(wish)?;
-        let process = process.map_or_else(|| digest(key), str::to_owned);
+        let process = process.map_or_else(|| process_id(key), str::to_owned);
         let key = VerifyingKey::from_sec1_bytes(key);
         let key = key.map_err(|_| "this is not a public key".to_owned())?;
         let labels = labels
             .iter()
-            .map(|(key, value)| format!("{LABEL}{key}={value}"));
-        let token = format!("{TOKEN}{}", allowed.token);
-        let parts = [token, format!("{PROCESS}{process}")];
+            .map(|(key, value)| format!("{LABEL_PART_PREFIX}{key}={value}"));
+        let token = format!("{TOKEN_PART_PREFIX}{}", allowed.token);
+        let parts = [token, format!("{PROCESS_PART_PREFIX}{process}")];
         let parts: Vec<_> = parts.into_iter().chain(labels).collect();
         let leaf = Leaf {
             user: &wish.node,
@@ -200,23 +200,23 @@ impl JoinTokens {
             names: &[],
             addresses: &[],
             uses: Uses::Both,
-            valid: Some((now - LEEWAY, now + CERTIFICATE_VALID)),
+            valid: Some((now - CLOCK_SKEW, now + CERTIFICATE_LIFETIME)),
         };
         let authorities = Authorities::new(&self.secret, Realm::Workers);
-        let certificate = authorities.certify(&leaf, public(&key), entropy);
+        let certificate = authorities.certify(&leaf, public_key_info(&key), entropy);
         certificate.map_err(|error| format!("no certificate can say this: {error}"))
     }
 }
 
 impl Allowed {
     /// Whether a node may have this name.
-    pub fn names(&self, node: &str) -> bool {
-        self.nodes.iter().any(|pattern| fits(pattern, node))
+    pub fn allows_node(&self, node: &str) -> bool {
+        self.nodes.iter().any(|pattern| matches_pattern(pattern, node))
     }
 
     /// The labels of a node.
-    fn labels_for(&self, wish: &WorkersWish) -> Result<BTreeMap<String, String>, String> {
-        if !self.names(&wish.node) {
+    fn labels_for(&self, wish: &JoinRequest) -> Result<BTreeMap<String, String>, String> {
+        if !self.allows_node(&wish.node) {
             return Err(format!(
                 "the token {:?} is for nodes {}, not for {:?}: give the node another --name, or make another token",
                 self.token,
@@ -224,13 +224,13 @@ impl Allowed {
                 wish.node
             ));
         }
-        let given = self.labels.iter().filter(|(_, value)| *value != ANY);
-        let mut labels: BTreeMap<_, _> = given
+        let fixed = self.labels.iter().filter(|(_, value)| *value != ANY_VALUE);
+        let mut labels: BTreeMap<_, _> = fixed
             .map(|(key, value)| (key.clone(), value.clone()))
             .collect();
         for (key, value) in &wish.labels {
             match self.labels.get(key) {
-                Some(allowed) if allowed == ANY || allowed == value => {
+                Some(allowed) if allowed == ANY_VALUE || allowed == value => {
                     labels.insert(key.clone(), value.clone());
                 }
                 _ => {
@@ -248,11 +248,11 @@ impl Allowed {
 
 impl From<&WorkerCertificate> for Allowed {
     /// A node that has a certificate may renew it with the same name and labels.
-    fn from(own: &WorkerCertificate) -> Self {
+    fn from(certificate: &WorkerCertificate) -> Self {
         Self {
-            token: own.token.clone(),
-            nodes: vec![own.node.clone()],
-            labels: own.labels.clone(),
+            token: certificate.token.clone(),
+            nodes: vec![certificate.node.clone()],
+            labels: certificate.labels.clone(),
             ends: None,
         }
     }
@@ -264,17 +264,17 @@ impl WorkerCertificate {
         let certificate = Certificate::from_der(der).ok()?;
         let subject = certificate.tbs_certificate().subject();
         let parts = texts(subject, ORGANISATION);
-        let after = |start| {
+        let values_with = |start| {
             parts
                 .iter()
                 .filter_map(move |part| part.strip_prefix(start))
         };
-        let labels = after(LABEL).filter_map(|label| label.split_once('='));
+        let labels = values_with(LABEL_PART_PREFIX).filter_map(|label| label.split_once('='));
         let validity = certificate.tbs_certificate().validity();
         Some(Self {
             node: texts(subject, COMMON_NAME).pop()?,
-            token: after(TOKEN).next()?.to_owned(),
-            process: after(PROCESS).next().unwrap_or_default().to_owned(),
+            token: values_with(TOKEN_PART_PREFIX).next()?.to_owned(),
+            process: values_with(PROCESS_PART_PREFIX).next().unwrap_or_default().to_owned(),
             labels: labels
                 .map(|(key, value)| (key.to_owned(), value.to_owned()))
                 .collect(),
@@ -290,12 +290,12 @@ impl WorkerCertificate {
 }
 
 /// The process id in the first certificate for a key. It is a hash of the key, so no other process can claim it.
-fn digest(key: &[u8]) -> String {
+fn process_id(key: &[u8]) -> String {
     BASE64.encode(ring::digest::digest(&ring::digest::SHA256, key))
 }
 
 /// Whether a text fits a pattern, in which `*` stands for any text.
-fn fits(pattern: &str, text: &str) -> bool {
+fn matches_pattern(pattern: &str, text: &str) -> bool {
     let Some((start, rest)) = pattern.split_once('*') else {
         return pattern == text;
     };
@@ -303,7 +303,7 @@ fn fits(pattern: &str, text: &str) -> bool {
         return false;
     };
     let mut ends = text.char_indices().map(|(at, _)| at).chain([text.len()]);
-    ends.any(|at| fits(rest, &text[at..]))
+    ends.any(|at| matches_pattern(rest, &text[at..]))
 }
 
 #[cfg(test)]
@@ -331,8 +331,8 @@ mod tests {
         }
     }
 
-    fn wish(node: &str, labels: &[(&str, &str)]) -> WorkersWish {
-        WorkersWish {
+    fn wish(node: &str, labels: &[(&str, &str)]) -> JoinRequest {
+        JoinRequest {
             node: node.to_owned(),
             labels: map(labels),
         }
@@ -366,22 +366,22 @@ mod tests {
     #[test]
     fn a_certificate_contains_only_what_the_token_allows() {
         let tokens = JoinTokens::new(&secret(&["one"]));
-        let key = OwnKey::new([1; 32]);
+        let key = WorkerKey::new([1; 32]);
         let now = SystemTime::UNIX_EPOCH + Duration::from_secs(1_800_000_000);
-        let ask = |wish: WorkersWish| {
+        let issue = |wish: JoinRequest| {
             let chain = tokens.certify((&spot(), &wish), (&key.public, None), now, [2; 32])?;
             WorkerCertificate::read(&chain[0]).ok_or_else(|| "unreadable".to_owned())
         };
-        let given = ask(wish("spot-7", &[("zone", "a=b")])).unwrap();
-        assert_eq!((&*given.node, &*given.token), ("spot-7", "spot"));
-        assert_eq!(given.labels, map(&[("pool", "spot"), ("zone", "a=b")]));
+        let issued = issue(wish("spot-7", &[("zone", "a=b")])).unwrap();
+        assert_eq!((&*issued.node, &*issued.token), ("spot-7", "spot"));
+        assert_eq!(issued.labels, map(&[("pool", "spot"), ("zone", "a=b")]));
         let [before, soon, late] =
-            [0, 3_601, 90_002].map(|s| now - LEEWAY + Duration::from_secs(s));
-        assert!(!given.is_valid(before - LEEWAY) && given.is_valid(soon) && !given.is_valid(late));
-        let refused = |node, labels: &[_]| ask(wish(node, labels)).unwrap_err();
-        assert!(refused("n1", &[]).contains("spot-*"));
-        assert!(refused("spot-7", &[("pool", "db")]).contains("pool=db"));
-        assert!(refused("spot-7", &[("disk", "ssd")]).contains("--labels disk=*"));
+            [0, 3_601, 90_002].map(|s| now - CLOCK_SKEW + Duration::from_secs(s));
+        assert!(!issued.is_valid(before - CLOCK_SKEW) && issued.is_valid(soon) && !issued.is_valid(late));
+        let error_of = |node, labels: &[_]| issue(wish(node, labels)).unwrap_err();
+        assert!(error_of("n1", &[]).contains("spot-*"));
+        assert!(error_of("spot-7", &[("pool", "db")]).contains("pool=db"));
+        assert!(error_of("spot-7", &[("disk", "ssd")]).contains("--labels disk=*"));
         let certify = |key: &[u8], process| {
             tokens.certify(
                 (&spot(), &wish("spot-7", &[])),
@@ -391,27 +391,27 @@ mod tests {
             )
         };
         assert!(certify(b"key", None).is_err());
-        let process = |key: &OwnKey, before| {
+        let process = |key: &WorkerKey, before| {
             let chain = certify(&key.public, before).unwrap();
             WorkerCertificate::read(&chain[0]).unwrap().process
         };
-        let other = OwnKey::new([3; 32]);
-        assert_eq!(process(&key, None), given.process);
-        assert_ne!(process(&other, None), given.process);
+        let other = WorkerKey::new([3; 32]);
+        assert_eq!(process(&key, None), issued.process);
+        assert_ne!(process(&other, None), issued.process);
         assert_eq!(
-            process(&other, Some(&given.process)),
-            given.process,
-            "renewed"
+            process(&other, Some(&issued.process)),
+            issued.process,
+            "a renewal keeps the process id"
         );
     }
 
     #[test]
     fn a_star_in_a_pattern_matches_any_text() {
         for (pattern, text) in [("a", "a"), ("a-*", "a-"), ("*", ""), ("a*c*e", "abcde")] {
-            assert!(fits(pattern, text), "{pattern} {text}");
+            assert!(matches_pattern(pattern, text), "{pattern} {text}");
         }
         for (pattern, text) in [("a", "ab"), ("a-*", "a"), ("*b", "bc"), ("a*c*e", "abde")] {
-            assert!(!fits(pattern, text), "{pattern} {text}");
+            assert!(!matches_pattern(pattern, text), "{pattern} {text}");
         }
     }
 }

@@ -15,7 +15,7 @@ use kagero::env::network::{BoxStream, Listener, Network};
 use kagero::env::signer::Signer;
 use kagero::http::State;
 use kagero::resource::kinds::registry;
-use kagero_trust::{Allowed, Authorities, ClusterSecret, JoinTokens, OwnKey, Realm, WorkersWish};
+use kagero_trust::{Allowed, Authorities, ClusterSecret, JoinTokens, WorkerKey, Realm, JoinRequest};
 use ring::signature::{ECDSA_P256_SHA256_FIXED, UnparsedPublicKey};
 use serde_json::{Value, json};
 
@@ -96,14 +96,14 @@ async fn a_workers_certificate_opens_no_resource() {
         labels: BTreeMap::new(),
         ends: None,
     };
-    let wish = WorkersWish {
+    let wish = JoinRequest {
         node: "admin".to_owned(),
         labels: BTreeMap::new(),
     };
-    let (key, now) = (OwnKey::new([1; 32]), SystemClock::new().wall().into());
+    let (key, now) = (WorkerKey::new([1; 32]), SystemClock::new().wall().into());
     let tokens = JoinTokens::new(&secret);
     let chain = tokens.certify((&allowed, &wish), (&key.public, None), now, [2; 32]);
-    let shown = Authorities::new(&secret, Realm::Api).judge(&chain.unwrap()[0], now);
+    let shown = Authorities::new(&secret, Realm::Api).verify_client(&chain.unwrap()[0], now);
     let shown = Rc::new(shown);
     let mut paths = vec!["/metrics".to_owned(), "/kagero/v1/status".to_owned()];
     for kind in registry::kinds() {

@@ -12,9 +12,9 @@ use crate::clients::Environment;
 use crate::world::faults::Target;
 
 /// How long the cluster runs with all its members before the next kill.
-const PAUSE_MS: (u64, u64) = (300, 1_300);
+const KILL_INTERVAL_MS: (u64, u64) = (300, 1_300);
 /// The run fails if writes are not served again within this time, which is enough for many elections.
-const SERVED_MAX: Duration = Duration::from_secs(30);
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Kills this many leaders.
@@ -25,7 +25,7 @@ pub(super) async fn kill_leaders(
 ) -> Result<()> {
     for _ in 0..times {
         until_whole(testbed, status_probe).await?;
-        testbed.sleep_random(PAUSE_MS.0..=PAUSE_MS.1).await;
+        testbed.sleep_random(KILL_INTERVAL_MS.0..=KILL_INTERVAL_MS.1).await;
         testbed.restart_exited()?;
         let survey = status_probe.take_survey(testbed, &[].into()).await?;
         let leader = survey.and_then(|survey| survey.find(Target::Leader));
@@ -35,14 +35,14 @@ pub(super) async fn kill_leaders(
         };
         let machines = testbed.machines();
         let number = machines.iter().position(|machine| *machine == leader);
-        let number = number.context("a machine of this run")? + 1;
+        let number = number.context("the leader is not a machine of this run")? + 1;
         testbed.count("fault: leader killed", 1);
         testbed.note(&format!("{leader} leads and is killed"));
         testbed.kill(number)?;
-        let killed = testbed.elapsed();
+        let killed_at = testbed.elapsed();
         while testbed.outage().is_some() {
-            if testbed.elapsed() > killed + SERVED_MAX {
-                bail!("no write was served within {SERVED_MAX:?} of the death of {leader}");
+            if testbed.elapsed() > killed_at + FAILOVER_TIMEOUT {
+                bail!("no write was served within {FAILOVER_TIMEOUT:?} of the death of {leader}");
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }

@@ -18,9 +18,9 @@ pub(super) struct Meter {
     /// When the leader died; `None` once a write has been served again.
     outage: Option<Duration>,
     /// The voter that died, and when.
-    lost: Option<(String, Duration)>,
+    lost_voter: Option<(String, Duration)>,
     /// When a new process started on the lost voter's machine. This proves that the voter is dead.
-    proof: Option<Duration>,
+    restarted_at: Option<Duration>,
     /// The voters and the leader, as last reported.
     voters: BTreeSet<String>,
     leader: String,
@@ -39,19 +39,19 @@ impl Meter {
 
     /// Whether a voter was lost and is not replaced yet.
     pub(super) fn is_degraded(&self) -> bool {
-        self.lost.is_some()
+        self.lost_voter.is_some()
     }
 
     /// Records the leader and the voters that a leader reported, when all voters run.
-    pub(super) fn on_whole(&mut self, leader: &str, voters: BTreeSet<String>, now: Duration) {
+    pub(super) fn on_all_voters_running(&mut self, leader: &str, voters: BTreeSet<String>, now: Duration) {
         leader.clone_into(&mut self.leader);
         self.voters = voters;
-        if let Some((_, since)) = self.lost.take() {
-            let took = |from: Duration| now.saturating_sub(from);
-            self.figures.time(Figure::FullRedundancy, took(since));
+        if let Some((_, since)) = self.lost_voter.take() {
+            let elapsed = |from: Duration| now.saturating_sub(from);
+            self.figures.time(Figure::FullRedundancy, elapsed(since));
             // Without this proof, the voter was replaced because of its silence, before its machine returned.
-            if let Some(proof) = self.proof.take() {
-                self.figures.time(Figure::Replacement, took(proof));
+            if let Some(restarted_at) = self.restarted_at.take() {
+                self.figures.time(Figure::Replacement, elapsed(restarted_at));
             }
         }
     }
@@ -64,7 +64,7 @@ impl Meter {
 
     /// Records that a machine's process was killed.
     pub(super) fn on_death(&mut self, name: &str, now: Duration) {
-        self.on_end(name, now);
+        self.on_exit(name, now);
         if self.leader == name {
             self.outages += 1;
             self.outage = Some(now);
@@ -73,19 +73,19 @@ impl Meter {
         }
     }
 
-    /// Records that a machine's process ended, killed or not. A process that stops in order transfers its leadership
+    /// Records that a machine's process ended, killed or not. A process that stops gracefully transfers its leadership
     /// first.
-    pub(super) fn on_end(&mut self, name: &str, now: Duration) {
-        if self.voters.contains(name) && self.lost.is_none() {
-            self.lost = Some((name.to_owned(), now));
-            self.proof = None;
+    pub(super) fn on_exit(&mut self, name: &str, now: Duration) {
+        if self.voters.contains(name) && self.lost_voter.is_none() {
+            self.lost_voter = Some((name.to_owned(), now));
+            self.restarted_at = None;
         }
     }
 
     /// Records that a machine's process starts.
     pub(super) fn on_start(&mut self, name: &str, now: Duration) {
-        if self.lost.as_ref().is_some_and(|(lost, _)| lost == name) {
-            self.proof = Some(now);
+        if self.lost_voter.as_ref().is_some_and(|(voter, _)| voter == name) {
+            self.restarted_at = Some(now);
         }
     }
 
@@ -95,9 +95,9 @@ impl Meter {
         if outage != self.outages {
             return None;
         }
-        let took = now.saturating_sub(self.outage.take()?);
-        self.figures.time(Figure::Failover, took);
-        Some(took)
+        let elapsed = now.saturating_sub(self.outage.take()?);
+        self.figures.time(Figure::Failover, elapsed);
+        Some(elapsed)
     }
 }
 
@@ -121,11 +121,11 @@ mod tests {
     #[test]
     fn a_failover_ends_with_a_write_of_its_own_outage() {
         let mut meter = Meter::default();
-        meter.on_whole("n1", names(&["n1", "n2", "n3"]), at(0));
+        meter.on_all_voters_running("n1", names(&["n1", "n2", "n3"]), at(0));
         meter.on_death("n4", at(50));
-        assert_eq!(meter.outage(), None, "it did not lead");
+        assert_eq!(meter.outage(), None, "n4 was not the leader");
         meter.on_death("n1", at(100));
-        assert_eq!(meter.on_served(0, at(150)), None, "sent before");
+        assert_eq!(meter.on_served(0, at(150)), None, "the write was sent before the outage");
         assert_eq!(meter.on_served(1, at(400)), Some(at(300)));
         assert_eq!(meter.on_served(1, at(410)), None);
         assert_eq!(measured(&meter), [(Figure::Failover, 300)]);
@@ -134,19 +134,19 @@ mod tests {
     #[test]
     fn a_replacement_counts_from_the_proof_of_death_and_not_without_one() {
         let mut meter = Meter::default();
-        meter.on_whole("n1", names(&["n1", "n2", "n3"]), at(0));
+        meter.on_all_voters_running("n1", names(&["n1", "n2", "n3"]), at(0));
         meter.on_death("n3", at(100));
         meter.on_start("n5", at(200));
         meter.on_start("n3", at(1_100));
         meter.on_status("n1", names(&["n1", "n2", "n3"]));
-        meter.on_whole("n1", names(&["n1", "n2", "n4"]), at(2_500));
+        meter.on_all_voters_running("n1", names(&["n1", "n2", "n4"]), at(2_500));
         let both = [
             (Figure::FullRedundancy, 2_400),
             (Figure::Replacement, 1_400),
         ];
         assert_eq!(measured(&meter), both);
         meter.on_death("n4", at(3_000));
-        meter.on_whole("n1", names(&["n1", "n2", "n3"]), at(14_000));
+        meter.on_all_voters_running("n1", names(&["n1", "n2", "n3"]), at(14_000));
         let redundancy = (Figure::FullRedundancy, 11_000);
         assert_eq!(measured(&meter), [redundancy, both[1]]);
     }

@@ -97,7 +97,7 @@ struct RunResult {
 
 /// Runs the chosen seeds; returns whether all runs passed.
 pub fn run(args: &ChaosArgs) -> Result<bool> {
-    let kagero = kagero(args.kagero.as_deref())?;
+    let kagero = find_kagero(args.kagero.as_deref())?;
     if args.inside {
         let result = run::run(args, &kagero)?;
         println!("{}", serde_json::to_string(&result)?);
@@ -108,34 +108,34 @@ pub fn run(args: &ChaosArgs) -> Result<bool> {
         "`sim chaos` makes network namespaces, which only root may"
     );
     for (tool, package) in TOOLS {
-        let found = Command::new("sh")
+        let lookup = Command::new("sh")
             .args(["-c", &format!("command -v {tool}")])
             .stdout(Stdio::null())
             .status()?;
         ensure!(
-            found.success(),
+            lookup.success(),
             "missing: {tool}; on Debian: apt-get install {package}"
         );
     }
-    let mut sum = RunResult::default();
+    let mut total = RunResult::default();
     let mut failed = 0_u64;
     for seed in args.seed..args.seed.saturating_add(args.seeds) {
         let result = run_seed(args, seed, &kagero)?;
         print_seed(args, seed, &kagero, &result)?;
         failed += u64::from(result.failure.is_some());
-        sum.coverage.merge(&result.coverage);
-        sum.figures.merge(&result.figures);
-        sum.took += result.took;
-        sum.fault_tools = result.fault_tools;
+        total.coverage.merge(&result.coverage);
+        total.figures.merge(&result.figures);
+        total.took += result.took;
+        total.fault_tools = result.fault_tools;
     }
-    print_summary(args, &kagero, &sum, failed)?;
+    print_summary(args, &kagero, &total, failed)?;
     Ok(failed == 0)
 }
 
 /// The program to test, as an absolute path.
-fn kagero(requested: Option<&Path>) -> Result<PathBuf> {
-    let here = std::env::current_exe()?;
-    let folder = here.parent().context("a program is in a folder")?;
+fn find_kagero(requested: Option<&Path>) -> Result<PathBuf> {
+    let own_path = std::env::current_exe()?;
+    let folder = own_path.parent().context("a program is in a folder")?;
     let candidates = match requested {
         Some(requested) => vec![requested.to_owned()],
         None => vec![folder.join("kagero"), folder.join("../debug/kagero")],
@@ -144,7 +144,7 @@ fn kagero(requested: Option<&Path>) -> Result<PathBuf> {
     let Some(found) = found else {
         bail!("there is no {candidates:?}: build it with `cargo build`, or pass --kagero FILE");
     };
-    found.canonicalize().context("its path")
+    found.canonicalize().context("cannot resolve the path of kagero")
 }
 
 /// Runs one seed in new namespaces.
@@ -162,7 +162,7 @@ fn run_seed(args: &ChaosArgs, seed: u64, kagero: &Path) -> Result<RunResult> {
         .arg("--kagero")
         .arg(kagero)
         .arg("--logs")
-        .arg(logs(args, seed))
+        .arg(logs_dir(args, seed))
         // The run ends when this pipe closes, so also when this process is killed.
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
@@ -180,7 +180,7 @@ fn run_seed(args: &ChaosArgs, seed: u64, kagero: &Path) -> Result<RunResult> {
     serde_json::from_slice(&output.stdout).context("a run prints its result as JSON")
 }
 
-fn logs(args: &ChaosArgs, seed: u64) -> PathBuf {
+fn logs_dir(args: &ChaosArgs, seed: u64) -> PathBuf {
     args.logs.join(format!("seed-{seed}"))
 }
 
@@ -194,7 +194,7 @@ fn print_seed(args: &ChaosArgs, seed: u64, kagero: &Path, result: &RunResult) ->
         return Ok(());
     };
     writeln!(out, "chaos {seed}: FAILED after {seconds} s: {failure}")?;
-    writeln!(out, "logs and timeline: {}", logs(args, seed).display())?;
+    writeln!(out, "logs and timeline: {}", logs_dir(args, seed).display())?;
     let options = match args.scenario {
         Scenario::Storm => format!("storm --seconds {}", args.seconds),
         Scenario::LeaderKills => format!("leader-kills --times {}", args.times),
@@ -209,53 +209,53 @@ fn print_seed(args: &ChaosArgs, seed: u64, kagero: &Path, result: &RunResult) ->
 }
 
 /// Prints the results of all seeds; `tests/run` parses the last line.
-fn print_summary(args: &ChaosArgs, kagero: &Path, sum: &RunResult, failed: u64) -> Result<()> {
+fn print_summary(args: &ChaosArgs, kagero: &Path, total: &RunResult, failed: u64) -> Result<()> {
     let mut out = std::io::stdout().lock();
-    let distributions = sum.figures.distributions();
+    let distributions = total.figures.distributions();
     if args.json {
-        let figures = distributions.map(|(figure, of)| {
+        let figures = distributions.map(|(figure, distribution)| {
             json!({
                 "figure": figure.name(),
                 "unit": "ms",
-                "samples": of.samples,
-                "p50": of.p50,
-                "p99": of.p99,
-                "max": of.max,
+                "samples": distribution.samples,
+                "p50": distribution.p50,
+                "p99": distribution.p99,
+                "max": distribution.max,
             })
         });
-        let all = json!({
+        let report = json!({
             "firstSeed": args.seed,
             "seeds": args.seeds,
             "failed": failed,
             "kagero": kagero,
-            "lines": sum.fault_tools,
-            "coverage": sum.coverage,
+            "lines": total.fault_tools,
+            "coverage": total.coverage,
             "figures": figures.collect::<Vec<_>>(),
         });
-        writeln!(out, "{}", serde_json::to_string_pretty(&all)?)?;
+        writeln!(out, "{}", serde_json::to_string_pretty(&report)?)?;
         return Ok(());
     }
-    write!(out, "{}", sum.coverage)?;
-    let mut shown = Vec::new();
-    for (figure, of) in distributions {
-        let (name, samples) = (figure.name(), of.samples);
+    write!(out, "{}", total.coverage)?;
+    let mut summaries = Vec::new();
+    for (figure, distribution) in distributions {
+        let (name, samples) = (figure.name(), distribution.samples);
         writeln!(
             out,
             "  {name}: {samples} samples, p50 {} ms, p99 {} ms, max {} ms",
-            of.p50, of.p99, of.max
+            distribution.p50, distribution.p99, distribution.max
         )?;
-        shown.push(format!("{name} p50 {} ms, max {} ms", of.p50, of.max));
+        summaries.push(format!("{name} p50 {} ms, max {} ms", distribution.p50, distribution.max));
     }
-    writeln!(out, "  slow and lossy lines by {}", sum.fault_tools)?;
+    writeln!(out, "  slow and lossy lines by {}", total.fault_tools)?;
     let last = args.seed.saturating_add(args.seeds).saturating_sub(1);
     writeln!(
         out,
         "chaos: {} passed, {failed} failed; seeds {} to {last}, {} faults in {} s; {}",
         args.seeds - failed,
         args.seed,
-        sum.coverage.sum("fault"),
-        sum.took.as_secs(),
-        shown.join("; ")
+        total.coverage.sum("fault"),
+        total.took.as_secs(),
+        summaries.join("; ")
     )?;
     Ok(())
 }

@@ -15,19 +15,19 @@ use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
 
 /// Address of the clients, on the bridge.
-const CLIENTS: &str = "10.77.0.254/24";
+const CLIENT_ADDRESS: &str = "10.77.0.254/24";
 /// Addresses of the machines, without that of the clients.
-const MACHINES: &str = "10.77.0.1-10.77.0.99";
+const MACHINE_ADDRESSES: &str = "10.77.0.1-10.77.0.99";
 /// Bandwidth of a slow link without netem. A leader sends several times as much.
-const THIN_RATE: &str = "256kbit";
+const SLOW_LINK_RATE: &str = "256kbit";
 /// Burst size of such a link; a packet must fit into it.
-const THIN_BURST: &str = "4k";
+const SLOW_LINK_BURST: &str = "4k";
 /// netem varies each delay by a quarter of it; this is the divisor.
-const JITTER_PART: u32 = 4;
+const JITTER_DIVISOR: u32 = 4;
 
 /// The faults of a machine's network link.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Line {
+pub(super) struct LinkFaults {
     /// All packets are dropped.
     pub(super) dead: bool,
     /// Packets of this machine do not reach other machines.
@@ -66,20 +66,20 @@ impl Network {
         let ip = |arguments: String| async move { run("ip", &arguments).await };
         ip("link set lo up".to_owned()).await?;
         ip("link add hub type bridge".to_owned()).await?;
-        ip(format!("address add {CLIENTS} dev hub")).await?;
+        ip(format!("address add {CLIENT_ADDRESS} dev hub")).await?;
         ip("link set hub up".to_owned()).await?;
         for number in 1..=machines {
-            let (space, veth_name, address) =
+            let (netns, veth_name, address) =
                 (namespace(number), veth_name(number), address(number));
-            ip(format!("netns add {space}")).await?;
+            ip(format!("netns add {netns}")).await?;
             ip(format!(
-                "link add {veth_name} type veth peer name eth0 netns {space}"
+                "link add {veth_name} type veth peer name eth0 netns {netns}"
             ))
             .await?;
             ip(format!("link set {veth_name} master hub up")).await?;
-            ip(format!("-n {space} address add {address}/24 dev eth0")).await?;
-            ip(format!("-n {space} link set eth0 up")).await?;
-            ip(format!("-n {space} link set lo up")).await?;
+            ip(format!("-n {netns} address add {address}/24 dev eth0")).await?;
+            ip(format!("-n {netns} link set eth0 up")).await?;
+            ip(format!("-n {netns} link set lo up")).await?;
         }
         let probe = "qdisc add dev lo root netem delay 1ms";
         let has_netem = run("tc", probe).await.is_ok();
@@ -99,30 +99,30 @@ impl Network {
     }
 
     /// Applies these faults to a machine's link.
-    pub(super) async fn set(self, number: usize, line: Line) -> Result<()> {
+    pub(super) async fn set(self, number: usize, line: LinkFaults) -> Result<()> {
         let state = if line.dead { "down" } else { "up" };
         run("ip", &format!("link set {} {state}", veth_name(number))).await?;
         if line.dead {
             return Ok(());
         }
         let loss = if self.has_netem { 0 } else { line.loss_percent };
-        nft(number, &rules(line, loss)).await?;
-        let qdisc = self.discipline(line).unwrap_or_else(|| "pfifo".to_owned());
-        let ends = [
+        apply_nft_rules(number, &rules(line, loss)).await?;
+        let qdisc = self.qdisc(line).unwrap_or_else(|| "pfifo".to_owned());
+        let commands = [
             format!("qdisc replace dev {} root {qdisc}", veth_name(number)),
             format!(
                 "-n {} qdisc replace dev eth0 root {qdisc}",
                 namespace(number)
             ),
         ];
-        for arguments in ends {
+        for arguments in commands {
             run("tc", &arguments).await?;
         }
         Ok(())
     }
 
-    fn discipline(self, line: Line) -> Option<String> {
-        let Line {
+    fn qdisc(self, line: LinkFaults) -> Option<String> {
+        let LinkFaults {
             slow_ms,
             loss_percent,
             ..
@@ -133,31 +133,31 @@ impl Network {
             (0, _) => None,
             (ms, loss) if self.has_netem => Some(format!(
                 "netem delay {ms}ms {}ms loss {loss}%",
-                ms / JITTER_PART
+                ms / JITTER_DIVISOR
             )),
             (ms, _) => Some(format!(
-                "tbf rate {THIN_RATE} burst {THIN_BURST} latency {ms}ms"
+                "tbf rate {SLOW_LINK_RATE} burst {SLOW_LINK_BURST} latency {ms}ms"
             )),
         }
     }
 }
 
 /// The nftables rules of a machine whose link has these faults.
-fn rules(line: Line, loss_percent: u32) -> String {
+fn rules(line: LinkFaults, loss_percent: u32) -> String {
     let mut rules = String::from("flush ruleset\ntable inet chaos {\n");
-    for (hook, own, address_match, silent) in [
+    for (hook, interface_match, address_match, drops_machines) in [
         ("input", "iifname", "ip saddr", line.deaf),
         ("output", "oifname", "ip daddr", line.mute),
     ] {
-        let mut chain = format!("type filter hook {hook} priority 0; {own} lo accept;");
-        if silent {
-            write!(chain, " {address_match} {MACHINES} drop;").expect("a String takes all");
+        let mut chain = format!("type filter hook {hook} priority 0; {interface_match} lo accept;");
+        if drops_machines {
+            write!(chain, " {address_match} {MACHINE_ADDRESSES} drop;").expect("writing to a String cannot fail");
         }
         if loss_percent > 0 {
             write!(chain, " numgen random mod 100 < {loss_percent} drop;")
-                .expect("a String takes all");
+                .expect("writing to a String cannot fail");
         }
-        writeln!(rules, "  chain {hook} {{ {chain} }}").expect("a String takes all");
+        writeln!(rules, "  chain {hook} {{ {chain} }}").expect("writing to a String cannot fail");
     }
     rules.push_str("}\n");
     rules
@@ -174,12 +174,12 @@ async fn run(program: &str, arguments: &str) -> Result<()> {
     Ok(())
 }
 
-async fn nft(number: usize, rules: &str) -> Result<()> {
+async fn apply_nft_rules(number: usize, rules: &str) -> Result<()> {
     let mut command = Command::new("ip");
     command.args(["netns", "exec", &namespace(number), "nft", "-f", "-"]);
     command.stdin(Stdio::piped()).stdout(Stdio::piped());
     let mut child = command.stderr(Stdio::piped()).spawn()?;
-    let mut stdin = child.stdin.take().context("it was piped")?;
+    let mut stdin = child.stdin.take().context("stdin was piped")?;
     stdin.write_all(rules.as_bytes()).await?;
     drop(stdin);
     let output = child.wait_with_output().await?;
@@ -194,9 +194,9 @@ mod tests {
 
     #[test]
     fn a_mute_machine_drops_packets_to_machines_and_receives_theirs() {
-        let line = Line {
+        let line = LinkFaults {
             mute: true,
-            ..Line::default()
+            ..LinkFaults::default()
         };
         let rules = rules(line, 0);
         let chain = |hook: &str| rules.lines().find(|line| line.contains(hook)).unwrap();
@@ -206,15 +206,15 @@ mod tests {
 
     #[test]
     fn link_faults_use_netem_if_the_kernel_has_it() {
-        let line = Line {
+        let line = LinkFaults {
             slow_ms: 100,
             loss_percent: 7,
-            ..Line::default()
+            ..LinkFaults::default()
         };
-        let with = |has_netem| Network { has_netem }.discipline(line).unwrap();
-        assert_eq!(with(true), "netem delay 100ms 25ms loss 7%");
-        assert!(with(false).starts_with("tbf "), "loss is nftables' then");
+        let qdisc_with = |has_netem| Network { has_netem }.qdisc(line).unwrap();
+        assert_eq!(qdisc_with(true), "netem delay 100ms 25ms loss 7%");
+        assert!(qdisc_with(false).starts_with("tbf "), "without netem, nftables drops the packets");
         let usual = Network { has_netem: true };
-        assert_eq!(usual.discipline(Line::default()), None);
+        assert_eq!(usual.qdisc(LinkFaults::default()), None);
     }
 }

@@ -40,7 +40,7 @@ pub(super) async fn until_whole(testbed: &Testbed, status_probe: &mut StatusProb
             let ready = ready_nodes(&testbed.client(&survey.status.leader)).await;
             if survey.is_whole(MEMBERS) && ready.len() == testbed.len() {
                 let (leader, voters) = (&survey.status.leader, survey.voters());
-                testbed.meter().on_whole(leader, voters, testbed.elapsed());
+                testbed.meter().on_all_voters_running(leader, voters, testbed.elapsed());
                 return Ok(());
             }
             let members = survey.status.members.iter();

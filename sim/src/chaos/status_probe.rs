@@ -182,7 +182,7 @@ pub(super) async fn follow(testbed: Testbed, name: String) {
                 let survey = ClusterSurvey { status, running };
                 if survey.is_full() {
                     let (leader, voters) = (&survey.status.leader, survey.voters());
-                    testbed.meter().on_whole(leader, voters, testbed.elapsed());
+                    testbed.meter().on_all_voters_running(leader, voters, testbed.elapsed());
                 }
             }
             Err(error) => testbed.report_broken(format!("{error:#}")),

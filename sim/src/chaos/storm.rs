@@ -192,7 +192,7 @@ impl<'a> Storm<'a> {
                 }
                 Kind::Slow(_) | Kind::Lossy(_) | Kind::CutOff | Kind::Mute | Kind::Deaf => {
                     testbed
-                        .set_line(number, |line| *line = super::network::Line::default())
+                        .set_line(number, |line| *line = super::network::LinkFaults::default())
                         .await?;
                 }
             }

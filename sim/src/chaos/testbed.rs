@@ -21,7 +21,7 @@ use rustix::process::Signal;
 use tokio::time::Instant;
 
 use super::meter::Meter;
-use super::network::{Line, Network, address, namespace};
+use super::network::{LinkFaults, Network, address, namespace};
 use super::process::{Process, SECRET, Start};
 use crate::checkers::acknowledged::Acknowledged;
 use crate::clients::Environment;
@@ -72,7 +72,7 @@ struct Machine {
     process: Option<Process>,
     processes: usize,
     boots: usize,
-    line: Line,
+    line: LinkFaults,
 }
 
 impl Testbed {
@@ -214,7 +214,7 @@ impl Testbed {
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         };
-        self.meter().on_end(&namespace(number), self.elapsed());
+        self.meter().on_exit(&namespace(number), self.elapsed());
         let took = asked.elapsed();
         self.note(&format!(
             "{} stopped after {took:?}: {status}",
@@ -238,7 +238,7 @@ impl Testbed {
     pub(super) async fn set_line(
         &self,
         number: usize,
-        change: impl FnOnce(&mut Line),
+        change: impl FnOnce(&mut LinkFaults),
     ) -> Result<()> {
         let line = {
             let mut machines = self.inner.machines.borrow_mut();
@@ -271,7 +271,7 @@ impl Testbed {
             ended.push((*number, format!("{status}: {last}")));
         }
         for (number, exit_status) in ended {
-            self.meter().on_end(&namespace(number), self.elapsed());
+            self.meter().on_exit(&namespace(number), self.elapsed());
             self.note(&format!(
                 "{} ended by itself, {exit_status}",
                 namespace(number)

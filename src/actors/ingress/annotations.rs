@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use kagero_ingress::{AddressRanges, Protocol};
 
-use crate::resource::validate::ingress::{NGINX, keeps_out};
+use crate::resource::validate::ingress::{NGINX, restricts_access};
 
 /// The default timeout for a backend that sends no data. nginx uses a minute, which is too short for reports and long
 /// polls.
@@ -140,7 +140,7 @@ pub(super) fn read(annotations: Option<&BTreeMap<String, String>>) -> Annotation
 fn unserved_guard(annotations: &BTreeMap<String, String>) -> Option<String> {
     let (name, _) = annotations.iter().find(|(name, value)| {
         let name = name.strip_prefix(NGINX);
-        name.is_some_and(|name| keeps_out(name, value))
+        name.is_some_and(|name| restricts_access(name, value))
     })?;
     Some(format!(
         "closed: this Ingress has the annotation {name}, which Kagero does not serve yet"
@@ -173,7 +173,7 @@ fn bytes(text: &str) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::resource::validate::ingress::NGINX_SERVED;
+    use crate::resource::validate::ingress::NGINX_SUPPORTED;
 
     fn of(pairs: &[(&str, &str)]) -> AnnotationSettings {
         let pairs = pairs.iter();
@@ -203,7 +203,7 @@ mod tests {
             "true",
             "10.0.0.0/8",
         ];
-        for (name, value) in NGINX_SERVED.iter().zip(values) {
+        for (name, value) in NGINX_SUPPORTED.iter().zip(values) {
             // Some annotations only refine another one.
             let other = match *name {
                 "auth-realm" | "auth-secret-type" => ("auth-secret", "users"),

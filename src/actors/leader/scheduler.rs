@@ -29,8 +29,8 @@ use crate::env::workers::{Workers, contain};
 use crate::resource::cache::{Cached, Change};
 use crate::resource::{Cache, ObjectKey, Reply, Request, Status};
 use crate::schedule::{
-    AwaitedClaims, Cluster, PendingPods, Plan, Preemption, Retry, bind, evict, looks,
-    mark_unschedulable, minds_others, plan, select_node, wants_node,
+    AwaitedClaims, Cluster, PendingPods, Plan, Preemption, Retry, bind, evict, estimate_checks,
+    mark_unschedulable, has_pod_rules, plan, select_node, wants_node,
 };
 use crate::store::Revision;
 
@@ -137,7 +137,7 @@ impl LeaderState {
         self.cache = cache;
         let mut retry = Retry::None;
         for change in changes {
-            retry = retry.max(self.cluster.take(change, &self.cache));
+            retry = retry.max(self.cluster.apply_change(change, &self.cache));
             if change.prefix == Pod::PREFIX {
                 self.update_queue(&change.key, now);
             } else if change.prefix == PersistentVolumeClaim::PREFIX {
@@ -222,7 +222,7 @@ impl Scheduler {
         };
         let cluster = leading.cluster.with_storage(&leading.cache);
         let seed = self.entropy.clone().next_u64();
-        let bytes = looks(&cluster, &pods) * BYTES_PER_NODE_CHECK;
+        let bytes = estimate_checks(&cluster, &pods) * BYTES_PER_NODE_CHECK;
         let bytes = leading.effort.bytes(bytes, self.clock.now());
         let (workers, leadership, me) = (self.workers.clone(), self.leadership, ctx.address());
         let run = async move {
@@ -292,7 +292,7 @@ impl Scheduler {
                 leading
                     .pending
                     .unschedulable(&key, &reason, now, &mut self.entropy);
-            if minds_others(pod) {
+            if has_pod_rules(pod) {
                 leading.pending.await_neighbours(&key);
             }
             let request = mark_unschedulable(&key, pod, &reason, room, wall);
@@ -458,7 +458,7 @@ impl Handler<CacheChanged> for Scheduler {
         match leading.take(message.cache, &message.changes, now) {
             Retry::None => {}
             Retry::WithPodRules => leading.pending.on_new_neighbour(now),
-            Retry::All => leading.pending.on_room(),
+            Retry::All => leading.pending.on_capacity_freed(),
         }
         let later = leading.awaiting.split_off(&(leading.applied + 1));
         let reached = std::mem::replace(&mut leading.awaiting, later);

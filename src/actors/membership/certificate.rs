@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use actix::Recipient;
-use kagero_trust::{JoinToken, OwnKey, Pair, WorkersWish};
+use kagero_trust::{JoinToken, WorkerKey, Pair, JoinRequest};
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
@@ -28,7 +28,7 @@ const RENEW_AGAIN: Duration = Duration::from_secs(60);
 /// What a worker needs to renew its certificate.
 pub struct Worker {
     token: JoinToken,
-    wish: WorkersWish,
+    wish: JoinRequest,
     seeds: Vec<String>,
     network: Rc<Secured>,
     entropy: Entropy,
@@ -51,7 +51,7 @@ impl Worker {
     pub async fn join(
         env: &mut Env,
         token: JoinToken,
-        wish: WorkersWish,
+        wish: JoinRequest,
         seeds: Vec<String>,
     ) -> Result<Self, JoinError> {
         let pass = WorkerPass {
@@ -91,7 +91,7 @@ impl Worker {
 
     /// Asks these members until one issues a certificate, and installs it.
     async fn renew(&mut self, members: &[String]) -> Result<(), NoCertificate> {
-        let key = OwnKey::new(self.entropy.bytes());
+        let key = WorkerKey::new(self.entropy.bytes());
         let mut last = NoCertificate::ForNow("no member is known".to_owned());
         for address in members {
             let request = CertificateRequest {
@@ -108,7 +108,7 @@ impl Worker {
         Err(last)
     }
 
-    fn install(&mut self, key: OwnKey, issued: IssuedCertificate) -> Result<(), NoCertificate> {
+    fn install(&mut self, key: WorkerKey, issued: IssuedCertificate) -> Result<(), NoCertificate> {
         let pass = WorkerPass {
             own: Some(Pair {
                 chain: issued.chain.iter().map(|der| der.to_vec()).collect(),

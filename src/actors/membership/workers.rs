@@ -175,7 +175,7 @@ pub(super) fn holds_its_name(view: &View, worker: &WorkerCertificate) -> bool {
 /// Returns the keys that issue certificates for a token. A token of the old secret gets a certificate of the old secret,
 /// which becomes invalid with that secret unless the node joins and renews it.
 fn issuers(secret: &ClusterSecret, token: &str) -> JoinTokens {
-    let old = secret.each().get(1).map(JoinTokens::new);
+    let old = secret.split().get(1).map(JoinTokens::new);
     let old = old.filter(|old| old.read(token).is_some());
     old.unwrap_or_else(|| JoinTokens::new(secret))
 }

@@ -103,7 +103,7 @@ struct Channel {
 type Secrets = Vec<String>;
 
 fn secrets(network: &dyn Network) -> Secrets {
-    let all = network.secret().map(|secret| secret.each());
+    let all = network.secret().map(|secret| secret.split());
     all.iter()
         .flatten()
         .map(ClusterSecret::fingerprint)

@@ -1,7 +1,7 @@
 //! The requests from nodes without a replica to members: for certificates, pod tokens, and updates of the state.
 
 use bytes::Bytes;
-use kagero_trust::WorkersWish;
+use kagero_trust::JoinRequest;
 use serde::{Deserialize, Serialize};
 
 /// A worker's request for a new or renewed certificate.
@@ -10,7 +10,7 @@ pub struct CertificateRequest {
     /// Its join token.
     pub token: String,
     /// The identity that the worker requests.
-    pub wish: WorkersWish,
+    pub wish: JoinRequest,
     /// Its public key (SEC 1). The certificate can only be used with the matching private key.
     pub public_key: Bytes,
 }

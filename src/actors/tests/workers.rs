@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::time::{Duration, SystemTime};
 
 use actix::Actor;
-use kagero_trust::{Allowed, ClusterSecret, JoinTokens, OwnKey, WorkerCertificate, WorkersWish};
+use kagero_trust::{Allowed, ClusterSecret, JoinTokens, WorkerKey, WorkerCertificate, JoinRequest};
 use serde_json::{Value, json};
 use tokio::time::{Instant, timeout};
 
@@ -49,12 +49,12 @@ pub(super) fn worker() -> Speaker {
 
 /// The identity in the certificate of the worker's process with this number.
 pub(super) fn process(number: u8) -> Speaker {
-    let wish = WorkersWish {
+    let wish = JoinRequest {
         node: "n4".to_owned(),
         labels: BTreeMap::new(),
     };
     let now = SystemTime::from(SystemClock::new().wall());
-    let key = OwnKey::new([number; 32]);
+    let key = WorkerKey::new([number; 32]);
     let chain =
         JoinTokens::new(&secret()).certify((&allowed(), &wish), (&key.public, None), now, [2; 32]);
     Speaker::Worker(Rc::new(
@@ -145,11 +145,11 @@ fn calls(others_pod: PodName) -> Vec<(Call, u16)> {
     let certificate = |node: &str| {
         Call::GetCertificate(Box::new(CertificateRequest {
             token: "none".to_owned(),
-            wish: WorkersWish {
+            wish: JoinRequest {
                 node: node.to_owned(),
                 labels: BTreeMap::new(),
             },
-            public_key: OwnKey::new([1; 32]).public.into(),
+            public_key: WorkerKey::new([1; 32]).public.into(),
         }))
     };
     let join = |number: u16| Call::Join {
@@ -299,11 +299,11 @@ async fn a_stolen_token_gives_no_access_to_a_living_workers_data() {
     assert_eq!(refused.code, 404, "its pods' tokens: {refused:?}");
     let again = Call::GetCertificate(Box::new(CertificateRequest {
         token: "none".to_owned(),
-        wish: WorkersWish {
+        wish: JoinRequest {
             node: "n4".to_owned(),
             labels: BTreeMap::new(),
         },
-        public_key: OwnKey::new([3; 32]).public.into(),
+        public_key: WorkerKey::new([3; 32]).public.into(),
     }));
     let refused = ask(&*thief, again).await.unwrap_err();
     assert_eq!(refused.code, 403, "a renewal without a Node: {refused:?}");
@@ -359,11 +359,11 @@ async fn revoked_worker_is_cut_off_within_seconds() {
     assert_eq!(ask(&*thief, Call::Who).await.unwrap_err().code, 403);
     let again = CertificateRequest {
         token: JoinTokens::new(&secret()).sign(&allowed()),
-        wish: WorkersWish {
+        wish: JoinRequest {
             node: "n4".to_owned(),
             labels: BTreeMap::new(),
         },
-        public_key: OwnKey::new([1; 32]).public.into(),
+        public_key: WorkerKey::new([1; 32]).public.into(),
     };
     let stranger = wires.network_as(Speaker::Stranger, &secret());
     let refused = ask(&*stranger, Call::GetCertificate(Box::new(again))).await;

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use kagero_trust::{JoinToken, WorkersWish};
+use kagero_trust::{JoinToken, JoinRequest};
 
 use super::RunArgs;
 use crate::actors::membership::certificate::Worker;
@@ -44,7 +44,7 @@ impl RunArgs {
         token: JoinToken,
         name: &str,
     ) -> anyhow::Result<Worker> {
-        let wish = WorkersWish {
+        let wish = JoinRequest {
             node: name.to_owned(),
             labels: self.labels(),
         };

@@ -135,7 +135,7 @@ pub(super) async fn greet_client(
         .await?;
     let certificates = stream.get_ref().1.peer_certificates();
     let certificate = certificates.and_then(<[_]>::first);
-    let certificate = certificate.map(|der| Rc::new(authorities.judge(der, now)));
+    let certificate = certificate.map(|der| Rc::new(authorities.verify_client(der, now)));
     let stream: BoxStream = match &certificate {
         Some(shown) if shown.problem.is_none() => recheck.guard(TlsStream::Server(stream)),
         _ => Box::new(stream),

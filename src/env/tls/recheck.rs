@@ -65,7 +65,7 @@ impl Recheck {
         if let Some((own, others)) = shown.and_then(<[_]>::split_first) {
             match self.other {
                 Other::User => {
-                    let judged = keys.authorities.judge(own, self.clock.wall().into());
+                    let judged = keys.authorities.verify_client(own, self.clock.wall().into());
                     if let Some(problem) = judged.problem {
                         return Err(io::Error::new(io::ErrorKind::ConnectionAborted, problem));
                     }

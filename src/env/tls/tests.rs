@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use kagero_trust::{
-    Allowed, Authorities, JoinToken, JoinTokens, Leaf, OwnKey, Pair, Realm, SERVER_NAME, Uses,
-    WorkersWish, certificate_pem, key_pem,
+    Allowed, Authorities, JoinToken, JoinTokens, Leaf, WorkerKey, Pair, Realm, SERVER_NAME, Uses,
+    JoinRequest, certificate_pem, key_pem,
 };
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::task::LocalSet;
@@ -143,14 +143,14 @@ async fn no_users_certificate_opens_a_connection_for_members() {
 /// A worker of the cluster `one`, with a certificate from this many seconds ago.
 fn worker(seconds_ago: u64) -> Secured {
     let secret = secret(&["one"]);
-    let (tokens, key) = (JoinTokens::new(&secret), OwnKey::new([4; 32]));
+    let (tokens, key) = (JoinTokens::new(&secret), WorkerKey::new([4; 32]));
     let text = tokens.sign(&Allowed {
         token: "spot".to_owned(),
         nodes: vec!["spot-*".to_owned()],
         labels: BTreeMap::new(),
         ends: None,
     });
-    let wish = WorkersWish {
+    let wish = JoinRequest {
         node: "spot-1".to_owned(),
         labels: BTreeMap::new(),
     };
@@ -235,17 +235,17 @@ fn a_workers_certificate_is_none_of_a_user() {
                     labels: BTreeMap::new(),
                     ends: None,
                 },
-                &WorkersWish {
+                &JoinRequest {
                     node: "admin".to_owned(),
                     labels: BTreeMap::new(),
                 },
             ),
-            (&OwnKey::new([4; 32]).public, None),
+            (&WorkerKey::new([4; 32]).public, None),
             now(),
             [5; 32],
         )
         .unwrap();
-    let judged = Authorities::new(&secret(&["one"]), Realm::Api).judge(&chain[0], now());
+    let judged = Authorities::new(&secret(&["one"]), Realm::Api).verify_client(&chain[0], now());
     assert!(judged.problem.unwrap().contains("another cluster"));
 }
 

@@ -99,7 +99,7 @@ pub(super) const V1: Kind = Kind {
                 rename(object, core, name);
             }
         }),
-        validate_update: event::change,
+        validate_update: event::check_update,
         ..KIND.rules
     },
     ..KIND

@@ -40,7 +40,7 @@ pub(super) const KIND: Kind = Kind {
         generation: true,
         pod_spec: Some("/template/spec"),
         default: defaults::template,
-        validate: workload::template_alone,
+        validate: workload::pod_template_object,
         ..Rules::NONE
     },
     ..PLAIN

@@ -48,7 +48,7 @@ pub(super) const KIND: Kind = Kind {
     rules: Rules {
         default: |object| set_default(object, "preemptionPolicy", "PreemptLowerPriority"),
         validate: priority_class::check,
-        validate_update: priority_class::change,
+        validate_update: priority_class::check_update,
         ..Rules::NONE
     },
 };

@@ -179,10 +179,10 @@ fn check_new(job: &Job<'_>, object: &Value, causes: &mut Causes) {
         causes.forbidden("spec.ephemeralContainers", "cannot be set on create");
     }
     if job.kind.kind == "Ingress" {
-        validate::ingress::new_ingress(object, causes);
+        validate::ingress::check_create(object, causes);
     }
     if job.kind.group == "events.k8s.io" {
-        validate::event::new(object, causes);
+        validate::event::check_create(object, causes);
     }
 }
 

@@ -14,7 +14,7 @@ use crate::resource::selector::Labels;
 use crate::resource::webhook::GROUP;
 use crate::resource::webhook::matching::Matching;
 use crate::resource::webhook::policy::{
-    self, Binding, Changes, Opinion, Policy, Violation, Write, bindings, policies,
+    self, Binding, Changes, Evaluation, Policy, Violation, Write, bindings, policies,
 };
 
 /// The maximum number of parameter objects of one binding.
@@ -27,7 +27,7 @@ const SELECTED_BYTES_MAX: usize = 1 << 20;
 fn concern(job: &Job<'_>, mutating: bool, change: Change<'_>) -> bool {
     job.is_admitted()
         && job.kind.group != GROUP
-        && policy::concern(job.view, mutating, &job.target(change))
+        && policy::any_policy_matches(job.view, mutating, &job.target(change))
 }
 
 /// Refuses a change that breaks a policy.
@@ -56,10 +56,10 @@ pub(super) fn judge(job: &Job<'_>, change: Change<'_>) -> Result<(), Status> {
         write.namespace,
         &mut |policy, binding, params| {
             let opinion = match params {
-                Ok(params) => policy.judge(write, params),
-                Err(violation) => Opinion {
-                    mistakes: vec![violation],
-                    ..Opinion::default()
+                Ok(params) => policy.evaluate(write, params),
+                Err(violation) => Evaluation {
+                    policy_errors: vec![violation],
+                    ..Evaluation::default()
                 },
             };
             if let Some(violation) = apply_actions(job, policy, binding, opinion)
@@ -83,7 +83,7 @@ fn apply_actions(
     job: &Job<'_>,
     policy: &Policy,
     binding: &Binding,
-    opinion: Opinion,
+    opinion: Evaluation,
 ) -> Option<Violation> {
     let mut refused = None;
     let (policy, name) = (&policy.name, &binding.name);
@@ -110,7 +110,7 @@ fn apply_actions(
     for (key, text) in opinion.notes {
         job.notes.borrow_mut().add(key, &text);
     }
-    refused.or_else(|| opinion.mistakes.into_iter().next())
+    refused.or_else(|| opinion.policy_errors.into_iter().next())
 }
 
 /// Lets the mutating policies change an object. With `again`, runs only the policies that ask to be reinvoked after
@@ -138,7 +138,7 @@ pub(super) fn mutate(
         change,
         namespace,
         &mut |policy, binding, params| {
-            if again && !policy.sees_again {
+            if again && !policy.is_reinvocable {
                 return Ok(());
             }
             let refused = |violation: &Violation| {
@@ -149,7 +149,7 @@ pub(super) fn mutate(
                 refusal(job, change, &violation.reason, &why)
             };
             let params = params.map_err(|violation| refused(&violation))?;
-            for at in 0..policy.changes() {
+            for at in 0..policy.mutation_count() {
                 let write = Write {
                     object: &now,
                     before,
@@ -158,7 +158,7 @@ pub(super) fn mutate(
                     authorizer: job.authorizer(),
                     steps: &job.steps,
                 };
-                let changes = policy.change(at, write, params);
+                let changes = policy.compute_mutation(at, write, params);
                 let patched = match changes.map_err(|violation| refused(&violation))? {
                     None => continue,
                     Some(Changes::Merge(config)) => merge(&now, &config, Form::of(job.kind)),
@@ -206,7 +206,7 @@ fn each(
                     }
                 }
                 Err(why) => {
-                    if let Some(violation) = policy.failed(why) {
+                    if let Some(violation) = policy.failure_violation(why) {
                         then(&policy, binding, Err(violation))?;
                     }
                 }

@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::Job;
 use crate::resource::validate::Causes;
-use crate::resource::webhook::{GROUP, REMEMBERED_MAX};
+use crate::resource::webhook::{GROUP, CACHED_OBJECTS_MAX};
 
 /// The maximum number of CustomResourceDefinitions. The providers of all large clouds together have two thousand.
 const DEFINITIONS_MAX: usize = 5_000;
@@ -36,7 +36,7 @@ fn limits(job: &Job<'_>) -> Option<(usize, usize)> {
         "LimitRange" | "ResourceQuota" => Some((QUOTAS_MAX, QUOTAS_BYTES_MAX)),
         "FlowSchema" | "PriorityLevelConfiguration" => Some((FLOWS_MAX, FLOWS_BYTES_MAX)),
         "NetworkPolicy" => Some((NETWORK_POLICIES_MAX, NETWORK_POLICIES_BYTES_MAX)),
-        _ => (job.kind.group == GROUP).then_some((REMEMBERED_MAX, ADMISSION_BYTES_MAX)),
+        _ => (job.kind.group == GROUP).then_some((CACHED_OBJECTS_MAX, ADMISSION_BYTES_MAX)),
     }
 }
 

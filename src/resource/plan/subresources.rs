@@ -60,7 +60,7 @@ fn status(job: &Job<'_>, now: Timestamp) -> Result<Plan, Status> {
         // The QoS class follows from the spec, so a client cannot change it.
         carry(&mut object["status"], &current["status"], "qosClass");
         let mut causes = Causes::default();
-        pod_update::addresses(&object, current, &mut causes);
+        pod_update::check_addresses(&object, current, &mut causes);
         if !causes.is_empty() {
             return Err(Status::invalid(job.kind, job.name()?, &causes));
         }

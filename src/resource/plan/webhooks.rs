@@ -18,7 +18,7 @@ use crate::resource::patch;
 use crate::resource::request::{OWN_USERS, PatchType, Request, Status, Verb};
 use crate::resource::schema::json::filled_text;
 use crate::resource::webhook::matching::Target;
-use crate::resource::webhook::{GROUP, Hook, Task, Verdict, all, conditions, policy};
+use crate::resource::webhook::{GROUP, Hook, HookKind, Verdict, all, conditions, policy};
 use crate::store::View;
 
 /// The error message for a write that was planned without the webhook responses that it needs.
@@ -57,7 +57,7 @@ pub fn concern(view: &View, request: &Request) -> bool {
     if resource.group == GROUP {
         return false;
     }
-    let hooks = [Task::Mutating, Task::Validating].map(|task| all(view, task));
+    let hooks = [HookKind::Mutating, HookKind::Validating].map(|task| all(view, task));
     let row = kind.row();
     let asks = |operation: &&'static str| {
         let target = Target {
@@ -91,8 +91,8 @@ pub(super) fn is_judged(view: &View, request: &Request, kind: &Row<'_>) -> bool 
         !hook.conditions.is_empty()
             && operations.any(|operation| hook.matching.version(&target(operation)).is_some())
     };
-    let hooks = [Task::Mutating, Task::Validating].into_iter();
-    asked.any(|(mutating, operation)| policy::concern(view, mutating, &target(operation)))
+    let hooks = [HookKind::Mutating, HookKind::Validating].into_iter();
+    asked.any(|(mutating, operation)| policy::any_policy_matches(view, mutating, &target(operation)))
         || hooks
             .flat_map(|task| all(view, task))
             .any(|hook| has_conditions(&hook))
@@ -117,7 +117,7 @@ pub(super) fn mutate(
     settle: &mut dyn FnMut(&Value) -> Result<Value, Status>,
 ) -> Result<Value, Status> {
     object = rules::mutate(job, object, before, false, settle)?;
-    let hooks = job.hooks(Task::Mutating);
+    let hooks = job.hooks(HookKind::Mutating);
     if hooks.is_empty() {
         return Ok(object);
     }
@@ -160,7 +160,7 @@ pub(super) fn mutate(
         if has_changed {
             again.extend(&asked);
         }
-        if was_asked && hook.sees_again {
+        if was_asked && hook.is_reinvocable {
             asked.push(at);
         }
     }
@@ -175,14 +175,14 @@ pub(super) fn mutate(
 
 /// Runs the validating webhooks on an object in its final form.
 pub(super) fn validate(job: &Job<'_>, object: &Value, before: &Value) -> Result<(), Status> {
-    judge(job, Task::Validating, Change::of(object, before))
+    judge(job, HookKind::Validating, Change::of(object, before))
 }
 
 /// Runs all webhooks on a deletion.
 pub(super) fn may_delete(job: &Job<'_>, object: &Value) -> Result<(), Status> {
     let change = Change::of(&Value::Null, object);
-    judge(job, Task::Mutating, change)?;
-    judge(job, Task::Validating, change)
+    judge(job, HookKind::Mutating, change)?;
+    judge(job, HookKind::Validating, change)
 }
 
 /// Runs all webhooks on a CONNECT request, such as `exec`. `options` are the request's options.
@@ -193,8 +193,8 @@ pub(super) fn may_connect(job: &Job<'_>, options: &Value) -> Result<(), Status> 
         object: options,
         before: &Value::Null,
     };
-    judge(job, Task::Mutating, change)?;
-    judge(job, Task::Validating, change)
+    judge(job, HookKind::Mutating, change)?;
+    judge(job, HookKind::Validating, change)
 }
 
 /// Runs the mutating and validating webhooks on an object that is sent to a subresource.
@@ -210,8 +210,8 @@ pub(super) fn admit_part(
 }
 
 /// Runs the webhooks for one task. All calls are made in parallel, so the slowest webhook determines the duration.
-fn judge(job: &Job<'_>, task: Task, change: Change<'_>) -> Result<(), Status> {
-    if task == Task::Validating {
+fn judge(job: &Job<'_>, task: HookKind, change: Change<'_>) -> Result<(), Status> {
+    if task == HookKind::Validating {
         rules::judge(job, change)?;
     }
     for hook in job.hooks(task) {
@@ -258,7 +258,7 @@ impl Job<'_> {
     }
 
     /// The webhooks that may concern the request.
-    fn hooks(&self, task: Task) -> Vec<Arc<Hook>> {
+    fn hooks(&self, task: HookKind) -> Vec<Arc<Hook>> {
         if !self.is_admitted() || self.kind.group == GROUP {
             return Vec::new();
         }
@@ -286,7 +286,7 @@ impl Job<'_> {
         let object = self.seen(change.object, version)?;
         let before = self.seen(change.before, version)?;
         let variables = conditions::variables(&object, &before, &asked, self.authorizer());
-        match conditions::hold(&hook.conditions, &variables, &self.steps) {
+        match conditions::all_hold(&hook.conditions, &variables, &self.steps) {
             Ok(true) => {}
             Ok(false) => return Ok(CallState::Nothing),
             Err(why) => {
@@ -295,7 +295,7 @@ impl Job<'_> {
             }
         }
         drop(variables);
-        if self.request.options.dry_run && !hook.takes_dry_runs {
+        if self.request.options.dry_run && !hook.supports_dry_run {
             let name = &hook.name;
             let why = format!("admission webhook {name:?} does not support dry run");
             return Err(Status::bad_request(why));

@@ -14,7 +14,7 @@ const BYTES_MAX: [(&str, usize); 4] = [
     ("message", 1_024),
 ];
 /// The immutable fields of an Event. Only its series, labels and annotations may change.
-const IMMUTABLE: [&str; 13] = [
+const IMMUTABLE_FIELDS: [&str; 13] = [
     "involvedObject",
     "reason",
     "message",
@@ -32,11 +32,11 @@ const IMMUTABLE: [&str; 13] = [
 
 /// An Event of either group, as it is stored.
 pub(crate) fn check(object: &Value, causes: &mut Causes) {
-    let involved = &object["involvedObject"]["namespace"];
-    let empty = involved.as_str().is_none_or(str::is_empty);
-    if !empty && *involved != object["metadata"]["namespace"] {
+    let involved_namespace = &object["involvedObject"]["namespace"];
+    let is_unset = involved_namespace.as_str().is_none_or(str::is_empty);
+    if !is_unset && *involved_namespace != object["metadata"]["namespace"] {
         let detail = "does not match event.namespace";
-        causes.invalid("involvedObject.namespace", involved, detail);
+        causes.invalid("involvedObject.namespace", involved_namespace, detail);
     }
     if !matches!(&object["metadata"]["finalizers"], Value::Null)
         && object["metadata"]["deletionTimestamp"].is_null()
@@ -48,7 +48,7 @@ pub(crate) fn check(object: &Value, causes: &mut Causes) {
 }
 
 /// A new Event of `events.k8s.io`. The paths are those of the core group, as in Kubernetes.
-pub(crate) fn new(object: &Value, causes: &mut Causes) {
+pub(crate) fn check_create(object: &Value, causes: &mut Causes) {
     for field in ["eventTime", "reportingInstance", "action", "reason"] {
         if filled_text(&object[field]).is_none() {
             causes.required(field, "");
@@ -78,23 +78,23 @@ pub(crate) fn new(object: &Value, causes: &mut Causes) {
         causes.invalid("source", &object["source"], "needs to be unset");
     }
     let namespace = object["metadata"]["namespace"].as_str();
-    let is_common = matches!(namespace, Some("default" | "kube-system"));
-    if filled_text(&object["involvedObject"]["namespace"]).is_none() && !is_common {
+    let is_default_namespace = matches!(namespace, Some("default" | "kube-system"));
+    if filled_text(&object["involvedObject"]["namespace"]).is_none() && !is_default_namespace {
         let detail = "does not match event.namespace";
         causes.invalid("involvedObject.namespace", &json!(""), detail);
     }
-    series(&object["series"], causes);
+    check_series(&object["series"], causes);
 }
 
 /// A change of an Event by a client of `events.k8s.io`.
-pub(crate) fn change(new: &Value, current: &Value, causes: &mut Causes) {
-    kept::immutable(new, current, &IMMUTABLE, causes);
+pub(crate) fn check_update(new: &Value, current: &Value, causes: &mut Causes) {
+    kept::immutable(new, current, &IMMUTABLE_FIELDS, causes);
     if new["series"] != current["series"] {
-        series(&new["series"], causes);
+        check_series(&new["series"], causes);
     }
 }
 
-fn series(series: &Value, causes: &mut Causes) {
+fn check_series(series: &Value, causes: &mut Causes) {
     if series.is_null() {
         return;
     }
@@ -110,7 +110,7 @@ fn series(series: &Value, causes: &mut Causes) {
 mod tests {
     use super::*;
 
-    fn fields(check: fn(&Value, &mut Causes), object: &Value) -> Vec<String> {
+    fn invalid_fields(check: fn(&Value, &mut Causes), object: &Value) -> Vec<String> {
         let mut causes = Causes::default();
         check(object, &mut causes);
         causes.iter().map(|cause| cause.field.clone()).collect()
@@ -118,20 +118,20 @@ mod tests {
 
     #[test]
     fn the_core_group_lets_nearly_everything_pass() {
-        let elsewhere =
+        let other_namespace =
             json!({"metadata": {"namespace": "a"}, "involvedObject": {"namespace": "b"}});
-        assert_eq!(fields(check, &elsewhere), ["involvedObject.namespace"]);
+        assert_eq!(invalid_fields(check, &other_namespace), ["involvedObject.namespace"]);
         let odd = json!({"metadata": {"namespace": "a"}, "involvedObject": {}, "type": "Odd"});
-        assert_eq!(fields(check, &odd), [""; 0]);
+        assert_eq!(invalid_fields(check, &odd), [""; 0]);
     }
 
     #[test]
     fn the_newer_group_requires_its_fields() {
-        let sound = json!({
+        let valid = json!({
             "metadata": {"namespace": "a"}, "involvedObject": {"namespace": "a"}, "eventTime": "2026-01-01T00:00:00.000000Z",
             "reportingComponent": "example.com/x", "reportingInstance": "x-1", "action": "Do", "reason": "Test", "type": "Normal",
         });
-        assert_eq!(fields(new, &sound), [""; 0]);
+        assert_eq!(invalid_fields(check_create, &valid), [""; 0]);
         let changes = [
             ("eventTime", Value::Null, "eventTime"),
             ("reportingComponent", json!("a b"), "reportingController"),
@@ -141,17 +141,17 @@ mod tests {
             ("involvedObject", json!({}), "involvedObject.namespace"),
             ("series", json!({"count": 2}), "series.lastObservedTime"),
         ];
-        for (field, value, complaint) in changes {
-            let mut object = sound.clone();
+        for (field, value, expected_field) in changes {
+            let mut object = valid.clone();
             object[field] = value;
-            assert_eq!(fields(new, &object), [complaint]);
+            assert_eq!(invalid_fields(check_create, &object), [expected_field]);
         }
         let mut causes = Causes::default();
-        let mut other = sound.clone();
-        other["message"] = json!("another story");
-        other["series"] = json!({"count": 1, "lastObservedTime": "2026-01-01T00:00:00.000000Z"});
-        change(&other, &sound, &mut causes);
-        let told: Vec<&str> = causes.iter().map(|cause| cause.field.as_str()).collect();
-        assert_eq!(told, ["message", "series.count"]);
+        let mut updated = valid.clone();
+        updated["message"] = json!("another story");
+        updated["series"] = json!({"count": 1, "lastObservedTime": "2026-01-01T00:00:00.000000Z"});
+        check_update(&updated, &valid, &mut causes);
+        let error_fields: Vec<&str> = causes.iter().map(|cause| cause.field.as_str()).collect();
+        assert_eq!(error_fields, ["message", "series.count"]);
     }
 }

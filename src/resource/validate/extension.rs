@@ -9,14 +9,14 @@ use crate::resource::outside::decoded;
 use crate::resource::request::names;
 use crate::resource::schema::json::filled_text;
 
-const CERTIFICATE: &str = "-----BEGIN CERTIFICATE-----";
+const PEM_HEADER: &str = "-----BEGIN CERTIFICATE-----";
 
 pub(crate) fn api_service(object: &Value, causes: &mut Causes) {
     let spec = &object["spec"];
     let text = |field: &str| spec[field].as_str().unwrap_or_default();
-    let wanted = format!("{}.{}", text("version"), text("group"));
-    if object["metadata"]["name"] != wanted {
-        let detail = format!("must be `spec.version+\".\"+spec.group`: {wanted:?}");
+    let expected_name = format!("{}.{}", text("version"), text("group"));
+    if object["metadata"]["name"] != expected_name {
+        let detail = format!("must be `spec.version+\".\"+spec.group`: {expected_name:?}");
         causes.invalid("metadata.name", &object["metadata"]["name"], &detail);
     }
     // Only the core API, version `v1`, has no group.
@@ -37,16 +37,16 @@ pub(crate) fn api_service(object: &Value, causes: &mut Causes) {
             causes.invalid(format!("spec.{field}"), &spec[field], &detail);
         }
     }
-    let has_authority = filled_text(&spec["caBundle"]).is_some();
-    let trusts_anybody = spec["insecureSkipTLSVerify"] == true;
+    let has_ca_bundle = filled_text(&spec["caBundle"]).is_some();
+    let skips_tls_verify = spec["insecureSkipTLSVerify"] == true;
     let service = &spec["service"];
     if service.is_null() {
         // In Kubernetes, an APIService without a Service stands for a built-in API.
         let detail = "an APIService without a Service may not have it";
-        if has_authority {
+        if has_ca_bundle {
             causes.invalid("spec.caBundle", &json!("…"), detail);
         }
-        if trusts_anybody {
+        if skips_tls_verify {
             causes.invalid("spec.insecureSkipTLSVerify", &json!(true), detail);
         }
         return;
@@ -57,12 +57,12 @@ pub(crate) fn api_service(object: &Value, causes: &mut Causes) {
         }
     }
     port_number(&service["port"], "spec.service.port", causes);
-    if has_authority && trusts_anybody {
+    if has_ca_bundle && skips_tls_verify {
         let detail = "may not be true if caBundle is present";
         causes.invalid("spec.insecureSkipTLSVerify", &json!(true), detail);
     }
-    let is_pem = String::from_utf8_lossy(&decoded(&spec["caBundle"])).contains(CERTIFICATE);
-    if has_authority && !is_pem {
+    let is_pem = String::from_utf8_lossy(&decoded(&spec["caBundle"])).contains(PEM_HEADER);
+    if has_ca_bundle && !is_pem {
         let detail = "must be certificates in PEM, as base64";
         causes.invalid("spec.caBundle", &json!("…"), detail);
     }
@@ -85,7 +85,7 @@ mod tests {
 
     #[test]
     fn an_apiservice_has_required_fields() {
-        let found = |spec: Value| {
+        let errors_of = |spec: Value| {
             let mut causes = Causes::default();
             api_service(
                 &json!({"metadata": {"name": "v1.example.com"}, "spec": spec}),
@@ -93,9 +93,9 @@ mod tests {
             );
             causes.to_string()
         };
-        let good = json!({"group": "example.com", "version": "v1", "groupPriorityMinimum": 100, "versionPriority": 100,
+        let valid = json!({"group": "example.com", "version": "v1", "groupPriorityMinimum": 100, "versionPriority": 100,
             "service": {"namespace": "a", "name": "b", "port": 443}, "insecureSkipTLSVerify": true});
-        assert_eq!(found(good.clone()), "");
+        assert_eq!(errors_of(valid.clone()), "");
         for (field, value, expected) in [
             (
                 "version",
@@ -118,10 +118,10 @@ mod tests {
                 "[spec.insecureSkipTLSVerify: Invalid value: true: may not be true if caBundle is present, spec.caBundle: ",
             ),
         ] {
-            let mut spec = good.clone();
+            let mut spec = valid.clone();
             spec[field] = value;
-            let found = found(spec);
-            assert!(found.starts_with(expected), "{field}: {found}");
+            let errors = errors_of(spec);
+            assert!(errors.starts_with(expected), "{field}: {errors}");
         }
     }
 }

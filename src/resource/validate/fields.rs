@@ -7,14 +7,14 @@ use super::Causes;
 /// The items of a list, with their paths.
 pub(super) fn each<'a>(object: &'a Value, path: &str, field: &str) -> Vec<(String, &'a Value)> {
     let items = object[field].as_array().into_iter().flatten().enumerate();
-    let path = member(path, field);
+    let path = field_path(path, field);
     items
         .map(|(index, item)| (format!("{path}[{index}]"), item))
         .collect()
 }
 
 /// The path of a member; the object itself has the path "".
-fn member(path: &str, field: &str) -> String {
+fn field_path(path: &str, field: &str) -> String {
     let dot = if path.is_empty() { "" } else { "." };
     format!("{path}{dot}{field}")
 }
@@ -28,7 +28,7 @@ pub(super) fn one_of(
     causes: &mut Causes,
 ) {
     let value = &object[field];
-    if !value.is_null() && !allowed.iter().any(|one| value == one) {
-        causes.not_supported(member(path, field), value, allowed);
+    if !value.is_null() && !allowed.iter().any(|choice| value == choice) {
+        causes.not_supported(field_path(path, field), value, allowed);
     }
 }

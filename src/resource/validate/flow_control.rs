@@ -30,7 +30,7 @@ const VERBS: [&str; 10] = [
 pub(crate) fn schema(object: &Value, causes: &mut Causes) {
     kept::required(object, causes);
     let spec = &object["spec"];
-    within(spec, "spec", "matchingPrecedence", 1..=10_000, causes);
+    check_range(spec, "spec", "matchingPrecedence", 1..=10_000, causes);
     let (method, methods) = (&spec["distinguisherMethod"], ["ByNamespace", "ByUser"]);
     one_of(method, "spec.distinguisherMethod", "type", &methods, causes);
     for (path, rule) in each(spec, "spec", "rules") {
@@ -40,7 +40,7 @@ pub(crate) fn schema(object: &Value, causes: &mut Causes) {
                 ("ServiceAccount", "serviceAccount"),
                 ("User", "user"),
             ];
-            choice(subject, &path, "kind", &kinds, causes);
+            check_union(subject, &path, "kind", &kinds, causes);
         }
         for (path, rule) in each(rule, &path, "resourceRules") {
             for (path, verb) in each(rule, &path, "verbs") {
@@ -66,18 +66,18 @@ pub(crate) fn level(object: &Value, causes: &mut Causes) {
     kept::required(object, causes);
     let spec = &object["spec"];
     let types = [("Exempt", "exempt"), ("Limited", "limited")];
-    choice(spec, "spec", "type", &types, causes);
+    check_union(spec, "spec", "type", &types, causes);
     for (_, part) in types {
-        for (field, most) in [
+        for (field, max) in [
             ("nominalConcurrencyShares", NUMBER_MAX),
             ("lendablePercent", 100),
             ("borrowingLimitPercent", NUMBER_MAX),
         ] {
-            within(
+            check_range(
                 &spec[part],
                 &format!("spec.{part}"),
                 field,
-                0..=most,
+                0..=max,
                 causes,
             );
         }
@@ -89,7 +89,7 @@ pub(crate) fn level(object: &Value, causes: &mut Causes) {
     if spec["limited"].is_object() && response.is_null() {
         causes.required(path, "set its type to Queue or Reject");
     }
-    choice(
+    check_union(
         response,
         path,
         "type",
@@ -97,17 +97,17 @@ pub(crate) fn level(object: &Value, causes: &mut Causes) {
         causes,
     );
     let (queuing, path) = (&response["queuing"], format!("{path}.queuing"));
-    within(queuing, &path, "queues", 1..=QUEUES_MAX, causes);
-    within(queuing, &path, "queueLengthLimit", 1..=NUMBER_MAX, causes);
+    check_range(queuing, &path, "queues", 1..=QUEUES_MAX, causes);
+    check_range(queuing, &path, "queueLengthLimit", 1..=NUMBER_MAX, causes);
     if let Some(queues @ 1..) = queuing["queues"].as_i64() {
-        let most = queues.min((HAND_BITS_MAX / (queues as f64).log2()) as i64);
-        within(queuing, &path, "handSize", 1..=most, causes);
+        let max = queues.min((HAND_BITS_MAX / (queues as f64).log2()) as i64);
+        check_range(queuing, &path, "handSize", 1..=max, causes);
     }
 }
 
 /// Validates a union. `field` must have one of the values in `members`, and the object must have only the member that
 /// belongs to that value ("" for none).
-fn choice(object: &Value, path: &str, field: &str, members: &[(&str, &str)], causes: &mut Causes) {
+fn check_union(object: &Value, path: &str, field: &str, members: &[(&str, &str)], causes: &mut Causes) {
     let values: Vec<_> = members.iter().map(|(value, _)| *value).collect();
     one_of(object, path, field, &values, causes);
     for (value, member) in members.iter().filter(|(_, member)| !member.is_empty()) {
@@ -122,7 +122,7 @@ fn choice(object: &Value, path: &str, field: &str, members: &[(&str, &str)], cau
     }
 }
 
-fn within(
+fn check_range(
     object: &Value,
     path: &str,
     field: &str,

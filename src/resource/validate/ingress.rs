@@ -8,7 +8,7 @@ use crate::resource::schema::json::filled_text;
 
 /// The annotations of ingress-nginx that Kagero supports, without the prefix [`NGINX`]. They are implemented in
 /// `actors/ingress/annotations.rs`.
-pub const NGINX_SERVED: [&str; 18] = [
+pub const NGINX_SUPPORTED: [&str; 18] = [
     "allowlist-source-range",
     "auth-realm",
     "auth-response-headers",
@@ -30,7 +30,7 @@ pub const NGINX_SERVED: [&str; 18] = [
 ];
 /// Unsupported annotations of ingress-nginx that restrict access, each with the value that turns the restriction off.
 /// An Ingress with any other value responds with 503 instead of being open to all clients.
-const NGINX_GUARDS: [(&str, &str); 3] = [
+const NGINX_ACCESS_RESTRICTIONS: [(&str, &str); 3] = [
     ("auth-tls-secret", ""),
     ("auth-tls-verify-client", "off"),
     ("enable-global-auth", "false"),
@@ -38,7 +38,7 @@ const NGINX_GUARDS: [(&str, &str); 3] = [
 /// The prefix of ingress-nginx' annotations.
 pub const NGINX: &str = "nginx.ingress.kubernetes.io/";
 /// Prefixes of other controllers' annotations. Kagero ignores these.
-const OTHER_CONTROLLERS: [&str; 8] = [
+const OTHER_CONTROLLER_PREFIXES: [&str; 8] = [
     "alb.ingress.kubernetes.io/",
     "haproxy-ingress.github.io/",
     "haproxy.org/",
@@ -57,9 +57,9 @@ const TLS_HOSTS_MAX: usize = 2_048;
 /// Longest name of a controller, bytes.
 const CONTROLLER_BYTES_MAX: usize = 250;
 /// Substrings and suffixes that a path must not have, unless its type is `ImplementationSpecific`.
-const BAD_IN_PATH: [&str; 5] = ["//", "/./", "/../", "%2f", "%2F"];
-const BAD_AT_END: [&str; 2] = ["/..", "/."];
-const WILDCARD: &str = "a wildcard DNS-1123 subdomain must start with '*.', followed by a valid DNS subdomain, which \
+const INVALID_PATH_PARTS: [&str; 5] = ["//", "/./", "/../", "%2f", "%2F"];
+const INVALID_PATH_SUFFIXES: [&str; 2] = ["/..", "/."];
+const WILDCARD_ERROR: &str = "a wildcard DNS-1123 subdomain must start with '*.', followed by a valid DNS subdomain, which \
     must consist of lower case alphanumeric characters, '-' or '.' and end with an alphanumeric character \
     (e.g. '*.example.com')";
 
@@ -72,10 +72,10 @@ pub fn ingress(object: &Value, causes: &mut Causes) {
         causes.invalid("spec", &json!(rules), detail);
     }
     if !spec["defaultBackend"].is_null() {
-        backend(&spec["defaultBackend"], "spec.defaultBackend", causes);
+        check_backend(&spec["defaultBackend"], "spec.defaultBackend", causes);
     }
-    for (at, rule) in rules.iter().enumerate() {
-        let path = format!("spec.rules[{at}]");
+    for (index, rule) in rules.iter().enumerate() {
+        let path = format!("spec.rules[{index}]");
         if let Some(host) = filled_text(&rule["host"]) {
             if host.parse::<std::net::IpAddr>().is_ok() {
                 let detail = "must be a DNS name, not an IP address";
@@ -88,30 +88,30 @@ pub fn ingress(object: &Value, causes: &mut Causes) {
             if items(&rule["http"]["paths"]).is_empty() {
                 causes.required(path.as_str(), "");
             }
-            for (at, item) in items(&rule["http"]["paths"]).iter().enumerate() {
-                http_path(item, &format!("{path}[{at}]"), causes);
+            for (index, item) in items(&rule["http"]["paths"]).iter().enumerate() {
+                check_http_path(item, &format!("{path}[{index}]"), causes);
             }
         }
     }
-    let own = |tls: &Value| match items(&tls["hosts"]).len() {
+    let host_count = |tls: &Value| match items(&tls["hosts"]).len() {
         0 => rules.len(),
         hosts => hosts,
     };
-    let certified: usize = items(&spec["tls"]).iter().map(own).sum();
-    if certified > TLS_HOSTS_MAX {
+    let tls_hosts: usize = items(&spec["tls"]).iter().map(host_count).sum();
+    if tls_hosts > TLS_HOSTS_MAX {
         let detail = format!(
             "may stand for at most {TLS_HOSTS_MAX} hosts; an item without `hosts` stands for those of all rules"
         );
-        causes.invalid("spec.tls", &json!(certified), &detail);
+        causes.invalid("spec.tls", &json!(tls_hosts), &detail);
     }
-    for (at, tls) in items(&spec["tls"]).iter().enumerate() {
-        for (host_at, host) in items(&tls["hosts"]).iter().enumerate() {
+    for (index, tls) in items(&spec["tls"]).iter().enumerate() {
+        for (host_index, host) in items(&tls["hosts"]).iter().enumerate() {
             let host = host.as_str().unwrap_or_default();
-            let path = format!("spec.tls[{at}].hosts[{host_at}]");
+            let path = format!("spec.tls[{index}].hosts[{host_index}]");
             complain(causes, path, host, host_rule(host));
         }
         if let Some(name) = filled_text(&tls["secretName"]) {
-            let path = format!("spec.tls[{at}].secretName");
+            let path = format!("spec.tls[{index}].secretName");
             complain(causes, path, name, names::dns_subdomain);
         }
     }
@@ -121,11 +121,11 @@ pub fn ingress(object: &Value, causes: &mut Causes) {
 }
 
 /// A new Ingress may name its class in the field or in the annotation, not in both. Existing objects may have both.
-pub(crate) fn new_ingress(object: &Value, causes: &mut Causes) {
-    let old = &object["metadata"]["annotations"][CLASS_ANNOTATION];
-    if !old.is_null() && !object["spec"]["ingressClassName"].is_null() {
+pub(crate) fn check_create(object: &Value, causes: &mut Causes) {
+    let annotation = &object["metadata"]["annotations"][CLASS_ANNOTATION];
+    if !annotation.is_null() && !object["spec"]["ingressClassName"].is_null() {
         let detail = "can not be set when the class field is also set";
-        causes.invalid(format!("annotations.{CLASS_ANNOTATION}"), old, detail);
+        causes.invalid(format!("annotations.{CLASS_ANNOTATION}"), annotation, detail);
     }
 }
 
@@ -135,35 +135,35 @@ fn items(list: &Value) -> &[Value] {
 
 fn host_rule(host: &str) -> names::Rule {
     if host.contains('*') {
-        wildcard
+        wildcard_host
     } else {
         names::dns_subdomain
     }
 }
 
 /// `*.example.com`.
-fn wildcard(host: &str) -> names::Complaint {
+fn wildcard_host(host: &str) -> names::Complaint {
     let rest = host.strip_prefix("*.");
-    let is_good = rest.is_some_and(|rest| names::dns_subdomain(rest).is_none());
-    (!is_good).then(|| WILDCARD.to_owned())
+    let is_valid = rest.is_some_and(|rest| names::dns_subdomain(rest).is_none());
+    (!is_valid).then(|| WILDCARD_ERROR.to_owned())
 }
 
-fn http_path(item: &Value, at: &str, causes: &mut Causes) {
-    let field = format!("{at}.path");
+fn check_http_path(item: &Value, item_path: &str, causes: &mut Causes) {
+    let field = format!("{item_path}.path");
     let path = item["path"].as_str().unwrap_or_default();
     match item["pathType"].as_str().unwrap_or_default() {
         "" => {
-            causes.required(format!("{at}.pathType"), "pathType must be specified");
+            causes.required(format!("{item_path}.pathType"), "pathType must be specified");
             return;
         }
         "Exact" | "Prefix" => {
             if !path.starts_with('/') {
                 causes.invalid(&field, &json!(path), "must be an absolute path");
             }
-            for bad in BAD_IN_PATH.iter().filter(|bad| path.contains(**bad)) {
+            for bad in INVALID_PATH_PARTS.iter().filter(|bad| path.contains(**bad)) {
                 causes.invalid(&field, &json!(path), &format!("must not contain '{bad}'"));
             }
-            for bad in BAD_AT_END.iter().filter(|bad| path.ends_with(**bad)) {
+            for bad in INVALID_PATH_SUFFIXES.iter().filter(|bad| path.ends_with(**bad)) {
                 causes.invalid(&field, &json!(path), &format!("cannot end with '{bad}'"));
             }
         }
@@ -174,19 +174,19 @@ fn http_path(item: &Value, at: &str, causes: &mut Causes) {
         }
         _ => {
             let types = ["Exact", "ImplementationSpecific", "Prefix"];
-            causes.not_supported(format!("{at}.pathType"), &item["pathType"], &types);
+            causes.not_supported(format!("{item_path}.pathType"), &item["pathType"], &types);
         }
     }
-    backend(&item["backend"], &format!("{at}.backend"), causes);
+    check_backend(&item["backend"], &format!("{item_path}.backend"), causes);
 }
 
-fn backend(backend: &Value, path: &str, causes: &mut Causes) {
+fn check_backend(backend: &Value, path: &str, causes: &mut Causes) {
     let empty = json!("");
     match (&backend["resource"], &backend["service"]) {
         (Value::Null, Value::Null) => {
             causes.invalid(path, &empty, "resource or service backend is required");
         }
-        (Value::Null, service) => service_backend(service, path, causes),
+        (Value::Null, service) => check_service_backend(service, path, causes),
         (resource, Value::Null) => {
             for field in ["kind", "name"] {
                 if filled_text(&resource[field]).is_none() {
@@ -202,7 +202,7 @@ fn backend(backend: &Value, path: &str, causes: &mut Causes) {
     }
 }
 
-fn service_backend(service: &Value, path: &str, causes: &mut Causes) {
+fn check_service_backend(service: &Value, path: &str, causes: &mut Causes) {
     match filled_text(&service["name"]) {
         None => causes.required(format!("{path}.service.name"), ""),
         Some(name) => complain(
@@ -243,11 +243,11 @@ pub(crate) fn class(object: &Value, causes: &mut Causes) {
         causes.too_long("spec.controller", CONTROLLER_BYTES_MAX);
     }
     let parts = controller.split_once('/');
-    let is_good = parts
+    let is_valid = parts
         .is_some_and(|(domain, path)| names::dns_subdomain(domain).is_none() && !path.is_empty());
     if controller.is_empty() {
         causes.required("spec.controller", "");
-    } else if !is_good {
+    } else if !is_valid {
         let detail = "must be a domain-prefixed path (such as \"acme.io/foo\")";
         causes.invalid("spec.controller", &spec["controller"], detail);
     }
@@ -287,9 +287,9 @@ pub(crate) fn class_update(new: &Value, current: &Value, causes: &mut Causes) {
 }
 
 /// Whether an annotation of ingress-nginx restricts access in a way that Kagero does not support.
-pub fn keeps_out(name: &str, value: &str) -> bool {
-    let mut guards = NGINX_GUARDS.iter();
-    guards.any(|(guard, open)| *guard == name && *open != value.trim())
+pub fn restricts_access(name: &str, value: &str) -> bool {
+    let mut restrictions = NGINX_ACCESS_RESTRICTIONS.iter();
+    restrictions.any(|(key, off)| *key == name && *off != value.trim())
 }
 
 /// Warns of each annotation that another Ingress controller would act on and Kagero does not.
@@ -298,18 +298,18 @@ pub(crate) fn warnings(object: &Value, before: Option<&Value>) -> Vec<String> {
     let is_new = |key: &str| {
         before.is_none_or(|before| before["metadata"]["annotations"][key] != annotations[key])
     };
-    let keys = annotations.as_object().into_iter().flatten();
+    let entries = annotations.as_object().into_iter().flatten();
     let warning = |(key, value): (&String, &Value)| {
         if !is_new(key) {
             return None;
         }
         let consequence = match key.strip_prefix(NGINX) {
-            Some(name) if NGINX_SERVED.contains(&name) => return None,
-            Some(name) if keeps_out(name, value.as_str().unwrap_or_default()) => {
+            Some(name) if NGINX_SUPPORTED.contains(&name) => return None,
+            Some(name) if restricts_access(name, value.as_str().unwrap_or_default()) => {
                 "not served by Kagero yet; it keeps people out, so this Ingress answers 503 to everybody"
             }
             Some(_) => "not served by Kagero yet; ignored",
-            None if OTHER_CONTROLLERS
+            None if OTHER_CONTROLLER_PREFIXES
                 .iter()
                 .any(|prefix| key.starts_with(prefix)) =>
             {
@@ -319,14 +319,14 @@ pub(crate) fn warnings(object: &Value, before: Option<&Value>) -> Vec<String> {
         };
         Some(format!("metadata.annotations[{key}]: {consequence}"))
     };
-    keys.filter_map(warning).collect()
+    entries.filter_map(warning).collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn of(check: super::super::Check, object: &Value) -> Vec<String> {
+    fn invalid_fields(check: super::super::Check, object: &Value) -> Vec<String> {
         let mut causes = Causes::default();
         check(object, &mut causes);
         causes.iter().map(|cause| cause.field.clone()).collect()
@@ -335,39 +335,39 @@ mod tests {
     #[test]
     fn each_rule_of_an_ingress_names_its_field() {
         let service = json!({"service": {"name": "web", "port": {"number": 80}}});
-        let with = |path: Value| json!({"spec": {"rules": [{"http": {"paths": [path]}}]}});
+        let with_path = |path: Value| json!({"spec": {"rules": [{"http": {"paths": [path]}}]}});
         let path = |path: &str, kind: &str| {
-            with(json!({"path": path, "pathType": kind, "backend": service}))
+            with_path(json!({"path": path, "pathType": kind, "backend": service}))
         };
-        let to = |backend: Value| json!({"spec": {"defaultBackend": backend}});
+        let with_backend = |backend: Value| json!({"spec": {"defaultBackend": backend}});
         let host = |host: &str| json!({"spec": {"rules": [{"host": host}]}});
         let at = "spec.rules[0].http.paths[0]";
         let field = |name: &str| vec![format!("{at}.{name}")];
-        let named = |name: &str| vec![name.to_owned()];
+        let only = |name: &str| vec![name.to_owned()];
         let table = [
-            (json!({"spec": {}}), named("spec")),
-            (to(service.clone()), vec![]),
-            (to(json!({})), named("spec.defaultBackend")),
+            (json!({"spec": {}}), only("spec")),
+            (with_backend(service.clone()), vec![]),
+            (with_backend(json!({})), only("spec.defaultBackend")),
             (
-                to(json!({"service": {"name": "web"}})),
-                named("spec.defaultBackend"),
+                with_backend(json!({"service": {"name": "web"}})),
+                only("spec.defaultBackend"),
             ),
             (
-                to(json!({"service": {"name": "web", "port": {"name": "a", "number": 1}}})),
-                named("spec.defaultBackend"),
+                with_backend(json!({"service": {"name": "web", "port": {"name": "a", "number": 1}}})),
+                only("spec.defaultBackend"),
             ),
             (
-                to(json!({"service": {"port": {"name": "http"}}})),
-                named("spec.defaultBackend.service.name"),
+                with_backend(json!({"service": {"port": {"name": "http"}}})),
+                only("spec.defaultBackend.service.name"),
             ),
             (
-                to(json!({"service": {"name": "web", "port": {"number": 65_536}}})),
-                named("spec.defaultBackend.service.port.number"),
+                with_backend(json!({"service": {"name": "web", "port": {"number": 65_536}}})),
+                only("spec.defaultBackend.service.port.number"),
             ),
             (host("a.example.com"), vec![]),
             (host("*.example.com"), vec![]),
-            (host("a.*.com"), named("spec.rules[0].host")),
-            (host("10.0.0.1"), named("spec.rules[0].host")),
+            (host("a.*.com"), only("spec.rules[0].host")),
+            (host("10.0.0.1"), only("spec.rules[0].host")),
             (path("/a", "Prefix"), vec![]),
             (path("", "ImplementationSpecific"), vec![]),
             (path("/a(/|$)(.*)", "ImplementationSpecific"), vec![]),
@@ -379,7 +379,7 @@ mod tests {
             (path("/a", ""), field("pathType")),
             (
                 json!({"spec": {"rules": [{"http": {}}]}}),
-                named("spec.rules[0].http.paths"),
+                only("spec.rules[0].http.paths"),
             ),
             (
                 json!({"spec": {"defaultBackend": service, "tls": [{"hosts": ["A"], "secretName": "B"}]}}),
@@ -390,7 +390,7 @@ mod tests {
             ),
         ];
         for (object, expected) in table {
-            assert_eq!(of(ingress, &object), expected, "{object}");
+            assert_eq!(invalid_fields(ingress, &object), expected, "{object}");
         }
     }
 
@@ -427,36 +427,36 @@ mod tests {
             ),
         ];
         for (object, expected) in table {
-            assert_eq!(of(class, &object), expected, "{object}");
+            assert_eq!(invalid_fields(class, &object), expected, "{object}");
         }
     }
 
     #[test]
     fn a_warning_names_each_annotation_that_is_new_and_not_served() {
-        let with = |keys: &[&str]| {
+        let annotated = |keys: &[&str]| {
             let annotations: serde_json::Map<String, Value> = keys
                 .iter()
                 .map(|key| ((*key).to_owned(), json!("1")))
                 .collect();
             json!({"metadata": {"annotations": annotations}})
         };
-        let all = with(&[
+        let object = annotated(&[
             "nginx.ingress.kubernetes.io/proxy-body-size",
             "nginx.ingress.kubernetes.io/auth-tls-secret",
             "nginx.ingress.kubernetes.io/server-snippet",
             "traefik.ingress.kubernetes.io/router.tls",
             "example.com/mine",
         ]);
-        let told = warnings(&all, None);
+        let messages = warnings(&object, None);
         let expected = [
             "auth-tls-secret]: not served by Kagero yet; it keeps people out",
             "server-snippet]: not served",
             "router.tls]: not served",
         ];
-        assert_eq!(told.len(), expected.len(), "{told:?}");
-        for (told, expected) in told.iter().zip(expected) {
-            assert!(told.contains(expected), "{told}");
+        assert_eq!(messages.len(), expected.len(), "{messages:?}");
+        for (message, expected) in messages.iter().zip(expected) {
+            assert!(message.contains(expected), "{message}");
         }
-        assert_eq!(warnings(&all, Some(&all)), [""; 0]);
+        assert_eq!(warnings(&object, Some(&object)), [""; 0]);
     }
 }

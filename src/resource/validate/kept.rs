@@ -12,17 +12,17 @@ use crate::resource::schema::{self, Leaf, Presence, Shape, Type};
 pub(crate) fn required(object: &Value, causes: &mut Causes) {
     let text = |field: &str| object[field].as_str().unwrap_or_default();
     if let Some(ty) = schema::root(text("apiVersion"), text("kind")) {
-        fields(object, ty, "", causes);
+        check_fields(object, ty, "", causes);
     }
 }
 
-fn fields(object: &Value, ty: &Type, path: &str, causes: &mut Causes) {
-    let looked_at = |name: &str| !path.is_empty() || !matches!(name, "metadata" | "status");
-    for field in ty.fields().iter().filter(|field| looked_at(field.name)) {
+fn check_fields(object: &Value, ty: &Type, path: &str, causes: &mut Causes) {
+    let is_checked = |name: &str| !path.is_empty() || !matches!(name, "metadata" | "status");
+    for field in ty.fields().iter().filter(|field| is_checked(field.name)) {
         let (value, dot) = (&object[field.name], if path.is_empty() { "" } else { "." });
-        let at = format!("{path}{dot}{}", field.name);
+        let field_path = format!("{path}{dot}{}", field.name);
         if field.presence == Presence::Required && is_missing(value, field.shape) {
-            causes.required(at, "");
+            causes.required(field_path, "");
             continue;
         }
         let Some(ty) = field.shape.object() else {
@@ -31,15 +31,15 @@ fn fields(object: &Value, ty: &Type, path: &str, causes: &mut Causes) {
         match (field.shape, value) {
             (Shape::List(_), Value::Array(items)) => {
                 for (index, item) in items.iter().enumerate() {
-                    fields(item, ty, &format!("{at}[{index}]"), causes);
+                    check_fields(item, ty, &format!("{field_path}[{index}]"), causes);
                 }
             }
             (Shape::Map(_), Value::Object(members)) => {
                 for (key, member) in members {
-                    fields(member, ty, &format!("{at}[{key}]"), causes);
+                    check_fields(member, ty, &format!("{field_path}[{key}]"), causes);
                 }
             }
-            (Shape::One(_), Value::Object(_)) => fields(value, ty, &at, causes),
+            (Shape::One(_), Value::Object(_)) => check_fields(value, ty, &field_path, causes),
             _ => {}
         }
     }
@@ -58,15 +58,15 @@ fn is_missing(value: &Value, shape: Shape) -> bool {
 /// Adds an error for each of these fields that has changed. A field may be inside another: `spec.driver`.
 pub(crate) fn immutable(new: &Value, current: &Value, fields: &[&str], causes: &mut Causes) {
     for field in fields {
-        let of = |object| {
+        let value_in = |object| {
             field
                 .split('.')
                 .fold(object, |value: &Value, step| &value[step])
                 .clone()
         };
-        let now = of(new);
-        if now != of(current) {
-            causes.invalid(*field, &now, "field is immutable");
+        let new_value = value_in(new);
+        if new_value != value_in(current) {
+            causes.invalid(*field, &new_value, "field is immutable");
         }
     }
 }
@@ -74,17 +74,17 @@ pub(crate) fn immutable(new: &Value, current: &Value, fields: &[&str], causes: &
 /// `resource.k8s.io/v1 ResourceClaim`.
 pub(crate) fn claim(object: &Value, causes: &mut Causes) {
     required(object, causes);
-    requests(&object["spec"], "spec", causes);
+    check_requests(&object["spec"], "spec", causes);
 }
 
 /// `resource.k8s.io/v1 ResourceClaimTemplate`.
 pub(crate) fn claim_template(object: &Value, causes: &mut Causes) {
     required(object, causes);
-    requests(&object["spec"]["spec"], "spec.spec", causes);
+    check_requests(&object["spec"]["spec"], "spec.spec", causes);
 }
 
 /// Each request is for one class, or for the first of several that is available.
-fn requests(spec: &Value, path: &str, causes: &mut Causes) {
+fn check_requests(spec: &Value, path: &str, causes: &mut Causes) {
     for (path, request) in each(&spec["devices"], &format!("{path}.devices"), "requests") {
         match (
             request["exactly"].is_null(),
@@ -105,7 +105,7 @@ fn requests(spec: &Value, path: &str, causes: &mut Causes) {
 
 /// `resource.k8s.io/v1 ResourceSlice`.
 pub(crate) fn slice(object: &Value, causes: &mut Causes) {
-    const PLACES: [&str; 4] = [
+    const NODE_FIELDS: [&str; 4] = [
         "nodeName",
         "nodeSelector",
         "allNodes",
@@ -113,10 +113,10 @@ pub(crate) fn slice(object: &Value, causes: &mut Causes) {
     ];
     required(object, causes);
     let spec = &object["spec"];
-    let said = PLACES
+    let set_fields = NODE_FIELDS
         .iter()
-        .filter(|place| !spec[**place].is_null() && spec[**place] != false);
-    if said.count() != 1 {
+        .filter(|field| !spec[**field].is_null() && spec[**field] != false);
+    if set_fields.count() != 1 {
         let detail = "exactly one of `nodeName`, `nodeSelector`, `allNodes`, `perDeviceNodeSelection` is required";
         causes.required("spec", detail);
     }
@@ -128,7 +128,7 @@ mod tests {
 
     use super::*;
 
-    fn complaints(check: fn(&Value, &mut Causes), object: &Value) -> Vec<String> {
+    fn invalid_fields(check: fn(&Value, &mut Causes), object: &Value) -> Vec<String> {
         let mut causes = Causes::default();
         check(object, &mut causes);
         causes.iter().map(|cause| cause.field.clone()).collect()
@@ -144,25 +144,25 @@ mod tests {
             "spec.priorityLevelConfiguration.name",
             "spec.rules[0].subjects[0].user.name",
         ];
-        assert_eq!(complaints(required, &schema), missing);
+        assert_eq!(invalid_fields(required, &schema), missing);
     }
 
     #[test]
     fn a_claim_asks_for_one_class_or_for_the_first_available() {
         let class = json!({"name": "a", "deviceClassName": "gpu"});
-        let of = |request: Value| {
+        let errors_of = |request: Value| {
             let spec = json!({"devices": {"requests": [request]}});
-            complaints(
+            invalid_fields(
                 claim,
                 &json!({"apiVersion": "resource.k8s.io/v1", "kind": "ResourceClaim", "spec": spec}),
             )
         };
-        assert_eq!(of(json!({"name": "r", "exactly": class})), [""; 0]);
-        assert_eq!(of(json!({"name": "r", "firstAvailable": [class]})), [""; 0]);
+        assert_eq!(errors_of(json!({"name": "r", "exactly": class})), [""; 0]);
+        assert_eq!(errors_of(json!({"name": "r", "firstAvailable": [class]})), [""; 0]);
         let path = ["spec.devices.requests[0]"];
-        assert_eq!(of(json!({"name": "r"})), path);
+        assert_eq!(errors_of(json!({"name": "r"})), path);
         assert_eq!(
-            of(json!({"name": "r", "exactly": class, "firstAvailable": [class]})),
+            errors_of(json!({"name": "r", "exactly": class, "firstAvailable": [class]})),
             path
         );
     }

@@ -15,7 +15,7 @@ const PROTOCOLS: [&str; 3] = ["SCTP", "TCP", "UDP"];
 /// `networking.k8s.io/v1 NetworkPolicy`.
 pub(crate) fn network_policy(object: &Value, causes: &mut Causes) {
     let spec = &object["spec"];
-    selector(&spec["podSelector"], "spec.podSelector", causes);
+    check_selector(&spec["podSelector"], "spec.podSelector", causes);
     for (direction, peers) in [("ingress", "from"), ("egress", "to")] {
         for (path, rule) in each(spec, "spec", direction) {
             for (path, port) in each(rule, &path, "ports") {
@@ -38,7 +38,7 @@ pub(crate) fn network_policy(object: &Value, causes: &mut Causes) {
     }
 }
 
-fn selector(selector: &Value, path: &str, causes: &mut Causes) {
+fn check_selector(selector: &Value, path: &str, causes: &mut Causes) {
     if let Err(error) = Labels::of_json(selector) {
         causes.invalid(path, selector, &error.to_string());
     }
@@ -47,10 +47,10 @@ fn selector(selector: &Value, path: &str, causes: &mut Causes) {
 fn check_port(port: &Value, path: &str, causes: &mut Causes) {
     one_of(port, path, "protocol", &PROTOCOLS, causes);
     port_number_or_name(&port["port"], &format!("{path}.port"), causes);
-    let Some(last) = port["endPort"].as_i64() else {
+    let Some(end) = port["endPort"].as_i64() else {
         return;
     };
-    let at = format!("{path}.endPort");
+    let end_path = format!("{path}.endPort");
     match port["port"].as_i64() {
         None if port["port"].is_null() => {
             causes.required(
@@ -60,68 +60,68 @@ fn check_port(port: &Value, path: &str, causes: &mut Causes) {
         }
         None => {
             let detail = "must not be specified when `port` is not numeric";
-            causes.invalid(at, &port["endPort"], detail);
+            causes.invalid(end_path, &port["endPort"], detail);
         }
-        Some(first) if last < first => {
+        Some(start) if end < start => {
             let detail = "must be greater than or equal to `port`";
-            causes.invalid(at, &port["endPort"], detail);
+            causes.invalid(end_path, &port["endPort"], detail);
         }
-        Some(_) => super::container::port_number(&port["endPort"], &at, causes),
+        Some(_) => super::container::port_number(&port["endPort"], &end_path, causes),
     }
 }
 
 fn check_peer(peer: &Value, path: &str, causes: &mut Causes) {
-    let mut are_selected = false;
+    let mut has_selector = false;
     for field in ["podSelector", "namespaceSelector"] {
         if !peer[field].is_null() {
-            are_selected = true;
-            selector(&peer[field], &format!("{path}.{field}"), causes);
+            has_selector = true;
+            check_selector(&peer[field], &format!("{path}.{field}"), causes);
         }
     }
     let block = &peer["ipBlock"];
     if block.is_null() {
-        if !are_selected {
+        if !has_selector {
             causes.required(path, "must specify a peer");
         }
         return;
     }
-    if are_selected {
+    if has_selector {
         let detail = "may not specify both ipBlock and another peer";
         causes.forbidden(path, detail);
     }
     let path = format!("{path}.ipBlock");
-    let Some(all) = filled_text(&block["cidr"]) else {
+    let Some(cidr) = filled_text(&block["cidr"]) else {
         return causes.required(format!("{path}.cidr"), "");
     };
-    address::range(all, &format!("{path}.cidr"), causes);
-    for (path, part) in each(block, &path, "except") {
-        let text = part.as_str().unwrap_or_default();
+    address::range(cidr, &format!("{path}.cidr"), causes);
+    for (path, except) in each(block, &path, "except") {
+        let text = except.as_str().unwrap_or_default();
         address::range(text, &path, causes);
-        if let (Some(all), Some(part_of)) = (parse(all), parse(text))
-            && !is_within(part_of, all)
+        if let (Some(cidr), Some(excluded)) = (parse_cidr(cidr), parse_cidr(text))
+            && !is_strict_subset(excluded, cidr)
         {
             let detail = "must be a strict subset of `cidr`";
-            causes.invalid(path, part, detail);
+            causes.invalid(path, except, detail);
         }
     }
 }
 
-fn parse(text: &str) -> Option<(IpAddr, u32)> {
+fn parse_cidr(text: &str) -> Option<(IpAddr, u32)> {
     let (address, bits) = text.split_once('/')?;
     Some((address.parse().ok()?, bits.parse().ok()?))
 }
 
-fn is_within((part, bits): (IpAddr, u32), (all, bits_of_all): (IpAddr, u32)) -> bool {
+fn is_strict_subset((inner, inner_bits): (IpAddr, u32), (outer, outer_bits): (IpAddr, u32)) -> bool {
     let prefix = |address: IpAddr| {
         let (number, length) = match address {
-            IpAddr::V4(four) => (u128::from(four.to_bits()), 32),
-            IpAddr::V6(six) => (six.to_bits(), 128),
+            IpAddr::V4(v4) => (u128::from(v4.to_bits()), 32),
+            IpAddr::V6(v6) => (v6.to_bits(), 128),
         };
         number
-            .checked_shr(length - bits_of_all.min(length))
+            .checked_shr(length - outer_bits.min(length))
             .unwrap_or(0)
     };
-    part.is_ipv4() == all.is_ipv4() && bits > bits_of_all && prefix(part) == prefix(all)
+    inner.is_ipv4() == outer.is_ipv4() && inner_bits > outer_bits && prefix(inner) == prefix(outer)
 }
 
 #[cfg(test)]
@@ -130,7 +130,7 @@ mod tests {
 
     use super::*;
 
-    fn fields(spec: Value) -> Vec<String> {
+    fn invalid_fields(spec: Value) -> Vec<String> {
         let mut causes = Causes::default();
         network_policy(&json!({ "spec": spec }), &mut causes);
         causes.iter().map(|cause| cause.field.clone()).collect()
@@ -141,7 +141,7 @@ mod tests {
         let ports = |port: Value| json!({"podSelector": {}, "ingress": [{"ports": [port]}]});
         let peers = |peer: Value| json!({"podSelector": {}, "egress": [{"to": [peer]}]});
         let block =
-            |all: &str, part: &str| peers(json!({"ipBlock": {"cidr": all, "except": [part]}}));
+            |cidr: &str, except: &str| peers(json!({"ipBlock": {"cidr": cidr, "except": [except]}}));
         let table: [(Value, &[&str]); 14] = [
             (
                 json!({"podSelector": {}, "policyTypes": ["Ingress", "Egress"]}),
@@ -189,7 +189,7 @@ mod tests {
             ),
         ];
         for (spec, expected) in table {
-            assert_eq!(fields(spec.clone()), expected, "{spec}");
+            assert_eq!(invalid_fields(spec.clone()), expected, "{spec}");
         }
     }
 }

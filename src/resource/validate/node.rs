@@ -15,7 +15,7 @@ pub(super) const EFFECTS: [&str; 3] = ["NoSchedule", "PreferNoSchedule", "NoExec
 
 /// `v1 Node`: its taints and its resources.
 pub(crate) fn node(object: &Value, causes: &mut Causes) {
-    taints(&object["spec"]["taints"], causes);
+    check_taints(&object["spec"]["taints"], causes);
     for field in ["capacity", "allocatable"] {
         for (name, amount) in object["status"][field].as_object().into_iter().flatten() {
             let path = format!("status.{field}[{name}]");
@@ -30,7 +30,7 @@ pub(crate) fn node(object: &Value, causes: &mut Causes) {
     }
 }
 
-fn taints(taints: &Value, causes: &mut Causes) {
+fn check_taints(taints: &Value, causes: &mut Causes) {
     let taints = taints.as_array().map_or(&[][..], Vec::as_slice);
     let mut seen = BTreeSet::new();
     for (index, taint) in taints.iter().enumerate() {
@@ -52,11 +52,11 @@ fn taints(taints: &Value, causes: &mut Causes) {
         }
     }
     // The control plane's own taints are always accepted: without them, the pods of a dead node are not replaced.
-    let is_kept = |taint: &&Value| MANAGED.iter().any(|key| taint["key"] == *key);
-    let others = taints.len() - taints.iter().filter(is_kept).count();
-    if others > TOLERATIONS_MAX {
+    let is_managed = |taint: &&Value| MANAGED.iter().any(|key| taint["key"] == *key);
+    let user_taints = taints.len() - taints.iter().filter(is_managed).count();
+    if user_taints > TOLERATIONS_MAX {
         let detail = format!("must have at most {TOLERATIONS_MAX} items");
-        causes.invalid("spec.taints", &json!(others), &detail);
+        causes.invalid("spec.taints", &json!(user_taints), &detail);
     }
 }
 

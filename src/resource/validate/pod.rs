@@ -31,8 +31,8 @@ pub(crate) fn spec(spec: &Value, path: &str, causes: &mut Causes) {
     pod_dns::check(spec, path, causes);
     volume::check(spec, path, causes);
     pod_certificate::check(spec, path, causes);
-    let volumes = volumes(spec, path, causes);
-    containers(spec, path, &volumes, causes);
+    let volumes = check_volumes(spec, path, causes);
+    check_containers(spec, path, &volumes, causes);
     shared::check(spec, path, causes);
     one_of(
         spec,
@@ -52,7 +52,7 @@ pub(crate) fn spec(spec: &Value, path: &str, causes: &mut Causes) {
         let detail = format!("must be between 1 and {DEADLINE_SECONDS_MAX}, inclusive");
         causes.invalid(format!("{path}.activeDeadlineSeconds"), deadline, &detail);
     }
-    for (field, rule) in NAMES {
+    for (field, rule) in NAME_FIELDS {
         let text = spec[field].as_str().unwrap_or_default();
         if !text.is_empty() {
             complain(causes, format!("{path}.{field}"), text, rule);
@@ -63,7 +63,7 @@ pub(crate) fn spec(spec: &Value, path: &str, causes: &mut Causes) {
         &format!("{path}.nodeSelector"),
         causes,
     );
-    tolerations(spec, path, causes);
+    check_tolerations(spec, path, causes);
     affinity::check(spec, path, causes);
     if spec["hostPID"] == true && spec["shareProcessNamespace"] == true {
         // Kubernetes names the field as if it were in the security context.
@@ -76,7 +76,7 @@ pub(crate) fn spec(spec: &Value, path: &str, causes: &mut Causes) {
             causes.forbidden(format!("{path}.{field}"), "when `hostUsers` is false");
         }
     }
-    sysctls(
+    check_sysctls(
         &spec["securityContext"],
         &format!("{path}.securityContext"),
         causes,
@@ -84,18 +84,18 @@ pub(crate) fn spec(spec: &Value, path: &str, causes: &mut Causes) {
 }
 
 /// Validates the names of sysctls, whose parts are separated by dots or slashes.
-fn sysctls(security: &Value, path: &str, causes: &mut Causes) {
+fn check_sysctls(security: &Value, path: &str, causes: &mut Causes) {
     let mut seen = BTreeSet::new();
     for (path, sysctl) in each(security, path, "sysctls") {
         let name = sysctl["name"].as_str().unwrap_or_default();
         let path = format!("{path}.name");
-        let inner = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || "-_".contains(c);
-        let ends = |part: &str| part.starts_with(['-', '_']) || part.ends_with(['-', '_']);
+        let is_allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || "-_".contains(c);
+        let has_bad_edge = |part: &str| part.starts_with(['-', '_']) || part.ends_with(['-', '_']);
         let mut parts = name.split(['.', '/']);
         if name.is_empty() {
             causes.required(path, "");
         } else if name.len() > SYSCTL_BYTES_MAX
-            || parts.any(|part| part.is_empty() || ends(part) || !part.chars().all(inner))
+            || parts.any(|part| part.is_empty() || has_bad_edge(part) || !part.chars().all(is_allowed))
         {
             let detail = format!(
                 "must have at most {SYSCTL_BYTES_MAX} characters: lower-case words with '.' or '/' between them"
@@ -108,7 +108,7 @@ fn sysctls(security: &Value, path: &str, causes: &mut Causes) {
 }
 
 /// The fields that hold names, with their rules. `schedulerName` may be anything, because it is never looked up.
-const NAMES: [(&str, names::Rule); 6] = [
+const NAME_FIELDS: [(&str, names::Rule); 6] = [
     ("nodeName", names::dns_subdomain),
     ("serviceAccountName", names::dns_subdomain),
     ("hostname", names::dns_label),
@@ -118,7 +118,7 @@ const NAMES: [(&str, names::Rule); 6] = [
 ];
 
 /// Requires a name that is a DNS label and differs from those in `seen`.
-fn unique_label(item: &Value, path: &str, seen: &mut BTreeSet<String>, causes: &mut Causes) {
+fn check_unique_name(item: &Value, path: &str, seen: &mut BTreeSet<String>, causes: &mut Causes) {
     let name = item["name"].as_str().unwrap_or_default();
     let path = format!("{path}.name");
     if name.is_empty() {
@@ -130,14 +130,14 @@ fn unique_label(item: &Value, path: &str, seen: &mut BTreeSet<String>, causes: &
     }
 }
 
-fn containers(spec: &Value, path: &str, volumes: &Volumes, causes: &mut Causes) {
+fn check_containers(spec: &Value, path: &str, volumes: &Volumes, causes: &mut Causes) {
     if spec["containers"].as_array().is_none_or(Vec::is_empty) {
         causes.required(format!("{path}.containers"), "");
     }
     let mut seen = BTreeSet::new();
     let mut host_ports = BTreeSet::new();
     for (path, container) in each(spec, path, "containers") {
-        unique_label(container, &path, &mut seen, causes);
+        check_unique_name(container, &path, &mut seen, causes);
         container::container(container, &path, volumes, causes);
         if !container["restartPolicy"].is_null() {
             let detail = "may not be set for non-init containers";
@@ -146,13 +146,13 @@ fn containers(spec: &Value, path: &str, volumes: &Volumes, causes: &mut Causes) 
         container::host_ports(container, &path, &mut host_ports, causes);
     }
     for (path, container) in each(spec, path, "initContainers") {
-        unique_label(container, &path, &mut seen, causes);
+        check_unique_name(container, &path, &mut seen, causes);
         container::container(container, &path, volumes, causes);
         one_of(container, &path, "restartPolicy", &["Always"], causes);
         if container["restartPolicy"] == "Always" {
             continue;
         }
-        for field in ONLY_SIDECARS {
+        for field in SIDECAR_ONLY_FIELDS {
             if !container[field].is_null() {
                 let detail = "may not be set for init containers without restartPolicy=Always";
                 causes.forbidden(format!("{path}.{field}"), detail);
@@ -160,9 +160,9 @@ fn containers(spec: &Value, path: &str, volumes: &Volumes, causes: &mut Causes) 
         }
     }
     for (path, container) in each(spec, path, "ephemeralContainers") {
-        unique_label(container, &path, &mut seen, causes);
+        check_unique_name(container, &path, &mut seen, causes);
         container::container(container, &path, volumes, causes);
-        for field in NOT_EPHEMERAL {
+        for field in NON_EPHEMERAL_FIELDS {
             if is_set(&container[field]) {
                 let detail = "cannot be set for an Ephemeral Container";
                 causes.forbidden(format!("{path}.{field}"), detail);
@@ -177,7 +177,7 @@ fn containers(spec: &Value, path: &str, volumes: &Volumes, causes: &mut Causes) 
 }
 
 /// Fields that an init container may have only if it is a sidecar.
-const ONLY_SIDECARS: [&str; 4] = [
+const SIDECAR_ONLY_FIELDS: [&str; 4] = [
     "lifecycle",
     "livenessProbe",
     "readinessProbe",
@@ -185,7 +185,7 @@ const ONLY_SIDECARS: [&str; 4] = [
 ];
 
 /// The fields that a container cannot have if it is added to a running pod.
-const NOT_EPHEMERAL: [&str; 9] = [
+const NON_EPHEMERAL_FIELDS: [&str; 9] = [
     "lifecycle",
     "livenessProbe",
     "ports",
@@ -206,15 +206,15 @@ fn is_set(value: &Value) -> bool {
     }
 }
 
-fn volumes(spec: &Value, path: &str, causes: &mut Causes) -> Volumes {
+fn check_volumes(spec: &Value, path: &str, causes: &mut Causes) -> Volumes {
     let mut seen = BTreeSet::new();
     for (path, volume) in each(spec, path, "volumes") {
-        unique_label(volume, &path, &mut seen, causes);
+        check_unique_name(volume, &path, &mut seen, causes);
         let sources = volume.as_object().into_iter().flatten();
         let sources: Vec<_> = sources.filter(|(key, _)| *key != "name").collect();
         match sources.as_slice() {
             [] => causes.required(path, "must specify a volume type"),
-            [(kind, source)] => volume_source(kind, source, &format!("{path}.{kind}"), causes),
+            [(kind, source)] => check_volume_source(kind, source, &format!("{path}.{kind}"), causes),
             [_, rest @ ..] => {
                 for (kind, _) in rest {
                     let detail = "may not specify more than 1 volume type";
@@ -226,7 +226,7 @@ fn volumes(spec: &Value, path: &str, causes: &mut Causes) -> Volumes {
     seen
 }
 
-fn volume_source(kind: &str, source: &Value, path: &str, causes: &mut Causes) {
+fn check_volume_source(kind: &str, source: &Value, path: &str, causes: &mut Causes) {
     if kind == "ephemeral" {
         let path = format!("{path}.volumeClaimTemplate.spec");
         return claim_spec(&source["volumeClaimTemplate"]["spec"], &path, causes);
@@ -280,7 +280,7 @@ fn volume_source(kind: &str, source: &Value, path: &str, causes: &mut Causes) {
     }
 }
 
-fn tolerations(spec: &Value, path: &str, causes: &mut Causes) {
+fn check_tolerations(spec: &Value, path: &str, causes: &mut Causes) {
     for (path, toleration) in each(spec, path, "tolerations") {
         let key = toleration["key"].as_str().unwrap_or_default();
         let operator = toleration["operator"].as_str().unwrap_or_default();
@@ -331,7 +331,7 @@ mod tests {
     use crate::resource::defaults::pod;
 
     /// The errors for a pod that is valid except for one field.
-    fn causes(member: &str, value: Value) -> String {
+    fn errors_with(member: &str, value: Value) -> String {
         let mut object = json!({"containers": [{"name": "c", "image": "i"}]});
         object[member] = value;
         pod::spec(&mut object);
@@ -340,10 +340,10 @@ mod tests {
         causes.to_string()
     }
 
-    fn check(table: &[(&str, Value, &str)]) {
+    fn assert_errors(table: &[(&str, Value, &str)]) {
         for (member, value, expected) in table {
             assert_eq!(
-                causes(member, value.clone()),
+                errors_with(member, value.clone()),
                 *expected,
                 "{member}: {value}"
             );
@@ -351,8 +351,8 @@ mod tests {
     }
 
     #[test]
-    fn lists_of_containers() {
-        check(&[
+    fn container_lists_are_validated() {
+        assert_errors(&[
             ("containers", json!([]), "spec.containers: Required value"),
             (
                 "containers",
@@ -385,7 +385,7 @@ mod tests {
 
     #[test]
     fn volumes_have_one_source() {
-        check(&[
+        assert_errors(&[
             (
                 "volumes",
                 json!([{"name": "v", "emptyDir": {}, "hostPath": {"path": "/"}}]),
@@ -420,8 +420,8 @@ mod tests {
     }
 
     #[test]
-    fn the_rest_of_the_spec() {
-        check(&[
+    fn policies_deadlines_and_tolerations_are_validated() {
+        assert_errors(&[
             (
                 "restartPolicy",
                 json!("Sometimes"),
@@ -459,34 +459,34 @@ mod tests {
                 "",
             ),
         ]);
-        let mut shares = json!({"containers": [{"name": "c", "image": "i"}], "hostPID": true});
-        shares["shareProcessNamespace"] = json!(true);
-        pod::spec(&mut shares);
-        let mut found = Causes::default();
-        spec(&shares, "spec", &mut found);
+        let mut pod_spec = json!({"containers": [{"name": "c", "image": "i"}], "hostPID": true});
+        pod_spec["shareProcessNamespace"] = json!(true);
+        pod::spec(&mut pod_spec);
+        let mut errors = Causes::default();
+        spec(&pod_spec, "spec", &mut errors);
         assert_eq!(
-            found.to_string(),
+            errors.to_string(),
             "spec.securityContext.shareProcessNamespace: Invalid value: true: ShareProcessNamespace and HostPID cannot both be enabled"
         );
         assert!(
-            causes("nodeName", json!("N 1")).starts_with("spec.nodeName: Invalid value: \"N 1\"")
+            errors_with("nodeName", json!("N 1")).starts_with("spec.nodeName: Invalid value: \"N 1\"")
         );
         assert!(
-            causes("nodeSelector", json!({"a b": ""}))
+            errors_with("nodeSelector", json!({"a b": ""}))
                 .starts_with("spec.nodeSelector: Invalid value")
         );
     }
 
     #[test]
     fn a_pod_with_its_own_users_shares_no_namespace_with_the_host() {
-        assert_eq!(causes("hostUsers", json!(false)), "");
+        assert_eq!(errors_with("hostUsers", json!(false)), "");
         for field in ["hostNetwork", "hostPID", "hostIPC"] {
-            let mut both = json!({"containers": [{"name": "c", "image": "i"}], "hostUsers": false, field: true});
-            pod::spec(&mut both);
-            let mut found = Causes::default();
-            spec(&both, "spec", &mut found);
+            let mut pod_spec = json!({"containers": [{"name": "c", "image": "i"}], "hostUsers": false, field: true});
+            pod::spec(&mut pod_spec);
+            let mut errors = Causes::default();
+            spec(&pod_spec, "spec", &mut errors);
             let expected = format!("spec.{field}: Forbidden: when `hostUsers` is false");
-            assert_eq!(found.to_string(), expected);
+            assert_eq!(errors.to_string(), expected);
         }
     }
 }

@@ -12,15 +12,15 @@ use crate::resource::schema::json::filled_text;
 /// The key types that nodes can generate.
 const KEY_TYPES: [&str; 3] = ["ECDSAP256", "ECDSAP384", "ED25519"];
 /// The key types that Kubernetes supports but Kagero does not.
-const KEY_TYPES_ABSENT: [&str; 3] = ["ECDSAP521", "RSA3072", "RSA4096"];
+const UNSUPPORTED_KEY_TYPES: [&str; 3] = ["ECDSAP521", "RSA3072", "RSA4096"];
 /// The fields that name files.
-const PATHS: [&str; 3] = ["credentialBundlePath", "keyPath", "certificateChainPath"];
+const PATH_FIELDS: [&str; 3] = ["credentialBundlePath", "keyPath", "certificateChainPath"];
 /// The maximum number of sources in one pod. Each needs a key on the node and an object in the cluster.
 const SOURCES_MAX: usize = 32;
 /// An hour, as in Kubernetes.
-const SECONDS_MIN: i64 = 3_600;
+const EXPIRATION_SECONDS_MIN: i64 = 3_600;
 /// 91 days, as in Kubernetes.
-const SECONDS_MAX: i64 = 7_862_400;
+const EXPIRATION_SECONDS_MAX: i64 = 7_862_400;
 /// A day, for signers of the domain `kubernetes.io`.
 const KUBERNETES_SECONDS_MAX: i64 = 86_400;
 
@@ -33,9 +33,9 @@ pub(super) fn check(spec: &Value, path: &str, causes: &mut Causes) {
             &format!("{path}.projected"),
             "sources",
         );
-        let mut uses = BTreeMap::new();
-        for file in projections.iter().flat_map(|(_, one)| files(one)) {
-            *uses.entry(file).or_insert(0_usize) += 1;
+        let mut path_counts = BTreeMap::new();
+        for file in projections.iter().flat_map(|(_, projection)| file_paths(projection)) {
+            *path_counts.entry(file).or_insert(0_usize) += 1;
         }
         for (path, projection) in &projections {
             let bundle = &projection["clusterTrustBundle"]["name"];
@@ -43,8 +43,8 @@ pub(super) fn check(spec: &Value, path: &str, causes: &mut Causes) {
                 let path = format!("{path}.clusterTrustBundle.name");
                 causes.invalid(path, bundle, "may not contain '/'");
             }
-            let own = &projection["podCertificate"];
-            if own.is_null() {
+            let certificate = &projection["podCertificate"];
+            if certificate.is_null() {
                 continue;
             }
             count += 1;
@@ -52,8 +52,8 @@ pub(super) fn check(spec: &Value, path: &str, causes: &mut Causes) {
                 causes.forbidden(path, "may not specify more than 1 volume type per source");
             }
             let path = format!("{path}.podCertificate");
-            source(own, &path, causes);
-            paths(own, &path, &uses, causes);
+            check_source(certificate, &path, causes);
+            check_paths(certificate, &path, &path_counts, causes);
         }
     }
     let path = format!("{path}.volumes[*].projected.sources[*].podCertificate");
@@ -61,20 +61,20 @@ pub(super) fn check(spec: &Value, path: &str, causes: &mut Causes) {
 }
 
 /// The files that a source of any type names.
-fn files(projection: &Value) -> impl Iterator<Item = &str> {
+fn file_paths(projection: &Value) -> impl Iterator<Item = &str> {
     let sources = projection.as_object().into_iter().flatten();
     sources.flat_map(|(_, source)| {
         let items = source["items"].as_array().into_iter().flatten();
-        let own = PATHS
+        let own_paths = PATH_FIELDS
             .iter()
             .chain(&["path"])
             .map(move |field| &source[*field]);
-        let all = own.chain(items.map(|item| &item["path"]));
-        all.filter_map(filled_text)
+        let paths = own_paths.chain(items.map(|item| &item["path"]));
+        paths.filter_map(filled_text)
     })
 }
 
-fn source(source: &Value, path: &str, causes: &mut Causes) {
+fn check_source(source: &Value, path: &str, causes: &mut Causes) {
     for field in ["signerName", "keyType"] {
         if filled_text(&source[field]).is_none() {
             causes.required(format!("{path}.{field}"), "");
@@ -82,7 +82,7 @@ fn source(source: &Value, path: &str, causes: &mut Causes) {
     }
     certificates::signer(source, path, causes);
     match filled_text(&source["keyType"]) {
-        Some(kind) if KEY_TYPES_ABSENT.contains(&kind) => {
+        Some(kind) if UNSUPPORTED_KEY_TYPES.contains(&kind) => {
             let detail = format!(
                 "Kagero cannot make such keys; use one of {}",
                 KEY_TYPES.join(", ")
@@ -94,27 +94,27 @@ fn source(source: &Value, path: &str, causes: &mut Causes) {
     }
     let signer = source["signerName"].as_str().unwrap_or_default();
     let domain = signer.split('/').next().unwrap_or_default();
-    let most = if domain == "kubernetes.io" || domain.ends_with(".kubernetes.io") {
+    let seconds_max = if domain == "kubernetes.io" || domain.ends_with(".kubernetes.io") {
         KUBERNETES_SECONDS_MAX
     } else {
-        SECONDS_MAX
+        EXPIRATION_SECONDS_MAX
     };
-    let life = &source["maxExpirationSeconds"];
-    let bound = match life.as_i64() {
-        Some(seconds) if seconds < SECONDS_MIN => Some(format!(">= {SECONDS_MIN}")),
-        Some(seconds) if seconds > most => Some(format!("<= {most}")),
+    let expiration = &source["maxExpirationSeconds"];
+    let bound = match expiration.as_i64() {
+        Some(seconds) if seconds < EXPIRATION_SECONDS_MIN => Some(format!(">= {EXPIRATION_SECONDS_MIN}")),
+        Some(seconds) if seconds > seconds_max => Some(format!("<= {seconds_max}")),
         _ => None,
     };
     if let Some(bound) = bound {
         let detail = format!("if provided, maxExpirationSeconds must be {bound}");
-        causes.invalid(format!("{path}.maxExpirationSeconds"), life, &detail);
+        causes.invalid(format!("{path}.maxExpirationSeconds"), expiration, &detail);
     }
-    let (given, path) = (
+    let (entries, path) = (
         &source["userAnnotations"],
         format!("{path}.userAnnotations"),
     );
-    annotations(given, &path, causes);
-    for (key, _) in given.as_object().into_iter().flatten() {
+    annotations(entries, &path, causes);
+    for (key, _) in entries.as_object().into_iter().flatten() {
         if !key.contains('/') {
             let detail = "must be a domain-prefixed key (such as \"acme.io/foo\")";
             causes.invalid(&path, &json!(key), detail);
@@ -122,22 +122,22 @@ fn source(source: &Value, path: &str, causes: &mut Causes) {
     }
 }
 
-/// `uses` says how many files of the volume have each path.
-fn paths(source: &Value, path: &str, uses: &BTreeMap<&str, usize>, causes: &mut Causes) {
-    let given = PATHS.map(|field| filled_text(&source[field]).map(|file| (field, file)));
-    if given.iter().all(Option::is_none) {
+/// `path_counts` says how many files of the volume have each path.
+fn check_paths(source: &Value, path: &str, path_counts: &BTreeMap<&str, usize>, causes: &mut Causes) {
+    let files = PATH_FIELDS.map(|field| filled_text(&source[field]).map(|file| (field, file)));
+    if files.iter().all(Option::is_none) {
         let detail =
             "specify at least one of credentialBundlePath, keyPath, and certificateChainPath";
         causes.required(path, detail);
     }
-    for (field, file) in given.into_iter().flatten() {
+    for (field, file) in files.into_iter().flatten() {
         let detail = if file.starts_with('/') {
             "must be a relative path"
         } else if file.split('/').any(|part| part == "..") {
             "must not contain '..'"
         } else if file.starts_with("..") {
             "must not start with '..'"
-        } else if uses.get(file).is_some_and(|uses| *uses > 1) {
+        } else if path_counts.get(file).is_some_and(|count| *count > 1) {
             "conflicting duplicate paths"
         } else {
             continue;
@@ -150,7 +150,7 @@ fn paths(source: &Value, path: &str, uses: &BTreeMap<&str, usize>, causes: &mut 
 mod tests {
     use super::*;
 
-    fn causes(sources: &Value) -> String {
+    fn errors_of(sources: &Value) -> String {
         let mut causes = Causes::default();
         let spec = json!({"volumes": [{"projected": {"sources": sources}}]});
         check(&spec, "spec", &mut causes);
@@ -159,13 +159,13 @@ mod tests {
 
     #[test]
     fn each_fault_names_its_field() {
-        let with = |field: &str, value: Value| {
+        let errors_with = |field: &str, value: Value| {
             let mut source = json!({"signerName": "example.com/s", "keyType": "ED25519", "keyPath": "k",
                 "maxExpirationSeconds": 90_000});
             source[field] = value;
-            causes(&json!([{"podCertificate": source}, {"serviceAccountToken": {"path": "token"}}]))
+            errors_of(&json!([{"podCertificate": source}, {"serviceAccountToken": {"path": "token"}}]))
         };
-        assert_eq!(with("userAnnotations", json!({"Example.com/a": "b"})), "");
+        assert_eq!(errors_with("userAnnotations", json!({"Example.com/a": "b"})), "");
         for (field, value, expected) in [
             ("signerName", json!(""), ".signerName: Required value"),
             ("signerName", json!("s"), ".signerName: Invalid value"),
@@ -187,14 +187,14 @@ mod tests {
                 "must be a domain-prefixed key",
             ),
         ] {
-            let found = with(field, value);
-            assert!(found.contains(expected), "{field}: {found}");
+            let errors = errors_with(field, value);
+            assert!(errors.contains(expected), "{field}: {errors}");
         }
     }
 
     #[test]
     fn a_trust_bundle_name_with_the_internal_mark_is_rejected() {
-        let found = causes(&json!([{"clusterTrustBundle": {"name": format!("{MARK}{{}}")}}]));
-        assert!(found.contains("clusterTrustBundle.name: Invalid value"));
+        let errors = errors_of(&json!([{"clusterTrustBundle": {"name": format!("{MARK}{{}}")}}]));
+        assert!(errors.contains("clusterTrustBundle.name: Invalid value"));
     }
 }

@@ -39,7 +39,7 @@ const SPEC_VALUES_MAX: usize = 10_000;
 pub(super) fn check(spec: &Value, path: &str, causes: &mut Causes) {
     let (mut ports, mut resources) = (0, BTreeSet::new());
     for list in ["containers", "initContainers", "ephemeralContainers"] {
-        at_most(
+        check_length(
             CONTAINERS_MAX,
             &spec[list],
             &format!("{path}.{list}"),
@@ -47,17 +47,17 @@ pub(super) fn check(spec: &Value, path: &str, causes: &mut Causes) {
         );
         for (path, container) in each(spec, path, list) {
             let mounts = &container["volumeMounts"];
-            at_most(MOUNTS_MAX, mounts, &format!("{path}.volumeMounts"), causes);
-            for (field, wanted) in container["resources"].as_object().into_iter().flatten() {
-                let known = resources.len();
+            check_length(MOUNTS_MAX, mounts, &format!("{path}.volumeMounts"), causes);
+            for (field, amounts) in container["resources"].as_object().into_iter().flatten() {
+                let count_before = resources.len();
                 resources.extend(
-                    wanted
+                    amounts
                         .as_object()
                         .into_iter()
                         .flatten()
                         .map(|(name, _)| name),
                 );
-                if known <= RESOURCES_MAX && resources.len() > RESOURCES_MAX {
+                if count_before <= RESOURCES_MAX && resources.len() > RESOURCES_MAX {
                     let detail = format!(
                         "the containers of a pod may name at most {RESOURCES_MAX} resources"
                     );
@@ -75,10 +75,10 @@ pub(super) fn check(spec: &Value, path: &str, causes: &mut Causes) {
             }
         }
     }
-    for (most, list) in [(VOLUMES_MAX, "volumes"), (TOLERATIONS_MAX, "tolerations")] {
-        at_most(most, &spec[list], &format!("{path}.{list}"), causes);
+    for (max, list) in [(VOLUMES_MAX, "volumes"), (TOLERATIONS_MAX, "tolerations")] {
+        check_length(max, &spec[list], &format!("{path}.{list}"), causes);
     }
-    for (most, part, path) in [
+    for (max, part, path) in [
         (
             AFFINITY_VALUES_MAX,
             &spec["affinity"],
@@ -86,33 +86,33 @@ pub(super) fn check(spec: &Value, path: &str, causes: &mut Causes) {
         ),
         (SPEC_VALUES_MAX, spec, &path.to_owned()),
     ] {
-        let values = values(part);
-        if values > most {
-            let detail = format!("must have at most {most} values in all");
+        let values = count_values(part);
+        if values > max {
+            let detail = format!("must have at most {max} values in all");
             causes.invalid(path, &json!(values), &detail);
         }
     }
 }
 
-fn at_most(items_max: usize, list: &Value, path: &str, causes: &mut Causes) {
+fn check_length(items_max: usize, list: &Value, path: &str, causes: &mut Causes) {
     check_count(items_max, list.as_array().map_or(0, Vec::len), path, causes);
 }
 
 /// The number of texts, numbers, lists and objects in a value, including itself.
-fn values(value: &Value) -> usize {
-    let within: usize = match value {
-        Value::Array(items) => items.iter().map(values).sum(),
-        Value::Object(members) => members.values().map(values).sum(),
+fn count_values(value: &Value) -> usize {
+    let nested: usize = match value {
+        Value::Array(items) => items.iter().map(count_values).sum(),
+        Value::Object(members) => members.values().map(count_values).sum(),
         _ => 0,
     };
-    1 + within
+    1 + nested
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn causes(spec: &Value) -> String {
+    fn errors_of(spec: &Value) -> String {
         let mut causes = Causes::default();
         check(spec, "spec", &mut causes);
         causes.to_string()
@@ -121,44 +121,44 @@ mod tests {
     #[test]
     fn each_list_has_a_limit() {
         let list = |items: usize| json!(vec![json!({"hostPort": 1}); items]);
-        let most = json!({
+        let at_limit = json!({
             "containers": list(CONTAINERS_MAX), "initContainers": list(CONTAINERS_MAX), "volumes": list(VOLUMES_MAX),
         });
-        assert_eq!(causes(&most), "");
-        for (field, most) in [
+        assert_eq!(errors_of(&at_limit), "");
+        for (field, max) in [
             ("containers", CONTAINERS_MAX),
             ("initContainers", CONTAINERS_MAX),
             ("volumes", VOLUMES_MAX),
         ] {
-            let refusal = format!(
-                "spec.{field}: Invalid value: {}: must have at most {most} items",
-                most + 1
+            let expected = format!(
+                "spec.{field}: Invalid value: {}: must have at most {max} items",
+                max + 1
             );
-            assert_eq!(causes(&json!({ field: list(most + 1) })), refusal);
+            assert_eq!(errors_of(&json!({ field: list(max + 1) })), expected);
         }
-        let one = |field: &str, items| json!({"containers": [{ field: list(items) }]});
-        assert_eq!(causes(&one("volumeMounts", MOUNTS_MAX)), "");
+        let with_container = |field: &str, items| json!({"containers": [{ field: list(items) }]});
+        assert_eq!(errors_of(&with_container("volumeMounts", MOUNTS_MAX)), "");
         assert!(
-            causes(&one("volumeMounts", MOUNTS_MAX + 1))
+            errors_of(&with_container("volumeMounts", MOUNTS_MAX + 1))
                 .contains("spec.containers[0].volumeMounts: ")
         );
-        let selected = |values: usize| json!({"affinity": {"nodeAffinity": vec![""; values]}});
-        assert_eq!(causes(&selected(AFFINITY_VALUES_MAX - 2)), "");
-        let refused = causes(&selected(AFFINITY_VALUES_MAX - 1));
-        assert!(refused.starts_with("spec.affinity: "), "{refused}");
-        let refused = causes(&json!({"other": vec![""; SPEC_VALUES_MAX]}));
-        assert!(refused.starts_with("spec: "), "{refused}");
-        let asks = |names: usize| {
+        let with_affinity = |values: usize| json!({"affinity": {"nodeAffinity": vec![""; values]}});
+        assert_eq!(errors_of(&with_affinity(AFFINITY_VALUES_MAX - 2)), "");
+        let errors = errors_of(&with_affinity(AFFINITY_VALUES_MAX - 1));
+        assert!(errors.starts_with("spec.affinity: "), "{errors}");
+        let errors = errors_of(&json!({"other": vec![""; SPEC_VALUES_MAX]}));
+        assert!(errors.starts_with("spec: "), "{errors}");
+        let errors_for_resources = |names: usize| {
             let names: serde_json::Map<_, _> =
                 (0..names).map(|n| (format!("a/{n}"), json!("1"))).collect();
-            causes(&json!({"containers": [{"resources": {"requests": names}}]}))
+            errors_of(&json!({"containers": [{"resources": {"requests": names}}]}))
         };
-        assert_eq!(asks(RESOURCES_MAX), "");
-        assert!(asks(RESOURCES_MAX + 1).starts_with("spec.containers[0].resources.requests: "));
-        assert_eq!(causes(&one("ports", HOST_PORTS_MAX)), "");
-        let refused = causes(&one("ports", 2 * HOST_PORTS_MAX));
+        assert_eq!(errors_for_resources(RESOURCES_MAX), "");
+        assert!(errors_for_resources(RESOURCES_MAX + 1).starts_with("spec.containers[0].resources.requests: "));
+        assert_eq!(errors_of(&with_container("ports", HOST_PORTS_MAX)), "");
+        let errors = errors_of(&with_container("ports", 2 * HOST_PORTS_MAX));
         assert!(
-            refused
+            errors
                 .starts_with("spec.containers[0].ports[256].hostPort: Invalid value: 1: a pod may")
         );
     }

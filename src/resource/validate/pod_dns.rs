@@ -21,10 +21,10 @@ pub(super) fn check(spec: &Value, path: &str, causes: &mut Causes) {
             complain(causes, path, name, names::dns_subdomain);
         }
     }
-    config(spec, path, causes);
+    check_dns_config(spec, path, causes);
 }
 
-fn config(spec: &Value, path: &str, causes: &mut Causes) {
+fn check_dns_config(spec: &Value, path: &str, causes: &mut Causes) {
     let (config, path) = (&spec["dnsConfig"], format!("{path}.dnsConfig"));
     if spec["dnsPolicy"] == "None" {
         if config.is_null() {
@@ -45,7 +45,7 @@ fn config(spec: &Value, path: &str, causes: &mut Causes) {
     for (path, server) in servers {
         address::ip(server, &path, causes);
     }
-    searches(config, &path, causes);
+    check_searches(config, &path, causes);
     for (path, option) in each(config, &path, "options") {
         if option["name"].as_str().unwrap_or_default().is_empty() {
             causes.required(path, "must not be empty");
@@ -53,7 +53,7 @@ fn config(spec: &Value, path: &str, causes: &mut Causes) {
     }
 }
 
-fn searches(config: &Value, path: &str, causes: &mut Causes) {
+fn check_searches(config: &Value, path: &str, causes: &mut Causes) {
     let searches = each(config, path, "searches");
     let texts = searches.iter().filter_map(|(_, text)| text.as_str());
     let bytes: usize = texts.map(|text| text.len() + 1).sum();

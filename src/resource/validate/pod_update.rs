@@ -7,21 +7,21 @@ use serde_json::Value;
 use super::{Causes, address};
 use crate::resource::schema::json::{filled_text, is_filled, items};
 
-const DETAIL: &str = "pod updates may not change fields other than `spec.containers[*].image`,\
+const IMMUTABLE_SPEC_ERROR: &str = "pod updates may not change fields other than `spec.containers[*].image`,\
     `spec.initContainers[*].image`,`spec.activeDeadlineSeconds`,`spec.tolerations` (only additions to existing \
     tolerations),`spec.terminationGracePeriodSeconds` (allow it to be set to 1 if it was previously negative)";
 
 /// Checks the addresses that a client changes in a pod's status. They become endpoints, so the same rules apply. Those
 /// that the pod's node has written may stay: a pod of `--runtime process` can be at loopback.
-pub(crate) fn addresses(new: &Value, current: &Value, causes: &mut Causes) {
+pub(crate) fn check_addresses(new: &Value, current: &Value, causes: &mut Causes) {
     let (status, old) = (&new["status"], &current["status"]);
     if status["podIP"] != old["podIP"] && filled_text(&status["podIP"]).is_some() {
         address::destination(&status["podIP"], "status.podIP", causes);
     }
     if status["podIPs"] != old["podIPs"] {
-        let listed = status["podIPs"].as_array().into_iter().flatten();
-        for (index, one) in listed.enumerate() {
-            address::destination(&one["ip"], &format!("status.podIPs[{index}].ip"), causes);
+        let pod_ips = status["podIPs"].as_array().into_iter().flatten();
+        for (index, pod_ip) in pod_ips.enumerate() {
+            address::destination(&pod_ip["ip"], &format!("status.podIPs[{index}].ip"), causes);
         }
     }
 }
@@ -36,16 +36,16 @@ pub(crate) fn check(new: &Value, current: &Value, causes: &mut Causes) {
             return;
         }
     }
-    deadline(spec, old, causes);
-    tolerations(spec, old, causes);
-    gates(spec, old, causes);
-    if with_the_changeable(spec, old) != *spec {
-        causes.forbidden("spec", DETAIL);
+    check_deadline(spec, old, causes);
+    check_tolerations(spec, old, causes);
+    check_gates(spec, old, causes);
+    if with_mutable_fields(spec, old) != *spec {
+        causes.forbidden("spec", IMMUTABLE_SPEC_ERROR);
     }
 }
 
 /// The old spec, with the changeable fields from the new one. It equals the new spec if nothing else changed.
-fn with_the_changeable(spec: &Value, old: &Value) -> Value {
+fn with_mutable_fields(spec: &Value, old: &Value) -> Value {
     let mut allowed = old.clone();
     for field in ["activeDeadlineSeconds", "tolerations"] {
         if spec[field].is_null() {
@@ -64,8 +64,8 @@ fn with_the_changeable(spec: &Value, old: &Value) -> Value {
         allowed[grace] = spec[grace].clone();
     }
     for list in ["containers", "initContainers"] {
-        let images = spec[list].as_array().into_iter().flatten();
-        for (container, new) in items(&mut allowed, list).zip(images) {
+        let new_containers = spec[list].as_array().into_iter().flatten();
+        for (container, new) in items(&mut allowed, list).zip(new_containers) {
             container["image"] = new["image"].clone();
         }
     }
@@ -74,31 +74,31 @@ fn with_the_changeable(spec: &Value, old: &Value) -> Value {
 
 /// While a pod has scheduling gates, a client may remove gates, and may narrow down where the pod runs.
 fn allow_scheduling_changes(allowed: &mut Value, spec: &Value, old: &Value) {
-    let set = |allowed: &mut Value, field: &str| match (spec.get(field), allowed.as_object_mut()) {
+    let copy_field = |allowed: &mut Value, field: &str| match (spec.get(field), allowed.as_object_mut()) {
         (Some(value), Some(members)) => drop(members.insert(field.to_owned(), value.clone())),
         (None, Some(members)) => drop(members.remove(field)),
         _ => {}
     };
-    set(allowed, "schedulingGates");
-    let mut selected = old["nodeSelector"].as_object().into_iter().flatten();
-    if selected.all(|(key, value)| spec["nodeSelector"][key] == *value) {
-        set(allowed, "nodeSelector");
+    copy_field(allowed, "schedulingGates");
+    let mut old_selector = old["nodeSelector"].as_object().into_iter().flatten();
+    if old_selector.all(|(key, value)| spec["nodeSelector"][key] == *value) {
+        copy_field(allowed, "nodeSelector");
     }
     let required = "/affinity/nodeAffinity/requiredDuringSchedulingIgnoredDuringExecution";
     if old.pointer(required).is_none_or(Value::is_null) {
-        let others = |spec: &Value| {
+        let pod_affinities = |spec: &Value| {
             ["podAffinity", "podAntiAffinity"].map(|kind| spec["affinity"][kind].clone())
         };
-        if others(spec) == others(old) {
-            set(allowed, "affinity");
+        if pod_affinities(spec) == pod_affinities(old) {
+            copy_field(allowed, "affinity");
         }
     }
 }
 
-fn gates(spec: &Value, old: &Value, causes: &mut Causes) {
-    let known = old["schedulingGates"].as_array();
+fn check_gates(spec: &Value, old: &Value, causes: &mut Causes) {
+    let old_gates = old["schedulingGates"].as_array();
     for gate in spec["schedulingGates"].as_array().into_iter().flatten() {
-        if !known.is_some_and(|known| known.contains(gate)) {
+        if !old_gates.is_some_and(|old_gates| old_gates.contains(gate)) {
             let name = gate["name"].as_str().unwrap_or_default();
             let detail =
                 format!("only deletion is allowed, but found new scheduling gate '{name}'");
@@ -108,7 +108,7 @@ fn gates(spec: &Value, old: &Value, causes: &mut Causes) {
     }
 }
 
-fn deadline(spec: &Value, old: &Value, causes: &mut Causes) {
+fn check_deadline(spec: &Value, old: &Value, causes: &mut Causes) {
     let (new, old) = (
         &spec["activeDeadlineSeconds"],
         &old["activeDeadlineSeconds"],
@@ -127,17 +127,17 @@ fn deadline(spec: &Value, old: &Value, causes: &mut Causes) {
     }
 }
 
-fn tolerations(spec: &Value, old: &Value, causes: &mut Causes) {
+fn check_tolerations(spec: &Value, old: &Value, causes: &mut Causes) {
     // Only `tolerationSeconds` may change; the other fields identify a toleration.
-    let known_by = |toleration: &Value| {
+    let identity = |toleration: &Value| {
         ["key", "operator", "value", "effect"].map(|field| toleration[field].to_string())
     };
-    let list = |spec: &Value| -> BTreeSet<[String; 4]> {
+    let identities = |spec: &Value| -> BTreeSet<[String; 4]> {
         let tolerations = spec["tolerations"].as_array().into_iter().flatten();
-        tolerations.map(known_by).collect()
+        tolerations.map(identity).collect()
     };
     // Sets are used because both lists may be as long as a request allows.
-    if !list(old).is_subset(&list(spec)) {
+    if !identities(old).is_subset(&identities(spec)) {
         let detail = "existing toleration can not be modified except its tolerationSeconds";
         causes.forbidden("spec.tolerations", detail);
     }
@@ -153,7 +153,7 @@ mod tests {
 
     use super::*;
 
-    fn fields(changes: &[(&str, Value)]) -> Vec<String> {
+    fn invalid_fields(changes: &[(&str, Value)]) -> Vec<String> {
         let current = json!({"spec": {
             "containers": [{"name": "c", "image": "i:1"}],
             "activeDeadlineSeconds": 10,
@@ -177,13 +177,13 @@ mod tests {
         let current = json!({"spec": {"tolerations": tolerations}});
         tolerations.reverse();
         let mut causes = Causes::default();
-        super::tolerations(
+        super::check_tolerations(
             &json!({"tolerations": tolerations}),
             &current["spec"],
             &mut causes,
         );
         assert!(causes.is_empty(), "{causes}");
-        super::tolerations(
+        super::check_tolerations(
             &json!({"tolerations": tolerations[1..]}),
             &current["spec"],
             &mut causes,
@@ -216,7 +216,7 @@ mod tests {
         ];
         for (field, value, expected) in cases {
             assert_eq!(
-                fields(&[(field, value.clone())]),
+                invalid_fields(&[(field, value.clone())]),
                 expected,
                 "{field}: {value}"
             );

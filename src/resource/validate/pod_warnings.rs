@@ -30,18 +30,18 @@ pub(crate) fn container(container: &Value, path: &str, warnings: &mut Vec<String
     }
     let mut seen = BTreeSet::new();
     let variables = container["env"].as_array().into_iter().flatten();
-    for (at, variable) in variables.enumerate() {
+    for (index, variable) in variables.enumerate() {
         let Some(name) = filled_text(&variable["name"]) else {
             continue;
         };
         // `PATH=$(PATH):/more` extends the first definition and does not hide it.
-        let builds_on_it = variable["value"].as_str().is_some_and(|value| {
+        let extends_previous = variable["value"].as_str().is_some_and(|value| {
             let reference = format!("$({name})");
             value != reference && value.contains(&reference)
         });
-        if !seen.insert(name) && !builds_on_it {
+        if !seen.insert(name) && !extends_previous {
             warnings.push(format!(
-                "{path}.env[{at}]: hides previous definition of {name:?}"
+                "{path}.env[{index}]: hides previous definition of {name:?}"
             ));
         }
     }

@@ -26,13 +26,13 @@ const VALUE_MAX: i64 = 1_000_000_000;
 pub(crate) fn check(object: &Value, causes: &mut Causes) {
     let name = object["metadata"]["name"].as_str().unwrap_or_default();
     let value = object["value"].as_i64().unwrap_or(0);
-    let known = SYSTEM_CLASSES.iter().any(|(known, priority, _)| {
+    let is_system_class = SYSTEM_CLASSES.iter().any(|(known, priority, _)| {
         *known == name && i64::from(*priority) == value && object["globalDefault"] != true
     });
-    if name.starts_with("system-") && !known {
+    if name.starts_with("system-") && !is_system_class {
         let detail = "priority class names with 'system-' prefix are reserved for system use only";
         causes.forbidden("metadata.name", detail);
-    } else if value > VALUE_MAX && !known {
+    } else if value > VALUE_MAX && !is_system_class {
         let detail = format!("maximum allowed value of a user defined priority is {VALUE_MAX}");
         causes.forbidden("value", &detail);
     }
@@ -41,14 +41,14 @@ pub(crate) fn check(object: &Value, causes: &mut Causes) {
 }
 
 /// Existing pods have copied these fields, so they must not change.
-pub(crate) fn change(new: &Value, current: &Value, causes: &mut Causes) {
+pub(crate) fn check_update(new: &Value, current: &Value, causes: &mut Causes) {
     let value = |object: &Value| json!(object["value"].as_i64().unwrap_or(0));
     let policy = |object: &Value| object["preemptionPolicy"].clone();
-    for (field, same) in [
+    for (field, is_unchanged) in [
         ("value", value(new) == value(current)),
         ("preemptionPolicy", policy(new) == policy(current)),
     ] {
-        if !same {
+        if !is_unchanged {
             causes.forbidden(field, "may not be changed in an update.");
         }
     }
@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_highest_priorities_are_the_cluster_s_own() {
+    fn the_highest_priorities_are_reserved_for_system_classes() {
         let check = |name: &str, value: i64| {
             let mut causes = Causes::default();
             super::check(

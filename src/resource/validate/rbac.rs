@@ -10,10 +10,10 @@ const GROUP: &str = "rbac.authorization.k8s.io";
 
 /// `rbac.authorization.k8s.io/v1 Role` and `ClusterRole`.
 pub(crate) fn role(object: &Value, causes: &mut Causes) {
-    let in_namespace = object["kind"] == "Role";
+    let is_namespaced = object["kind"] == "Role";
     let rules = object["rules"].as_array().into_iter().flatten();
-    for (at, rule) in rules.enumerate() {
-        let path = |field: &str| format!("rules[{at}].{field}");
+    for (index, rule) in rules.enumerate() {
+        let path = |field: &str| format!("rules[{index}].{field}");
         let is_empty = |field: &str| rule[field].as_array().is_none_or(Vec::is_empty);
         if is_empty("verbs") {
             causes.required(path("verbs"), "verbs must contain at least one value");
@@ -33,7 +33,7 @@ pub(crate) fn role(object: &Value, causes: &mut Causes) {
                     causes.required(path(field), detail);
                 }
             }
-        } else if in_namespace {
+        } else if is_namespaced {
             let detail = "namespaced rules cannot apply to non-resource URLs";
             causes.invalid(path("nonResourceURLs"), &rule["nonResourceURLs"], detail);
         } else if ["apiGroups", "resources", "resourceNames"]
@@ -53,8 +53,8 @@ pub(crate) fn default_binding(object: &mut Value) {
     }
     let subjects = items(object, "subjects");
     for subject in subjects {
-        let is_person = matches!(subject["kind"].as_str(), Some("User" | "Group"));
-        if is_person && filled_text(&subject["apiGroup"]).is_none() {
+        let is_user_or_group = matches!(subject["kind"].as_str(), Some("User" | "Group"));
+        if is_user_or_group && filled_text(&subject["apiGroup"]).is_none() {
             subject["apiGroup"] = json!(GROUP);
         }
     }
@@ -78,14 +78,14 @@ pub(crate) fn binding(object: &Value, causes: &mut Causes) {
         causes.required("roleRef.name", "");
     }
     let subjects = object["subjects"].as_array().into_iter().flatten();
-    for (at, subject) in subjects.enumerate() {
-        check_subject(subject, &format!("subjects[{at}]"), causes);
+    for (index, subject) in subjects.enumerate() {
+        check_subject(subject, &format!("subjects[{index}]"), causes);
         // In a RoleBinding, a ServiceAccount without a namespace is in the binding's own namespace.
         if subject["kind"] == "ServiceAccount"
             && object["kind"] != "RoleBinding"
             && filled_text(&subject["namespace"]).is_none()
         {
-            causes.required(format!("subjects[{at}].namespace"), "");
+            causes.required(format!("subjects[{index}].namespace"), "");
         }
     }
 }
@@ -128,7 +128,7 @@ mod tests {
     use super::*;
     use crate::resource::validate::Check;
 
-    fn fields(check: Check, mut object: Value) -> Vec<String> {
+    fn invalid_fields(check: Check, mut object: Value) -> Vec<String> {
         default_binding(&mut object);
         let mut causes = Causes::default();
         check(&object, &mut causes);
@@ -141,7 +141,7 @@ mod tests {
         let pods = json!({"verbs": ["get"], "apiGroups": [""], "resources": ["pods"]});
         let both = json!({"verbs": ["get"], "resources": ["pods"], "nonResourceURLs": ["/"]});
         let reader = json!({"kind": "Role", "name": "reader"});
-        let of = |kind: &str, role: &Value, subject: Value| json!({"kind": kind, "roleRef": role, "subjects": [subject]});
+        let binding_of = |kind: &str, role: &Value, subject: Value| json!({"kind": kind, "roleRef": role, "subjects": [subject]});
         let table: [(Check, Value, &[&str]); 9] = [
             (role, json!({"kind": "Role", "rules": [pods]}), &[]),
             (role, json!({"kind": "ClusterRole", "rules": [url]}), &[]),
@@ -162,12 +162,12 @@ mod tests {
             ),
             (
                 binding,
-                of("RoleBinding", &reader, json!({"kind": "User", "name": "a"})),
+                binding_of("RoleBinding", &reader, json!({"kind": "User", "name": "a"})),
                 &[],
             ),
             (
                 binding,
-                of(
+                binding_of(
                     "ClusterRoleBinding",
                     &reader,
                     json!({"kind": "Group", "name": "a"}),
@@ -176,12 +176,12 @@ mod tests {
             ),
             (
                 binding,
-                of("RoleBinding", &reader, json!({"kind": "Robot"})),
+                binding_of("RoleBinding", &reader, json!({"kind": "Robot"})),
                 &["subjects[0].name", "subjects[0].kind"],
             ),
             (
                 binding,
-                of(
+                binding_of(
                     "RoleBinding",
                     &json!({"kind": "Role"}),
                     json!({"kind": "User", "name": "a"}),
@@ -190,24 +190,24 @@ mod tests {
             ),
         ];
         for (check, object, expected) in table {
-            assert_eq!(fields(check, object.clone()), expected, "{object}");
+            assert_eq!(invalid_fields(check, object.clone()), expected, "{object}");
         }
     }
 
     #[test]
     fn a_service_account_may_omit_its_namespace_only_in_a_role_binding() {
-        let of = |kind: &str, namespace: Option<&str>| {
+        let binding_of = |kind: &str, namespace: Option<&str>| {
             let account = json!({"kind": "ServiceAccount", "name": "a", "namespace": namespace});
             let role = json!({"kind": "ClusterRole", "name": "reader"});
             json!({"kind": kind, "roleRef": role, "subjects": [account]})
         };
-        assert_eq!(fields(binding, of("RoleBinding", None)), [""; 0]);
+        assert_eq!(invalid_fields(binding, binding_of("RoleBinding", None)), [""; 0]);
         assert_eq!(
-            fields(binding, of("ClusterRoleBinding", Some("b"))),
+            invalid_fields(binding, binding_of("ClusterRoleBinding", Some("b"))),
             [""; 0]
         );
-        let refused = fields(binding, of("ClusterRoleBinding", None));
-        assert_eq!(refused, ["subjects[0].namespace"]);
+        let errors = invalid_fields(binding, binding_of("ClusterRoleBinding", None));
+        assert_eq!(errors, ["subjects[0].namespace"]);
     }
 
     #[test]

@@ -20,7 +20,7 @@ const PROTOCOLS: [&str; 3] = ["SCTP", "TCP", "UDP"];
 const AFFINITY_SECONDS_MAX: i64 = 86_400;
 
 /// The maximum number of ports, counted once per external address. Every node has a rule for each of them.
-const BINDINGS_MAX: usize = 1_024;
+const ADDRESS_PORTS_MAX: usize = 1_024;
 
 /// `v1 Service`.
 pub(crate) fn service(object: &Value, causes: &mut Causes) {
@@ -28,32 +28,32 @@ pub(crate) fn service(object: &Value, causes: &mut Causes) {
     let types = ["ClusterIP", "ExternalName", "LoadBalancer", "NodePort"];
     one_of(spec, "spec", "type", &types, causes);
     match spec["type"].as_str() {
-        Some("ExternalName") => external_name(spec, causes),
+        Some("ExternalName") => check_external_name(spec, causes),
         Some("LoadBalancer" | "NodePort") if is_headless(spec) => {
             let kind = spec["type"].as_str().unwrap_or_default();
             let detail = format!("may not be set to 'None' for {kind} services");
             causes.invalid("spec.clusterIPs[0]", &json!("None"), &detail);
         }
-        _ => addresses(spec, causes),
+        _ => check_cluster_ips(spec, causes),
     }
-    ports(spec, causes);
+    check_ports(spec, causes);
     labels(&spec["selector"], "spec.selector", causes);
-    let wanted = spec["selector"].as_object().map_or(0, Map::len);
-    at_most(SELECTOR_REQUIREMENTS_MAX, wanted, "spec.selector", causes);
-    affinity(spec, causes);
+    let label_count = spec["selector"].as_object().map_or(0, Map::len);
+    at_most(SELECTOR_REQUIREMENTS_MAX, label_count, "spec.selector", causes);
+    check_session_affinity(spec, causes);
     for (path, address) in each(spec, "spec", "externalIPs") {
         address::destination(address, &path, causes);
     }
-    policies(spec, causes);
-    balancer(object, causes);
+    check_traffic_policies(spec, causes);
+    check_load_balancer(object, causes);
     let count = |list: &Value| list.as_array().map_or(0, Vec::len);
-    let balanced = &object["status"]["loadBalancer"]["ingress"];
-    let addresses = 1 + count(&spec["externalIPs"]) + count(balanced);
-    let places = addresses * count(&spec["ports"]);
-    if places > BINDINGS_MAX {
+    let balancer_ips = &object["status"]["loadBalancer"]["ingress"];
+    let addresses = 1 + count(&spec["externalIPs"]) + count(balancer_ips);
+    let port_count = addresses * count(&spec["ports"]);
+    if port_count > ADDRESS_PORTS_MAX {
         let detail =
-            format!("may have at most {BINDINGS_MAX} ports, counted at each of its addresses");
-        causes.invalid("spec.ports", &json!(places), &detail);
+            format!("may have at most {ADDRESS_PORTS_MAX} ports, counted at each of its addresses");
+        causes.invalid("spec.ports", &json!(port_count), &detail);
     }
 }
 
@@ -61,14 +61,14 @@ pub(crate) fn service(object: &Value, causes: &mut Causes) {
 /// ExternalName.
 pub(crate) fn service_update(new: &Value, current: &Value, causes: &mut Causes) {
     let (spec, before) = (&new["spec"], &current["spec"]);
-    let is_named = |spec: &Value| spec["type"] == "ExternalName";
-    let has_none = is_named(spec) || is_named(before);
+    let is_external_name = |spec: &Value| spec["type"] == "ExternalName";
+    let has_no_cluster_ip = is_external_name(spec) || is_external_name(before);
     let stays_headless = is_headless(spec) && is_headless(before);
-    if !has_none && !stays_headless {
-        require_kept(spec, before, "clusterIPs", causes);
-        require_kept(spec, before, "ipFamilies", causes);
+    if !has_no_cluster_ip && !stays_headless {
+        check_unchanged(spec, before, "clusterIPs", causes);
+        check_unchanged(spec, before, "ipFamilies", causes);
     }
-    let both = |needs: fn(&Value) -> bool| needs(spec) && needs(before);
+    let both = |predicate: fn(&Value) -> bool| predicate(spec) && predicate(before);
     if both(has_health_check) && spec["healthCheckNodePort"] != before["healthCheckNodePort"] {
         causes.forbidden("spec.healthCheckNodePort", "field is immutable");
     }
@@ -81,12 +81,12 @@ pub(crate) fn service_update(new: &Value, current: &Value, causes: &mut Causes) 
 }
 
 /// The first value of the list cannot change. A second one may be added, or removed if the IP family policy allows it.
-fn require_kept(spec: &Value, before: &Value, field: &str, causes: &mut Causes) {
+fn check_unchanged(spec: &Value, before: &Value, field: &str, causes: &mut Causes) {
     let list = |spec: &Value| spec[field].as_array().cloned().unwrap_or_default();
-    let (now, then) = (list(spec), list(before));
-    for (index, value) in then.iter().enumerate() {
+    let (new_values, old_values) = (list(spec), list(before));
+    for (index, value) in old_values.iter().enumerate() {
         let path = format!("spec.{field}[{index}]");
-        match now.get(index) {
+        match new_values.get(index) {
             None if index == 0 => causes.invalid(path, &spec[field], "may not be unset"),
             None if spec["ipFamilyPolicy"] != "SingleStack" => {
                 let detail = format!("must be 'SingleStack' to release the second of {field}");
@@ -104,7 +104,7 @@ fn is_headless(spec: &Value) -> bool {
     spec["clusterIPs"][0] == "None"
 }
 
-fn external_name(spec: &Value, causes: &mut Causes) {
+fn check_external_name(spec: &Value, causes: &mut Causes) {
     for field in ["clusterIPs", "ipFamilies", "ipFamilyPolicy"] {
         if is_filled(&spec[field]) || filled_text(&spec[field]).is_some() {
             let detail = "may not be set for ExternalName services";
@@ -120,7 +120,7 @@ fn external_name(spec: &Value, causes: &mut Causes) {
 }
 
 /// The Service's own addresses and their families.
-fn addresses(spec: &Value, causes: &mut Causes) {
+fn check_cluster_ips(spec: &Value, causes: &mut Causes) {
     const POLICIES: [&str; 3] = ["PreferDualStack", "RequireDualStack", "SingleStack"];
     one_of(spec, "spec", "ipFamilyPolicy", &POLICIES, causes);
     let mut families = BTreeSet::new();
@@ -155,9 +155,9 @@ fn addresses(spec: &Value, causes: &mut Causes) {
             let detail = "may specify no more than one IP for each IP family";
             causes.invalid("spec.clusterIPs", &spec["clusterIPs"], detail);
         }
-        let stated = &spec["ipFamilies"][index];
-        if !stated.is_null() && stated != family {
-            let detail = format!("expected an {} value", stated.as_str().unwrap_or_default());
+        let declared = &spec["ipFamilies"][index];
+        if !declared.is_null() && declared != family {
+            let detail = format!("expected an {} value", declared.as_str().unwrap_or_default());
             causes.invalid(path, value, &detail);
         }
     }
@@ -168,17 +168,17 @@ pub(crate) fn family(address: IpAddr) -> &'static str {
     if address.is_ipv4() { "IPv4" } else { "IPv6" }
 }
 
-fn ports(spec: &Value, causes: &mut Causes) {
+fn check_ports(spec: &Value, causes: &mut Causes) {
     let ports = each(spec, "spec", "ports");
     if ports.is_empty() && !is_headless(spec) && spec["type"] != "ExternalName" {
         causes.required("spec.ports", "");
     }
-    let is_one = ports.len() == 1;
-    let (mut names_seen, mut seen, mut on_nodes) =
+    let is_single_port = ports.len() == 1;
+    let (mut names_seen, mut seen, mut node_ports_seen) =
         (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
     for (path, port) in &ports {
         match filled_text(&port["name"]) {
-            None if !is_one => causes.required(format!("{path}.name"), ""),
+            None if !is_single_port => causes.required(format!("{path}.name"), ""),
             None => {}
             Some(name) => {
                 complain(causes, format!("{path}.name"), name, names::dns_label);
@@ -211,13 +211,13 @@ fn ports(spec: &Value, causes: &mut Causes) {
         let path = format!("{path}.nodePort");
         if spec["type"] == "ClusterIP" {
             causes.forbidden(path, "may not be used when `type` is 'ClusterIP'");
-        } else if !on_nodes.insert(key(node_port)) {
+        } else if !node_ports_seen.insert(key(node_port)) {
             causes.duplicate(path, node_port);
         }
     }
 }
 
-fn affinity(spec: &Value, causes: &mut Causes) {
+fn check_session_affinity(spec: &Value, causes: &mut Causes) {
     let kinds = ["ClientIP", "None"];
     one_of(spec, "spec", "sessionAffinity", &kinds, causes);
     let seconds = &spec["sessionAffinityConfig"]["clientIP"]["timeoutSeconds"];
@@ -229,30 +229,30 @@ fn affinity(spec: &Value, causes: &mut Causes) {
     }
 }
 
-fn policies(spec: &Value, causes: &mut Causes) {
-    const WHERE: [&str; 2] = ["Cluster", "Local"];
-    one_of(spec, "spec", "internalTrafficPolicy", &WHERE, causes);
-    let outside = &spec["externalTrafficPolicy"];
+fn check_traffic_policies(spec: &Value, causes: &mut Causes) {
+    const POLICIES: [&str; 2] = ["Cluster", "Local"];
+    one_of(spec, "spec", "internalTrafficPolicy", &POLICIES, causes);
+    let external_policy = &spec["externalTrafficPolicy"];
     if is_reached_from_outside(spec) {
-        one_of(spec, "spec", "externalTrafficPolicy", &WHERE, causes);
-    } else if !outside.is_null() {
+        one_of(spec, "spec", "externalTrafficPolicy", &POLICIES, causes);
+    } else if !external_policy.is_null() {
         let detail = "may only be set for externally-accessible services";
-        causes.invalid("spec.externalTrafficPolicy", outside, detail);
+        causes.invalid("spec.externalTrafficPolicy", external_policy, detail);
     }
-    let check = &spec["healthCheckNodePort"];
+    let health_port = &spec["healthCheckNodePort"];
     if has_health_check(spec) {
-        port_number(check, "spec.healthCheckNodePort", causes);
-    } else if check.as_i64().is_some_and(|port| port != 0) {
+        port_number(health_port, "spec.healthCheckNodePort", causes);
+    } else if health_port.as_i64().is_some_and(|port| port != 0) {
         let detail =
             "may only be set when `type` is 'LoadBalancer' and `externalTrafficPolicy` is 'Local'";
-        causes.invalid("spec.healthCheckNodePort", check, detail);
+        causes.invalid("spec.healthCheckNodePort", health_port, detail);
     }
     let distributions = ["PreferClose"];
     one_of(spec, "spec", "trafficDistribution", &distributions, causes);
 }
 
 /// Validates the fields that only a Service of type LoadBalancer may have, and its addresses in the status.
-fn balancer(object: &Value, causes: &mut Causes) {
+fn check_load_balancer(object: &Value, causes: &mut Causes) {
     let spec = &object["spec"];
     if spec["type"] != "LoadBalancer" {
         for field in [
@@ -311,7 +311,7 @@ mod tests {
         causes.to_string()
     }
 
-    fn expect(table: &[(Value, &str)]) {
+    fn assert_errors(table: &[(Value, &str)]) {
         for (fields, expected) in table {
             let errors = errors(fields.clone());
             assert_eq!(errors.is_empty(), expected.is_empty(), "{fields}: {errors}");
@@ -320,8 +320,8 @@ mod tests {
     }
 
     #[test]
-    fn types_and_addresses_fit() {
-        expect(&[
+    fn addresses_must_match_the_service_type() {
+        assert_errors(&[
             (json!({}), ""),
             (json!({"clusterIP": "None", "ports": null}), ""),
             (
@@ -365,13 +365,13 @@ mod tests {
     }
 
     #[test]
-    fn ports_have_names_of_their_own() {
-        let port = |more: Value| {
+    fn ports_need_unique_names_and_valid_numbers() {
+        let port = |overrides: Value| {
             let mut port = json!({"port": 80});
-            json_patch::merge(&mut port, &more);
+            json_patch::merge(&mut port, &overrides);
             json!({"type": "NodePort", "ports": [port, {"name": "b", "port": 81, "nodePort": 30_001}]})
         };
-        expect(&[
+        assert_errors(&[
             (port(json!({})), "spec.ports[0].name: Required value"),
             (
                 port(json!({"name": "b"})),
@@ -405,12 +405,12 @@ mod tests {
     }
 
     #[test]
-    fn selectors_have_as_many_labels_as_others() {
+    fn a_selector_has_a_limited_number_of_labels() {
         let labels = |count| {
             let all: Map<_, _> = (0..count).map(|n| (format!("k{n}"), json!("v"))).collect();
             json!({ "selector": all })
         };
-        expect(&[
+        assert_errors(&[
             (labels(SELECTOR_REQUIREMENTS_MAX), ""),
             (
                 labels(SELECTOR_REQUIREMENTS_MAX + 1),
@@ -421,7 +421,7 @@ mod tests {
 
     #[test]
     fn policies_are_for_the_types_that_have_them() {
-        expect(&[
+        assert_errors(&[
             (
                 json!({"sessionAffinity": "Cookie"}),
                 "spec.sessionAffinity: Unsupported value",
@@ -462,7 +462,7 @@ mod tests {
     }
 
     #[test]
-    fn assigned_addresses_stay() {
+    fn assigned_addresses_are_immutable() {
         let current = json!({"clusterIP": "10.43.0.1", "clusterIPs": ["10.43.0.1", "fd00::1"],
             "ipFamilies": ["IPv4", "IPv6"], "ipFamilyPolicy": "RequireDualStack"});
         let errors = |changes: Value| {
@@ -479,9 +479,9 @@ mod tests {
             changed.starts_with("spec.clusterIPs[0]: Invalid value"),
             "{changed}"
         );
-        let one = json!({"clusterIPs": ["10.43.0.1"], "ipFamilies": ["IPv4"]});
-        assert!(errors(one.clone()).contains("spec.ipFamilyPolicy: Invalid value"));
-        let mut single = one;
+        let ipv4_only = json!({"clusterIPs": ["10.43.0.1"], "ipFamilies": ["IPv4"]});
+        assert!(errors(ipv4_only.clone()).contains("spec.ipFamilyPolicy: Invalid value"));
+        let mut single = ipv4_only;
         single["ipFamilyPolicy"] = json!("SingleStack");
         assert_eq!(errors(single), "");
         assert_eq!(

@@ -32,11 +32,11 @@ pub(crate) fn service_cidr(object: &Value, causes: &mut Causes) {
 
 /// A change of a ServiceCIDR. A second range may be added.
 pub(crate) fn service_cidr_update(new: &Value, current: &Value, causes: &mut Causes) {
-    let (now, then) = (&new["spec"]["cidrs"], &current["spec"]["cidrs"]);
-    let then = then.as_array().map_or(&[][..], Vec::as_slice);
-    let keeps = now.as_array().is_some_and(|now| now.starts_with(then));
-    if !keeps {
-        causes.invalid("spec.cidrs", now, "field is immutable");
+    let (new_cidrs, old_cidrs) = (&new["spec"]["cidrs"], &current["spec"]["cidrs"]);
+    let old_cidrs = old_cidrs.as_array().map_or(&[][..], Vec::as_slice);
+    let keeps_old_cidrs = new_cidrs.as_array().is_some_and(|new_cidrs| new_cidrs.starts_with(old_cidrs));
+    if !keeps_old_cidrs {
+        causes.invalid("spec.cidrs", new_cidrs, "field is immutable");
     }
 }
 

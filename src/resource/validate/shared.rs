@@ -43,12 +43,12 @@ pub(super) fn check(spec: &Value, path: &str, causes: &mut Causes) {
     for (path, container) in each(spec, &path, "containers") {
         let limits = &container["resources"]["limits"];
         for (name, limit) in limits.as_object().into_iter().flatten() {
-            let most = &resources["limits"][name];
-            if let (Some(own), Some(all)) = (amount(limit), amount(most))
-                && own > all
+            let pod_limit = &resources["limits"][name];
+            if let (Some(container_max), Some(pod_max)) = (amount(limit), amount(pod_limit))
+                && container_max > pod_max
             {
-                let most = most.as_str().unwrap_or_default();
-                let detail = format!("must be less than or equal to pod limits of {most}");
+                let pod_limit = pod_limit.as_str().unwrap_or_default();
+                let detail = format!("must be less than or equal to pod limits of {pod_limit}");
                 causes.invalid(format!("{path}[{name}].limits"), limit, &detail);
             }
         }
@@ -63,7 +63,7 @@ mod tests {
 
     #[test]
     fn containers_stay_within_what_the_pod_asks_for() {
-        let own = json!({"requests": {"cpu": "1"}, "limits": {"cpu": "2"}});
+        let container_resources = json!({"requests": {"cpu": "1"}, "limits": {"cpu": "2"}});
         let table = [
             (
                 json!({"requests": {"cpu": "2"}, "limits": {"cpu": "3"}}),
@@ -94,14 +94,14 @@ mod tests {
                 "spec.resources.claims: Forbidden: claims may not be set for Resources at pod-level",
             ),
         ];
-        for (of_pod, expected) in table {
-            let container = |name: &str| json!({"name": name, "resources": own});
+        for (pod_resources, expected) in table {
+            let container = |name: &str| json!({"name": name, "resources": container_resources});
             let spec = json!({
-                "containers": [container("a"), container("b")], "resources": of_pod,
+                "containers": [container("a"), container("b")], "resources": pod_resources,
             });
             let mut causes = Causes::default();
             check(&spec, "spec", &mut causes);
-            assert_eq!(causes.to_string(), expected, "{of_pod}");
+            assert_eq!(causes.to_string(), expected, "{pod_resources}");
         }
     }
 }

@@ -19,9 +19,9 @@ const ACCESS_MODES: [&str; 4] = [
 const VOLUME_MODES: [&str; 2] = ["Block", "Filesystem"];
 /// The values of [`FOLLOW`].
 const FOLLOW_VALUES: [&str; 2] = ["false", "true"];
-const ONLY_GROWS: &str = "field can not be less than status.capacity";
+const SHRINK_ERROR: &str = "field can not be less than status.capacity";
 /// The fields of a PersistentVolume's spec that are not a volume source.
-const NOT_A_SOURCE: [&str; 9] = [
+const NON_SOURCE_FIELDS: [&str; 9] = [
     "accessModes",
     "capacity",
     "claimRef",
@@ -36,11 +36,11 @@ const NOT_A_SOURCE: [&str; 9] = [
 /// `v1 PersistentVolume`.
 pub(crate) fn volume(object: &Value, causes: &mut Causes) {
     let spec = &object["spec"];
-    access_modes(spec, "spec", causes);
+    check_access_modes(spec, "spec", causes);
     if spec["capacity"]["storage"].is_null() {
         causes.required("spec.capacity", "");
     } else {
-        size(&spec["capacity"], "spec.capacity", causes);
+        check_size(&spec["capacity"], "spec.capacity", causes);
     }
     one_of(spec, "spec", "volumeMode", &VOLUME_MODES, causes);
     let policies = ["Delete", "Recycle", "Retain"];
@@ -51,7 +51,7 @@ pub(crate) fn volume(object: &Value, causes: &mut Causes) {
         &policies,
         causes,
     );
-    let sources: Vec<&str> = sources(spec).collect();
+    let sources: Vec<&str> = source_kinds(spec).collect();
     match sources.as_slice() {
         [] => causes.required("spec", "must specify a volume type"),
         [_] => {}
@@ -95,8 +95,8 @@ pub(crate) fn volume(object: &Value, causes: &mut Causes) {
 /// Validates a change of a PersistentVolume. Its source is immutable.
 pub(crate) fn volume_update(new: &Value, current: &Value, causes: &mut Causes) {
     let (new, current) = (&new["spec"], &current["spec"]);
-    if sources(new)
-        .chain(sources(current))
+    if source_kinds(new)
+        .chain(source_kinds(current))
         .any(|kind| new[kind] != current[kind])
     {
         let detail = "spec.persistentvolumesource is immutable after creation";
@@ -111,18 +111,18 @@ pub(crate) fn volume_update(new: &Value, current: &Value, causes: &mut Causes) {
     }
 }
 
-fn sources(spec: &Value) -> impl Iterator<Item = &str> {
+fn source_kinds(spec: &Value) -> impl Iterator<Item = &str> {
     let fields = spec.as_object().into_iter().flatten();
-    let given = fields.filter(|(_, value)| !value.is_null());
-    let given = given.map(|(name, _)| name.as_str());
-    given.filter(|name| !NOT_A_SOURCE.contains(name))
+    let set_fields = fields.filter(|(_, value)| !value.is_null());
+    let set_fields = set_fields.map(|(name, _)| name.as_str());
+    set_fields.filter(|name| !NON_SOURCE_FIELDS.contains(name))
 }
 
 /// `v1 PersistentVolumeClaim`.
 pub(crate) fn claim(object: &Value, causes: &mut Causes) {
     claim_spec(&object["spec"], "spec", causes);
     let follow = &object["metadata"]["annotations"][FOLLOW];
-    if !follow.is_null() && !FOLLOW_VALUES.iter().any(|known| follow == known) {
+    if !follow.is_null() && !FOLLOW_VALUES.iter().any(|allowed| follow == allowed) {
         causes.not_supported(
             format!("metadata.annotations[{FOLLOW}]"),
             follow,
@@ -133,13 +133,13 @@ pub(crate) fn claim(object: &Value, causes: &mut Causes) {
 
 /// The `PersistentVolumeClaimSpec` at `path`: of a claim, or of a template for claims.
 pub(crate) fn claim_spec(spec: &Value, path: &str, causes: &mut Causes) {
-    access_modes(spec, path, causes);
+    check_access_modes(spec, path, causes);
     one_of(spec, path, "volumeMode", &VOLUME_MODES, causes);
     let requests = &spec["resources"]["requests"];
     if requests["storage"].is_null() {
         causes.required(format!("{path}.resources[storage]"), "");
     } else {
-        size(requests, &format!("{path}.resources"), causes);
+        check_size(requests, &format!("{path}.resources"), causes);
     }
 }
 
@@ -148,19 +148,19 @@ pub(crate) fn claim_spec(spec: &Value, path: &str, causes: &mut Causes) {
 pub(crate) fn claim_update(new: &Value, current: &Value, causes: &mut Causes) {
     let is_bound = current["status"]["phase"] == "Bound";
     let (new, current) = (&new["spec"], &current["spec"]);
-    let mut as_before = new.clone();
+    let mut new_fixed = new.clone();
     for field in ["volumeName", "storageClassName"] {
         if filled_text(&current[field]).is_none() && current[field] != "" {
-            remove(&mut as_before, field);
+            remove(&mut new_fixed, field);
         }
     }
-    let mut before = current.clone();
+    let mut old_fixed = current.clone();
     if is_bound {
-        for spec in [&mut as_before, &mut before] {
+        for spec in [&mut new_fixed, &mut old_fixed] {
             remove(spec, "resources");
         }
     }
-    if as_before != before {
+    if new_fixed != old_fixed {
         let detail = "spec is immutable after creation except resources.requests and volumeAttributesClassName for \
                       bound claims";
         return causes.forbidden("spec", detail);
@@ -171,7 +171,7 @@ pub(crate) fn claim_update(new: &Value, current: &Value, causes: &mut Causes) {
             .map(Quantity::value)
     };
     if storage(new) < storage(current) {
-        causes.forbidden("spec.resources.requests.storage", ONLY_GROWS);
+        causes.forbidden("spec.resources.requests.storage", SHRINK_ERROR);
     }
 }
 
@@ -182,7 +182,7 @@ pub(crate) fn class(object: &Value, causes: &mut Causes) {
     }
     if object["provisioner"] == LOCAL_PATH {
         for (name, value) in object["parameters"].as_object().into_iter().flatten() {
-            let known: &[&str] = match name.as_str() {
+            let allowed: &[&str] = match name.as_str() {
                 NODE_LOST => &[WAIT, RECREATE_EMPTY],
                 FOLLOW => &FOLLOW_VALUES,
                 SIZE => &[ENFORCED],
@@ -191,8 +191,8 @@ pub(crate) fn class(object: &Value, causes: &mut Causes) {
                     continue;
                 }
             };
-            if !known.iter().any(|known| value == known) {
-                causes.not_supported(format!("parameters[{name}]"), value, known);
+            if !allowed.iter().any(|choice| value == choice) {
+                causes.not_supported(format!("parameters[{name}]"), value, allowed);
             }
         }
         if object["parameters"][SIZE] == ENFORCED && object["allowVolumeExpansion"] == true {
@@ -201,13 +201,13 @@ pub(crate) fn class(object: &Value, causes: &mut Causes) {
         }
     }
     let modes = ["Immediate", "WaitForFirstConsumer"];
-    for (field, known) in [
+    for (field, allowed) in [
         ("reclaimPolicy", ["Delete", "Retain"]),
         ("volumeBindingMode", modes),
     ] {
         let value = &object[field];
-        if !known.iter().any(|known| value == known) {
-            causes.not_supported(field, value, &known);
+        if !allowed.iter().any(|choice| value == choice) {
+            causes.not_supported(field, value, &allowed);
         }
     }
 }
@@ -243,7 +243,7 @@ pub(crate) fn attachment(object: &Value, causes: &mut Causes) {
     }
 }
 
-fn access_modes(spec: &Value, path: &str, causes: &mut Causes) {
+fn check_access_modes(spec: &Value, path: &str, causes: &mut Causes) {
     let modes = spec["accessModes"]
         .as_array()
         .map(Vec::as_slice)
@@ -255,7 +255,7 @@ fn access_modes(spec: &Value, path: &str, causes: &mut Causes) {
         );
     }
     for (path, mode) in each(spec, path, "accessModes") {
-        if !ACCESS_MODES.iter().any(|known| mode == known) {
+        if !ACCESS_MODES.iter().any(|allowed| mode == allowed) {
             causes.not_supported(path, mode, &ACCESS_MODES);
         }
     }
@@ -265,7 +265,7 @@ fn access_modes(spec: &Value, path: &str, causes: &mut Causes) {
     }
 }
 
-fn size(amounts: &Value, path: &str, causes: &mut Causes) {
+fn check_size(amounts: &Value, path: &str, causes: &mut Causes) {
     let text = &amounts["storage"];
     let quantity = text.as_str().and_then(|text| Quantity::parse(text).ok());
     if quantity.is_none_or(|quantity| quantity.is_negative() || quantity.value() == 0) {
@@ -287,15 +287,15 @@ mod tests {
         causes.to_string()
     }
 
-    fn spec(more: &Value) -> Value {
+    fn spec(overrides: &Value) -> Value {
         let mut spec = json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}});
-        json_patch::merge(&mut spec, more);
+        json_patch::merge(&mut spec, overrides);
         json!({"spec": spec})
     }
 
     #[test]
     fn a_claim_needs_access_modes_and_a_size() {
-        for (more, complaint) in [
+        for (overrides, expected) in [
             (json!({}), ""),
             (
                 json!({"accessModes": []}),
@@ -318,10 +318,10 @@ mod tests {
                 "spec.resources[storage]: Invalid value: \"0\"",
             ),
         ] {
-            let found = messages(|causes| claim(&spec(&more), causes));
+            let errors = messages(|causes| claim(&spec(&overrides), causes));
             assert!(
-                found.starts_with(complaint) && found.is_empty() == complaint.is_empty(),
-                "{found}"
+                errors.starts_with(expected) && errors.is_empty() == expected.is_empty(),
+                "{errors}"
             );
         }
     }
@@ -334,7 +334,7 @@ mod tests {
         let update =
             |new: &Value, current: &Value| messages(|causes| claim_update(new, current, causes));
         assert_eq!(update(&spec(&size("2Gi")), &bound), "");
-        assert!(update(&spec(&size("1Mi")), &bound).contains(ONLY_GROWS));
+        assert!(update(&spec(&size("1Mi")), &bound).contains(SHRINK_ERROR));
         assert!(
             update(
                 &spec(&json!({"volumeName": "w", "storageClassName": "c"})),
@@ -345,16 +345,16 @@ mod tests {
         assert_eq!(
             update(&bound, &spec(&json!({}))),
             "",
-            "filled in by a controller"
+            "a controller may fill in unset fields"
         );
         assert!(
             update(&spec(&size("2Gi")), &spec(&json!({}))).contains("immutable"),
-            "not bound yet"
+            "an unbound claim cannot grow"
         );
-        let none = spec(&json!({"storageClassName": ""}));
+        let classless = spec(&json!({"storageClassName": ""}));
         assert!(
-            update(&spec(&json!({"storageClassName": "c"})), &none).contains("immutable"),
-            "it wants no class"
+            update(&spec(&json!({"storageClassName": "c"})), &classless).contains("immutable"),
+            "an explicitly empty class cannot change"
         );
     }
 
@@ -383,14 +383,14 @@ mod tests {
 
     #[test]
     fn a_volume_has_one_source() {
-        let volume = |more: Value| {
+        let volume = |overrides: Value| {
             let mut spec =
                 json!({"accessModes": ["ReadWriteOnce"], "capacity": {"storage": "1Gi"}});
-            json_patch::merge(&mut spec, &more);
+            json_patch::merge(&mut spec, &overrides);
             json!({"spec": spec})
         };
         let host = volume(json!({"hostPath": {"path": "/a"}}));
-        for (object, complaint) in [
+        for (object, expected) in [
             (host.clone(), ""),
             (
                 volume(json!({})),
@@ -409,10 +409,10 @@ mod tests {
                 "spec.nfs.path: Required value",
             ),
         ] {
-            let found = messages(|causes| super::volume(&object, causes));
+            let errors = messages(|causes| super::volume(&object, causes));
             assert!(
-                found.starts_with(complaint) && found.is_empty() == complaint.is_empty(),
-                "{found}"
+                errors.starts_with(expected) && errors.is_empty() == expected.is_empty(),
+                "{errors}"
             );
         }
         let moved = volume(json!({"hostPath": {"path": "/b"}}));

@@ -25,7 +25,7 @@ const HOST_PATH_TYPES: [&str; 8] = [
 
 /// The `PodSpec` at `path`.
 pub(super) fn check(spec: &Value, path: &str, causes: &mut Causes) {
-    ids(
+    check_ids(
         &spec["securityContext"],
         &format!("{path}.securityContext"),
         causes,
@@ -33,17 +33,17 @@ pub(super) fn check(spec: &Value, path: &str, causes: &mut Causes) {
     for list in ["containers", "initContainers"] {
         for (path, container) in each(spec, path, list) {
             let path = format!("{path}.securityContext");
-            ids(&container["securityContext"], &path, causes);
+            check_ids(&container["securityContext"], &path, causes);
         }
     }
     for (path, volume) in each(spec, path, "volumes") {
         for kind in ["configMap", "secret", "downwardAPI", "projected"] {
             let (source, path) = (&volume[kind], format!("{path}.{kind}"));
-            mode(source, &path, "defaultMode", causes);
-            item_modes(source, &path, causes);
+            check_mode(source, &path, "defaultMode", causes);
+            check_item_modes(source, &path, causes);
             for (path, projection) in each(source, &path, "sources") {
                 for kind in ["configMap", "secret", "downwardAPI"] {
-                    item_modes(&projection[kind], &format!("{path}.{kind}"), causes);
+                    check_item_modes(&projection[kind], &format!("{path}.{kind}"), causes);
                 }
             }
         }
@@ -53,26 +53,26 @@ pub(super) fn check(spec: &Value, path: &str, causes: &mut Causes) {
     }
 }
 
-fn item_modes(source: &Value, path: &str, causes: &mut Causes) {
+fn check_item_modes(source: &Value, path: &str, causes: &mut Causes) {
     for (path, item) in each(source, path, "items") {
-        mode(item, &path, "mode", causes);
+        check_mode(item, &path, "mode", causes);
     }
 }
 
-fn mode(object: &Value, path: &str, field: &str, causes: &mut Causes) {
+fn check_mode(object: &Value, path: &str, field: &str, causes: &mut Causes) {
     let value = &object[field];
-    let fits = |mode| (0..=MODE_MAX).contains(&mode);
-    if value.as_i64().is_some_and(|mode| !fits(mode)) {
+    let is_valid = |mode| (0..=MODE_MAX).contains(&mode);
+    if value.as_i64().is_some_and(|mode| !is_valid(mode)) {
         let detail = "must be a number between 0 and 0777 (octal), both inclusive";
         causes.invalid(format!("{path}.{field}"), value, detail);
     }
 }
 
-fn ids(context: &Value, path: &str, causes: &mut Causes) {
+fn check_ids(context: &Value, path: &str, causes: &mut Causes) {
     let groups = each(context, path, "supplementalGroups");
     let fields = ["runAsUser", "runAsGroup", "fsGroup"];
-    let named = fields.map(|field| (format!("{path}.{field}"), &context[field]));
-    for (path, value) in named.into_iter().chain(groups) {
+    let single_ids = fields.map(|field| (format!("{path}.{field}"), &context[field]));
+    for (path, value) in single_ids.into_iter().chain(groups) {
         if value.as_i64().is_some_and(|id| !(0..=ID_MAX).contains(&id)) {
             let detail = format!("must be between 0 and {ID_MAX}, inclusive");
             causes.invalid(path, value, &detail);
@@ -86,7 +86,7 @@ mod tests {
 
     use super::*;
 
-    fn causes(spec: &Value) -> String {
+    fn errors_of(spec: &Value) -> String {
         let mut causes = Causes::default();
         check(spec, "spec", &mut causes);
         causes.to_string()
@@ -95,7 +95,7 @@ mod tests {
     #[test]
     fn modes_are_octal_numbers() {
         let item = json!([{"key": "k", "path": "p", "mode": 0o1000}]);
-        let refusal = "must be a number between 0 and 0777 (octal), both inclusive";
+        let detail = "must be a number between 0 and 0777 (octal), both inclusive";
         for (source, field) in [
             (
                 json!({"secret": {"defaultMode": 600}}),
@@ -114,40 +114,40 @@ mod tests {
                 "projected.sources[0].secret.items[0].mode: Invalid value: 512",
             ),
         ] {
-            let found = causes(&json!({"volumes": [source]}));
-            assert_eq!(found, format!("spec.volumes[0].{field}: {refusal}"));
+            let errors = errors_of(&json!({"volumes": [source]}));
+            assert_eq!(errors, format!("spec.volumes[0].{field}: {detail}"));
         }
         assert_eq!(
-            causes(&json!({"volumes": [{"secret": {"defaultMode": 0o777}}]})),
+            errors_of(&json!({"volumes": [{"secret": {"defaultMode": 0o777}}]})),
             ""
         );
     }
 
     #[test]
-    fn types_and_numbers() {
+    fn host_paths_and_ids_are_validated() {
         let volumes = json!([{"hostPath": {"path": "/a".repeat(1 << 19)}}]);
         assert_eq!(
-            causes(&json!({"volumes": volumes})),
+            errors_of(&json!({"volumes": volumes})),
             "spec.volumes[0].hostPath.path: Too long: may not be more than 4095 bytes"
         );
         let volumes = json!([{"hostPath": {"path": "/", "type": "Folder"}}]);
         assert!(
-            causes(&json!({"volumes": volumes}))
+            errors_of(&json!({"volumes": volumes}))
                 .starts_with("spec.volumes[0].hostPath.type: Unsupported value")
         );
         assert_eq!(
-            causes(&json!({"volumes": [{"hostPath": {"path": "/", "type": ""}}]})),
+            errors_of(&json!({"volumes": [{"hostPath": {"path": "/", "type": ""}}]})),
             ""
         );
         assert_eq!(
-            causes(
+            errors_of(
                 &json!({"securityContext": {"fsGroup": -1, "runAsUser": 0, "supplementalGroups": [1]}})
             ),
             "spec.securityContext.fsGroup: Invalid value: -1: must be between 0 and 2147483647, inclusive"
         );
-        let own = json!({"containers": [{"securityContext": {"runAsUser": 4_294_967_295_u32}}]});
+        let huge_id = json!({"containers": [{"securityContext": {"runAsUser": 4_294_967_295_u32}}]});
         assert!(
-            causes(&own).starts_with("spec.containers[0].securityContext.runAsUser: Invalid value")
+            errors_of(&huge_id).starts_with("spec.containers[0].securityContext.runAsUser: Invalid value")
         );
     }
 }

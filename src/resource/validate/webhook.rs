@@ -16,21 +16,21 @@ use crate::resource::webhook::conditions::{self, AUTHORIZER};
 
 const OPERATIONS: [&str; 5] = ["*", "CONNECT", "CREATE", "DELETE", "UPDATE"];
 /// The maximum timeout of a webhook, as in Kubernetes.
-const SECONDS_MAX: i64 = 30;
+const TIMEOUT_SECONDS_MAX: i64 = 30;
 
 /// `MutatingWebhookConfiguration` and `ValidatingWebhookConfiguration`.
 pub(crate) fn configuration(object: &Value, causes: &mut Causes) {
     let mut seen = BTreeSet::new();
     for (path, hook) in each(object, "", "webhooks") {
-        self::hook(hook, &path, causes);
+        self::check_hook(hook, &path, causes);
         if !seen.insert(hook["name"].to_string()) {
             causes.duplicate(format!("{path}.name"), &hook["name"]);
         }
     }
 }
 
-fn hook(hook: &Value, path: &str, causes: &mut Causes) {
-    qualified(&hook["name"], &format!("{path}.name"), causes);
+fn check_hook(hook: &Value, path: &str, causes: &mut Causes) {
+    check_name(&hook["name"], &format!("{path}.name"), causes);
     matching(hook, path, "rules", causes);
     one_of(hook, path, "failurePolicy", &["Fail", "Ignore"], causes);
     one_of(
@@ -49,18 +49,18 @@ fn hook(hook: &Value, path: &str, causes: &mut Causes) {
     }
     one_of(hook, path, "sideEffects", &effects, causes);
     let versions = &hook["admissionReviewVersions"];
-    let at = format!("{path}.admissionReviewVersions");
-    let known = |version: &Value| version == "v1" || version == "v1beta1";
+    let field_path = format!("{path}.admissionReviewVersions");
+    let is_supported = |version: &Value| version == "v1" || version == "v1beta1";
     if !is_filled(versions) {
-        causes.required(at, "must specify one of v1, v1beta1");
-    } else if !versions.as_array().into_iter().flatten().any(known) {
+        causes.required(field_path, "must specify one of v1, v1beta1");
+    } else if !versions.as_array().into_iter().flatten().any(is_supported) {
         let detail = "must include at least one of v1, v1beta1";
-        causes.invalid(at, versions, detail);
+        causes.invalid(field_path, versions, detail);
     }
     let seconds = &hook["timeoutSeconds"];
     if seconds
         .as_i64()
-        .is_some_and(|seconds| !(1..=SECONDS_MAX).contains(&seconds))
+        .is_some_and(|seconds| !(1..=TIMEOUT_SECONDS_MAX).contains(&seconds))
     {
         let detail = "the timeout value must be between 1 and 30 seconds";
         causes.invalid(format!("{path}.timeoutSeconds"), seconds, detail);
@@ -70,12 +70,12 @@ fn hook(hook: &Value, path: &str, causes: &mut Causes) {
         &format!("{path}.clientConfig"),
         causes,
     );
-    let at = format!("{path}.matchConditions");
-    conditions::check(&hook["matchConditions"], &at, &[AUTHORIZER], causes);
+    let field_path = format!("{path}.matchConditions");
+    conditions::check(&hook["matchConditions"], &field_path, &[AUTHORIZER], causes);
 }
 
 /// Validates a name like `pods.example.com`.
-fn qualified(name: &Value, path: &str, causes: &mut Causes) {
+fn check_name(name: &Value, path: &str, causes: &mut Causes) {
     let Some(text) = filled_text(name) else {
         return causes.required(path, "");
     };
@@ -90,7 +90,7 @@ fn qualified(name: &Value, path: &str, causes: &mut Causes) {
 /// Validates the rules, in the field `rules`, and the selectors.
 pub(super) fn matching(matching: &Value, path: &str, rules: &str, causes: &mut Causes) {
     for (path, rule) in each(matching, path, rules) {
-        self::rule(rule, &path, causes);
+        self::check_rule(rule, &path, causes);
     }
     one_of(
         matching,
@@ -102,31 +102,31 @@ pub(super) fn matching(matching: &Value, path: &str, rules: &str, causes: &mut C
     for field in ["namespaceSelector", "objectSelector"] {
         let selector = &matching[field];
         if !selector.is_null()
-            && let Err(why) = Labels::of_json(selector)
+            && let Err(error) = Labels::of_json(selector)
         {
-            causes.invalid(format!("{path}.{field}"), selector, &why.to_string());
+            causes.invalid(format!("{path}.{field}"), selector, &error.to_string());
         }
     }
 }
 
-fn rule(rule: &Value, path: &str, causes: &mut Causes) {
+fn check_rule(rule: &Value, path: &str, causes: &mut Causes) {
     for field in ["operations", "apiGroups", "apiVersions", "resources"] {
-        let at = format!("{path}.{field}");
+        let field_path = format!("{path}.{field}");
         let list = rule[field].as_array().map_or(&[][..], Vec::as_slice);
         if list.is_empty() {
-            causes.required(at, "");
+            causes.required(field_path, "");
             continue;
         }
         if field != "resources" && list.len() > 1 && list.contains(&json!("*")) {
             let detail = "if '*' is present, must not specify other values";
-            causes.invalid(at.clone(), &rule[field], detail);
+            causes.invalid(field_path.clone(), &rule[field], detail);
         }
         for (index, item) in list.iter().enumerate() {
-            let at = format!("{at}[{index}]");
-            if field == "operations" && !OPERATIONS.iter().any(|one| item == one) {
-                causes.not_supported(at, item, &OPERATIONS);
+            let field_path = format!("{field_path}[{index}]");
+            if field == "operations" && !OPERATIONS.iter().any(|operation| item == operation) {
+                causes.not_supported(field_path, item, &OPERATIONS);
             } else if field != "apiGroups" && filled_text(item).is_none() {
-                causes.required(at, "");
+                causes.required(field_path, "");
             }
         }
     }
@@ -140,9 +140,9 @@ pub(in crate::resource) fn client_config(config: &Value, path: &str, causes: &mu
         causes.required(path, "exactly one of url or service is required");
     }
     if let Some(text) = url.as_str()
-        && let Some(why) = bad_url(text)
+        && let Some(error) = url_error(text)
     {
-        causes.invalid(format!("{path}.url"), url, why);
+        causes.invalid(format!("{path}.url"), url, error);
     }
     if service.is_object() {
         for field in ["name", "namespace"] {
@@ -150,8 +150,8 @@ pub(in crate::resource) fn client_config(config: &Value, path: &str, causes: &mu
                 causes.required(format!("{path}.service.{field}"), "");
             }
         }
-        if let Some(place) = filled_text(&service["path"])
-            && (!place.starts_with('/') || place.contains("//") || place.contains(['?', '#', ' ']))
+        if let Some(url_path) = filled_text(&service["path"])
+            && (!url_path.starts_with('/') || url_path.contains("//") || url_path.contains(['?', '#', ' ']))
         {
             let detail = "must be a path that begins with a '/'";
             causes.invalid(format!("{path}.service.path"), &service["path"], detail);
@@ -168,7 +168,7 @@ pub(in crate::resource) fn client_config(config: &Value, path: &str, causes: &mu
     }
 }
 
-fn bad_url(text: &str) -> Option<&'static str> {
+fn url_error(text: &str) -> Option<&'static str> {
     let Ok(url) = Url::parse(text) else {
         return Some("url must be a valid URL");
     };
@@ -191,7 +191,7 @@ fn bad_url(text: &str) -> Option<&'static str> {
 mod tests {
     use super::*;
 
-    fn faults(change: &Value) -> String {
+    fn invalid_fields(change: &Value) -> String {
         let mut hook = json!({
             "name": "a.example.com", "sideEffects": "None", "admissionReviewVersions": ["v1"],
             "clientConfig": {"url": "https://a/b"},
@@ -208,7 +208,7 @@ mod tests {
 
     #[test]
     fn webhook_that_cannot_work_is_refused() {
-        assert_eq!(faults(&json!({})), "");
+        assert_eq!(invalid_fields(&json!({})), "");
         for (change, field) in [
             (json!({"name": "short.com"}), "name"),
             (json!({"sideEffects": null}), "sideEffects"),
@@ -244,7 +244,7 @@ mod tests {
                 "objectSelector",
             ),
         ] {
-            assert_eq!(faults(&change), field, "{change}");
+            assert_eq!(invalid_fields(&change), field, "{change}");
         }
     }
 }

@@ -12,7 +12,7 @@ use crate::resource::selector::Labels;
 /// `apps/v1 Deployment`.
 pub(crate) fn deployment(object: &Value, causes: &mut Causes) {
     let spec = &object["spec"];
-    let selector = replicas_selector_template(spec, "deployment", causes);
+    let selector = check_common_spec(spec, "deployment", causes);
     if selector.is_some_and(|selector| selector.names(HASH_LABEL)) {
         // Kubernetes accepts this, and then creates endless ReplicaSets and pods.
         let detail = format!(
@@ -21,11 +21,11 @@ pub(crate) fn deployment(object: &Value, causes: &mut Causes) {
         causes.invalid("spec.selector", &spec["selector"], &detail);
     }
     non_negative(spec, "spec", "revisionHistoryLimit", causes);
-    strategy(&spec["strategy"], causes);
-    let ready = spec["minReadySeconds"].as_i64().unwrap_or(0);
+    check_strategy(&spec["strategy"], causes);
+    let min_ready = spec["minReadySeconds"].as_i64().unwrap_or(0);
     if spec["progressDeadlineSeconds"]
         .as_i64()
-        .is_some_and(|deadline| deadline <= ready)
+        .is_some_and(|deadline| deadline <= min_ready)
     {
         let value = &spec["progressDeadlineSeconds"];
         causes.invalid(
@@ -38,7 +38,7 @@ pub(crate) fn deployment(object: &Value, causes: &mut Causes) {
 
 /// `apps/v1 ReplicaSet`.
 pub fn replica_set(object: &Value, causes: &mut Causes) {
-    replicas_selector_template(&object["spec"], "replicaset", causes);
+    check_common_spec(&object["spec"], "replicaset", causes);
 }
 
 /// `v1 ReplicationController`, whose selector is a map.
@@ -52,13 +52,13 @@ pub(crate) fn replication_controller(object: &Value, causes: &mut Causes) {
         return;
     }
     spec["selector"] = json!({ "matchLabels": spec["selector"] });
-    replicas_selector_template(&spec, "replicationcontroller", causes);
+    check_common_spec(&spec, "replicationcontroller", causes);
 }
 
 /// `apps/v1 DaemonSet`.
 pub(crate) fn daemon_set(object: &Value, causes: &mut Causes) {
     let spec = &object["spec"];
-    replicas_selector_template(spec, "daemonset", causes);
+    check_common_spec(spec, "daemonset", causes);
     non_negative(spec, "spec", "revisionHistoryLimit", causes);
     let strategy = &spec["updateStrategy"];
     one_of(
@@ -73,8 +73,8 @@ pub(crate) fn daemon_set(object: &Value, causes: &mut Causes) {
         return;
     }
     let path = "spec.updateStrategy.rollingUpdate";
-    let surge = amount(rolling, path, "maxSurge", causes);
-    let unavailable = amount(rolling, path, "maxUnavailable", causes);
+    let surge = check_amount(rolling, path, "maxSurge", causes);
+    let unavailable = check_amount(rolling, path, "maxUnavailable", causes);
     match (surge, unavailable) {
         (Some(0), Some(0)) => {
             let detail = "cannot be 0 when maxSurge is 0";
@@ -90,8 +90,8 @@ pub(crate) fn daemon_set(object: &Value, causes: &mut Causes) {
 
 /// `apps/v1 StatefulSet`.
 pub(crate) fn stateful_set(object: &Value, causes: &mut Causes) {
-    let spec = &with_claims(&object["spec"]);
-    replicas_selector_template(spec, "statefulset", causes);
+    let spec = &with_claim_volumes(&object["spec"]);
+    check_common_spec(spec, "statefulset", causes);
     non_negative(spec, "spec", "revisionHistoryLimit", causes);
     one_of(
         spec,
@@ -132,7 +132,7 @@ pub(crate) fn stateful_set(object: &Value, causes: &mut Causes) {
 }
 
 /// The spec with a volume for each claim template, because the pods' containers mount them.
-fn with_claims(spec: &Value) -> Value {
+fn with_claim_volumes(spec: &Value) -> Value {
     let mut spec = spec.clone();
     let claims = spec["volumeClaimTemplates"].as_array().cloned();
     let names = claims
@@ -145,20 +145,20 @@ fn with_claims(spec: &Value) -> Value {
     }
     let pod = &mut spec["template"]["spec"];
     let volumes = pod["volumes"].as_array().cloned().unwrap_or_default();
-    let own = volumes
+    let other_volumes = volumes
         .into_iter()
         .filter(|volume| !names.contains(&volume["name"]));
-    let claimed = names.iter().map(|name| {
+    let claim_volumes = names.iter().map(|name| {
         let claim = json!({ "claimName": name });
         json!({"name": name, "persistentVolumeClaim": claim})
     });
-    pod["volumes"] = own.chain(claimed).collect();
+    pod["volumes"] = other_volumes.chain(claim_volumes).collect();
     spec
 }
 
 /// Validates a change of a StatefulSet. Fields that affect the identity of its pods are immutable.
 pub(crate) fn stateful_set_update(new: &Value, current: &Value, causes: &mut Causes) {
-    const FREE: [&str; 8] = [
+    const MUTABLE_FIELDS: [&str; 8] = [
         "replicas",
         "ordinals",
         "template",
@@ -168,14 +168,14 @@ pub(crate) fn stateful_set_update(new: &Value, current: &Value, causes: &mut Cau
         "minReadySeconds",
         "status",
     ];
-    let fixed = |object: &Value| {
+    let immutable_part = |object: &Value| {
         let mut spec = object["spec"].clone();
         if let Some(fields) = spec.as_object_mut() {
-            fields.retain(|field, _| !FREE.contains(&field.as_str()));
+            fields.retain(|field, _| !MUTABLE_FIELDS.contains(&field.as_str()));
         }
         spec
     };
-    if fixed(new) != fixed(current) {
+    if immutable_part(new) != immutable_part(current) {
         let detail = "updates to statefulset spec for fields other than 'replicas', 'ordinals', 'template', \
             'updateStrategy', 'revisionHistoryLimit', 'persistentVolumeClaimRetentionPolicy' and 'minReadySeconds' are \
             forbidden";
@@ -192,7 +192,7 @@ pub(crate) fn disruption_budget(object: &Value, causes: &mut Causes) {
     }
     for field in ["minAvailable", "maxUnavailable"] {
         if !spec[field].is_null() {
-            amount(spec, "spec", field, causes);
+            check_amount(spec, "spec", field, causes);
         }
     }
     if !spec["selector"].is_null()
@@ -211,7 +211,7 @@ pub(crate) fn disruption_budget(object: &Value, causes: &mut Causes) {
 }
 
 /// Checks a number or percentage, and returns it.
-fn amount(object: &Value, path: &str, field: &str, causes: &mut Causes) -> Option<i64> {
+fn check_amount(object: &Value, path: &str, field: &str, causes: &mut Causes) -> Option<i64> {
     let value = &object[field];
     let amount = int_or_percent(value);
     match amount {
@@ -223,7 +223,7 @@ fn amount(object: &Value, path: &str, field: &str, causes: &mut Causes) -> Optio
             let detail = "must be greater than or equal to 0";
             causes.invalid(format!("{path}.{field}"), value, detail);
         }
-        Some(share) if value.is_string() && share > 100 => {
+        Some(percent) if value.is_string() && percent > 100 => {
             let detail = "must not be greater than 100%";
             causes.invalid(format!("{path}.{field}"), value, detail);
         }
@@ -241,11 +241,11 @@ pub(crate) fn selector_is_immutable(new: &Value, current: &Value, causes: &mut C
 }
 
 /// Returns the selector if it is valid.
-fn replicas_selector_template(spec: &Value, kind: &str, causes: &mut Causes) -> Option<Labels> {
+fn check_common_spec(spec: &Value, kind: &str, causes: &mut Causes) -> Option<Labels> {
     non_negative(spec, "spec", "replicas", causes);
     non_negative(spec, "spec", "minReadySeconds", causes);
     let matcher = selector(spec, kind, causes);
-    template(&spec["template"], matcher.as_ref(), causes);
+    check_template(&spec["template"], matcher.as_ref(), causes);
     matcher
 }
 
@@ -271,7 +271,7 @@ pub(super) fn selector(spec: &Value, kind: &str, causes: &mut Causes) -> Option<
 }
 
 /// Validates the pod template of a long-running workload.
-fn template(template: &Value, matcher: Option<&Labels>, causes: &mut Causes) {
+fn check_template(template: &Value, matcher: Option<&Labels>, causes: &mut Causes) {
     pod_template(template, "spec.template", matcher, &["Always"], causes);
     if !template["spec"]["activeDeadlineSeconds"].is_null() {
         let detail = "activeDeadlineSeconds in ReplicaSet is not Supported";
@@ -280,9 +280,9 @@ fn template(template: &Value, matcher: Option<&Labels>, causes: &mut Causes) {
 }
 
 /// `v1 PodTemplate`.
-pub(crate) fn template_alone(object: &Value, causes: &mut Causes) {
-    let restarts = ["Always", "Never", "OnFailure"];
-    pod_template(&object["template"], "template", None, &restarts, causes);
+pub(crate) fn pod_template_object(object: &Value, causes: &mut Causes) {
+    let restart_policies = ["Always", "Never", "OnFailure"];
+    pod_template(&object["template"], "template", None, &restart_policies, causes);
 }
 
 /// The `PodTemplateSpec` at `path`, whose pods may have one of these restart policies.
@@ -290,34 +290,34 @@ pub(super) fn pod_template(
     template: &Value,
     path: &str,
     matcher: Option<&Labels>,
-    restarts: &[&str],
+    restart_policies: &[&str],
     causes: &mut Causes,
 ) {
-    let found = &template["metadata"]["labels"];
-    if matcher.is_some_and(|matcher| !matcher.matches_json(found)) {
-        let shown = if found.is_null() {
+    let pod_labels = &template["metadata"]["labels"];
+    if matcher.is_some_and(|matcher| !matcher.matches_json(pod_labels)) {
+        let reported = if pod_labels.is_null() {
             json!({})
         } else {
-            found.clone()
+            pod_labels.clone()
         };
         let detail = "`selector` does not match template `labels`";
-        causes.invalid(format!("{path}.metadata.labels"), &shown, detail);
+        causes.invalid(format!("{path}.metadata.labels"), &reported, detail);
     }
-    labels(found, &format!("{path}.metadata.labels"), causes);
-    let notes = &template["metadata"]["annotations"];
-    annotations(notes, &format!("{path}.metadata.annotations"), causes);
+    labels(pod_labels, &format!("{path}.metadata.labels"), causes);
+    let pod_annotations = &template["metadata"]["annotations"];
+    annotations(pod_annotations, &format!("{path}.metadata.annotations"), causes);
     let spec = &template["spec"];
     pod::spec(spec, &format!("{path}.spec"), causes);
-    if !restarts
+    if !restart_policies
         .iter()
         .any(|policy| spec["restartPolicy"] == *policy)
     {
         let path = format!("{path}.spec.restartPolicy");
-        causes.not_supported(path, &spec["restartPolicy"], restarts);
+        causes.not_supported(path, &spec["restartPolicy"], restart_policies);
     }
 }
 
-fn strategy(strategy: &Value, causes: &mut Causes) {
+fn check_strategy(strategy: &Value, causes: &mut Causes) {
     match strategy["type"].as_str() {
         Some("Recreate") => {
             if !strategy["rollingUpdate"].is_null() {
@@ -325,7 +325,7 @@ fn strategy(strategy: &Value, causes: &mut Causes) {
                 causes.forbidden("spec.strategy.rollingUpdate", detail);
             }
         }
-        Some("RollingUpdate") => rolling_update(&strategy["rollingUpdate"], causes),
+        Some("RollingUpdate") => check_rolling_update(&strategy["rollingUpdate"], causes),
         _ => causes.not_supported(
             "spec.strategy.type",
             &strategy["type"],
@@ -334,9 +334,9 @@ fn strategy(strategy: &Value, causes: &mut Causes) {
     }
 }
 
-fn rolling_update(rolling: &Value, causes: &mut Causes) {
+fn check_rolling_update(rolling: &Value, causes: &mut Causes) {
     let path = |field: &str| format!("spec.strategy.rollingUpdate.{field}");
-    let mut amount = |field: &str| {
+    let mut check_field = |field: &str| {
         let value = &rolling[field];
         let amount = int_or_percent(value);
         match amount {
@@ -351,13 +351,13 @@ fn rolling_update(rolling: &Value, causes: &mut Causes) {
         }
         amount
     };
-    let (unavailable, surge) = (amount("maxUnavailable"), amount("maxSurge"));
+    let (unavailable, surge) = (check_field("maxUnavailable"), check_field("maxSurge"));
     if unavailable == Some(0) && surge == Some(0) {
         let detail = "may not be 0 when `maxSurge` is 0";
         causes.invalid(path("maxUnavailable"), &rolling["maxUnavailable"], detail);
     }
-    let percent = rolling["maxUnavailable"].is_string();
-    if percent && unavailable.is_some_and(|share| share > 100) {
+    let is_percent = rolling["maxUnavailable"].is_string();
+    if is_percent && unavailable.is_some_and(|percent| percent > 100) {
         let detail = "must not be greater than 100%";
         causes.invalid(path("maxUnavailable"), &rolling["maxUnavailable"], detail);
     }
@@ -368,8 +368,8 @@ fn int_or_percent(value: &Value) -> Option<i64> {
     match value {
         Value::String(text) => {
             let digits = text.strip_suffix('%')?;
-            let plain = digits.bytes().all(|b| b.is_ascii_digit());
-            digits.parse().ok().filter(|_| plain)
+            let is_numeric = digits.bytes().all(|b| b.is_ascii_digit());
+            digits.parse().ok().filter(|_| is_numeric)
         }
         other => other.as_i64(),
     }
@@ -380,7 +380,7 @@ mod tests {
     use super::*;
     use crate::resource::defaults;
 
-    fn valid() -> Value {
+    fn valid_deployment() -> Value {
         let mut object = json!({"metadata": {"name": "web"}, "spec": {
             "selector": {"matchLabels": {"app": "web"}},
             "template": {
@@ -453,7 +453,7 @@ mod tests {
             ),
         ];
         for (pointer, value, expected) in table {
-            let mut object = valid();
+            let mut object = valid_deployment();
             *object.pointer_mut(pointer).unwrap() = value.clone();
             let mut causes = Causes::default();
             deployment(&object, &mut causes);
@@ -469,7 +469,7 @@ mod tests {
             json!({ "matchLabels": labels }),
             json!({"matchExpressions": [{"key": HASH_LABEL, "operator": "Exists"}]}),
         ] {
-            let mut object = valid();
+            let mut object = valid_deployment();
             object["spec"]["selector"] = selector;
             object["spec"]["template"]["metadata"]["labels"] = labels.clone();
             let mut causes = Causes::default();
@@ -478,7 +478,7 @@ mod tests {
             assert_eq!(fields, ["spec.selector"], "{causes}");
             let mut causes = Causes::default();
             replica_set(&object, &mut causes);
-            assert!(causes.is_empty(), "a ReplicaSet may: {causes}");
+            assert!(causes.is_empty(), "a ReplicaSet may select by the hash label: {causes}");
         }
     }
 
@@ -497,11 +497,11 @@ mod tests {
     }
 
     #[test]
-    fn a_stateful_set_s_containers_mount_its_claims() {
-        let mut object = valid();
+    fn containers_of_a_stateful_set_may_mount_its_claims() {
+        let mut object = valid_deployment();
         let claim = json!({"metadata": {"name": "data"}, "spec": {}});
         object["spec"]["volumeClaimTemplates"] = json!([claim]);
-        for (mounted, fault) in [
+        for (mounted, expected) in [
             ("data", ""),
             (
                 "other",
@@ -512,13 +512,13 @@ mod tests {
             object["spec"]["template"]["spec"]["containers"][0]["volumeMounts"] = mounts;
             let mut causes = Causes::default();
             stateful_set(&object, &mut causes);
-            assert_eq!(causes.to_string(), fault);
+            assert_eq!(causes.to_string(), expected);
         }
     }
 
     #[test]
     fn the_selector_is_immutable() {
-        let (current, mut new) = (valid(), valid());
+        let (current, mut new) = (valid_deployment(), valid_deployment());
         let mut causes = Causes::default();
         selector_is_immutable(&new, &current, &mut causes);
         assert!(causes.is_empty());

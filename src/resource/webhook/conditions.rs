@@ -32,13 +32,13 @@ impl Steps {
         Self(Cell::new(count * ALL_STEPS_MAX))
     }
 
-    /// Runs `compute` with at most `most` steps, and subtracts the steps that it used.
-    pub(crate) fn spend<T>(&self, most: usize, compute: impl FnOnce(&mut usize) -> T) -> T {
-        let given = most.min(self.0.get());
-        let mut left = given;
-        let computed = compute(&mut left);
-        self.0.set(self.0.get().saturating_sub(given - left));
-        computed
+    /// Runs `compute` with at most `steps_max` steps, and subtracts the steps that it used.
+    pub(crate) fn spend<T>(&self, steps_max: usize, compute: impl FnOnce(&mut usize) -> T) -> T {
+        let budget = steps_max.min(self.0.get());
+        let mut left = budget;
+        let result = compute(&mut left);
+        self.0.set(self.0.get().saturating_sub(budget - left));
+        result
     }
 }
 
@@ -64,24 +64,24 @@ impl Condition {
 }
 
 /// Whether all conditions are true. If one is false, errors in the others are ignored.
-pub(crate) fn hold(
+pub(crate) fn all_hold(
     conditions: &[Condition],
     variables: &BTreeMap<&str, Val<'_>>,
     steps: &Steps,
 ) -> Result<bool, String> {
-    let hold = |steps: &mut usize| {
-        let mut failed = None;
+    let evaluate = |steps: &mut usize| {
+        let mut error = None;
         for condition in conditions {
             match condition.program.run(variables.clone(), steps) {
                 Ok(Val::Bool(true)) => {}
                 Ok(Val::Bool(false)) => return Ok(false),
-                Ok(_) => failed = Some(format!("{}: it is neither true nor false", condition.name)),
-                Err(why) => failed = Some(format!("{}: {why}", condition.name)),
+                Ok(_) => error = Some(format!("{}: it is neither true nor false", condition.name)),
+                Err(why) => error = Some(format!("{}: {why}", condition.name)),
             }
         }
-        failed.map_or(Ok(true), Err)
+        error.map_or(Ok(true), Err)
     };
-    steps.spend(STEPS_MAX, hold)
+    steps.spend(STEPS_MAX, evaluate)
 }
 
 /// The variables that every condition may read.
@@ -98,15 +98,15 @@ pub(crate) fn variables<'a>(
 }
 
 /// Validates a list of conditions.
-pub(crate) fn check(conditions: &Value, path: &str, more: &[&str], causes: &mut Causes) {
+pub(crate) fn check(conditions: &Value, path: &str, extra_variables: &[&str], causes: &mut Causes) {
     let conditions = conditions.as_array().map_or(&[][..], Vec::as_slice);
     if conditions.len() > CONDITIONS_MAX {
         causes.too_many(path, conditions.len(), CONDITIONS_MAX as u64);
         return;
     }
     let mut seen = Vec::new();
-    for (at, condition) in conditions.iter().enumerate() {
-        let path = format!("{path}[{at}]");
+    for (index, condition) in conditions.iter().enumerate() {
+        let path = format!("{path}[{index}]");
         let name = condition["name"].as_str().unwrap_or_default();
         if name.is_empty() {
             causes.required(format!("{path}.name"), "");
@@ -117,23 +117,23 @@ pub(crate) fn check(conditions: &Value, path: &str, more: &[&str], causes: &mut 
             causes.duplicate(format!("{path}.name"), &json!(name));
         }
         seen.push(name);
-        expression(condition, &path, "expression", more, causes);
+        expression(condition, &path, "expression", extra_variables, causes);
     }
 }
 
-/// Validates the expression in a field. It may read the variables of conditions, and those in `more`.
-pub(crate) fn expression(of: &Value, path: &str, field: &str, more: &[&str], causes: &mut Causes) {
+/// Validates the expression in a field. It may read the variables of conditions, and those in `extra_variables`.
+pub(crate) fn expression(parent: &Value, path: &str, field: &str, extra_variables: &[&str], causes: &mut Causes) {
     let path = format!("{path}.{field}");
-    let Some(text) = filled_text(&of[field]) else {
+    let Some(text) = filled_text(&parent[field]) else {
         return causes.required(path, "");
     };
-    if let Err(why) = compile(text, more) {
+    if let Err(why) = compile(text, extra_variables) {
         causes.invalid(path, &json!(text), &format!("compilation failed: {why}"));
     }
 }
 
-fn compile(text: &str, more: &[&str]) -> Result<Program, CompileError> {
-    let declared: Vec<&str> = VARIABLES.iter().chain(more).copied().collect();
+fn compile(text: &str, extra_variables: &[&str]) -> Result<Program, CompileError> {
+    let declared: Vec<&str> = VARIABLES.iter().chain(extra_variables).copied().collect();
     Program::parse_with(text, &declared)
 }
 
@@ -149,30 +149,30 @@ mod tests {
             {"name": "broken", "expression": "object.absent == 1"},
             {"name": "b", "expression": "object.metadata.name != 'skip-me'"},
         ]));
-        let hold = |name: &str| {
+        let evaluate = |name: &str| {
             let object = json!({"metadata": {"name": name}});
             let view = View::default();
             let authorizer = Authorizer::new(&view, User::default());
             let variables = variables(&object, &Value::Null, &Value::Null, &authorizer);
-            super::hold(&conditions, &variables, &Steps::for_objects(1))
+            super::all_hold(&conditions, &variables, &Steps::for_objects(1))
         };
-        assert_eq!(hold("skip-me"), Ok(false));
-        assert!(hold("other").unwrap_err().starts_with("broken: "));
+        assert_eq!(evaluate("skip-me"), Ok(false));
+        assert!(evaluate("other").unwrap_err().starts_with("broken: "));
     }
 
     #[test]
     fn a_condition_that_does_not_compile_is_refused() {
-        let faults = |expression: &str| {
+        let errors_of = |expression: &str| {
             let mut causes = Causes::default();
             let condition = json!([{"name": "a", "expression": expression}]);
             check(&condition, "c", &[], &mut causes);
             causes.to_string()
         };
-        assert_eq!(faults("object.a == request.b && oldObject == null"), "");
+        assert_eq!(errors_of("object.a == request.b && oldObject == null"), "");
         for bad in ["... [] bad", "params.x", ""] {
-            let messages = faults(bad);
+            let messages = errors_of(bad);
             assert!(messages.contains("c[0].expression"), "{messages}");
         }
-        assert!(faults("params.x").contains("compilation failed: undeclared"));
+        assert!(errors_of("params.x").contains("compilation failed: undeclared"));
     }
 }

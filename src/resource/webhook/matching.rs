@@ -28,7 +28,7 @@ struct Rule {
 }
 
 /// Whether a list contains this string or `*`.
-fn has(list: &[String], text: &str) -> bool {
+fn list_matches(list: &[String], text: &str) -> bool {
     list.iter().any(|item| item == "*" || item == text)
 }
 
@@ -49,7 +49,7 @@ impl Rule {
         }
     }
 
-    fn concerns(&self, target: &Target<'_>, version: &str) -> bool {
+    fn matches(&self, target: &Target<'_>, version: &str) -> bool {
         let kind = target.kind;
         let in_scope = match self.scope.as_str() {
             "Cluster" => !kind.namespaced,
@@ -57,14 +57,14 @@ impl Rule {
             _ => true,
         };
         in_scope
-            && has(&self.operations, target.operation)
-            && has(&self.groups, kind.group)
-            && has(&self.versions, version)
+            && list_matches(&self.operations, target.operation)
+            && list_matches(&self.groups, kind.group)
+            && list_matches(&self.versions, version)
             && (self.names.is_empty() || self.names.iter().any(|name| name == target.name))
             && self.resources.iter().any(|resource| {
-                let (plural, part) = resource.split_once('/').unwrap_or((resource, ""));
+                let (plural, subresource) = resource.split_once('/').unwrap_or((resource, ""));
                 (plural == "*" || plural == kind.plural)
-                    && (part == "*" || part == target.subresource)
+                    && (subresource == "*" || subresource == target.subresource)
             })
     }
 }
@@ -85,7 +85,7 @@ pub(crate) struct Matching {
 impl Matching {
     /// Parses the rules and selectors. `rules` is the name of the field with the rules.
     pub(crate) fn read(matching: &Value, rules: &str) -> Self {
-        let all = |field: &str| {
+        let read_rules = |field: &str| {
             let rules = matching[field].as_array().into_iter().flatten();
             rules.map(Rule::read).collect()
         };
@@ -95,8 +95,8 @@ impl Matching {
             selector => Labels::of_json(selector).unwrap_or_default(),
         };
         Self {
-            rules: all(rules),
-            excluded: all("excludeResourceRules"),
+            rules: read_rules(rules),
+            excluded: read_rules("excludeResourceRules"),
             any_resource: false,
             any_version: matching["matchPolicy"] != "Exact",
             namespaces: selector("namespaceSelector"),
@@ -106,35 +106,35 @@ impl Matching {
 
     /// Like [`Self::read`], for the binding of a policy, which need not have rules of its own.
     pub(crate) fn of_binding(matching: &Value) -> Self {
-        let read = Self::read(matching, "resourceRules");
+        let parsed = Self::read(matching, "resourceRules");
         Self {
-            any_resource: read.rules.is_empty(),
-            ..read
+            any_resource: parsed.rules.is_empty(),
+            ..parsed
         }
     }
 
     /// The version of the resource that a rule matches, preferring the request's own version; `None` if no rule
     /// matches.
     pub(crate) fn version<'a>(&self, target: &Target<'a>) -> Option<&'a str> {
-        let concerns =
-            |rules: &[Rule], version: &str| rules.iter().any(|rule| rule.concerns(target, version));
+        let any_matches =
+            |rules: &[Rule], version: &str| rules.iter().any(|rule| rule.matches(target, version));
         let mut versions = vec![target.kind.version];
         if self.any_version {
             versions.extend(other_versions(target.kind));
         }
         if versions
             .iter()
-            .any(|version| concerns(&self.excluded, version))
+            .any(|version| any_matches(&self.excluded, version))
         {
             return None;
         }
         if self.any_resource {
             return Some(target.kind.version);
         }
-        let found = versions.into_iter();
-        found
+        let candidates = versions.into_iter();
+        candidates
             .into_iter()
-            .find(|version| concerns(&self.rules, version))
+            .find(|version| any_matches(&self.rules, version))
     }
 
     /// Whether it selects a namespace with these labels. `None` (an object without a namespace) is always selected.
@@ -158,8 +158,8 @@ fn other_versions<'a>(kind: &'a Row<'a>) -> Vec<&'a str> {
         let served = versions.filter(|version| version.served);
         return served.map(|version| version.name.as_str()).collect();
     }
-    let same = |other: &&Row<'_>| (other.group, other.plural) == (kind.group, kind.plural);
-    kinds().iter().filter(same).map(|row| row.version).collect()
+    let is_same_resource = |other: &&Row<'_>| (other.group, other.plural) == (kind.group, kind.plural);
+    kinds().iter().filter(is_same_resource).map(|row| row.version).collect()
 }
 
 #[cfg(test)]
@@ -185,21 +185,21 @@ mod tests {
     #[test]
     fn rules_match_resources_and_subresources() {
         let rule = |resource: &str| json!({"operations": ["CREATE"], "apiGroups": ["*"], "apiVersions": ["v1"], "resources": [resource]});
-        for (resource, of) in [
+        for (resource, expected) in [
             ("pods", "pods "),
             ("*", "pods deployments "),
             ("pods/*", "pods pods/attach "),
             ("*/attach", "pods/attach "),
             ("*/*", "pods pods/attach deployments "),
         ] {
-            let mut found = String::new();
-            for (plural, part) in [("pods", ""), ("pods", "attach"), ("deployments", "")] {
-                if matches(&rule(resource), "CREATE", plural, part) {
-                    let slash = if part.is_empty() { "" } else { "/" };
-                    found.extend([plural, slash, part, " "]);
+            let mut matched = String::new();
+            for (plural, subresource) in [("pods", ""), ("pods", "attach"), ("deployments", "")] {
+                if matches(&rule(resource), "CREATE", plural, subresource) {
+                    let slash = if subresource.is_empty() { "" } else { "/" };
+                    matched.extend([plural, slash, subresource, " "]);
                 }
             }
-            assert_eq!(found, of, "{resource}");
+            assert_eq!(matched, expected, "{resource}");
             assert!(!matches(&rule(resource), "DELETE", "pods", ""));
         }
         let mut cluster = rule("*");
@@ -230,9 +230,9 @@ mod tests {
             "rules",
         );
         let object = |labels: Value| json!({"metadata": {"labels": labels}});
-        let (yes, no) = (object(json!({"a": "b"})), object(json!({})));
-        assert!(matching.selects_object([&no, &yes]));
-        assert!(!matching.selects_object([&no, &Value::Null]));
+        let (selected, unselected) = (object(json!({"a": "b"})), object(json!({})));
+        assert!(matching.selects_object([&unselected, &selected]));
+        assert!(!matching.selects_object([&unselected, &Value::Null]));
         assert!(matching.selects_namespace(Some(&json!({}))));
     }
 }

@@ -7,9 +7,9 @@ use serde_json::Value;
 use crate::resource::limits::without_middle;
 
 /// The annotation key for failed validations, as in Kubernetes.
-const FAILURES: &str = "validation.policy.admission.k8s.io/validation_failure";
+const FAILURES_KEY: &str = "validation.policy.admission.k8s.io/validation_failure";
 /// The key of the annotation that counts the notes which were dropped because of the size limit.
-const MISSING: &str = "kagero.dev/missing-annotations";
+const DROPPED_KEY: &str = "kagero.dev/missing-annotations";
 /// The maximum number of failed validations that are listed, as in Kubernetes.
 const FAILURES_MAX: usize = 50;
 /// Longest text of one note, in bytes, as in Kubernetes.
@@ -24,7 +24,7 @@ pub(crate) struct Notes {
     failures: Vec<Value>,
     texts: BTreeMap<String, Vec<String>>,
     bytes: usize,
-    missing: usize,
+    dropped: usize,
 }
 
 impl Notes {
@@ -33,21 +33,21 @@ impl Notes {
         if self.failures.len() < FAILURES_MAX && self.reserve(failure.to_string().len()) {
             self.failures.push(failure);
         } else {
-            self.missing += 1;
+            self.dropped += 1;
         }
     }
 
     /// Adds a text. Several texts with the same key are joined into one annotation.
     pub(crate) fn add(&mut self, key: String, text: &str) {
         let text = without_middle(text.to_owned(), TEXT_BYTES_MAX);
-        let known = self.texts.get(&key);
-        if known.is_some_and(|known| known.contains(&text)) {
+        let existing = self.texts.get(&key);
+        if existing.is_some_and(|existing| existing.contains(&text)) {
             return;
         }
         if self.reserve(key.len() + text.len()) {
             self.texts.entry(key).or_default().push(text);
         } else {
-            self.missing += 1;
+            self.dropped += 1;
         }
     }
 
@@ -63,14 +63,14 @@ impl Notes {
     /// The annotations of the request.
     pub(crate) fn finish(self) -> BTreeMap<String, String> {
         let texts = self.texts.into_iter();
-        let mut all: BTreeMap<_, _> = texts.map(|(key, texts)| (key, texts.join(", "))).collect();
+        let mut annotations: BTreeMap<_, _> = texts.map(|(key, texts)| (key, texts.join(", "))).collect();
         if !self.failures.is_empty() {
-            all.insert(FAILURES.to_owned(), Value::Array(self.failures).to_string());
+            annotations.insert(FAILURES_KEY.to_owned(), Value::Array(self.failures).to_string());
         }
-        if self.missing > 0 {
-            all.insert(MISSING.to_owned(), self.missing.to_string());
+        if self.dropped > 0 {
+            annotations.insert(DROPPED_KEY.to_owned(), self.dropped.to_string());
         }
-        all
+        annotations
     }
 }
 
@@ -89,7 +89,7 @@ mod tests {
         notes.add_failure(json!({"policy": "p"}));
         let annotations = notes.finish();
         assert_eq!(annotations["p/a"], "1, 2");
-        assert_eq!(annotations[FAILURES], r#"[{"policy":"p"}]"#);
+        assert_eq!(annotations[FAILURES_KEY], r#"[{"policy":"p"}]"#);
         assert_eq!(annotations.len(), 2);
         let mut notes = Notes::default();
         (0..100).for_each(|at| notes.add("p/a".to_owned(), &format!("{at}{}", "é".repeat(9_000))));
@@ -97,8 +97,8 @@ mod tests {
         let annotations = notes.finish();
         assert!(annotations["p/a"].len() <= ALL_BYTES_MAX);
         assert_eq!(
-            annotations[MISSING], "104",
-            "six texts of 10 KiB and 50 rules have room"
+            annotations[DROPPED_KEY], "104",
+            "only six texts of 10 KiB and 50 failures fit"
         );
     }
 }

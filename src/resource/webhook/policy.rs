@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use super::conditions::{self, Condition, Steps};
 use super::matching::{Matching, Target};
-use super::remembered::Remembered;
+use super::remembered::ParseCache;
 use crate::resource::cel::{self, Program, Text, Val};
 use crate::resource::rbac::Authorizer;
 use crate::resource::schema::json::filled_text;
@@ -20,11 +20,11 @@ use crate::store::View;
 /// How many steps one policy may take for one write: about 0.1 s.
 const STEPS_MAX: usize = 2_000_000;
 
-const VALIDATING: &str = "validatingadmissionpolicies.admissionregistration.k8s.io/";
-const MUTATING: &str = "mutatingadmissionpolicies.admissionregistration.k8s.io/";
+const VALIDATING_PREFIX: &str = "validatingadmissionpolicies.admissionregistration.k8s.io/";
+const MUTATING_PREFIX: &str = "mutatingadmissionpolicies.admissionregistration.k8s.io/";
 
-static POLICIES: Remembered<Policy> = Remembered::new();
-static BINDINGS: Remembered<Binding> = Remembered::new();
+static POLICIES: ParseCache<Policy> = ParseCache::new();
+static BINDINGS: ParseCache<Binding> = ParseCache::new();
 
 /// A policy.
 #[derive(Debug)]
@@ -35,7 +35,7 @@ pub(crate) struct Policy {
     /// Whether the write continues if an expression fails, or if the parameters are missing.
     fails_open: bool,
     /// Whether it runs again if the object was changed after it ran (`reinvocationPolicy: IfNeeded`).
-    pub sees_again: bool,
+    pub is_reinvocable: bool,
     /// The apiVersion and kind of its parameters.
     pub params: Option<(String, String)>,
     variables: Vec<(String, Program)>,
@@ -95,11 +95,11 @@ pub(crate) struct Violation {
 
 /// The result of validating a write with one policy.
 #[derive(Debug, Default)]
-pub(crate) struct Opinion {
+pub(crate) struct Evaluation {
     /// The failed validations, each with its index. The binding's `validationActions` decide their effect.
     pub violations: Vec<(usize, Violation)>,
     /// Errors in the policy itself. They refuse the write regardless of the binding's actions.
-    pub mistakes: Vec<Violation>,
+    pub policy_errors: Vec<Violation>,
     /// Keys and texts for the audit log.
     pub notes: Vec<(String, String)>,
 }
@@ -118,7 +118,7 @@ pub(crate) struct Write<'a> {
 
 /// All mutating policies, or all validating policies.
 pub(crate) fn policies(view: &View, mutating: bool) -> Vec<Arc<Policy>> {
-    let prefix = if mutating { MUTATING } else { VALIDATING };
+    let prefix = if mutating { MUTATING_PREFIX } else { VALIDATING_PREFIX };
     POLICIES.all(view, prefix, Policy::read)
 }
 
@@ -133,9 +133,9 @@ pub(crate) fn bindings(view: &View, mutating: bool) -> Vec<Arc<Binding>> {
 }
 
 /// Whether the rules of a bound policy match a write. The policy's selectors may still exclude the write.
-pub(crate) fn concern(view: &View, mutating: bool, target: &Target<'_>) -> bool {
-    let concerns = |policy: &Arc<Policy>| policy.matching.version(target).is_some();
-    !bindings(view, mutating).is_empty() && policies(view, mutating).iter().any(concerns)
+pub(crate) fn any_policy_matches(view: &View, mutating: bool, target: &Target<'_>) -> bool {
+    let is_match = |policy: &Arc<Policy>| policy.matching.version(target).is_some();
+    !bindings(view, mutating).is_empty() && policies(view, mutating).iter().any(is_match)
 }
 
 fn text(value: &Value) -> String {
@@ -143,23 +143,23 @@ fn text(value: &Value) -> String {
 }
 
 /// Parses the expression in a field. Validation has already rejected expressions that cannot be parsed.
-fn program(of: &Value, field: &str) -> Option<Program> {
-    Program::parse_alone(filled_text(&of[field])?).ok()
+fn parse_program(parent: &Value, field: &str) -> Option<Program> {
+    Program::parse_alone(filled_text(&parent[field])?).ok()
 }
 
 impl Policy {
     fn read(object: &Value) -> Self {
         let spec = &object["spec"];
         let list = |field: &str| spec[field].as_array().into_iter().flatten();
-        let variable = |one: &Value| Some((text(&one["name"]), program(one, "expression")?));
-        let note = |one: &Value| Some((text(&one["key"]), program(one, "valueExpression")?));
+        let variable = |item: &Value| Some((text(&item["name"]), parse_program(item, "expression")?));
+        let note = |item: &Value| Some((text(&item["key"]), parse_program(item, "valueExpression")?));
         let params = &spec["paramKind"];
         Self {
             name: text(&object["metadata"]["name"]),
             matching: Matching::read(&spec["matchConstraints"], "resourceRules"),
             conditions: Condition::read_all(&spec["matchConditions"]),
             fails_open: spec["failurePolicy"] == "Ignore",
-            sees_again: spec["reinvocationPolicy"] == "IfNeeded",
+            is_reinvocable: spec["reinvocationPolicy"] == "IfNeeded",
             params: params
                 .is_object()
                 .then(|| (text(&params["apiVersion"]), text(&params["kind"]))),
@@ -171,52 +171,52 @@ impl Policy {
     }
 
     /// Validates a write with these parameters.
-    pub(crate) fn judge(&self, write: Write<'_>, params: &Value) -> Opinion {
-        let judge = |steps: &mut usize| {
-            let mut opinion = Opinion::default();
+    pub(crate) fn evaluate(&self, write: Write<'_>, params: &Value) -> Evaluation {
+        let evaluate = |steps: &mut usize| {
+            let mut evaluation = Evaluation::default();
             let Some(variables) = self.variables(write, params, steps)? else {
-                return Ok(opinion);
+                return Ok(evaluation);
             };
-            for (at, rule) in self.validations.iter().enumerate() {
-                let judged = rule.judge(&variables, steps);
-                let broken = judged.unwrap_or_else(|why| self.failed(why));
-                opinion
+            for (index, rule) in self.validations.iter().enumerate() {
+                let result = rule.evaluate(&variables, steps);
+                let failure = result.unwrap_or_else(|why| self.failure_violation(why));
+                evaluation
                     .violations
-                    .extend(broken.map(|violation| (at, violation)));
+                    .extend(failure.map(|violation| (index, violation)));
             }
             for (key, program) in &self.notes {
                 match program.run(variables.clone(), steps) {
                     Ok(Val::Text(text)) if !text.trim().is_empty() => {
                         let key = format!("{}/{key}", self.name);
-                        opinion.notes.push((key, text.trim().to_owned()));
+                        evaluation.notes.push((key, text.trim().to_owned()));
                     }
                     Ok(Val::Text(_) | Val::Null) => {}
-                    Ok(_) => opinion.mistakes.push(Violation::invalid(format!(
+                    Ok(_) => evaluation.policy_errors.push(Violation::invalid(format!(
                         "the valueExpression of audit annotation '{key}' makes neither a string nor null"
                     ))),
-                    Err(why) => opinion.mistakes.extend(self.failed(format!(
+                    Err(why) => evaluation.policy_errors.extend(self.failure_violation(format!(
                         "the valueExpression of audit annotation '{key}' resulted in error: {why}"
                     ))),
                 }
             }
-            Ok(opinion)
+            Ok(evaluation)
         };
-        let judged = write.steps.spend(STEPS_MAX, judge);
-        judged.unwrap_or_else(|why: String| Opinion {
-            violations: self.failed(why).map(|one| (0, one)).into_iter().collect(),
-            ..Opinion::default()
+        let result = write.steps.spend(STEPS_MAX, evaluate);
+        result.unwrap_or_else(|why: String| Evaluation {
+            violations: self.failure_violation(why).map(|violation| (0, violation)).into_iter().collect(),
+            ..Evaluation::default()
         })
     }
 
-    /// Computes the mutation with the index `at` for a write with these parameters. Mutations are applied in order,
+    /// Computes the mutation at `index` for a write with these parameters. Mutations are applied in order,
     /// and each one sees the result of the previous one.
-    pub(crate) fn change(
+    pub(crate) fn compute_mutation(
         &self,
-        at: usize,
+        index: usize,
         write: Write<'_>,
         params: &Value,
     ) -> Result<Option<Changes>, Violation> {
-        let Some(mutation) = self.mutations.get(at) else {
+        let Some(mutation) = self.mutations.get(index) else {
             return Ok(None);
         };
         let compute = |steps: &mut usize| {
@@ -224,23 +224,23 @@ impl Policy {
                 return Ok(None);
             };
             let (Mutation::Merge(program) | Mutation::Patch(program)) = mutation;
-            let made = program.run(variables, steps)?.to_json()?;
+            let value = program.run(variables, steps)?.to_json()?;
             Ok(Some(match mutation {
-                Mutation::Merge(_) => Changes::Merge(made),
-                Mutation::Patch(_) => Changes::Patch(made),
+                Mutation::Merge(_) => Changes::Merge(value),
+                Mutation::Patch(_) => Changes::Patch(value),
             }))
         };
         let computed = write.steps.spend(STEPS_MAX, compute);
-        computed.or_else(|why: String| self.failed(why).map_or(Ok(None), Err))
+        computed.or_else(|why: String| self.failure_violation(why).map_or(Ok(None), Err))
     }
 
     /// The number of its mutations.
-    pub(crate) fn changes(&self) -> usize {
+    pub(crate) fn mutation_count(&self) -> usize {
         self.mutations.len()
     }
 
     /// The violation for a failed expression or a missing parameter; `None` if the policy ignores failures.
-    pub(crate) fn failed(&self, why: String) -> Option<Violation> {
+    pub(crate) fn failure_violation(&self, why: String) -> Option<Violation> {
         (!self.fails_open).then(|| Violation::invalid(why))
     }
 
@@ -258,22 +258,22 @@ impl Policy {
             authorizer,
             ..
         } = write;
-        let mut known = conditions::variables(object, before, request, authorizer);
-        known.insert("params", cel::object(params));
-        known.insert("namespaceObject", cel::object(write.namespace));
-        if !conditions::hold(&self.conditions, &known, write.steps)? {
+        let mut scope = conditions::variables(object, before, request, authorizer);
+        scope.insert("params", cel::object(params));
+        scope.insert("namespaceObject", cel::object(write.namespace));
+        if !conditions::all_hold(&self.conditions, &scope, write.steps)? {
             return Ok(None);
         }
-        let mut own = Vec::new();
+        let mut evaluated = Vec::new();
         for (name, program) in &self.variables {
-            known.insert("variables", Val::Entries(Rc::new(own.clone())));
+            scope.insert("variables", Val::Entries(Rc::new(evaluated.clone())));
             // A variable that fails is left out, so the error appears only where it is read.
-            if let Ok(value) = program.run(known.clone(), steps) {
-                own.push((Val::Text(Text::Borrowed(name)), value));
+            if let Ok(value) = program.run(scope.clone(), steps) {
+                evaluated.push((Val::Text(Text::Borrowed(name)), value));
             }
         }
-        known.insert("variables", Val::Entries(Rc::new(own)));
-        Ok(Some(known))
+        scope.insert("variables", Val::Entries(Rc::new(evaluated)));
+        Ok(Some(scope))
     }
 }
 
@@ -286,17 +286,17 @@ impl Violation {
 
 impl Validation {
     fn read(rule: &Value) -> Option<Self> {
-        let own = |field: &str| filled_text(&rule[field]).map(str::to_owned);
+        let text_of = |field: &str| filled_text(&rule[field]).map(str::to_owned);
         Some(Self {
-            program: program(rule, "expression")?,
+            program: parse_program(rule, "expression")?,
             text: text(&rule["expression"]),
-            message: own("message"),
-            message_program: program(rule, "messageExpression"),
-            reason: own("reason"),
+            message: text_of("message"),
+            message_program: parse_program(rule, "messageExpression"),
+            reason: text_of("reason"),
         })
     }
 
-    fn judge(
+    fn evaluate(
         &self,
         variables: &BTreeMap<&str, Val<'_>>,
         steps: &mut usize,
@@ -334,9 +334,9 @@ impl Validation {
 impl Mutation {
     fn read(mutation: &Value) -> Option<Self> {
         if mutation["patchType"] == "JSONPatch" {
-            return program(&mutation["jsonPatch"], "expression").map(Self::Patch);
+            return parse_program(&mutation["jsonPatch"], "expression").map(Self::Patch);
         }
-        program(&mutation["applyConfiguration"], "expression").map(Self::Merge)
+        parse_program(&mutation["applyConfiguration"], "expression").map(Self::Merge)
     }
 }
 
@@ -344,16 +344,16 @@ impl Binding {
     fn read(object: &Value) -> Self {
         let spec = &object["spec"];
         let actions = spec["validationActions"].as_array();
-        let has = |action: &str| actions.is_some_and(|all| all.iter().any(|one| one == action));
+        let has_action = |action: &str| actions.is_some_and(|all| all.iter().any(|one| one == action));
         let matching = &spec["matchResources"];
         Self {
             name: text(&object["metadata"]["name"]),
             policy: text(&spec["policyName"]),
             matching: matching.is_object().then(|| Matching::of_binding(matching)),
             params: spec["paramRef"].clone(),
-            denies: has("Deny"),
-            warns: has("Warn"),
-            audits: has("Audit"),
+            denies: has_action("Deny"),
+            warns: has_action("Warn"),
+            audits: has_action("Audit"),
             actions: spec["validationActions"].clone(),
         }
     }
@@ -366,10 +366,10 @@ mod tests {
     use super::*;
     use crate::resource::rbac::User;
 
-    /// Calls `then` with a write by a user who has no permissions.
-    fn with<T>(object: &Value, steps: &Steps, then: impl FnOnce(Write<'_>) -> T) -> T {
+    /// Calls `body` with a write by a user who has no permissions.
+    fn with_write<T>(object: &Value, steps: &Steps, body: impl FnOnce(Write<'_>) -> T) -> T {
         let view = View::default();
-        then(Write {
+        body(Write {
             object,
             before: &Value::Null,
             request: &Value::Null,
@@ -379,9 +379,9 @@ mod tests {
         })
     }
 
-    fn judge(policy: &Policy, object: &Value, steps: &Steps, params: &Value) -> Vec<Violation> {
-        let opinion = with(object, steps, |write| policy.judge(write, params));
-        let violations = opinion.violations.into_iter();
+    fn evaluate(policy: &Policy, object: &Value, steps: &Steps, params: &Value) -> Vec<Violation> {
+        let evaluation = with_write(object, steps, |write| policy.evaluate(write, params));
+        let violations = evaluation.violations.into_iter();
         violations.map(|(_, violation)| violation).collect()
     }
 
@@ -393,14 +393,14 @@ mod tests {
         });
         let policy = Policy::read(&json!({"spec": {"validations": [{"expression": slow}]}}));
         let steps = Steps::for_objects(1);
-        let judge = || judge(&policy, &Value::Null, &steps, &Value::Null);
+        let evaluate = || evaluate(&policy, &Value::Null, &steps, &Value::Null);
         let left = || steps.spend(usize::MAX, |left| *left);
         assert!(left() > 1_000_000);
-        (0..1_000).for_each(|_| assert_eq!(judge().len(), 1, "it is refused"));
+        (0..1_000).for_each(|_| assert_eq!(evaluate().len(), 1, "the write is refused"));
         assert_eq!(
             left(),
             0,
-            "the first of them had it all, and the others ended at once"
+            "the first evaluations used up the shared budget"
         );
     }
 
@@ -418,13 +418,13 @@ mod tests {
         }}));
         let messages = |replicas: i64| {
             let object = json!({"spec": {"replicas": replicas}});
-            let found = judge(
+            let violations = evaluate(
                 &policy,
                 &object,
                 &Steps::for_objects(1),
                 &json!({"most": 10}),
             );
-            found
+            violations
                 .into_iter()
                 .map(|one| format!("{} {}", one.reason, one.message))
                 .collect::<Vec<_>>()
@@ -442,8 +442,8 @@ mod tests {
                 "validations": [{"expression": "object.absent.field == 1"}, {"expression": "false"}],
             }}));
             let object = json!({"spec": {}});
-            let found = judge(&policy, &object, &Steps::for_objects(1), &Value::Null);
-            assert_eq!(found.len(), count);
+            let violations = evaluate(&policy, &object, &Steps::for_objects(1), &Value::Null);
+            assert_eq!(violations.len(), count);
         }
     }
 
@@ -456,10 +456,10 @@ mod tests {
                 "expression": "[JSONPatch{op: 'add', path: '/metadata/labels/' + jsonpatch.escapeKey('a/b'), value: 'c'}]"}},
         ]}}));
         let object = json!({"spec": {"replicas": 1}});
-        let change = |at| {
+        let change = |index| {
             let steps = Steps::for_objects(1);
-            with(&object, &steps, |write| {
-                policy.change(at, write, &Value::Null).unwrap()
+            with_write(&object, &steps, |write| {
+                policy.compute_mutation(index, write, &Value::Null).unwrap()
             })
         };
         assert_eq!(

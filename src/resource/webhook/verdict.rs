@@ -22,9 +22,9 @@ pub(crate) enum Verdict {
 impl Verdict {
     /// Parses the answer to the request with this UID. If it is invalid, the webhook's failure policy decides.
     pub(crate) fn read(hook: &Hook, uid: &str, answer: &Answer) -> Self {
-        let read = answer.as_ref().map_err(Clone::clone);
-        let read = read.and_then(|review| Self::of(hook, uid, review));
-        match read {
+        let parsed = answer.as_ref().map_err(Clone::clone);
+        let parsed = parsed.and_then(|review| Self::parse_review(hook, uid, review));
+        match parsed {
             Ok(verdict) => verdict,
             Err(why) => Self::failed(hook, &why),
         }
@@ -44,7 +44,7 @@ impl Verdict {
         )))
     }
 
-    fn of(hook: &Hook, uid: &str, review: &Value) -> Result<Self, String> {
+    fn parse_review(hook: &Hook, uid: &str, review: &Value) -> Result<Self, String> {
         let response = &review["response"];
         if !response.is_object() {
             return Err("webhook response was absent".to_owned());
@@ -143,7 +143,7 @@ mod tests {
             patch: None,
             warnings: Vec::new(),
         };
-        for lie in [
+        for response in [
             json!(null),
             json!({"allowed": true}),
             json!({"uid": "other", "allowed": true}),
@@ -151,9 +151,9 @@ mod tests {
             json!({"uid": "u", "allowed": true, "patch": "eA==", "patchType": "JSONPatch"}),
             json!({"uid": "u", "allowed": true, "patch": "W10="}),
         ] {
-            assert_eq!(read("Ignore", &lie), allowed, "{lie}");
-            let Verdict::Denied(status) = read("Fail", &lie) else {
-                panic!("{lie}")
+            assert_eq!(read("Ignore", &response), allowed, "{response}");
+            let Verdict::Denied(status) = read("Fail", &response) else {
+                panic!("{response}")
             };
             assert_eq!(status.code, 500);
             assert!(status.message.contains("failed calling webhook \"h\""));

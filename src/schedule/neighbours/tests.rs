@@ -72,14 +72,14 @@ fn term(app: &str, topology: &str) -> Value {
     json!({"labelSelector": {"matchLabels": {"app": app}}, "topologyKey": topology})
 }
 
-fn asks(kind: &str, how: &str, term: &Value) -> Value {
-    json!({"affinity": {kind: {how: [term]}}})
+fn affinity_spec(kind: &str, strength: &str, term: &Value) -> Value {
+    json!({"affinity": {kind: {strength: [term]}}})
 }
 
 #[test]
 fn pods_that_avoid_each_other_get_a_node_each() {
     let cache = cache(&zones(&["a", "a", "b"]));
-    let apart = asks("podAntiAffinity", REQUIRED, &term("db", HOST));
+    let apart = affinity_spec("podAntiAffinity", REQUIRED, &term("db", HOST));
     let plan = run(&cache, &pending("db", 5, &apart));
     assert_eq!(nodes(&plan), ["n0", "n1", "n2"]);
     assert_eq!(plan.unschedulable.len(), 2);
@@ -91,7 +91,7 @@ fn pods_that_avoid_each_other_get_a_node_each() {
 
 #[test]
 fn a_pod_respects_the_anti_affinity_of_bound_pods() {
-    let apart = asks("podAntiAffinity", REQUIRED, &term("web", "zone"));
+    let apart = affinity_spec("podAntiAffinity", REQUIRED, &term("web", "zone"));
     let mut objects = zones(&["a", "a", "b"]);
     objects.push(bound("db", "db", "n0", &apart));
     assert_eq!(
@@ -110,21 +110,21 @@ fn a_pod_respects_the_anti_affinity_of_bound_pods() {
 
 #[test]
 fn the_first_of_a_group_goes_anywhere_and_the_others_follow() {
-    let near = asks("podAffinity", REQUIRED, &term("web", "zone"));
+    let near = affinity_spec("podAffinity", REQUIRED, &term("web", "zone"));
     let plan = run(
         &cache(&zones(&["a", "a", "b", "b"])),
         &pending("web", 8, &near),
     );
-    let places = nodes(&plan);
-    assert_eq!(places.len(), 8);
-    let first_two = places.iter().all(|node| ["n0", "n1"].contains(node));
-    let last_two = places.iter().all(|node| ["n2", "n3"].contains(node));
-    assert!(first_two || last_two, "{places:?}");
+    let chosen = nodes(&plan);
+    assert_eq!(chosen.len(), 8);
+    let first_two = chosen.iter().all(|node| ["n0", "n1"].contains(node));
+    let last_two = chosen.iter().all(|node| ["n2", "n3"].contains(node));
+    assert!(first_two || last_two, "{chosen:?}");
 }
 
 #[test]
 fn pod_with_affinity_waits_for_its_neighbours() {
-    let near = asks("podAffinity", REQUIRED, &term("cache", HOST));
+    let near = affinity_spec("podAffinity", REQUIRED, &term("cache", HOST));
     let mut objects = zones(&["a", "b"]);
     let plan = run(&cache(&objects), &pending("web", 1, &near));
     assert_eq!(
@@ -146,21 +146,21 @@ fn namespaces_are_chosen_by_name_or_label() {
     let labels = json!({"metadata": {"name": "shared", "labels": {"team": "all"}}});
     objects.extend([other, ("namespaces", labels)]);
     let cache = cache(&objects);
-    let place = |more: Value| {
+    let placed_count = |overrides: Value| {
         let mut term = term("cache", HOST);
-        json_patch::merge(&mut term, &more);
-        let near = asks("podAffinity", REQUIRED, &term);
+        json_patch::merge(&mut term, &overrides);
+        let near = affinity_spec("podAffinity", REQUIRED, &term);
         nodes(&run(&cache, &pending("web", 1, &near))).len()
     };
-    assert_eq!(place(json!({})), 0);
-    assert_eq!(place(json!({"namespaces": ["shared"]})), 1);
-    assert_eq!(place(json!({"namespaceSelector": {}})), 1);
+    assert_eq!(placed_count(json!({})), 0);
+    assert_eq!(placed_count(json!({"namespaces": ["shared"]})), 1);
+    assert_eq!(placed_count(json!({"namespaceSelector": {}})), 1);
     assert_eq!(
-        place(json!({"namespaceSelector": {"matchLabels": {"team": "all"}}})),
+        placed_count(json!({"namespaceSelector": {"matchLabels": {"team": "all"}}})),
         1
     );
     assert_eq!(
-        place(json!({"namespaceSelector": {"matchLabels": {"team": "one"}}})),
+        placed_count(json!({"namespaceSelector": {"matchLabels": {"team": "one"}}})),
         0
     );
 }
@@ -174,7 +174,7 @@ fn preferences_decide_where_there_is_a_choice() {
         let term = json!({"weight": 1, "podAffinityTerm": term("cache", "zone")});
         nodes(&run(
             &cache,
-            &pending("web", 2, &asks(kind, PREFERRED, &term)),
+            &pending("web", 2, &affinity_spec(kind, PREFERRED, &term)),
         ))
         .join(" ")
     };
@@ -230,20 +230,20 @@ fn the_skew_holds_after_each_placement() {
         let mut objects = Vec::new();
         let zones = entropy.random_range(1..5);
         let mut counts = BTreeMap::new();
-        let mut homes = BTreeMap::new();
+        let mut zone_of = BTreeMap::new();
         for at in 0..entropy.random_range(1..12) {
             let (name, zone) = (
                 format!("n{at}"),
                 format!("z{}", entropy.random_range(0..zones)),
             );
-            let room = json!({"status": {"allocatable": {"pods": entropy.random_range(1..6).to_string()}}});
-            objects.push(with(in_zone(&name, &zone), room));
+            let capacity = json!({"status": {"allocatable": {"pods": entropy.random_range(1..6).to_string()}}});
+            objects.push(with(in_zone(&name, &zone), capacity));
             counts.entry(zone.clone()).or_insert(0);
             if entropy.random_bool(0.3) {
                 objects.push(bound(&format!("old-{at}"), "web", &name, &json!({})));
                 *counts.get_mut(&zone).unwrap() += 1;
             }
-            homes.insert(name, zone);
+            zone_of.insert(name, zone);
         }
         let skew = entropy.random_range(1..4);
         let constraint = json!({"maxSkew": skew, "topologyKey": "zone", "whenUnsatisfiable": "DoNotSchedule",
@@ -256,11 +256,11 @@ fn the_skew_holds_after_each_placement() {
         let plan = run(&cache(&objects), &pods);
         assert!(plan.postponed.is_empty());
         for binding in &plan.bindings {
-            let zone = counts.get_mut(&homes[&binding.node]).unwrap();
+            let zone = counts.get_mut(&zone_of[&binding.node]).unwrap();
             *zone += 1;
-            let now = *zone;
-            let least = counts.values().min().unwrap();
-            assert!(now - least <= skew, "round {round}: {binding:?} {counts:?}");
+            let count = *zone;
+            let min_count = counts.values().min().unwrap();
+            assert!(count - min_count <= skew, "round {round}: {binding:?} {counts:?}");
             placed += 1;
         }
     }

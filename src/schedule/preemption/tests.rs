@@ -20,7 +20,7 @@ fn object(name: &str, priority: i32, cpu: u64) -> Value {
     })
 }
 
-fn on(node: &str, name: &str, priority: i32, cpu: u64) -> (&'static str, Value) {
+fn pod_on(node: &str, name: &str, priority: i32, cpu: u64) -> (&'static str, Value) {
     with(
         ("pods", object(name, priority, cpu)),
         json!({"spec": {"nodeName": node}}),
@@ -58,8 +58,8 @@ fn preemption_basic() {
     let objects = [
         node("n1", "4", "8Gi"),
         node("n2", "4", "8Gi"),
-        on("n1", "low", 1, 3),
-        on("n2", "middle", 100, 3),
+        pod_on("n1", "low", 1, 3),
+        pod_on("n2", "middle", 100, 3),
     ];
     let plan = run(&cache(&objects), &[object("high", 1_000, 3)]);
     assert_eq!(preemptions_of(&plan), ["high<n1:low"]);
@@ -75,7 +75,7 @@ fn preemption_replicasets() {
     let mut objects = vec![node("n1", "6", "8Gi")];
     for priority in 1..4 {
         for at in 0..2 {
-            objects.push(on("n1", &format!("p{priority}-{at}"), priority, 1));
+            objects.push(pod_on("n1", &format!("p{priority}-{at}"), priority, 1));
         }
     }
     let plan = run(&cache(&objects), &[object("high", 4, 4)]);
@@ -86,10 +86,10 @@ fn preemption_replicasets() {
 fn fewest_pods_are_evicted_and_none_of_equal_priority() {
     let objects = [
         node("n1", "4", "8Gi"),
-        on("n1", "a", 1, 1),
-        on("n1", "b", 2, 1),
-        on("n1", "c", 3, 1),
-        on("n1", "d", 9, 1),
+        pod_on("n1", "a", 1, 1),
+        pod_on("n1", "b", 2, 1),
+        pod_on("n1", "c", 3, 1),
+        pod_on("n1", "d", 9, 1),
     ];
     let cache = cache(&objects);
     assert_eq!(
@@ -114,7 +114,7 @@ fn a_budget_is_kept_if_another_node_can_help() {
         ("poddisruptionbudgets.policy", object)
     };
     let nodes = [node("n1", "2", "8Gi"), node("n2", "2", "8Gi")];
-    let pods = [on("n1", "a", 1, 2), on("n2", "b", 5, 2)];
+    let pods = [pod_on("n1", "a", 1, 2), pod_on("n2", "b", 5, 2)];
     let run = |allowed| {
         let objects: Vec<_> = nodes
             .iter()
@@ -128,11 +128,11 @@ fn a_budget_is_kept_if_another_node_can_help() {
     assert_eq!(
         run(0),
         ["p<n2:b"],
-        "a costlier pod leaves, whom no budget protects"
+        "a pod of higher priority is evicted, because no budget protects it"
     );
-    let alone = [nodes[0].clone(), pods[0].clone(), budget(0)];
+    let single_node = [nodes[0].clone(), pods[0].clone(), budget(0)];
     assert_eq!(
-        preemptions_of(&self::run(&cache(&alone), &[object("p", 9, 2)])),
+        preemptions_of(&self::run(&cache(&single_node), &[object("p", 9, 2)])),
         ["p<n1:a"]
     );
 }
@@ -143,10 +143,10 @@ fn pod_preempts_a_less_important_one_with_anti_affinity() {
     let apart =
         json!({"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}});
     let loner = with(
-        on("n1", "loner", 1, 1),
+        pod_on("n1", "loner", 1, 1),
         json!({"spec": {"affinity": apart}}),
     );
-    let objects = [node("n1", "4", "8Gi"), loner, on("n1", "other", 1, 1)];
+    let objects = [node("n1", "4", "8Gi"), loner, pod_on("n1", "other", 1, 1)];
     assert_eq!(
         preemptions_of(&run(&cache(&objects), &[object("p", 9, 1)])),
         ["p<n1:loner"]
@@ -161,15 +161,15 @@ fn while_victims_stop_no_other_pod_is_evicted_or_takes_the_capacity() {
     let mut objects = vec![
         node("n1", "2", "8Gi"),
         node("n2", "2", "8Gi"),
-        with(on("n1", "low", 1, 2), deleted),
-        on("n2", "low-2", 1, 2),
+        with(pod_on("n1", "low", 1, 2), deleted),
+        pod_on("n2", "low-2", 1, 2),
         ("pods", high.clone()),
     ];
     let plan = run(&cache(&objects), std::slice::from_ref(&high));
     assert_eq!(preemptions_of(&plan), ["high<n1:"]);
     objects.remove(2);
     let plan = run(&cache(&objects), &[object("young", 1, 2)]);
-    assert!(plan.bindings.is_empty(), "the room is for the other pod");
+    assert!(plan.bindings.is_empty(), "the node is reserved for the nominated pod");
     let plan = run(&cache(&objects), &[high]);
     assert_eq!(plan.bindings[0].node, "n1");
 }
@@ -177,9 +177,9 @@ fn while_victims_stop_no_other_pod_is_evicted_or_takes_the_capacity() {
 /// Runs pods of random priorities on full nodes; victims come back as new pods. After a few rounds there must be no
 /// more evictions, and no waiting pod that could preempt one of lower priority.
 #[test]
-fn preemption_ends() {
+fn preemption_terminates() {
     let mut entropy = StdRng::seed_from_u64(5);
-    let mut left = 0;
+    let mut evictions = 0;
     for seed in 0..50 {
         let nodes: Vec<_> = (0..entropy.random_range(1..6))
             .map(|n| node(&format!("n{n}"), "4", "8Gi"))
@@ -187,15 +187,15 @@ fn preemption_ends() {
         let mut pods: BTreeMap<String, Value> = BTreeMap::new();
         // The pods of higher priority arrive later, when the nodes are full.
         let count = entropy.random_range(5..30);
-        let mut coming = (0..count).map(|at| {
+        let mut arriving = (0..count).map(|at| {
             let (name, priority) = (format!("p{at:02}"), at / 8);
             let pod = object(&name, priority, entropy.random_range(1..4));
             (name, pod)
         });
-        let mut quiet = false;
+        let mut has_settled = false;
         for _ in 0..100 {
             let before = pods.len();
-            pods.extend(coming.by_ref().take(3));
+            pods.extend(arriving.by_ref().take(3));
             let is_last = pods.len() == before;
             let all = pods.values().map(|pod| ("pods", pod.clone()));
             let cache = cache(&nodes.iter().cloned().chain(all).collect::<Vec<_>>());
@@ -217,16 +217,16 @@ fn preemption_ends() {
                     let victim = pods.get_mut(&victim.name).unwrap();
                     assert!(victim["spec"]["priority"].as_i64() < priority);
                     victim["spec"]["nodeName"] = Value::Null;
-                    left += 1;
+                    evictions += 1;
                 }
             }
             let is_done = plan.bindings.is_empty() && plan.preemptions.is_empty();
             if is_last && is_done && plan.postponed.is_empty() {
-                quiet = true;
+                has_settled = true;
                 break;
             }
         }
-        assert!(quiet, "round {seed} goes on for ever");
+        assert!(has_settled, "round {seed} does not terminate");
     }
-    assert!(left > 50, "{left} pods left in all");
+    assert!(evictions > 50, "{evictions} pods were evicted in total");
 }

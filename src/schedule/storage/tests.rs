@@ -26,26 +26,26 @@ fn class() -> (&'static str, Value) {
     ("storageclasses.storage.k8s.io", object)
 }
 
-fn claim(more: Value) -> (&'static str, Value) {
+fn claim(extra: Value) -> (&'static str, Value) {
     let mut object = json!({
         "metadata": {"name": "data", "namespace": "default", "uid": "u"},
         "spec": {"accessModes": ["ReadWriteOnce"], "storageClassName": LOCAL},
         "status": {"phase": "Pending"},
     });
-    json_patch::merge(&mut object, &more);
+    json_patch::merge(&mut object, &extra);
     ("persistentvolumeclaims", object)
 }
 
 /// The claim, bound to a volume on this node.
-fn bound(node: &str, more: Value) -> [(&'static str, Value); 2] {
-    let here = json!({"key": "kubernetes.io/hostname", "operator": "In", "values": [node]});
+fn bound(node: &str, extra: Value) -> [(&'static str, Value); 2] {
+    let on_node = json!({"key": "kubernetes.io/hostname", "operator": "In", "values": [node]});
     let volume = json!({"metadata": {"name": "v"}, "spec": {
         "claimRef": {"namespace": "default", "name": "data", "uid": "u"},
-        "nodeAffinity": {"required": {"nodeSelectorTerms": [{"matchExpressions": [here]}]}},
+        "nodeAffinity": {"required": {"nodeSelectorTerms": [{"matchExpressions": [on_node]}]}},
     }});
-    let mut all = json!({"spec": {"volumeName": "v"}, "status": {"phase": "Bound"}});
-    json_patch::merge(&mut all, &more);
-    [claim(all), ("persistentvolumes", volume)]
+    let mut patch = json!({"spec": {"volumeName": "v"}, "status": {"phase": "Bound"}});
+    json_patch::merge(&mut patch, &extra);
+    [claim(patch), ("persistentvolumes", volume)]
 }
 
 fn pod(name: &str) -> (&'static str, Value) {
@@ -77,12 +77,12 @@ fn the_first_pod_chooses_the_node_and_waits_for_the_volume() {
     let plan = place(&cache(&objects));
     assert!(plan.bindings.is_empty());
     assert_eq!(plan.selections.len(), 1);
-    assert_eq!(plan.awaiting_volumes.len(), 2, "both use the claim");
+    assert_eq!(plan.awaiting_volumes.len(), 2, "both pods use the claim");
     let annotations = json!({"metadata": {"annotations": {SELECTED_NODE: "n3"}}});
     let mut objects = nodes();
     objects.extend([class(), claim(annotations), pod("p")]);
     let plan = place(&cache(&objects));
-    assert!(plan.selections.is_empty(), "it is chosen");
+    assert!(plan.selections.is_empty(), "the claim already has a node");
     assert_eq!(plan.awaiting_volumes.len(), 1);
 }
 
@@ -90,10 +90,10 @@ fn the_first_pod_chooses_the_node_and_waits_for_the_volume() {
 fn a_pod_that_must_wait_says_why_in_one_sentence() {
     let terminating = json!({"metadata": {"deletionTimestamp": "2026-01-01T00:00:00Z"}});
     let condition = json!([{"type": BOUND, "status": "False", "message": "Its volume is on node n9, which is gone"}]);
-    let alone = json!({"spec": {"accessModes": ["ReadWriteOncePod"]}});
+    let exclusive = json!({"spec": {"accessModes": ["ReadWriteOncePod"]}});
     let mut other = pod("other");
     other.1["spec"]["nodeName"] = json!("n1");
-    for (more, expected) in [
+    for (extra, expected) in [
         (vec![], "persistentvolumeclaim \"data\" not found"),
         (
             vec![class(), claim(terminating)],
@@ -108,12 +108,12 @@ fn a_pod_that_must_wait_says_why_in_one_sentence() {
             "persistentvolumeclaim \"data\": Its volume is on node n9, which is gone",
         ),
         (
-            bound("n1", alone).into_iter().chain([other]).collect(),
+            bound("n1", exclusive).into_iter().chain([other]).collect(),
             "persistentvolumeclaim \"data\" is ReadWriteOncePod and another pod uses it",
         ),
     ] {
         let mut objects = nodes();
-        objects.extend(more);
+        objects.extend(extra);
         objects.push(pod("p"));
         let plan = place(&cache(&objects));
         assert_eq!(

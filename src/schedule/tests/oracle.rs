@@ -19,11 +19,11 @@ use crate::schedule::{Cluster, Plan};
 /// Nodes have none, one or more of these labels.
 const KEYS: [&str; 3] = ["host", "rack", "zone"];
 /// The cost of a node that lacks the topology label of a spread constraint.
-const NOWHERE: i64 = i64::MAX / 1_000;
+const MISSING_LABEL_COST: i64 = i64::MAX / 1_000;
 
 #[derive(Clone, Debug)]
-struct Machine {
-    places: [Option<u8>; 3],
+struct TestNode {
+    domains: [Option<u8>; 3],
     cpu: i64,
     is_tainted: bool,
     has_disk: bool,
@@ -31,8 +31,8 @@ struct Machine {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum TermKind {
-    Near,
-    Apart,
+    Affinity,
+    AntiAffinity,
     /// Preferred affinity with this weight, or anti-affinity if the weight is negative.
     Prefer(i64),
     /// A spread constraint with this maximum skew.
@@ -55,16 +55,16 @@ struct Group {
     count: usize,
     cpu: i64,
     wants_disk: bool,
-    says: Vec<PodRule>,
+    rules: Vec<PodRule>,
 }
 
-fn machine() -> impl Strategy<Value = Machine> {
-    let place = |values: u8| prop_oneof![1 => Just(None), 12 => (0..values).prop_map(Some)];
-    let places = (place(12), place(5), place(3));
+fn machine() -> impl Strategy<Value = TestNode> {
+    let domain = |values: u8| prop_oneof![1 => Just(None), 12 => (0..values).prop_map(Some)];
+    let domains = (domain(12), domain(5), domain(3));
     let rest = (1..9_i64, prop::bool::weighted(0.1), any::<bool>());
-    (places, rest).prop_map(
-        |((host, rack, zone), (cpu, is_tainted, has_disk))| Machine {
-            places: [host, rack, zone],
+    (domains, rest).prop_map(
+        |((host, rack, zone), (cpu, is_tainted, has_disk))| TestNode {
+            domains: [host, rack, zone],
             cpu,
             is_tainted,
             has_disk,
@@ -74,26 +74,26 @@ fn machine() -> impl Strategy<Value = Machine> {
 
 fn group() -> impl Strategy<Value = Group> {
     let term_kind = prop_oneof![
-        Just(TermKind::Near),
-        Just(TermKind::Apart),
+        Just(TermKind::Affinity),
+        Just(TermKind::AntiAffinity),
         prop_oneof![-100..0_i64, 1..101_i64].prop_map(TermKind::Prefer),
         (1..3_i64).prop_map(TermKind::Spread),
         Just(TermKind::SpreadIfPossible),
     ];
-    let says = (term_kind, 0..3_u8, 0..3_usize);
-    let says = says.prop_map(|(term_kind, app, topology)| PodRule {
+    let rules = (term_kind, 0..3_u8, 0..3_usize);
+    let rules = rules.prop_map(|(term_kind, app, topology)| PodRule {
         term_kind,
         app,
         topology,
     });
-    let says = prop::collection::vec(says, 0..4);
+    let rules = prop::collection::vec(rules, 0..4);
     let rest = (0..3_u8, 1..7_usize, 0..4_i64, prop::bool::weighted(0.2));
-    (rest, says).prop_map(|((app, count, cpu, wants_disk), says)| Group {
+    (rest, rules).prop_map(|((app, count, cpu, wants_disk), rules)| Group {
         app,
         count,
         cpu,
         wants_disk,
-        says,
+        rules,
     })
 }
 
@@ -101,92 +101,92 @@ fn group() -> impl Strategy<Value = Group> {
 struct Placed {
     key: ObjectKey,
     /// The index of the pod's group.
-    of: usize,
+    group: usize,
     node: usize,
 }
 
 struct World {
-    machines: Vec<Machine>,
+    machines: Vec<TestNode>,
     groups: Vec<Group>,
     placed: Vec<Placed>,
 }
 
 impl World {
-    fn on(&self, node: usize) -> impl Iterator<Item = &Placed> {
+    fn pods_on(&self, node: usize) -> impl Iterator<Item = &Placed> {
         self.placed.iter().filter(move |pod| pod.node == node)
     }
 
     /// The pods in the same domain as this node.
-    fn near(&self, node: usize, topology: usize) -> impl Iterator<Item = &Group> {
-        let place = move |node: usize| self.machines[node].places[topology];
-        let here = place(node);
+    fn pods_in_domain(&self, node: usize, topology: usize) -> impl Iterator<Item = &Group> {
+        let domain = move |node: usize| self.machines[node].domains[topology];
+        let here = domain(node);
         let pods = self.placed.iter();
-        let pods = pods.filter(move |pod| here.is_some() && place(pod.node) == here);
-        pods.map(|pod| &self.groups[pod.of])
+        let pods = pods.filter(move |pod| here.is_some() && domain(pod.node) == here);
+        pods.map(|pod| &self.groups[pod.group])
     }
 
     /// The nodes whose pods count for a topology spread constraint of this pod.
-    fn counted(&self, pod: &Group, says: PodRule) -> Vec<usize> {
+    fn eligible_nodes(&self, pod: &Group, rule: PodRule) -> Vec<usize> {
         let is_soft = |term_kind| term_kind == TermKind::SpreadIfPossible;
-        let same = pod.says.iter().filter(|other| {
+        let same = pod.rules.iter().filter(|other| {
             matches!(
                 other.term_kind,
                 TermKind::Spread(_) | TermKind::SpreadIfPossible
-            ) && is_soft(other.term_kind) == is_soft(says.term_kind)
+            ) && is_soft(other.term_kind) == is_soft(rule.term_kind)
         });
         let keys: Vec<usize> = same.map(|other| other.topology).collect();
         let counts = |node: &usize| {
             let machine = &self.machines[*node];
             let mut keys = keys.iter();
-            (machine.has_disk || !pod.wants_disk) && keys.all(|key| machine.places[*key].is_some())
+            (machine.has_disk || !pod.wants_disk) && keys.all(|key| machine.domains[*key].is_some())
         };
         (0..self.machines.len()).filter(counts).collect()
     }
 
     /// The number of pods that a topology spread constraint selects, in each domain.
-    fn spread(&self, pod: &Group, says: PodRule) -> BTreeMap<u8, i64> {
+    fn spread_counts(&self, pod: &Group, rule: PodRule) -> BTreeMap<u8, i64> {
         let mut counts = BTreeMap::new();
-        for node in self.counted(pod, says) {
-            let place = self.machines[node].places[says.topology];
+        for node in self.eligible_nodes(pod, rule) {
+            let domain = self.machines[node].domains[rule.topology];
             let pods = self
-                .on(node)
-                .filter(|pod| self.groups[pod.of].app == says.app);
-            *counts.entry(place.unwrap()).or_insert(0) += pods.count() as i64;
+                .pods_on(node)
+                .filter(|pod| self.groups[pod.group].app == rule.app);
+            *counts.entry(domain.unwrap()).or_insert(0) += pods.count() as i64;
         }
         counts
     }
 
-    fn is_possible(&self, pod: &Group, node: usize) -> bool {
+    fn is_feasible(&self, pod: &Group, node: usize) -> bool {
         let machine = &self.machines[node];
-        let used: i64 = self.on(node).map(|pod| self.groups[pod.of].cpu).sum();
-        let refused = |says: &PodRule| {
-            let place = machine.places[says.topology];
-            match says.term_kind {
+        let used: i64 = self.pods_on(node).map(|pod| self.groups[pod.group].cpu).sum();
+        let is_violated = |rule: &PodRule| {
+            let domain = machine.domains[rule.topology];
+            match rule.term_kind {
                 TermKind::Spread(skew) => {
-                    let counts = self.spread(pod, *says);
-                    let Some(count) = place.and_then(|place| counts.get(&place)) else {
+                    let counts = self.spread_counts(pod, *rule);
+                    let Some(count) = domain.and_then(|domain| counts.get(&domain)) else {
                         return true;
                     };
-                    let itself = i64::from(says.app == pod.app);
+                    let itself = i64::from(rule.app == pod.app);
                     count + itself - counts.values().min().unwrap() > skew
                 }
-                TermKind::Apart => self
-                    .near(node, says.topology)
-                    .any(|other| other.app == says.app),
+                TermKind::AntiAffinity => self
+                    .pods_in_domain(node, rule.topology)
+                    .any(|other| other.app == rule.app),
                 _ => false,
             }
         };
-        let unwanted = KEYS.iter().enumerate().any(|(topology, _)| {
-            let mut others = self.near(node, topology).flat_map(|other| &other.says);
-            others.any(|its| {
-                (its.term_kind, its.app, its.topology) == (TermKind::Apart, pod.app, topology)
+        let is_repelled = KEYS.iter().enumerate().any(|(topology, _)| {
+            let mut others = self.pods_in_domain(node, topology).flat_map(|other| &other.rules);
+            others.any(|rule| {
+                (rule.term_kind, rule.app, rule.topology) == (TermKind::AntiAffinity, pod.app, topology)
             })
         });
         (pod.cpu == 0 || used + pod.cpu <= machine.cpu)
             && !machine.is_tainted
             && (machine.has_disk || !pod.wants_disk)
-            && !pod.says.iter().any(refused)
-            && !unwanted
+            && !pod.rules.iter().any(is_violated)
+            && !is_repelled
             && self.meets_affinity(pod, node)
     }
 
@@ -194,83 +194,83 @@ impl World {
     /// itself.
     fn meets_affinity(&self, pod: &Group, node: usize) -> bool {
         let near: Vec<&PodRule> = pod
-            .says
+            .rules
             .iter()
-            .filter(|says| says.term_kind == TermKind::Near)
+            .filter(|rule| rule.term_kind == TermKind::Affinity)
             .collect();
-        let meant = |other: &Group| near.iter().all(|says| says.app == other.app);
-        let has_place =
-            |says: &&PodRule, node: usize| self.machines[node].places[says.topology].is_some();
+        let is_selected = |other: &Group| near.iter().all(|rule| rule.app == other.app);
+        let has_domain =
+            |rule: &&PodRule, node: usize| self.machines[node].domains[rule.topology].is_some();
         let mut placed = self.placed.iter();
-        let is_first = meant(pod)
+        let is_first = is_selected(pod)
             && !placed.any(|other| {
-                meant(&self.groups[other.of]) && near.iter().any(|says| has_place(says, other.node))
+                is_selected(&self.groups[other.group]) && near.iter().any(|rule| has_domain(rule, other.node))
             });
-        near.iter().all(|says| {
-            has_place(says, node) && (is_first || self.near(node, says.topology).any(meant))
+        near.iter().all(|rule| {
+            has_domain(rule, node) && (is_first || self.pods_in_domain(node, rule.topology).any(is_selected))
         })
     }
 
     /// What a node costs, the most important first.
-    fn cost(&self, key: usize, node: usize) -> [i64; 5] {
-        let pod = &self.groups[key];
-        let mut liked = 0;
+    fn cost(&self, group: usize, node: usize) -> [i64; 5] {
+        let pod = &self.groups[group];
+        let mut affinity_score = 0;
         for (topology, _) in KEYS.iter().enumerate() {
-            for other in self.near(node, topology) {
-                let own = pod.says.iter().filter(|says| says.app == other.app);
-                let its = other.says.iter().filter(|says| says.app == pod.app);
-                for says in own.filter(|says| says.topology == topology) {
-                    liked += if let TermKind::Prefer(weight) = says.term_kind {
+            for other in self.pods_in_domain(node, topology) {
+                let own_rules = pod.rules.iter().filter(|rule| rule.app == other.app);
+                let other_rules = other.rules.iter().filter(|rule| rule.app == pod.app);
+                for rule in own_rules.filter(|rule| rule.topology == topology) {
+                    affinity_score += if let TermKind::Prefer(weight) = rule.term_kind {
                         weight
                     } else {
                         0
                     };
                 }
-                for says in its.filter(|says| says.topology == topology) {
-                    liked += match says.term_kind {
+                for rule in other_rules.filter(|rule| rule.topology == topology) {
+                    affinity_score += match rule.term_kind {
                         TermKind::Prefer(weight) => weight,
-                        TermKind::Near => 1,
+                        TermKind::Affinity => 1,
                         _ => 0,
                     };
                 }
             }
         }
         let soft = pod
-            .says
+            .rules
             .iter()
-            .filter(|says| says.term_kind == TermKind::SpreadIfPossible);
-        let spread = soft.map(|says| {
-            let place = self.machines[node].places[says.topology];
-            let count = place.and_then(|place| self.spread(pod, *says).get(&place).copied());
-            count.unwrap_or(NOWHERE)
+            .filter(|rule| rule.term_kind == TermKind::SpreadIfPossible);
+        let spread = soft.map(|rule| {
+            let domain = self.machines[node].domains[rule.topology];
+            let count = domain.and_then(|domain| self.spread_counts(pod, *rule).get(&domain).copied());
+            count.unwrap_or(MISSING_LABEL_COST)
         });
-        let replicas = self.on(node).filter(|other| other.of == key).count();
-        let likely = |cpu: i64| if cpu == 0 { 100 } else { cpu * 1_000 };
+        let replicas = self.pods_on(node).filter(|other| other.group == group).count();
+        let scored_millis = |cpu: i64| if cpu == 0 { 100 } else { cpu * 1_000 };
         let used: i64 = self
-            .on(node)
-            .map(|pod| likely(self.groups[pod.of].cpu))
+            .pods_on(node)
+            .map(|pod| scored_millis(self.groups[pod.group].cpu))
             .sum();
-        let permille = (used + likely(pod.cpu)) * 1_000 / (self.machines[node].cpu * 1_000);
+        let permille = (used + scored_millis(pod.cpu)) * 1_000 / (self.machines[node].cpu * 1_000);
         [
-            -liked,
+            -affinity_score,
             spread.sum(),
             replicas as i64,
             permille,
-            self.on(node).count() as i64,
+            self.pods_on(node).count() as i64,
         ]
     }
 
-    fn best(&self, group: usize) -> Option<[i64; 5]> {
+    fn best_cost(&self, group: usize) -> Option<[i64; 5]> {
         let nodes = 0..self.machines.len();
-        let possible = nodes.filter(|node| self.is_possible(&self.groups[group], *node));
-        possible.map(|node| self.cost(group, node)).min()
+        let feasible = nodes.filter(|node| self.is_feasible(&self.groups[group], *node));
+        feasible.map(|node| self.cost(group, node)).min()
     }
 }
 
-fn node(at: usize, machine: &Machine) -> (&'static str, Value) {
-    let labels = KEYS.iter().zip(machine.places);
+fn node(at: usize, machine: &TestNode) -> (&'static str, Value) {
+    let labels = KEYS.iter().zip(machine.domains);
     let labels =
-        labels.filter_map(|(key, place)| Some(((*key).to_owned(), json!(place?.to_string()))));
+        labels.filter_map(|(key, domain)| Some(((*key).to_owned(), json!(domain?.to_string()))));
     let mut labels: serde_json::Map<_, _> = labels.collect();
     if machine.has_disk {
         labels.insert("disk".into(), json!("yes"));
@@ -285,16 +285,16 @@ fn node(at: usize, machine: &Machine) -> (&'static str, Value) {
 
 fn pod(group: &Group, owner: usize, at: usize) -> (ObjectKey, Arc<Pod>) {
     let (mut near, mut apart, mut spread) = ([vec![], vec![]], [vec![], vec![]], vec![]);
-    for says in &group.says {
-        let selector = json!({"matchLabels": {"app": says.app.to_string()}});
-        let term = json!({"labelSelector": selector, "topologyKey": KEYS[says.topology]});
-        let constraint = |skew, when| json!({"labelSelector": selector, "topologyKey": KEYS[says.topology], "maxSkew": skew, "whenUnsatisfiable": when});
-        match says.term_kind {
-            TermKind::Near => near[0].push(term),
-            TermKind::Apart => apart[0].push(term),
+    for rule in &group.rules {
+        let selector = json!({"matchLabels": {"app": rule.app.to_string()}});
+        let term = json!({"labelSelector": selector, "topologyKey": KEYS[rule.topology]});
+        let constraint = |skew, when| json!({"labelSelector": selector, "topologyKey": KEYS[rule.topology], "maxSkew": skew, "whenUnsatisfiable": when});
+        match rule.term_kind {
+            TermKind::Affinity => near[0].push(term),
+            TermKind::AntiAffinity => apart[0].push(term),
             TermKind::Prefer(weight) => {
-                let of = if weight > 0 { &mut near } else { &mut apart };
-                of[1].push(json!({"weight": weight.abs(), "podAffinityTerm": term}));
+                let terms = if weight > 0 { &mut near } else { &mut apart };
+                terms[1].push(json!({"weight": weight.abs(), "podAffinityTerm": term}));
             }
             TermKind::Spread(skew) => spread.push(constraint(skew, "DoNotSchedule")),
             TermKind::SpreadIfPossible => spread.push(constraint(1, "ScheduleAnyway")),
@@ -326,13 +326,13 @@ fn pod(group: &Group, owner: usize, at: usize) -> (ObjectKey, Arc<Pod>) {
 }
 
 /// Replays the plan for some groups, and compares each step.
-fn check(
+fn check_plan(
     world: &mut World,
     groups: &[usize],
     plan: &Plan,
     is_exact: bool,
 ) -> Result<(), TestCaseError> {
-    let of = |key: &ObjectKey| {
+    let group_of = |key: &ObjectKey| {
         key.name[1..]
             .split('-')
             .next()
@@ -341,9 +341,9 @@ fn check(
             .unwrap()
     };
     prop_assert!(plan.postponed.is_empty() && plan.preemptions.is_empty());
-    let told = plan.bindings.len() + plan.unschedulable.len();
+    let planned = plan.bindings.len() + plan.unschedulable.len();
     prop_assert_eq!(
-        told,
+        planned,
         groups
             .iter()
             .map(|at| world.groups[*at].count)
@@ -353,15 +353,15 @@ fn check(
         for binding in plan
             .bindings
             .iter()
-            .filter(|binding| of(&binding.pod) == group)
+            .filter(|binding| group_of(&binding.pod) == group)
         {
             let node: usize = binding.node[1..].parse().unwrap();
             prop_assert!(
-                world.is_possible(&world.groups[group], node),
+                world.is_feasible(&world.groups[group], node),
                 "{:?}",
                 binding
             );
-            let (cost, best) = (world.cost(group, node), world.best(group).unwrap());
+            let (cost, best) = (world.cost(group, node), world.best_cost(group).unwrap());
             prop_assert!(
                 cost == best || !is_exact,
                 "{:?} costs {:?}, the best {:?}",
@@ -372,13 +372,13 @@ fn check(
             let key = binding.pod.clone();
             world.placed.push(Placed {
                 key,
-                of: group,
+                group,
                 node,
             });
         }
-        let waits = plan.unschedulable.iter().any(|(key, _)| of(key) == group);
+        let is_unschedulable = plan.unschedulable.iter().any(|(key, _)| group_of(key) == group);
         prop_assert!(
-            !waits || world.best(group).is_none(),
+            !is_unschedulable || world.best_cost(group).is_none(),
             "group {} could be placed",
             group
         );
@@ -387,10 +387,10 @@ fn check(
 }
 
 /// Places the groups, half of them at a time. In between some pods go away.
-fn play(
-    machines: Vec<Machine>,
+fn run_scenario(
+    machines: Vec<TestNode>,
     groups: Vec<Group>,
-    gone: &BTreeSet<usize>,
+    removed: &BTreeSet<usize>,
     compared_min: usize,
     seed: u64,
 ) -> Result<(), TestCaseError> {
@@ -415,14 +415,14 @@ fn play(
         let pending: Vec<_> = pods.clone().into_iter().collect();
         let mut entropy = StdRng::seed_from_u64(seed);
         let plan = plan_comparing(compared_min, &cluster, &pending, &mut entropy);
-        check(&mut world, part, &plan, compared_min > 1)?;
+        check_plan(&mut world, part, &plan, compared_min > 1)?;
         for binding in &plan.bindings {
             cluster.assume(binding.pod.clone(), &pods[&binding.pod], &binding.node);
         }
         let mut at = 0;
         world.placed.retain(|pod| {
             at += 1;
-            let stays = !gone.contains(&at);
+            let stays = !removed.contains(&at);
             if !stays {
                 cluster.withdraw(&cache, &pod.key);
             }
@@ -436,8 +436,8 @@ fn play(
 /// nodes too.
 #[test]
 fn a_zone_is_searched_although_one_of_its_nodes_is_known() {
-    let machine = |rack, zone, cpu| Machine {
-        places: [None, rack, Some(zone)],
+    let machine = |rack, zone, cpu| TestNode {
+        domains: [None, rack, Some(zone)],
         cpu,
         is_tainted: false,
         has_disk: false,
@@ -450,22 +450,22 @@ fn a_zone_is_searched_although_one_of_its_nodes_is_known() {
         (Some(0), 0, 2),
     ];
     let machines = machines.map(|(rack, zone, cpu)| machine(rack, zone, cpu));
-    let group = |count, says| Group {
+    let group = |count, rules| Group {
         app: 0,
         count,
         cpu: 0,
         wants_disk: false,
-        says,
+        rules,
     };
-    let says = |term_kind, app, topology| PodRule {
+    let rule = |term_kind, app, topology| PodRule {
         term_kind,
         app,
         topology,
     };
-    let second = vec![says(TermKind::Apart, 1, 1), says(TermKind::Spread(1), 0, 2)];
+    let second = vec![rule(TermKind::AntiAffinity, 1, 1), rule(TermKind::Spread(1), 0, 2)];
     let groups = vec![group(3, Vec::new()), group(4, second)];
     for seed in 0..20 {
-        play(
+        run_scenario(
             machines.to_vec(),
             groups.clone(),
             &BTreeSet::new(),
@@ -483,10 +483,10 @@ proptest! {
     fn each_pod_gets_the_best_node(
         machines in prop::collection::vec(machine(), 1..13),
         groups in prop::collection::vec(group(), 1..6),
-        gone in prop::collection::btree_set(0..20_usize, 0..8),
+        removed in prop::collection::btree_set(0..20_usize, 0..8),
         seed in any::<u64>(),
     ) {
-        play(machines, groups, &gone, 300, seed)?;
+        run_scenario(machines, groups, &removed, 300, seed)?;
     }
 
     /// If not all nodes are compared, a pod still gets a node whenever there is one.
@@ -494,9 +494,9 @@ proptest! {
     fn each_pod_gets_a_feasible_node_when_few_nodes_are_compared(
         machines in prop::collection::vec(machine(), 1..13),
         groups in prop::collection::vec(group(), 1..6),
-        gone in prop::collection::btree_set(0..20_usize, 0..8),
+        removed in prop::collection::btree_set(0..20_usize, 0..8),
         seed in any::<u64>(),
     ) {
-        play(machines, groups, &gone, 1, seed)?;
+        run_scenario(machines, groups, &removed, 1, seed)?;
     }
 }

@@ -45,14 +45,14 @@ fn commands() -> impl Strategy<Value = Vec<Command>> {
     prop::collection::vec(command(), 0..60)
 }
 
-fn changed(model: &Model, key: &str) -> Revision {
+fn mod_revision_of(model: &Model, key: &str) -> Revision {
     model.get(key).map_or(0, |record| record.1)
 }
 
 /// Applies a transaction to the model and returns the expected outcome.
-fn expect(model: &mut Model, revision: &mut Revision, transaction: &Transaction) -> Outcome {
+fn apply_to_model(model: &mut Model, revision: &mut Revision, transaction: &Transaction) -> Outcome {
     for Compare { key, mod_revision } in &transaction.compare {
-        let actual = changed(model, key);
+        let actual = mod_revision_of(model, key);
         if actual != *mod_revision {
             let key = key.clone();
             return Outcome::Conflict { key, actual };
@@ -130,16 +130,16 @@ proptest! {
         let mut outcomes = BTreeMap::new();
         let mut replayed = Model::new();
         for command in &commands {
-            let held = (store.view(), model.clone());
+            let earlier = (store.view(), model.clone());
             let applied = store.apply(command);
-            let known = outcomes.contains_key(&command.id);
+            let is_repeated = outcomes.contains_key(&command.id);
             let outcome = outcomes
                 .entry(command.id)
-                .or_insert_with(|| expect(&mut model, &mut revision, &command.transaction));
+                .or_insert_with(|| apply_to_model(&mut model, &mut revision, &command.transaction));
             prop_assert_eq!(&applied.outcome, outcome);
-            prop_assert!(!known || applied.events.is_empty());
+            prop_assert!(!is_repeated || applied.events.is_empty());
             replay(&mut replayed, &applied.events);
-            prop_assert_eq!(contents(&held.0, ""), held.1, "a view changed");
+            prop_assert_eq!(contents(&earlier.0, ""), earlier.1, "a view changed");
         }
         let view = store.view();
         prop_assert_eq!(contents(&view, ""), model.clone());
@@ -154,15 +154,15 @@ proptest! {
     /// A watcher that lists at any revision and then follows the history has the store's state in the end.
     #[test]
     fn history_leads_from_any_view_to_the_present(
-        commands in commands(), pause: prop::sample::Index, events_max in 0..40_usize,
+        commands in commands(), list_at: prop::sample::Index, events_max in 0..40_usize,
     ) {
         let bounds = HistoryBounds { events_max, ..HistoryBounds::default() };
         let mut store = Store::new().with_history(bounds);
-        let pause = pause.index(commands.len() + 1);
+        let list_at = list_at.index(commands.len() + 1);
         let mut listed = store.view();
         for (at, command) in commands.iter().enumerate() {
             store.apply(command);
-            if at + 1 == pause {
+            if at + 1 == list_at {
                 listed = store.view();
             }
         }
@@ -186,7 +186,7 @@ proptest! {
         let mut encoder = original.snapshot().encoder();
         while encoder.advance(step) {}
         let encoded = encoder.finish();
-        prop_assert_eq!(&encoded, &original.snapshot().encode(), "steps must not show");
+        prop_assert_eq!(&encoded, &original.snapshot().encode(), "the step size must not affect the encoding");
         let mut restored = Store::restore(&encoded).unwrap();
         for command in &after {
             let (one, other) = (original.apply(command), restored.apply(command));
@@ -245,7 +245,7 @@ proptest! {
             body[at] = byte;
         }
         body.truncate(1 + cut.index(body.len()));
-        if let Ok(store) = Store::restore(&snapshot::seal(body)) {
+        if let Ok(store) = Store::restore(&snapshot::with_checksum(body)) {
             prop_assert!(store.view().range("").all(|(_, r)| r.mod_revision <= store.revision()));
         }
     }

@@ -54,14 +54,14 @@ impl goldenscript::Runner for Script {
             // get KEY
             "get" => {
                 let record = view.get(args.next_pos().unwrap_or_default());
-                writeln!(out, "{}", show(record))?;
+                writeln!(out, "{}", format_record(record))?;
             }
             // range [PREFIX] [from=KEY]
             "range" => {
                 let from = args.take_key("from").unwrap_or_default();
                 let prefix = args.next_pos().unwrap_or_default();
                 for (key, record) in view.range_from(prefix, from) {
-                    writeln!(out, "{key} = {}", show(Some(record)))?;
+                    writeln!(out, "{key} = {}", format_record(Some(record)))?;
                 }
             }
             // hold: keeps the current view, for `get`, `range` and `status` with [held]
@@ -73,7 +73,7 @@ impl goldenscript::Runner for Script {
                     .store
                     .history(after, args.next_pos().unwrap_or_default())?
                 {
-                    writeln!(out, "{}", show_event(&event))?;
+                    writeln!(out, "{}", format_event(&event))?;
                 }
             }
             // snapshot: takes one; restore: encodes it, and restores the store from it
@@ -141,13 +141,13 @@ impl Script {
         let applied = self.store.apply(&Command::decode(&command.encode())?);
         let mut out = format!("{:?}\n", applied.outcome);
         for event in applied.events {
-            writeln!(out, "{}", show_event(&event))?;
+            writeln!(out, "{}", format_event(&event))?;
         }
         Ok(out)
     }
 }
 
-fn show(record: Option<&Record>) -> impl Display {
+fn format_record(record: Option<&Record>) -> impl Display {
     let Some(record) = record else {
         return "none".to_owned();
     };
@@ -161,7 +161,7 @@ fn show(record: Option<&Record>) -> impl Display {
     format!("{value:?} (created {create_revision}, changed {mod_revision}, version {version})")
 }
 
-fn show_event(event: &Event) -> impl Display {
-    let (previous, current) = (show(event.previous.as_ref()), show(event.current.as_ref()));
+fn format_event(event: &Event) -> impl Display {
+    let (previous, current) = (format_record(event.previous.as_ref()), format_record(event.current.as_ref()));
     format!("@{} {}: {previous} → {current}", event.revision, event.key)
 }

@@ -12,7 +12,7 @@ use kagero::env::network::{Certificate, Network};
 use kagero::env::tls::{Secured, ServerNames, User};
 use kagero_trust::{
     ADMINS, Allowed, Authorities, ClusterSecret, JoinToken, JoinTokens, Leaf, Realm, SERVER_NAME,
-    Uses, WorkersWish, certificate_pem, key_pem,
+    Uses, JoinRequest, certificate_pem, key_pem,
 };
 
 /// The cluster's secret.
@@ -79,7 +79,7 @@ pub(crate) async fn secure_worker(env: &mut Env, node: &str, seeds: &[String]) -
         ends: None,
     });
     let token = JoinToken::parse(&token).expect("a token that was just made");
-    let wish = WorkersWish {
+    let wish = JoinRequest {
         node: node.to_owned(),
         labels: BTreeMap::new(),
     };

@@ -169,7 +169,7 @@ impl Guard {
     }
 
     fn has_valid_seal(&self, held: &HeldPod) -> bool {
-        self.seals.fits(&held.seal, &self.node, &held.pod)
+        self.seals.verify(&held.seal, &self.node, &held.pod)
     }
 
     /// Counts a pod that the worker reports from an earlier epoch. Returns whether the total is within the limit.
