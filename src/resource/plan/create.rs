@@ -179,10 +179,10 @@ fn check_new(ctx: &Context<'_>, object: &Value, causes: &mut Causes) {
         causes.forbidden("spec.ephemeralContainers", "cannot be set on create");
     }
     if ctx.kind.kind == "Ingress" {
-        validate::ingress::new_ingress(object, causes);
+        validate::ingress::check_create(object, causes);
     }
     if ctx.kind.group == "events.k8s.io" {
-        validate::event::new(object, causes);
+        validate::event::check_create(object, causes);
     }
 }
 
